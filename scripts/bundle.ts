@@ -15,7 +15,7 @@ import { parseArgs } from "node:util";
 import { build as esbuild } from "esbuild";
 import { WORKERS, workerAsset } from "../src/base/process/worker.ts";
 import { VERSION } from "../src/base/version.ts";
-import { LICENSES_PATH, UI_BUNDLE } from "../src/web/page-files.ts";
+import { LICENSES_PATH, UI_BUNDLE } from "../src/web/ui-assets.ts";
 import { collectLicenses } from "./bundle/licenses.ts";
 import { embeddedAddon, embeddedProtos } from "./bundle/plugins.ts";
 import { buildUi, writeUiBundle } from "./ui.ts";

@@ -20,7 +20,7 @@ import { runStorage } from "../test/support/drill/storage.ts";
 import { runZones } from "../test/support/drill/zones.ts";
 import { Lab } from "./lab/lab.ts";
 import { checkNamespaces } from "./lab/namespaces.ts";
-import { ensureQemu } from "./lab/other-qemu.ts";
+import { ensureQemu } from "./lab/alternate-qemu.ts";
 
 const { values } = parseArgs({
   options: {

@@ -1,5 +1,5 @@
 /**
- * Generates src/hypervisor/libvirt/protocol.gen.ts from libvirt's own protocol descriptions and public headers.
+ * Generates src/hypervisor/libvirt/rpc/protocol.gen.ts from libvirt's own protocol descriptions and public headers.
  *
  *   node scripts/gen-libvirt.ts                 fetches Debian's libvirt source package into a temporary folder
  *   node scripts/gen-libvirt.ts LIBVIRT_SOURCE  reads an unpacked libvirt source tree
@@ -12,7 +12,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-const OUTPUT = join(import.meta.dirname, "../src/hypervisor/libvirt/protocol.gen.ts");
+const OUTPUT = join(import.meta.dirname, "../src/hypervisor/libvirt/rpc/protocol.gen.ts");
 const PROTOCOLS = [
   "src/rpc/virnetprotocol.x",
   "src/rpc/virkeepaliveprotocol.x",

@@ -12,7 +12,7 @@ import { gzipSync } from "node:zlib";
 import { cpioArchive, type CpioEntry } from "./guest/cpio.ts";
 import { GRUB_PACKAGES, writeGuestDisk } from "./guest/disk.ts";
 import { run, tryRun } from "./lab/run.ts";
-import { CHECKOUT, type Progress } from "./lab/places.ts";
+import { CHECKOUT, type Progress } from "./lab/paths.ts";
 
 export interface Guest {
   /** Kernel image for direct boot. */

@@ -5,7 +5,7 @@ import { spawnSync } from "node:child_process";
 import { parseArgs } from "node:util";
 import { asRoostError, RoostError } from "../src/base/errors.ts";
 import { environmentLine, formCluster } from "./lab/cluster.ts";
-import type { CutDirection } from "./lab/ground.ts";
+import type { CutDirection } from "./lab/backend.ts";
 import { DEFAULT_BASE, Lab } from "./lab/lab.ts";
 import type { KillTarget, LabNode, PauseTarget } from "./lab/node.ts";
 

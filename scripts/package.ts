@@ -11,7 +11,7 @@ import { execFileSync } from "node:child_process";
 import { chmodSync, copyFileSync, cpSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { configTemplate } from "../src/base/config.ts";
+import { configTemplate } from "../src/model/node/config.ts";
 import { AGENT_UNIT, agentUnit, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "../src/daemon/service/units.ts";
 import { manPage } from "./package/man.ts";
 import { buildSbom, signRelease } from "./package/release.ts";

@@ -8,7 +8,7 @@
 import { mkdir } from "node:fs/promises";
 import { RoostError } from "../src/base/errors.ts";
 import { run, tryRun } from "./lab/run.ts";
-import type { Progress } from "./lab/places.ts";
+import type { Progress } from "./lab/paths.ts";
 
 /** What the quickstart needs, each with its purpose. */
 export const LAB_PACKAGES: Readonly<Record<string, string>> = {

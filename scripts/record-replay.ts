@@ -13,10 +13,10 @@ import { type Entry, fixturePath, loadProgram, type RecordedLog, replayEntry, ta
 
 const ROOT = join(import.meta.dirname, "..");
 const TESTS = [
-  "test/{state,tasks,placing,alerts,ha}/*.test.ts",
-  "test/cli/{*golden,vdc,subscription,alert,move-disks,change,destroy}.test.ts",
-  "test/api/{adopt,guest,tenants,users,vm-change,volumes}.test.ts",
-  "test/agent/{networks/networks,vms/images,jobs/volumes}.test.ts",
+  "test/{state,tasks,placing,alerts,ha}/**/*.test.ts",
+  "test/cli/{golden,commands/*}.test.ts",
+  "test/api/{vm/*,auth/tenants,auth/users,services/volumes}.test.ts",
+  "test/agent/{networks/networks,vms/disks/wait-for-images,jobs/volumes}.test.ts",
   "test/cluster/secrets/secrets.test.ts",
 ];
 const MAX_ENTRIES_PER_LOG = 700;
@@ -26,8 +26,8 @@ const BUDGET_PER_TEST_BYTES = 1_500_000;
 /** Wraps the appliers. Tests found clusters at any level, so the wrapper moves them all to the program's. */
 const CAPTURE = `
 import { appendFileSync } from "node:fs";
-import { encodeValue } from "../base/values.ts";
-import { PROGRAM_LEVEL } from "./levels.ts";
+import { encodeValue } from "../base/value-codec.ts";
+import { PROGRAM_LEVEL } from "./feature-levels.ts";
 const logs = new WeakMap();
 let count = 0;
 function capture(state, entry) {

@@ -5,14 +5,14 @@
  *   node scripts/screenshots.ts FOLDER                  every page, 1440 px wide and light, 390 px wide and dark
  *   node scripts/screenshots.ts FOLDER /vms '/vms/db2?tab=where'   only these
  *   node scripts/screenshots.ts FOLDER --swap           wide and dark, narrow and light
- *   node scripts/screenshots.ts FOLDER --broken         another cluster: also --empty, --large, --alone (test/support/scenes.ts)
+ *   node scripts/screenshots.ts FOLDER --broken         another cluster: also --empty, --large, --alone (test/support/web/scenarios.ts)
  *   npm run pictures                                    those of the README
  */
-import "../test/support/own-network.ts";
+import "../test/support/real/private-network.ts";
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { serveSite } from "../test/support/browser.ts";
-import { vmNodeId, SCENES } from "../test/support/scenes.ts";
+import { serveSite } from "../test/support/web/browser.ts";
+import { vmNodeId, SCENES } from "../test/support/web/scenarios.ts";
 
 /** Some parts appear when they are read, and nothing says before that they will. */
 const DRAWN_MS = 300;

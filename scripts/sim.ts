@@ -6,12 +6,12 @@
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
-import { simulateCore } from "../test/sim/core.ts";
-import { runHaSeed } from "../test/sim/ha.ts";
-import { runFencingSeed } from "../test/sim/ha-fencing.ts";
-import { runRecoverSeed } from "../test/sim/ha-recover.ts";
-import { MUTATIONS, runMutation } from "../test/sim/mutations.ts";
-import { SimFailure, simulateRaft } from "../test/sim/raft.ts";
+import { simulateCore } from "../test/sim/core/simulation.ts";
+import { runHaSeed } from "../test/sim/ha/simulation.ts";
+import { runFencingSeed } from "../test/sim/ha/fencing.ts";
+import { runRecoverSeed } from "../test/sim/ha/recover.ts";
+import { MUTATIONS, runMutation } from "../test/sim/replica/mutations.ts";
+import { SimFailure, simulateRaft } from "../test/sim/replica/simulation.ts";
 
 interface Run {
   scenario: string;

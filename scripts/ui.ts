@@ -11,7 +11,7 @@ import { request } from "node:https";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
-import { UI_BUNDLE, contentType } from "../src/web/page-files.ts";
+import { UI_BUNDLE, contentType } from "../src/web/ui-assets.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const SOURCE = join(ROOT, "src", "ui");

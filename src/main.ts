@@ -2,23 +2,23 @@
 import type { Handlers } from "./cli/handlers.ts";
 
 const handlers: Handlers = {
-  up: async (options) => (await import("./daemon/up.ts")).up(options),
-  join: async (token, options) => (await import("./daemon/up.ts")).joinWithToken(token, options),
-  daemon: async (options) => (await import("./daemon/up.ts")).daemon(options),
+  up: async (options) => (await import("./daemon/startup/up.ts")).up(options),
+  join: async (token, options) => (await import("./daemon/startup/up.ts")).joinWithToken(token, options),
+  daemon: async (options) => (await import("./daemon/startup/up.ts")).daemon(options),
   keeper: async (words) => (await import("./daemon/keeper.ts")).keeperMain(words),
   install: async () => (await import("./daemon/service/install.ts")).install(),
   uninstall: async (options) => (await import("./daemon/service/install.ts")).uninstall(options),
   upgrade: async (file, data) => (await import("./daemon/upgrade/upgrade.ts")).upgradeLocalNode(file, data),
-  superviseUpgrade: async (data, pid) => (await import("./daemon/upgrade/successor.ts")).superviseUpgrade(data, pid),
+  superviseUpgrade: async (data, pid) => (await import("./daemon/upgrade/resume.ts")).superviseUpgrade(data, pid),
   openToSend: async (path) => (await import("./daemon/upgrade/program-file.ts")).openToSend(path),
-  licenses: async () => (await import("./web/page-files.ts")).readLicenses(),
-  level: async () => (await import("./state/levels.ts")).PROGRAM_LEVEL,
+  licenses: async () => (await import("./web/ui-assets.ts")).readLicenses(),
+  level: async () => (await import("./state/feature-levels.ts")).PROGRAM_LEVEL,
   recover: async (options) => (await import("./offline/recover.ts")).recover(options),
   rejoin: async (options) => (await import("./offline/rejoin.ts")).rejoin(options),
-  checkHost: async (flags) => (await import("./daemon/up.ts")).checkHost(flags),
+  checkHost: async (flags) => (await import("./daemon/startup/up.ts")).checkHost(flags),
   readdress: async (options) => (await import("./offline/readdress.ts")).readdress(options),
   restore: async ({ flags, ...options }) => {
-    const { resolveConfig } = await import("./base/config.ts");
+    const { resolveConfig } = await import("./model/node/config.ts");
     const config = resolveConfig({ env: process.env, flags }).values;
     return (await import("./offline/restore.ts")).restore({ ...options, config });
   },

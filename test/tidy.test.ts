@@ -105,7 +105,10 @@ t.test("purity: no time, chance, effects, async or node: modules, not even throu
   t.equal(check('import { join } from "node:path";'), 1);
   t.equal(check('import { b } from "../base/b.ts";', { "src/base/b.ts": 'import "node:fs";' }), 1, "through another module");
   t.equal(check('import type { b } from "../base/b.ts";', { "src/base/b.ts": 'import "node:fs";' }), 0, "types load nothing");
-  t.equal(isPure("ha/detector.ts") && isPure("raft/core/step.ts") && !isPure("ha/fencer.ts") && !isPure("raft/storage/level.ts"), true);
+  t.equal(
+    isPure("ha/failure-detector.ts") && isPure("raft/core/step.ts") && !isPure("ha/fencer.ts") && !isPure("raft/storage/leveldb.ts"),
+    true,
+  );
   t.same(purityFindings(FILES), []);
   t.end();
 });
@@ -151,7 +154,7 @@ t.test("words that may not be here", (t) => {
   t.equal(found("test/a.test.ts", 'if (!root) return { skip: "not root" };'), false);
   t.equal(found("scripts/a.ts", "`/proc/${pid}/root/run/x`"), false, "another process's root folder");
   t.equal(found("test/a.test.ts", "t.test('x', { skip: root ? false : 'why' })"), false, "a condition is allowed");
-  t.equal(found("src/state/appliers/a.ts", "const row = { ...vm, claim: null };"), true, "a claim ends by model/claim.ts only");
+  t.equal(found("src/state/vm/a.ts", "const row = { ...vm, claim: null };"), true, "a claim ends by model/claim.ts only");
   t.same(wordFindings(FILES), []);
   t.end();
 });
@@ -181,7 +184,7 @@ t.test("the program starts without packages, and so does the keeper; the consens
     t.same(eagerPackages(FILES, entry), [], entry);
   }
   t.notMatch(eagerPackages(FILES, "src/cli/main.ts").join("\n"), /^(ws|prom-client) /m, "the CLI loads no server libraries");
-  const level = ["level (by src/raft/storage/level.ts)"];
+  const level = ["level (by src/raft/storage/leveldb.ts)"];
   t.same(eagerPackages(FILES, "src/daemon/consensus-thread.ts"), level, "its heap is to stay small");
   t.end();
 });

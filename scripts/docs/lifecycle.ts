@@ -1,6 +1,6 @@
-/** docs/lifecycle.md as text, drawn from the one table in src/model/lifecycle.ts (VM-7). */
-import { allowedActions, TRANSITIONS } from "../../src/model/lifecycle.ts";
-import type { VmState } from "../../src/model/vm.ts";
+/** docs/lifecycle.md as text, drawn from the one table in src/model/vm/lifecycle.ts (VM-7). */
+import { allowedActions, TRANSITIONS } from "../../src/model/vm/lifecycle.ts";
+import type { VmState } from "../../src/model/vm/vm.ts";
 
 const MEANINGS: Record<VmState, string> = {
   pending: "waits for a node; `roost vm show` says why",
@@ -25,7 +25,7 @@ export function lifecyclePage(): string {
   const rows = STATES.map(
     (state) => `| \`${state}\` | ${MEANINGS[state]} | ${list(TRANSITIONS[state])} | ${list(allowedActions(state))} |`,
   );
-  return `<!-- Made by scripts/docs.ts from src/model/lifecycle.ts; change that and run it. -->
+  return `<!-- Made by scripts/docs.ts from src/model/vm/lifecycle.ts; change that and run it. -->
 
 # The life cycle of a VM
 

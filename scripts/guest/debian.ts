@@ -6,7 +6,7 @@ import { createHash } from "node:crypto";
 import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { unpackPackages } from "../guest.ts";
-import { CHECKOUT, type Progress } from "../lab/places.ts";
+import { CHECKOUT, type Progress } from "../lab/paths.ts";
 import { run } from "../lab/run.ts";
 import { ensurePackage } from "../packages.ts";
 import { GRUB_PACKAGES, writeGuestDisk } from "./disk.ts";

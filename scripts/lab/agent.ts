@@ -1,8 +1,8 @@
 /** How the agent of a lab's node is started and asked: the one place that knows roost's command lines. */
 import { dirname, join } from "node:path";
 import { daemonEnvironment } from "../../src/base/process/environment.ts";
-import { BINARY, binaryStatus } from "./built.ts";
-import { CHECKOUT, NODE } from "./places.ts";
+import { BINARY, binaryStatus } from "./binary.ts";
+import { CHECKOUT, NODE } from "./paths.ts";
 
 /** What a command line needs to know of a node. */
 export interface NodeLocation {

@@ -3,7 +3,7 @@ import { writeFile } from "node:fs/promises";
 import { roostCommand } from "./agent.ts";
 import type { Lab } from "./lab.ts";
 import type { LabNode } from "./node.ts";
-import type { Progress } from "./places.ts";
+import type { Progress } from "./paths.ts";
 import { waitFor } from "./wait.ts";
 
 /** Long enough for a busy machine with two cores. */

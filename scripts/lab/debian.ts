@@ -8,7 +8,7 @@ import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
 import { copyFile, mkdir, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { freeSubnet, createPort, createSwitch, networkNames, type NetworkNames, removeNetwork } from "./network.ts";
-import { CHECKOUT, type Progress } from "./places.ts";
+import { CHECKOUT, type Progress } from "./paths.ts";
 import { readProcess } from "./processes.ts";
 import { run, type RunOptions, type RunResult, tryRun } from "./run.ts";
 import { AbortWaitError, waitFor } from "./wait.ts";

@@ -6,12 +6,12 @@ import { existsSync } from "node:fs";
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { RoostError } from "../../src/base/errors.ts";
-import type { LabBackend, LabNodeConfig } from "./ground.ts";
+import type { LabBackend, LabNodeConfig } from "./backend.ts";
 import { LoopbackBackend } from "./loopback.ts";
 import { NamespaceBackend, checkNamespaces } from "./namespaces.ts";
 import { freeSubnet } from "./network.ts";
 import { LabNode, type QemuProcess } from "./node.ts";
-import type { Progress } from "./places.ts";
+import type { Progress } from "./paths.ts";
 
 export { waitFor } from "./wait.ts";
 export { LabNode } from "./node.ts";

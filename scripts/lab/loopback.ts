@@ -7,7 +7,7 @@ import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { RoostError } from "../../src/base/errors.ts";
-import type { LabBackend, LabNodeConfig, NetworkState } from "./ground.ts";
+import type { LabBackend, LabNodeConfig, NetworkState } from "./backend.ts";
 import { listDirProcesses, type LabProcess } from "./processes.ts";
 import { AbortWaitError, waitFor } from "./wait.ts";
 

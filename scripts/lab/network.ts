@@ -6,7 +6,7 @@
 import { createHash } from "node:crypto";
 import { networkInterfaces } from "node:os";
 import { run, tryRun } from "./run.ts";
-import type { CutDirection, NetworkState } from "./ground.ts";
+import type { CutDirection, NetworkState } from "./backend.ts";
 
 /** Names of one lab's parts, derived from its base folder: two labs never collide. */
 export interface NetworkNames {

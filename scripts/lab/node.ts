@@ -3,7 +3,7 @@ import { readdirSync, statSync } from "node:fs";
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { agentCommand, agentSocket, nodeDirsEnv, type AgentCommand, type AgentStart } from "./agent.ts";
-import type { CutDirection, LabBackend, LabNodeConfig, NetworkState } from "./ground.ts";
+import type { CutDirection, LabBackend, LabNodeConfig, NetworkState } from "./backend.ts";
 import { powerNote } from "./namespaces.ts";
 import { isAlive, type LabProcess, type ProcessKind } from "./processes.ts";
 import { CommandError, tryRun, type RunResult } from "./run.ts";

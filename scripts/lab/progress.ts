@@ -1,5 +1,5 @@
 /** Progress for people: one line per thing done, with the seconds since the start; on a terminal also a spinner for what is under way. */
-import type { Progress } from "./places.ts";
+import type { Progress } from "./paths.ts";
 
 const FRAMES = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "⠧", "⠇", "⠏"];
 

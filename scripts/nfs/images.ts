@@ -3,7 +3,7 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { unpackKernel, unpackPackages } from "../guest.ts";
 import { cpioArchive, type CpioEntry } from "../guest/cpio.ts";
-import { CHECKOUT } from "../lab/places.ts";
+import { CHECKOUT } from "../lab/paths.ts";
 import { run } from "../lab/run.ts";
 import { baseSystem, fileEntry, findKernel, withLibraries } from "../machine/files.ts";
 
@@ -16,7 +16,7 @@ export interface Images {
 const DRIVERS = ["virtio_pci", "virtio_net", "nfsd", "nfsv4"];
 const TOOLS = ["exportfs", "rpc.nfsd", "rpc.mountd", "nfsdcld", "mount.nfs"];
 /** What the client asks by the product's own code. */
-const SOURCES = ["scripts/nfs/ask.ts", "src/base/writes-ended.ts", "src/storage/mount.ts"];
+const SOURCES = ["scripts/nfs/ask.ts", "src/base/files/pending-writes.ts", "src/storage/dir/mount.ts"];
 
 export async function buildImages(work: string): Promise<Images> {
   const tree = await unpackKernel(work);

@@ -2,7 +2,7 @@
 import { createHash, createPrivateKey, sign } from "node:crypto";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { CHECKSUMS_FILE, SIGNATURE_FILE } from "../../src/base/release.ts";
+import { CHECKSUMS_FILE, SIGNATURE_FILE } from "../../src/base/crypto/release-signature.ts";
 
 /**
  * Returns a CycloneDX 1.5 document. `npm sbom` would describe the lock file instead, in which Node and the web UI's libraries are development

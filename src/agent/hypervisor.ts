@@ -4,9 +4,9 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
-import { withTimeout, abortable } from "../base/time-limit.ts";
+import { withTimeout, abortable } from "../base/async/timeout.ts";
 import type { DomainStatus, Driver, Session } from "../hypervisor/driver.ts";
-import type { NotReadyReason } from "../model/node.ts";
+import type { NotReadyReason } from "../model/node/node.ts";
 
 const PROBE_INTERVAL_MS = 1_000;
 const SESSION_TIMEOUT_MS = 2_000;

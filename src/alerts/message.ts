@@ -1,7 +1,7 @@
 /** What receivers of alerts read: a text for people, and the same as data for programs. */
 import { createHash } from "node:crypto";
-import type { Alert, PendingNotifications } from "../model/alert.ts";
-import type { Cluster } from "../model/cluster.ts";
+import type { Alert, PendingNotifications } from "../model/health/alert.ts";
+import type { Cluster } from "../model/cluster/cluster.ts";
 
 export interface AlertNotification {
   /** The same if the message is sent again because nobody knows whether it arrived. */

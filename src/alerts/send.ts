@@ -1,6 +1,6 @@
 /** Sends alerts by webhook and by mail. */
 import { RoostError } from "../base/errors.ts";
-import type { Delivery, Receiver } from "../model/alert.ts";
+import type { Delivery, Receiver } from "../model/health/alert.ts";
 import type { AlertNotification } from "./message.ts";
 
 const TIMEOUT_MS = 10_000;

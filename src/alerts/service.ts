@@ -16,8 +16,8 @@ import {
   type Problem,
   problemKey,
   type Receiver,
-} from "../model/alert.ts";
-import { receiverSecretPath } from "../model/keyring.ts";
+} from "../model/health/alert.ts";
+import { receiverSecretPath } from "../model/cluster/keyring.ts";
 import type { View } from "../model/view.ts";
 import { buildNotification } from "./message.ts";
 import type { SendNotification } from "./send.ts";

@@ -1,13 +1,13 @@
 /** What services get in addition to the request. Everything with an effect is passed in here, so that tests can run services without a network. */
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
-import type { GuestManager } from "../agent/guests/guests.ts";
-import type { Consoles } from "../agent/vms/consoles.ts";
+import type { GuestManager } from "../agent/guest-agents/guests.ts";
+import type { Consoles } from "../agent/vms/console/consoles.ts";
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import type { ReleaseSignature } from "../base/release.ts";
-import type { LogLine } from "../base/log-line.ts";
-import type { RpcClient } from "../base/rpc/rpc-client.ts";
+import type { ReleaseSignature } from "../base/crypto/release-signature.ts";
+import type { LogLine } from "../base/log-format.ts";
+import type { RpcClient } from "../base/rpc/client.ts";
 import type { TableSnapshot } from "../cluster/persistence/digest.ts";
 import type { Addresses } from "../cluster/joining/addresses.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
@@ -15,23 +15,23 @@ import type { Store } from "../cluster/store.ts";
 import type { SendNotification } from "../alerts/send.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
 import type { UnmanagedDefinition } from "../hypervisor/driver.ts";
-import type { Inspection } from "../model/doctor.ts";
-import type { FenceDevice } from "../model/fencing.ts";
-import type { NodeRuns } from "../model/run.ts";
+import type { Inspection } from "../model/health/doctor.ts";
+import type { FenceDevice } from "../model/ha/fencing.ts";
+import type { NodeRuns } from "../model/ha/run.ts";
 import { formatDuration } from "../base/units.ts";
 import type { View } from "../model/view.ts";
-import type { VmDefinition } from "../model/vm.ts";
+import type { VmDefinition } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
 import type { FilePart } from "../storage/pool.ts";
-import type { findPublished } from "../storage/published.ts";
-import { clusterLevel, LEVEL_5 } from "../state/levels.ts";
-import { findCachedOutcome, requestTime } from "../state/requests.ts";
+import type { findPublished } from "../storage/images/cloud-images.ts";
+import { clusterLevel, LEVEL_5 } from "../state/feature-levels.ts";
+import { findCachedOutcome, requestTime } from "../state/requests/deduplication.ts";
 import type { CommandResult } from "../state/outcome.ts";
 import type { Consistency, ReadInfo } from "../gen/roost/v1/common.ts";
 import type { InspectNodeResponse__Output } from "../gen/roost/v1/node.ts";
 import { asState } from "./lookup.ts";
-import type { LocalAuditLog } from "./audit-notes.ts";
-import { actorName, type Identity } from "./identity.ts";
+import type { LocalAuditLog } from "./auth/audit-notes.ts";
+import { actorName, type Identity } from "./auth/authenticate.ts";
 
 /** What the daemon gives the API. */
 export interface ServerContext {
@@ -148,7 +148,7 @@ export interface CallContext extends ServerContext {
   identity: Identity;
   /** The caller's IP address; empty if it uses the local socket. */
   from: string;
-  /** A hash of caller, method and request (src/api/asked.ts). */
+  /** A hash of caller, method and request (src/api/request-fingerprint.ts). */
   fingerprint: () => string;
   /** Wall clock at which the caller gives up, ms; Infinity if it does not say. */
   deadlineMs: number;

@@ -4,20 +4,20 @@
  */
 import { invalid, precondition, RoostError } from "../base/errors.ts";
 import { isReadMethod } from "../base/rpc/read-methods.ts";
-import { withPartLimit } from "../base/rpc/request-parts.ts";
+import { withPartLimit } from "../base/rpc/message-complexity.ts";
 import { serviceDefinition, type ServiceMethods, type ServiceName } from "../base/rpc/rpc.ts";
-import type { RpcClient } from "../base/rpc/rpc-client.ts";
+import type { RpcClient } from "../base/rpc/client.ts";
 import type { Store } from "../cluster/store.ts";
-import type { DryRunResult } from "../base/dry-run-result.ts";
-import { getVdcName } from "../model/vdc.ts";
-import { diffVmEffects } from "../placing/effects.ts";
+import type { DryRunResult } from "../base/rpc/dry-run-result.ts";
+import { getVdcName } from "../model/access/vdc.ts";
+import { diffVmEffects } from "../placing/change-effects.ts";
 import { simulateCommand } from "../placing/what-if.ts";
 import type { State } from "../state/state.ts";
-import { authorize, requirePlainText } from "./auth.ts";
+import { authorize, requirePlainText } from "./auth/authorize.ts";
 import type { CallContext } from "./context.ts";
 import { asState } from "./lookup.ts";
 import { supportsDryRun } from "./methods.ts";
-import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./vdc-scope.ts";
+import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./auth/vdc-scope.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
 type Skip = (step: string) => never;

@@ -2,7 +2,7 @@
 import grpc from "@grpc/grpc-js";
 import { Histogram, Registry } from "prom-client";
 import { asRoostError } from "../base/errors.ts";
-import { GRPC_STATUS } from "./status.ts";
+import { GRPC_STATUS } from "./grpc-status.ts";
 
 export const latencyRegistry = new Registry();
 

@@ -1,15 +1,16 @@
 /** Finds rows by what people write, and divides lists into pages. */
 import { invalid, notFound, RoostError } from "../base/errors.ts";
 import { findRow, rejectShortPrefix } from "../base/ids.ts";
-import { suggest } from "../base/suggest.ts";
+import { suggest } from "../base/text/suggest.ts";
+import type { Endpoint__Output } from "../gen/roost/v1/user.ts";
 import type { Network } from "../model/network/network.ts";
-import type { Node } from "../model/node.ts";
+import type { Node } from "../model/node/node.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
-import type { Vm } from "../model/vm.ts";
+import type { Vm } from "../model/vm/vm.ts";
 import { State } from "../state/state.ts";
 
 /** Why a row is looked up. To destroy it, the first few characters of its id are not enough (VM-20). */
@@ -152,4 +153,16 @@ function parsePageToken(token: string): number {
 export function asState(view: View): State {
   if (view instanceof State) return view;
   throw new RoostError({ kind: "internal", reason: "the view is not the replicated state" });
+}
+
+// Where the cluster can be called.
+
+const MAX_ENDPOINTS = 16;
+
+/** Nodes that vote come first, because they accept every call. The answering node is the first of them. */
+export function listEndpoints(view: View, nodeId: string): Endpoint__Output[] {
+  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && (node.state !== "joining" || node.id === nodeId));
+  const rank = ({ id, role }: Node): number => (role === "voter" ? 0 : 2) + (id === nodeId ? 0 : 1);
+  nodes.sort((a, b) => rank(a) - rank(b) || a.peerId - b.peerId);
+  return nodes.slice(0, MAX_ENDPOINTS).map(({ id, apiAddress, role }) => ({ nodeId: id, address: apiAddress, voter: role === "voter" }));
 }

@@ -4,7 +4,7 @@
  */
 import { isReadMethod } from "../base/rpc/read-methods.ts";
 import type { MethodName, ServiceName } from "../base/rpc/rpc.ts";
-import type { Role } from "../model/access/rights.ts";
+import type { Role } from "../model/access/rbac.ts";
 import { apiNames, type ResourceKind } from "../model/resource.ts";
 import { RESOURCE_KINDS } from "../model/resources.ts";
 
@@ -23,7 +23,7 @@ export interface MethodRule {
   right: Role | "user" | "self" | null;
   /** The kind of object that it reads or changes, or `cluster`. */
   about: string;
-  /** The right in a single vdc is enough. Reads then return only what is in the caller's vdcs, and each change is checked (vdc-scope.ts). */
+  /** The right in a single vdc is enough. Reads then return only what is in the caller's vdcs, and each change is checked (src/api/auth/vdc-scope.ts). */
   inVdc?: true;
   /**
    * Whose agents may call it with the node's certificate. What only an admin may read, only nodes that vote may read, because any other node speaks
@@ -31,7 +31,7 @@ export interface MethodRule {
    */
   nodes?: "all" | "voters";
   /**
-   * A session that somebody finds open, or steals, is not enough for it (auth.ts). `recent`: it gives access that outlasts the session, or reaches what
+   * A session that somebody finds open, or steals, is not enough for it (src/api/auth/authorize.ts). `recent`: it gives access that outlasts the session, or reaches what
    * the hosts or the cluster's keys rest on; with a session, the login must be a few minutes old at most. `certificate`: no session is enough. The
    * local socket, certificates and tokens always are.
    */

@@ -5,14 +5,14 @@
 import { Counter, Gauge, Registry } from "prom-client";
 import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
-import { latestStateBackup } from "../model/backup.ts";
-import type { Counters } from "../model/usage.ts";
-import { unmanagedUsage, isResponsive, type Node } from "../model/node.ts";
+import { latestStateBackup } from "../model/cluster/state-backup.ts";
+import type { Counters } from "../model/health/usage.ts";
+import { unmanagedUsage, isResponsive, type Node } from "../model/node/node.ts";
 import { nodeUsage, computeUsage } from "../model/placement/capacity.ts";
-import { getSettings } from "../model/placement/placement.ts";
-import { getVdcName } from "../model/vdc.ts";
+import { getSettings } from "../model/placement/constraints.ts";
+import { getVdcName } from "../model/access/vdc.ts";
 import type { View } from "../model/view.ts";
-import { evaluateClusterHa, VERDICT_CODES } from "../placing/verdict.ts";
+import { evaluateClusterHa, VERDICT_CODES } from "../placing/ha-verdict.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
 import { latencyRegistry } from "./latency.ts";
 

@@ -1,16 +1,16 @@
 /** What a resource kind needs from the API beyond its pure declaration: drivers, the scheduler, or a wait for the nodes. */
 import { precondition, type Violation } from "../base/errors.ts";
 import type { PolicyViolation } from "../gen/roost/v1/policy.ts";
-import type { Node } from "../model/node.ts";
+import type { Node } from "../model/node/node.ts";
 import { describePolicy, type Policy } from "../model/placement/policy.ts";
 import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import type { ResourceRows, ResourceTable } from "../model/resources.ts";
 import { poolSettings } from "../model/storage/pool.ts";
 import type { View } from "../model/view.ts";
-import { lint, findPolicyViolations } from "../scheduler/lint.ts";
-import { validatePoolSettings } from "../storage/open.ts";
+import { lint, findPolicyViolations } from "../scheduler/policy-lint.ts";
+import { validatePoolSettings } from "../storage/drivers.ts";
 import type { CallContext } from "./context.ts";
-import { waitForNodes } from "./seen.ts";
+import { waitForNodes } from "./wait-for-nodes.ts";
 
 interface Hooks<Row> {
   /** `spec` has no status fields, and its new secrets are not encrypted yet. */

@@ -1,11 +1,11 @@
 /** The five standard methods of every declared resource kind (src/model/resource.ts). */
 import { invalid, RoostError } from "../base/errors.ts";
 import type { ServiceMethods } from "../base/rpc/rpc.ts";
-import { didYouMean } from "../base/suggest.ts";
+import { didYouMean } from "../base/text/suggest.ts";
 import { sealSecret } from "../cluster/secrets/vault.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
-import { isDeepEqual } from "../model/definition.ts";
-import { LEVEL_5 } from "../model/feature-level.ts";
+import { isDeepEqual } from "../model/vm/validate.ts";
+import { LEVEL_5 } from "../model/cluster/feature-level.ts";
 import { isUnset, listFields, type Values } from "../model/resource-fields.ts";
 import {
   apiNames,
@@ -24,11 +24,11 @@ import {
 } from "../model/resource.ts";
 import { RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
-import { checkFeatureLevel } from "../state/levels.ts";
+import { checkFeatureLevel } from "../state/feature-levels.ts";
 import { findCachedResult, type CallContext, propose, readState } from "./context.ts";
 import { findNetwork, findNode, findResource, findVm, paginateByKey, type Purpose } from "./lookup.ts";
 import { getHooks } from "./resource-hooks.ts";
-import { isVisible, resourceOwner } from "./vdc-scope.ts";
+import { isVisible, resourceOwner } from "./auth/vdc-scope.ts";
 
 interface ReadRequest {
   name: string;

@@ -1,50 +1,49 @@
 /** The API on the network: one set of services behind the local socket, behind the TLS port, and behind other doors such as REST. */
-import { MIGRATION_METHOD } from "../agent/migration/wire.ts";
+import { MIGRATION_METHOD } from "../agent/migration/protocol.ts";
 import { asRoostError, denied, type RoostError } from "../base/errors.ts";
-import { formatGrants, hasRole } from "../model/access/rights.ts";
+import { formatGrants, hasRole } from "../model/access/rbac.ts";
 import { serviceDefinition } from "../base/rpc/rpc.ts";
 import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
 import { beginResponse, type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
 import type { GrpcServer, Method } from "../base/rpc/grpc-server.ts";
 import { splitHostPort } from "../base/host-port.ts";
-import { createServer, serve } from "../base/rpc/rpc-serve.ts";
-import type { Adapter } from "../base/rpc/rpc-serve.ts";
-import { CALLER_QUOTA } from "../base/rpc/shares.ts";
-import { requestFingerprint } from "./asked.ts";
+import { createServer, serve } from "../base/rpc/serve.ts";
+import type { Adapter } from "../base/rpc/serve.ts";
+import { CALLER_QUOTA } from "../base/rpc/caller-memory-quota.ts";
+import { requestFingerprint } from "./request-fingerprint.ts";
 import type { View } from "../model/view.ts";
-import { authorize, isPublicMethod, requirePlainText } from "./auth.ts";
+import { authorize, isPublicMethod, requirePlainText } from "./auth/authorize.ts";
 import type { CallContext, ServerContext } from "./context.ts";
-import { auditDenial, withAudit } from "./audit-notes.ts";
+import { auditDenial, withAudit } from "./auth/audit-notes.ts";
 import { createDryRunService, withDryRunField } from "./dry-run.ts";
-import { actorName, type Identity, authenticate, localRootIdentity } from "./identity.ts";
+import { actorName, type Identity, authenticate, localRootIdentity } from "./auth/authenticate.ts";
 import { measureCall } from "./latency.ts";
 import { findMethodRule } from "./methods.ts";
-import { alertService } from "./services/alert.ts";
-import { auditService } from "./services/audit.ts";
-import { benchService } from "./services/bench.ts";
-import { clusterService } from "./services/cluster.ts";
-import { consoleService } from "./services/console.ts";
-import { guestService } from "./services/guest.ts";
-import { doctorService } from "./services/doctor.ts";
-import { limitService } from "./services/limit.ts";
-import { imageService } from "./services/image.ts";
-import { haService } from "./services/ha.ts";
-import { nodeService } from "./services/node.ts";
-import { policyService } from "./services/policy.ts";
-import { poolService } from "./services/pool.ts";
-import { schedulerService } from "./services/scheduler.ts";
-import { subscriptionService } from "./services/subscription.ts";
-import { taskService } from "./services/task.ts";
-import { usageService } from "./services/usage.ts";
-import { userService } from "./services/user.ts";
+import { alertService } from "./services/cluster/alert.ts";
+import { auditService } from "./services/ha/run-audit.ts";
+import { benchService } from "./services/cluster/bench.ts";
+import { clusterService } from "./services/cluster/cluster.ts";
+import { consoleService } from "./services/vm/console.ts";
+import { guestService } from "./services/vm/guest-agent.ts";
+import { doctorService } from "./services/cluster/doctor.ts";
+import { limitService, taskService } from "./services/task.ts";
+import { imageService } from "./services/storage/image.ts";
+import { haService } from "./services/ha/ha.ts";
+import { nodeService } from "./services/node/node.ts";
+import { policyService } from "./services/placement/policy.ts";
+import { poolService } from "./services/storage/pool.ts";
+import { schedulerService } from "./services/placement/scheduler.ts";
+import { subscriptionService } from "./services/cluster/subscription.ts";
+import { usageService } from "./services/cluster/usage.ts";
+import { userService } from "./services/access/user.ts";
 import { resourceService } from "./resources.ts";
-import { vmService } from "./services/vm.ts";
+import { vmService } from "./services/vm/vm.ts";
 import { networkService } from "./services/network.ts";
-import { volumeService } from "./services/volume.ts";
-import { Health, serveHealth, serveReflection } from "./standard.ts";
-import { toGrpcStatus } from "./status.ts";
-import { UserConcurrencyLimiter } from "./turns.ts";
-import { scopeStore } from "./vdc-scope.ts";
+import { volumeService } from "./services/storage/volume.ts";
+import { Health, serveHealth, serveReflection } from "./health-reflection.ts";
+import { toGrpcStatus } from "./grpc-status.ts";
+import { UserConcurrencyLimiter } from "./auth/user-concurrency.ts";
+import { scopeStore } from "./auth/vdc-scope.ts";
 
 export interface ApiOptions {
   /** Path of the local socket, mode 0600: whoever can open it is an admin. null for none. */
@@ -263,7 +262,7 @@ function isMemberAddress({ nodes }: View, address: string): boolean {
   return [...nodes.values()].some(({ state, apiAddress }) => state !== "removed" && splitHostPort(apiAddress).host === address);
 }
 
-/** Whose share a connection takes (shares.ts). Voters call for all users, so they have no limit. What was revoked or removed is a stranger's. */
+/** Whose share a connection takes (caller-memory-quota.ts). Voters call for all users, so they have no limit. What was revoked or removed is a stranger's. */
 function quotaKey({ store }: ServerContext, info: CallInfo, identify: (info: CallInfo) => Identity): string | null | undefined {
   try {
     const identity = identify(info);

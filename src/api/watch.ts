@@ -1,5 +1,5 @@
 /** Follows the store for a stream: the newest view of an object, or every event. Each needs only limited memory. */
-import { Notifier } from "../base/bell.ts";
+import { Notifier } from "../base/async/notifier.ts";
 import type { Change, Store } from "../cluster/store.ts";
 import type { View } from "../model/view.ts";
 import type { Event } from "../state/outcome.ts";

@@ -1,6 +1,6 @@
 /**
  * The one error class, with a fault that has a kind. The kind alone decides the gRPC status
- * (src/api/status.ts) and whether a retry makes sense. So callers never parse texts.
+ * (src/api/grpc-status.ts) and whether a retry makes sense. So callers never parse texts.
  */
 export type ErrorInfo =
   | { kind: "invalid"; violations: Violation[] }
@@ -115,4 +115,16 @@ export function nullIfMissing<T>(operation: Promise<T>): Promise<T | null> {
     if (error.code === "ENOENT") return null;
     throw error;
   });
+}
+
+/** For bugs only. A broken invariant stops the process, because going on could break a promise made to other nodes. */
+export function assert(condition: unknown, message: string): asserts condition {
+  if (!condition) throw new AssertionError(message);
+}
+
+export class AssertionError extends Error {
+  constructor(message: string) {
+    super(`assertion failed: ${message}`);
+    this.name = "AssertionError";
+  }
 }

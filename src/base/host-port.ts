@@ -1,4 +1,4 @@
-/** Parses `host:port` and `[IPv6]:port`. It is pure, because appliers use it. */
+/** Parses, formats and validates `host:port` addresses. It is pure, because appliers use it. */
 
 const VALID_HOST = /^(?:\[[\da-f:.]{2,45}(?:%[\w.-]{1,15})?\]|\w[\w.-]{0,252}):/i;
 
@@ -12,4 +12,27 @@ export function splitHostPort(text: string): { host: string; port: number | null
 export function parseAddress(text: string): { host: string; port: number } | null {
   const { host, port } = splitHostPort(text);
   return VALID_HOST.test(text) && port !== null && port >= 1 && port <= 65_535 ? { host, port } : null;
+}
+
+export const DEFAULT_API_PORT = 7710;
+
+/** Host and API port of a `listen` or `advertise` text. Peers use port + 1. */
+export function splitListen(text: string): { host: string; port: number } {
+  const { host, port } = splitHostPort(text);
+  return { host, port: port ?? DEFAULT_API_PORT };
+}
+
+/** The port of REST and the web page. Browsers would be asked for a certificate at the API's own port, and the one after it is for peers. */
+export function webPort(apiPort: number): number {
+  return apiPort + 2;
+}
+
+/** Makes `host:port`, with brackets around an IPv6 address. */
+export function joinHostPort(host: string, port: number): string {
+  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+/** True if listening there means all addresses of the host. */
+export function isWildcard(host: string): boolean {
+  return host === "0.0.0.0" || host === "::";
 }

@@ -1,6 +1,6 @@
 /** Structured log: one JSON object in each line. Never put secrets into fields (SEC-5). */
-import { formatJournalLine } from "./log-line.ts";
-import { sanitize, sanitizeJson } from "./plain-text.ts";
+import { formatJournalLine } from "./log-format.ts";
+import { sanitize, sanitizeJson } from "./text/sanitize.ts";
 
 export type LogLevel = "debug" | "info" | "warn" | "error";
 export type LogFields = Record<string, string | number | boolean | null | undefined>;

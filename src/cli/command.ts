@@ -1,8 +1,8 @@
 /** Commander's `Command`, extended with actions that call the cluster. */
 import { Command } from "commander";
 import type { Io } from "./io.ts";
-import { type Format, parseFormat } from "./output.ts";
-import { type GlobalOptions, type Session, withSession } from "./session.ts";
+import { type Format, parseFormat } from "./output/format.ts";
+import { type GlobalOptions, type Session, withSession } from "./client/session.ts";
 
 export class RoostCommand extends Command {
   readonly #io: Io;

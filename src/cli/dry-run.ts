@@ -4,15 +4,15 @@
  */
 import { type Command, Option } from "commander";
 import { asRoostError, precondition } from "../base/errors.ts";
-import { sanitize } from "../base/plain-text.ts";
+import { sanitize } from "../base/text/sanitize.ts";
 import { isReadMethod } from "../base/rpc/read-methods.ts";
-import type { RpcClient } from "../base/rpc/rpc-client.ts";
-import type { DryRunResult } from "../base/dry-run-result.ts";
+import type { RpcClient } from "../base/rpc/client.ts";
+import type { DryRunResult } from "../base/rpc/dry-run-result.ts";
 import { EXIT, Exit } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
 import type { ActiveDryRun, Io } from "./io.ts";
-import { isHumanFormat, parseFormat, printValue } from "./output.ts";
-import type { GlobalOptions } from "./session.ts";
+import { isHumanFormat, parseFormat, printValue } from "./output/format.ts";
+import type { GlobalOptions } from "./client/session.ts";
 
 /** Commands that change nothing, by their last word or their full name. */
 const READ_ONLY: ReadonlySet<string> = new Set([

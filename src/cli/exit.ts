@@ -1,7 +1,6 @@
 /** Exit codes (docs/cli-json.md), and how errors are printed. */
-import { asRoostError, describeError } from "../base/errors.ts";
-import type { ErrorInfo, RoostError } from "../base/errors.ts";
-import { sanitizeLines } from "../base/plain-text.ts";
+import { asRoostError, describeError, type ErrorInfo, type RoostError } from "../base/errors.ts";
+import { sanitizeLines } from "../base/text/sanitize.ts";
 import { colorize } from "./io.ts";
 import type { Io } from "./io.ts";
 

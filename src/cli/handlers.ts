@@ -1,6 +1,6 @@
 /** Functions of higher layers that the command line calls. src/main.ts provides them, and they are loaded only when they are called. */
-import type { ConfigKey } from "../base/config.ts";
-import type { ReaddressReport, RecoverOptions, RecoverReport, RejoinReport, RestoreReport } from "../base/offline-reports.ts";
+import type { ConfigKey } from "../model/node/config.ts";
+import type { ReaddressReport, RecoverOptions, RecoverReport, RejoinReport, RestoreReport } from "../model/cluster/offline-reports.ts";
 
 /** Flags as the user wrote them. The daemon combines them with the environment and the config file (resolveConfig). */
 export interface DaemonOptions {

@@ -80,7 +80,7 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
   boot-order: [cdrom, vda]     # what the firmware tries first; default: the disks, then the CDs
   clock: local                 # the guest's hardware clock shows local time, as Windows expects; default: utc
   firmware: uefi-secure        # bios, uefi, or uefi with secure boot (docs/firmware.md); default: bios
-  machine-type: pc-q35-7.2     # or latest; default: the VM keeps the one it last ran with (docs/change.md)
+  machine-type: pc-q35-7.2     # or latest; default: the VM keeps the one it last ran with (docs/updating-vms.md)
   sockets: 1                   # CPU sockets; must divide cpus. Default: 1
   tpm: true                    # a TPM 2.0, as Windows 11 asks for
   os: windows                  # the guest gets what Windows expects of a hypervisor; default: other

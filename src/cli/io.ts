@@ -1,4 +1,4 @@
-import type { RpcClient } from "../base/rpc/rpc-client.ts";
+import type { RpcClient } from "../base/rpc/client.ts";
 
 export interface NewFile {
   write: (bytes: Uint8Array) => Promise<void>;

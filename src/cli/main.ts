@@ -4,15 +4,14 @@ import { mkdir, readdir, readFile, realpath, rename, writeFile } from "node:fs/p
 import { homedir } from "node:os";
 import { dirname } from "node:path";
 import { newRequestId } from "../base/ids.ts";
-import { runInteractive } from "../base/process/on-terminal.ts";
-import { selfCommand } from "../base/process/own-program.ts";
-import { openDraft } from "./editor.ts";
+import { runInteractive } from "../base/process/interactive.ts";
+import { selfCommand } from "../base/process/self.ts";
+import { openDraft } from "./input/editor.ts";
 import type { Handlers } from "./handlers.ts";
-import { escapeControl } from "./harmless.ts";
+import { escapeControl } from "./output/escape-control.ts";
 import type { Io } from "./io.ts";
-import { createFile } from "./new-file.ts";
-import { rawIo } from "./raw-io.ts";
-import { promptLine, promptSecret } from "./typed-input.ts";
+import { createFile, rawIo } from "./process-io.ts";
+import { promptLine, promptSecret } from "./input/prompt.ts";
 import { runProgram } from "./program.ts";
 
 /** Runs `roost ARGV`, and returns the exit code. If a client command is interrupted, it is 130. Daemons handle interrupts themselves. */

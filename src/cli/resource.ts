@@ -1,17 +1,17 @@
 /** The commands that every declared resource kind gets: list, show, create, set and delete (src/model/resource.ts). */
 import { Option } from "commander";
 import { invalid, RoostError } from "../base/errors.ts";
-import { fetchAllPages } from "../base/pages.ts";
+import { fetchAllPages } from "../base/pagination.ts";
 import { findViolatedField, listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import { apiNames, capitalize, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
 import type { RoostCommand } from "./command.ts";
-import { readInput, getViolations } from "./commands/vm-create.ts";
-import { confirm, YES } from "./confirm.ts";
+import { readInput, getViolations } from "./commands/vm/create.ts";
+import { confirm, YES } from "./input/confirm.ts";
 import { type Io, colorize } from "./io.ts";
-import { formatTime } from "./moment.ts";
-import { type Column, isHumanFormat, printValue } from "./output.ts";
-import { forEachItem, findAll, type Session, showEach, withSession } from "./session.ts";
-import { formatFields } from "./table.ts";
+import { formatTime } from "./output/time.ts";
+import { type Column, isHumanFormat, printValue } from "./output/format.ts";
+import { forEachItem, findAll, type Session, showEach, withSession } from "./client/session.ts";
+import { formatFields } from "./output/table.ts";
 
 export interface WriteResult {
   resource: ResourceMessage;

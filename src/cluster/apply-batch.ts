@@ -1,13 +1,13 @@
 /** Applies the committed entries of one batch to the state, in order. */
-import { assert } from "../base/assert.ts";
+import { assert } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { apply, applyMembership, applyNoOp } from "../state/apply.ts";
 import { decodeEnvelope } from "../state/codec.ts";
 import type { Envelope } from "../state/commands.ts";
 import type { Event, Outcome } from "../state/outcome.ts";
 import type { Position, RowChange, State } from "../state/state.ts";
-import type { CommittedEntry } from "./consensus/protocol.ts";
-import { APPLY_FAILED_MESSAGE } from "./refusals.ts";
+import type { CommittedEntry } from "./consensus/thread/protocol.ts";
+import { APPLY_FAILED_MESSAGE } from "./errors.ts";
 
 export interface AppliedBatch {
   /** Of the last entry. */

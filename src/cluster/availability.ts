@@ -4,8 +4,8 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { RoostError } from "../base/errors.ts";
-import type { Membership } from "../model/membership.ts";
-import { type Node, nodeRemovedError } from "../model/node.ts";
+import type { Membership } from "../model/cluster/membership.ts";
+import { type Node, nodeRemovedError } from "../model/node/node.ts";
 
 /**
  * Callers are refused after this many election times without a leader. An election takes one to two of them after the old leader was

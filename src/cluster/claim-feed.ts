@@ -1,10 +1,10 @@
 /** Finds what the consensus thread must know of the state and has not been told yet: claim sets, settings, peers. */
-import { findClaim } from "../model/claims.ts";
-import { listExcludedNodes } from "../model/node.ts";
+import { findClaim } from "../model/ha/claim.ts";
+import { listExcludedNodes } from "../model/node/node.ts";
 import { defaultSettings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
 import type { Peer } from "../raft/transport/links.ts";
-import type { BeatSettings, ClaimSet } from "./consensus/protocol.ts";
+import type { BeatSettings, ClaimSet } from "./consensus/thread/protocol.ts";
 
 export class ClaimFeed {
   readonly #sent = new Map<string, number>();

@@ -3,8 +3,8 @@
  * goes together.
  */
 import type { Clock } from "../base/clock.ts";
-import type { ToConsensus } from "./consensus/protocol.ts";
-import { splitProposals } from "./portions.ts";
+import type { ToConsensus } from "./consensus/thread/protocol.ts";
+import { splitProposals } from "./pending-proposals.ts";
 
 /** The consensus thread hears of applied batches with the next proposals, or after this time. */
 const APPLIED_DELAY_MS = 20;

@@ -1,10 +1,10 @@
 /**
  * Decides who should vote (RAFT-1): a pure function from nodes, zones and Raft's membership to the next step. The number of voters is odd,
- * because two voters stop when either of them dies. All other nodes are followers and no peers. docs/design/006-who-follows.md.
+ * because two voters stop when either of them dies. All other nodes are followers and no peers. docs/design/006-voters-and-followers.md.
  */
-import type { Membership } from "../model/membership.ts";
-import type { Node } from "../model/node.ts";
-import type { MembershipChange } from "./consensus/protocol.ts";
+import type { Membership } from "../model/cluster/membership.ts";
+import type { Node } from "../model/node/node.ts";
+import type { MembershipChange } from "./consensus/thread/protocol.ts";
 
 export interface MembershipInput {
   nodes: readonly Pick<Node, "peerId" | "state" | "role" | "zone" | "witness" | "nonVoter" | "removing">[];

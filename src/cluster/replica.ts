@@ -2,17 +2,16 @@
  * The main thread's half of replication: applies the entries that the consensus thread hands out, answers proposals and reads, and tells
  * listeners what changed. Implements the Store that all upper layers use.
  */
-import { assert } from "../base/assert.ts";
+import { assert, RoostError } from "../base/errors.ts";
 import type { Clock } from "../base/clock.ts";
-import { RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { View } from "../model/view.ts";
 import { decodeCheckpointHeader } from "../state/codec.ts";
 import type { Command, Envelope } from "../state/commands.ts";
 import type { CommandResult, Event } from "../state/outcome.ts";
-import { checkCommandLevel } from "../state/levels.ts";
-import { findCachedOutcome, nodeIdSuffix, checkRequestAge } from "../state/requests.ts";
-import { authorizeProposal } from "../state/rights.ts";
+import { checkCommandLevel } from "../state/feature-levels.ts";
+import { findCachedOutcome, nodeIdSuffix, checkRequestAge } from "../state/requests/deduplication.ts";
+import { authorizeProposal } from "../state/authorization.ts";
 import { changedObjects, State, type Position } from "../state/state.ts";
 import {
   type AckingStopped,
@@ -24,21 +23,20 @@ import {
   type PeerContact,
   type ToConsensus,
   NO_LEADER_STATUS,
-} from "./consensus/protocol.ts";
-import type { ConsensusPort } from "./consensus/port.ts";
+} from "./consensus/thread/protocol.ts";
+import type { ConsensusPort } from "./consensus/thread/port.ts";
 import { applyBatch } from "./apply-batch.ts";
 import { ClaimFeed } from "./claim-feed.ts";
 import { ConsensusOutbox } from "./consensus-outbox.ts";
-import { PendingProposals } from "./waiting-proposals.ts";
-import { PendingReads } from "./waiting-reads.ts";
+import { PendingProposals } from "./pending-proposals.ts";
+import { PendingReads, PendingRequests } from "./pending-reads.ts";
 import { Availability } from "./availability.ts";
 import { DigestReporter, snapshotTables, type TableSnapshot } from "./persistence/digest.ts";
-import { CheckpointRegistry } from "./persistence/held-checkpoints.ts";
-import { PendingRequests } from "./questions.ts";
-import { replayOutcome, OUTCOME_LOST, REMOVED_MESSAGE, stoppingError, overloadedError } from "./refusals.ts";
+import { CheckpointRegistry } from "./persistence/snapshot.ts";
+import { replayOutcome, OUTCOME_LOST, REMOVED_MESSAGE, stoppingError, overloadedError } from "./errors.ts";
 import type { StateDb } from "./persistence/state-db.ts";
 import type { Change, Leadership, ProposeOptions, Store } from "./store.ts";
-import { loadCheckpointRows } from "./persistence/taking-over.ts";
+import { loadCheckpointRows } from "./persistence/install-checkpoint.ts";
 
 /** Limit of proposals, and of reads, that wait at once. Beyond it callers are refused. */
 const MAX_PENDING = 20_000;

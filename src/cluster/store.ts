@@ -1,6 +1,6 @@
 /**
  * The replicated state as all upper layers see it: a view to read, commands to propose, changes to follow. The real one is
- * src/cluster/replica.ts; tests use test/support/memory-store.ts, which applies at once.
+ * src/cluster/replica.ts; tests use test/support/cluster/memory-store.ts, which applies at once.
  */
 import type { Command } from "../state/commands.ts";
 import type { CommandResult, Event } from "../state/outcome.ts";
@@ -32,7 +32,7 @@ export interface Store {
 
 export interface ProposeOptions {
   actor: string;
-  /** In a form of src/state/requests.ts. Absent: a new one is made. */
+  /** In a form of src/state/requests/deduplication.ts. Absent: a new one is made. */
   requestId?: string;
   /** Given with a caller's own request id: a hash of who asked and of all that was asked (SEC-7). */
   asked?: string;

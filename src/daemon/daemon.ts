@@ -5,24 +5,24 @@
 import { mkdir } from "node:fs/promises";
 import { openBootClock } from "../agent/keeper/boot-clock.ts";
 import { systemClock } from "../base/clock.ts";
-import type { NodeConfig } from "../base/config.ts";
+import type { NodeConfig } from "../model/node/config.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { updateIdentity, type Identity } from "../cluster/joining/identity.ts";
-import { NodeCertificate } from "../cluster/joining/own-certificate.ts";
-import { getBootIds } from "../model/outage.ts";
-import { setDataDirPermissions } from "./data-folder.ts";
-import { handleStopSignal, stopOnRemoval, stopOnClusterShutdown } from "./ending.ts";
-import { syncIdentity } from "./own-row.ts";
+import { NodeCertificate } from "../cluster/certificates/node-certificate.ts";
+import { getBootIds } from "../model/cluster/shutdown.ts";
+import { setDataDirPermissions } from "./host/data-directory.ts";
+import { handleStopSignal, stopOnRemoval, stopOnClusterShutdown } from "./exit-triggers.ts";
+import { syncIdentity } from "./identity-sync.ts";
 import { startAlerts } from "./parts/alerts.ts";
 import { openAgent } from "./parts/agent.ts";
 import { serveApi } from "./parts/api.ts";
 import { startCertificateRenewal } from "./parts/certificate.ts";
 import { openConsensus } from "./parts/consensus.ts";
-import { startStateBackups } from "./parts/backups.ts";
+import { startStateBackups } from "./parts/state-backups.ts";
 import type { PartContext } from "./parts/context.ts";
 import { startFencing } from "./parts/fencing.ts";
-import { startGuests } from "./parts/guests.ts";
+import { startGuests } from "./parts/guest-agents.ts";
 import { openHypervisor } from "./parts/hypervisor.ts";
 import { startKeeper } from "./parts/keeper.ts";
 import { startLeaderServices } from "./parts/leader.ts";
@@ -30,10 +30,10 @@ import { startNetworks } from "./parts/networks.ts";
 import { maintainNodeKey, openVault, purgeClearText } from "./parts/secrets.ts";
 import { maintainSerialLogs, openSerialLogs } from "./parts/serial-logs.ts";
 import { loadState } from "./parts/state.ts";
-import { Lifecycle } from "./parts/stopping.ts";
+import { Lifecycle } from "./parts/shutdown.ts";
 import { startUsageMeter } from "./parts/usage.ts";
-import { startLogRotation } from "./service/own-logs.ts";
-import { recordAgent } from "./running.ts";
+import { startLogRotation } from "./service/logs.ts";
+import { recordAgent } from "./startup/pid-file.ts";
 
 export interface DaemonEffects {
   log: Logger;
@@ -49,7 +49,7 @@ export interface Daemon {
   /** Resolves when the daemon was stopped by a call. */
   stopped: Promise<void>;
   stop(): Promise<void>;
-  /** The same as `stop`, for a signal. First it does what its VMs need (ending.ts). */
+  /** The same as `stop`, for a signal. First it does what its VMs need (exit-triggers.ts). */
   stopOnSignal(): Promise<void>;
   /** The agent has time now, so the consensus thread collects its garbage. */
   collectGarbage(): void;

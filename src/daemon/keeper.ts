@@ -2,11 +2,10 @@
 import { setFlagsFromString } from "node:v8";
 import { parseGuardian } from "../agent/keeper/guardian.ts";
 import { runKeeper } from "../agent/keeper/main.ts";
-import { setProcessName } from "../base/process/name.ts";
+import { createProcessLogger, setProcessName } from "../base/process/self.ts";
 import { raiseThreadPriority } from "../base/process/priority.ts";
-import { collectGarbage } from "../base/process/collect.ts";
+import { collectGarbage } from "../base/process/gc.ts";
 import { asRoostError, invalid } from "../base/errors.ts";
-import { createProcessLogger } from "../base/process/own-log.ts";
 
 const KILL_LEAD_MS = 500;
 

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { XMLParser } from "fast-xml-parser";
 import { RoostError, type Violation } from "../base/errors.ts";
 import { type RunResult, type RunOptions, runProgram } from "../base/process/run.ts";
-import { suggest } from "../base/suggest.ts";
+import { suggest } from "../base/text/suggest.ts";
 import type { PowerFence, PowerState } from "./driver.ts";
 
 /** Exit codes of `status` and `monitor` (fence-agents' lib/fencing.py: 0 on, 1 failed, 2 off). */

@@ -956,7 +956,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Vm.unpinnedReason": "Why it runs without the pinning it asked for; empty if it does not.",
   "Vm.waitingFor": "What it waits for, and until when; empty if for nothing.",
   "VmAddress.source": "One of: lease, confirmed, guest. `lease`: roost assigned it. `confirmed`: the guest also reports it. `guest`: only the guest reports\nit, and it may lie.",
-  "VmDefinition": "Driver-neutral definition (VM-1). People write it in YAML with the same fields (src/base/definition.ts), in this order.",
+  "VmDefinition": "Driver-neutral definition (VM-1). People write it in YAML with the same fields (src/model/vm/definition-format.ts), in this order.",
   "VmDefinition.arch": "As in `uname -m`. One of: x86_64, aarch64, riscv64, ppc64le, s390x, or empty. The default is that of the answering node.",
   "VmDefinition.bootOrder": "What the firmware tries first: targets of disks, or cdrom for all CDs. The other disks follow, and then the other CDs.",
   "VmDefinition.clock": "What the guest's hardware clock shows. One of: utc, local, or empty. The default is utc; Windows expects local.",

@@ -1,16 +1,16 @@
 /**
  * Carries out the fencing attempts that the leader assigned to this node; runs on every node. It first reads the state linearizably, to be sure
  * that a majority still wants the attempt. Then it switches the devices off, checks that they are off, and reports. The report becomes a proof only
- * where it is applied (src/state/appliers/fencing.ts).
+ * where it is applied (src/state/node/fencing.ts).
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Store } from "../cluster/store.ts";
 import { type PowerFence, type PowerOffProof, powerOff } from "../fencing/driver.ts";
-import type { FenceDevice, Fencing } from "../model/fencing.ts";
+import type { FenceDevice, Fencing } from "../model/ha/fencing.ts";
 import type { View } from "../model/view.ts";
-import { nodeIdSuffix, nodeRequestId } from "../state/requests.ts";
+import { nodeIdSuffix, nodeRequestId } from "../state/requests/deduplication.ts";
 import type { Command } from "../state/commands.ts";
 
 const READ_TIMEOUT_MS = 3_000;

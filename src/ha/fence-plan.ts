@@ -2,12 +2,12 @@
  * Decides which silent nodes are switched off, and which node does it (HA-4). Pure: the state and the leader's monotonic times are passed in. Each
  * decision becomes a command, so a majority knows of it before anything is switched off.
  */
-import { checkExpirable } from "../model/proof.ts";
-import { formatList } from "../base/some-of.ts";
-import { findClaim } from "../model/claims.ts";
-import { type FenceAttempt, type Fencing, findOpenAttempt } from "../model/fencing.ts";
-import { isResponsive } from "../model/node.ts";
-import type { Node } from "../model/node.ts";
+import { checkExpirable } from "../model/ha/proof.ts";
+import { formatList } from "../base/text/format-list.ts";
+import { findClaim } from "../model/ha/claim.ts";
+import { type FenceAttempt, type Fencing, findOpenAttempt } from "../model/ha/fencing.ts";
+import { isResponsive } from "../model/node/node.ts";
+import type { Node } from "../model/node/node.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
 

@@ -4,7 +4,7 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import type { FenceAttempt } from "../model/fencing.ts";
+import type { FenceAttempt } from "../model/ha/fencing.ts";
 import type { Command } from "../state/commands.ts";
 import { type FenceDecision, planFencing } from "./fence-plan.ts";
 import type { HeartbeatSource } from "./supervisor.ts";

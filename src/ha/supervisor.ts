@@ -3,13 +3,13 @@ import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Leadership, Store } from "../cluster/store.ts";
-import type { Cluster } from "../model/cluster.ts";
-import { findClaim } from "../model/claims.ts";
+import type { Cluster } from "../model/cluster/cluster.ts";
+import { findClaim } from "../model/ha/claim.ts";
 import type { View } from "../model/view.ts";
-import { nodeIdSuffix, nodeRequestId } from "../state/requests.ts";
-import { ExclusionTracker } from "./accounted.ts";
-import { detectFailures, nextCheckMs, expiryWait } from "./detector.ts";
-import type { Decision, DetectorInput, NodeBeat } from "./detector.ts";
+import { nodeIdSuffix, nodeRequestId } from "../state/requests/deduplication.ts";
+import { ExclusionTracker } from "./excluded-nodes.ts";
+import { detectFailures, nextCheckMs, expiryWait } from "./failure-detector.ts";
+import type { Decision, DetectorInput, NodeBeat } from "./failure-detector.ts";
 import type { Command } from "../state/commands.ts";
 
 /** What the supervisor reads from the consensus thread, and asks of it. All times are Clock.monotonicMs. */

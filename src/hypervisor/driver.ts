@@ -10,17 +10,17 @@
  */
 import type { Duplex } from "node:stream";
 import type { Clock } from "../base/clock.ts";
-import type { NodeConfig } from "../base/config.ts";
+import type { NodeConfig } from "../model/node/config.ts";
 import type { Logger } from "../base/log.ts";
-import type { MachineLayout } from "../model/machine.ts";
-import type { CpuTopology, NotReadyReason } from "../model/node.ts";
-import type { DiskAddress } from "../model/storage/address.ts";
-import type { DiskIoError } from "../model/storage/disk-trouble.ts";
-import type { Counters } from "../model/usage.ts";
-import type { CpuDefinition, Firmware } from "../model/vm.ts";
-import type { DetachedDisk } from "../model/storage/detached.ts";
+import type { MachineLayout } from "../model/vm/machine-layout.ts";
+import type { CpuTopology, NotReadyReason } from "../model/node/node.ts";
+import type { DiskAddress } from "../model/storage/disk.ts";
+import type { DiskIoError } from "../model/storage/io-errors.ts";
+import type { Counters } from "../model/health/usage.ts";
+import type { CpuDefinition, Firmware } from "../model/vm/vm.ts";
+import type { DetachedDisk } from "../model/storage/detached-disks.ts";
 import type { GuestAgents } from "./guest-agents.ts";
-import type { ProbeResult } from "./libvirt/probe.ts";
+import type { ProbeResult } from "./libvirt/kvm-probe.ts";
 
 export interface DriverContext {
   config: NodeConfig;
@@ -356,7 +356,7 @@ export interface DomainStatus extends DomainRef {
   name: string;
   state: DomainState;
   /**
-   * Of a paused one: a migration stopped its CPUs, or a keeper did (freeze.ts), or a disk that failed, not somebody who wants them to stand still.
+   * Of a paused one: a migration stopped its CPUs, or a keeper did (src/hypervisor/process/freeze.ts), or a disk that failed, not somebody who wants them to stand still.
    * `signal`, of one that runs as far as the hypervisor knows: somebody sent its process SIGSTOP.
    */
   stoppedBy?: "migration" | "freeze" | "signal" | DiskIoError;
@@ -394,7 +394,7 @@ export type DriverAction =
   | "reset"
   | "pause"
   | "resume"
-  /** For the keeper, by `freeze.ts`. */
+  /** For the keeper, by `src/hypervisor/process/freeze.ts`. */
   | "freeze"
   | "suspend"
   | "snapshot"

@@ -1,12 +1,12 @@
 /** The table of compute drivers. Code outside this directory reads a driver's properties here, and never compares its name. */
 import { cpus, totalmem } from "node:os";
 import { join } from "node:path";
-import { parseMemoryOption, type NodeConfig } from "../base/config.ts";
+import { parseMemoryOption, type NodeConfig } from "../model/node/config.ts";
 import { RoostError } from "../base/errors.ts";
 import type { Driver, DriverContext } from "./driver.ts";
 import { checkLibvirtHost, openLibvirt } from "./libvirt/setup.ts";
-import { FileDomainStore } from "./simulated-files.ts";
-import { SimulatedDriver } from "./simulated.ts";
+import { FileDomainStore } from "./simulated/file-store.ts";
+import { SimulatedDriver } from "./simulated/driver.ts";
 
 interface DriverEntry {
   /** The hypervisor need not answer yet, because the agent waits for it. */
@@ -19,7 +19,7 @@ interface DriverEntry {
   hasGuestAgents: boolean;
 }
 
-/** A new driver needs an entry here, and its name in the `driver` option (src/base/config.ts). */
+/** A new driver needs an entry here, and its name in the `driver` option (src/model/node/config.ts). */
 const DRIVERS: Readonly<Record<string, DriverEntry>> = {
   libvirt: { open: openLibvirt, checkHost: checkLibvirtHost, runsOnHost: true, hasGuestAgents: true },
   simulated: { open: openSimulated, runsOnHost: false, hasGuestAgents: false },

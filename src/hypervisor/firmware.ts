@@ -1,6 +1,6 @@
 /** The UEFI firmware for VMs, from Debian's package `ovmf`. */
 import { existsSync } from "node:fs";
-import type { Firmware } from "../model/vm.ts";
+import type { Firmware } from "../model/vm/vm.ts";
 
 /** `code`: the program, which all VMs share. `settings`: what each VM's own settings are copied from. With secure boot they have Microsoft's keys. */
 export const FIRMWARE_FILES: Readonly<Record<Firmware, { code: string; settings: string }>> = {

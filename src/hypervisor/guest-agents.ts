@@ -3,7 +3,7 @@
  * delays another operation of the hypervisor. The caller makes one call at a time for each domain.
  */
 import { RoostError } from "../base/errors.ts";
-import type { GuestAddress } from "../model/guest.ts";
+import type { GuestAddress } from "../model/vm/guest-agent.ts";
 
 /** The same as the driver's `DomainRef`. */
 interface Ref {

@@ -1,7 +1,7 @@
 /** The fields of a resource as people write them: in a manifest, as a command-line flag, or in a form. */
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
-import { parseKeyValue } from "../base/pair.ts";
-import * as shape from "../base/shape.ts";
+import { parseKeyValue } from "../base/text/option-values.ts";
+import * as shape from "../base/text/input-shape.ts";
 import { formatDurationExact, parseDuration } from "../base/units.ts";
 
 export interface Field {

@@ -7,9 +7,9 @@
  */
 import type { Violation } from "../base/errors.ts";
 import type { Schema } from "../base/schema.ts";
-import type { Role } from "./access/rights.ts";
-import { isValidName, NAME_RULE } from "./definition.ts";
-import type { Secret } from "./keyring.ts";
+import type { Role } from "./access/rbac.ts";
+import { isValidName, NAME_RULE } from "./vm/validate.ts";
+import type { Secret } from "./cluster/keyring.ts";
 import type { Field } from "./resource-fields.ts";
 import type { View } from "./view.ts";
 

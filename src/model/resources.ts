@@ -1,5 +1,5 @@
 /** Every declared resource kind. To add one, see docs/checklists/new-resource.md. */
-import type { Secret } from "./keyring.ts";
+import type { Secret } from "./cluster/keyring.ts";
 import { listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
 import { FIREWALL } from "./resources/firewall.ts";
 import { NETWORK } from "./resources/network.ts";

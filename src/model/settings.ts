@@ -1,9 +1,9 @@
-import { LEVEL_5 } from "./feature-level.ts";
-import { parseKeyLines } from "../base/key-lines.ts";
+import { LEVEL_5 } from "./cluster/feature-level.ts";
+import { parseKeyLines } from "../base/crypto/authorized-keys.ts";
 import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
 import { checkRank, formatExpressionError } from "./expression/check.ts";
-import { validateSshKeys } from "./guest-context.ts";
+import { validateSshKeys } from "./vm/cloud-init.ts";
 import { parseFirewallRule, splitRules } from "./network/firewall.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */

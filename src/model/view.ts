@@ -1,23 +1,23 @@
 /** The read-only state at one index. Schedulers, detectors and services read it. Rows are never changed in place. */
-import type { Provider } from "./access/provider.ts";
+import type { Provider } from "./access/identity-provider.ts";
 import type { AuditRow } from "./access/audit.ts";
 import type { RevokedSession, User } from "./access/user.ts";
-import type { Alert } from "./alert.ts";
-import type { StateBackupStatus } from "./backup.ts";
-import type { BenchRow } from "./bench.ts";
+import type { Alert } from "./health/alert.ts";
+import type { StateBackupStatus } from "./cluster/state-backup.ts";
+import type { BenchRow } from "./cluster/bench.ts";
 import type { Usage } from "./placement/capacity.ts";
-import type { Cluster, JoinToken } from "./cluster.ts";
-import type { DigestRow } from "./digest.ts";
-import type { Fencing } from "./fencing.ts";
-import type { Lease } from "./network/lease.ts";
-import type { Node } from "./node.ts";
+import type { Cluster, JoinToken } from "./cluster/cluster.ts";
+import type { DigestRow } from "./cluster/digest.ts";
+import type { Fencing } from "./ha/fencing.ts";
+import type { Lease } from "./network/network.ts";
+import type { Node } from "./node/node.ts";
 import type { ZoneRole } from "./placement/policy.ts";
 import { type ResourceRows, RESOURCES, type ResourceTable } from "./resources.ts";
 import type { TrashedVm } from "./storage/trash.ts";
 import type { Volume } from "./storage/volume.ts";
 import type { Task } from "./task/task.ts";
-import { ZERO_USAGE, type VdcUsage } from "./vdc.ts";
-import type { Vm } from "./vm.ts";
+import { ZERO_USAGE, type VdcUsage } from "./access/vdc.ts";
+import type { Vm } from "./vm/vm.ts";
 
 /** The tables of the declared resource kinds, by `resourceKey`. */
 type ResourceTables = { readonly [Table in ResourceTable]: ReadonlyMap<string, ResourceRows[Table]> };
@@ -69,10 +69,10 @@ export interface View extends ResourceTables {
   readonly tasks: ReadonlyMap<string, Task>;
   /**
    * Index: ids of the unfinished tasks of an object (VM, volume), in order of their numbers. Only the first may send jobs. A VM's background tasks
-   * are listed under `backgroundQueue` (src/model/task/task-turn.ts).
+   * are listed under `backgroundQueue` (src/model/task/conflicts.ts).
    */
   readonly tasksByObject: ReadonlyMap<string, readonly string[]>;
-  /** Index: ids of the unfinished tasks that use a thing besides their own object, by `useKey` (src/model/task/task-turn.ts). */
+  /** Index: ids of the unfinished tasks that use a thing besides their own object, by `useKey` (src/model/task/conflicts.ts). */
   readonly tasksByUse: ReadonlyMap<string, ReadonlySet<string>>;
   /** Index: ids of the tasks that have a job under way on the node, to do or to undo. */
   readonly tasksByNode: ReadonlyMap<string, ReadonlySet<string>>;

@@ -2,10 +2,10 @@
  * One DHCP and DNS server for each network of a node (NET-5): dnsmasq, which answers the VMs of this node from the cluster's leases. It runs on
  * while the agent is restarted. dnsmasq(8) explains the options.
  */
-import { formatIp } from "../model/network/address.ts";
+import { formatIp } from "../model/network/ipv4.ts";
 import { DNS_DOMAIN } from "../model/network/network.ts";
 import type { LocalNetwork } from "./fabric.ts";
-import { interfaceNames } from "./names.ts";
+import { interfaceNames } from "./interface-names.ts";
 
 export interface ServerFiles {
   /** The options; a change needs a new start. */

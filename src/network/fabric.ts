@@ -2,7 +2,7 @@
  * The contract of what makes virtual networks on a node (NET-8). It is told everything that shall be there, compares that with what is there, and
  * changes the difference. So a call may be repeated at any time, and one without networks leaves nothing behind.
  */
-import type { ForwardedPort } from "../model/network/forward.ts";
+import type { ForwardedPort } from "../model/network/port-forward.ts";
 import type { InfrastructureGroup } from "../model/network/infrastructure.ts";
 import type { Lan } from "../model/network/network.ts";
 

@@ -2,8 +2,8 @@
  * Firewalls of the host that would drop what nodes and VMs send to it. Opening ports is the operator's decision, so roost only says how.
  * firewalld, ufw and iptables all keep their rules in nftables. So nftables is the only one that is asked.
  */
-import { DEFAULT_API_PORT } from "../base/config.ts";
-import { VXLAN_PORT, WIREGUARD_PORT } from "../model/network/forward.ts";
+import { VXLAN_PORT, WIREGUARD_PORT } from "../model/network/port-forward.ts";
+import { DEFAULT_API_PORT } from "../base/host-port.ts";
 
 export interface BlockingFirewall {
   what: string;

@@ -3,7 +3,7 @@
  * packets of VMs (NET-10). Each may run again at any time. Pure.
  */
 import type { LocalNetwork } from "./fabric.ts";
-import { interfaceNames } from "./names.ts";
+import { interfaceNames } from "./interface-names.ts";
 
 const SYSCTL_DIR = "/proc/sys/net";
 const FORWARDING = `${SYSCTL_DIR}/ipv4/ip_forward`;

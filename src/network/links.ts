@@ -9,10 +9,10 @@
  *
  *     VMs ── bridge ── (VLAN ──) uplink ═ port ── the host's bridge ── LAN
  */
-import { VXLAN_PORT } from "../model/network/forward.ts";
+import { VXLAN_PORT } from "../model/network/port-forward.ts";
 import { type Lan, ipToMac, VXLAN_OVERHEAD_BYTES } from "../model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "./fabric.ts";
-import { bridgeAddress, interfaceNames, isManagedInterface, TUNNEL_INTERFACE, vxlanId } from "./names.ts";
+import { bridgeAddress, interfaceNames, isManagedInterface, TUNNEL_INTERFACE, vxlanId } from "./interface-names.ts";
 
 /** An interface as `ip -json -details address` tells of it; only what is looked at here. */
 export interface Link {

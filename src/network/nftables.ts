@@ -2,10 +2,10 @@
  * The rules of a node's networks as one text for `nft -f`, which takes all of it or nothing (NET-10). Pure.
  * The interface of a VM that is not named here may send nothing: so a NIC is closed until its rules are there.
  */
-import { VXLAN_PORT } from "../model/network/forward.ts";
+import { VXLAN_PORT } from "../model/network/port-forward.ts";
 import { ipToMac } from "../model/network/network.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts } from "./fabric.ts";
-import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "./names.ts";
+import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "./interface-names.ts";
 
 /** Linux asks from here on by default, others from 49152 (RFC 6335). */
 const FIRST_EPHEMERAL_PORT = 32_768;
@@ -31,7 +31,7 @@ const DROP_UNBRIDGED = 'iifname "rg*" meta iifkind { "tun", "veth" } drop';
 
 export const GUARD_TABLE = "bridge roost_guard";
 
-/** One line, for `nft --interactive`. See guard.ts. */
+/** One line, for `nft --interactive`. See flush-guard.ts. */
 export const GUARD_RULES = [
   `add table ${GUARD_TABLE} { flags owner; }`,
   ...[

@@ -1,6 +1,6 @@
 /** Which addresses a host reaches elsewhere than in virtual networks. */
-import { cidrRange, formatIp, type IpRange } from "../model/network/address.ts";
-import { isManagedInterface } from "./names.ts";
+import { cidrRange, formatIp, type IpRange } from "../model/network/ipv4.ts";
+import { isManagedInterface } from "./interface-names.ts";
 
 /** As the kernel tells of IPv4 routes, proc_pid_net(5). Its numbers are in the order of the host's bytes, of which all that roost knows are little-endian. */
 export const ROUTES_PATH = "/proc/net/route";

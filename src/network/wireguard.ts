@@ -3,15 +3,15 @@ import { createPrivateKey, generateKeyPairSync } from "node:crypto";
 import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { type RoostError, precondition } from "../base/errors.ts";
-import { formatIp } from "../model/network/address.ts";
-import { WIREGUARD_PORT } from "../model/network/forward.ts";
+import { formatIp } from "../model/network/ipv4.ts";
+import { WIREGUARD_PORT } from "../model/network/port-forward.ts";
 import { VXLAN_OVERHEAD_BYTES } from "../model/network/network.ts";
 import type { NodeNetworks, Tunnel } from "./fabric.ts";
 import { type Link, tunnelSteps } from "./links.ts";
-import { TUNNEL_INTERFACE } from "./names.ts";
-import { isInstalled } from "./programs.ts";
+import { TUNNEL_INTERFACE } from "./interface-names.ts";
+import { isInstalled } from "./required-programs.ts";
 
-/** 169.254.64.0/19, just below the addresses of DHCP servers (names.ts). */
+/** 169.254.64.0/19, just below the addresses of DHCP servers (interface-names.ts). */
 const TUNNEL_SUBNET = { base: 0xa9_fe_40_00, prefix: 19, size: 8_190 } as const;
 
 type Run = (command: readonly string[], input?: string) => Promise<string>;

@@ -5,12 +5,12 @@
  */
 import { join } from "node:path";
 import { notFound, precondition } from "../base/errors.ts";
-import type { ReaddressReport } from "../base/offline-reports.ts";
+import type { ReaddressReport } from "../model/cluster/offline-reports.ts";
 import { type Addresses, withNewAddress } from "../cluster/joining/addresses.ts";
-import { requireNotCloned } from "../cluster/joining/copied.ts";
+import { requireNotCloned } from "../cluster/joining/clone-detection.ts";
 import { updateIdentity, loadIdentity } from "../cluster/joining/identity.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
-import type { Node } from "../model/node.ts";
+import type { Node } from "../model/node/node.ts";
 
 /** @param options.addresses host or host:port of each node's API, by name */
 export async function readdress(options: { dataDir: string; addresses: ReadonlyMap<string, string> }): Promise<ReaddressReport> {

@@ -7,21 +7,21 @@ import { join } from "node:path";
 import { asRoostError, notFound, precondition, RoostError } from "../base/errors.ts";
 import { newSecret } from "../base/ids.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
-import { createClient } from "../base/rpc/rpc-client.ts";
+import { createClient } from "../base/rpc/client.ts";
 import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
-import { newIdentity } from "../cluster/joining/signing.ts";
-import { identifyNode } from "../base/rpc/shown-certificates.ts";
-import type { RecoverNode, RecoverOptions, RecoverReport } from "../base/offline-reports.ts";
+import { newIdentity } from "../cluster/certificates/signing.ts";
+import { identifyNode } from "../base/rpc/server-certificates.ts";
+import type { RecoverNode, RecoverOptions, RecoverReport } from "../model/cluster/offline-reports.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
-import { nextGeneration } from "../model/cluster.ts";
-import type { Node } from "../model/node.ts";
-import { LevelLog } from "../raft/storage/level.ts";
+import { nextGeneration } from "../model/cluster/cluster.ts";
+import type { Node } from "../model/node/node.ts";
+import { LevelLog } from "../raft/storage/leveldb.ts";
 import { apply, applyNoOp } from "../state/apply.ts";
 import { decodeEnvelope } from "../state/codec.ts";
 import type { RowChange, State } from "../state/state.ts";
-import { type PeerReport, requireRecoverable } from "./survivors.ts";
-import { unlockVault } from "./unlock.ts";
+import { type PeerReport, requireRecoverable } from "./recover-preconditions.ts";
+import { unlockVault } from "./unlock-secrets.ts";
 
 /** How long to wait for other nodes. A slow one may have newer data than this node. */
 const INSPECT_TIMEOUT_MS = 10_000;
@@ -89,7 +89,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
   }
 }
 
-/** Nodes that come back believe only a signature by the CA's key (docs/design/022-proof-of-a-recover.md). */
+/** Nodes that come back believe only a signature by the CA's key (docs/design/022-recovery-proof.md). */
 function missingCaKeyError(name: string): RoostError {
   const reason = `${name} cannot read the cluster's secrets, so it cannot prove to the voters of before that the cluster went on. When a majority of them comes back, it would start VMs that run here by then`;
   const hint =

@@ -6,17 +6,17 @@ import { existsSync } from "node:fs";
 import { rename } from "node:fs/promises";
 import { join } from "node:path";
 import { precondition } from "../base/errors.ts";
-import { syncDir } from "../base/durable-file.ts";
+import { syncDir } from "../base/files/atomic-write.ts";
 import { newSecret } from "../base/ids.ts";
-import { fetchAllPages } from "../base/pages.ts";
-import { formatList } from "../base/some-of.ts";
+import { fetchAllPages } from "../base/pagination.ts";
+import { formatList } from "../base/text/format-list.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
-import { createClient, type RpcClient } from "../base/rpc/rpc-client.ts";
-import type { RejoinReport } from "../base/offline-reports.ts";
+import { createClient, type RpcClient } from "../base/rpc/client.ts";
+import type { RejoinReport } from "../model/cluster/offline-reports.ts";
 import { type Identity, loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
-import { newIdentity } from "../cluster/joining/signing.ts";
+import { newIdentity } from "../cluster/certificates/signing.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
-import { unlockVault } from "./unlock.ts";
+import { unlockVault } from "./unlock-secrets.ts";
 
 const CALL_TIMEOUT_MS = 10_000;
 /** The files that belong to a generation. The state comes last, because a repeated run sees by it that the work is not finished. */

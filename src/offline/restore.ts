@@ -5,19 +5,20 @@
 import { existsSync } from "node:fs";
 import { chmod, mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { type NodeConfig, splitListen } from "../base/config.ts";
+import type { NodeConfig } from "../model/node/config.ts";
 import { asRoostError, notFound, precondition, RoostError } from "../base/errors.ts";
 import { newId, newSecret } from "../base/ids.ts";
-import { formatList } from "../base/some-of.ts";
-import type { RestoreReport } from "../base/offline-reports.ts";
-import { readStateBackup } from "../cluster/persistence/backup.ts";
-import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../cluster/joining/certificates.ts";
-import { resolveNodeAttributes } from "../cluster/joining/found.ts";
+import { formatList } from "../base/text/format-list.ts";
+import type { RestoreReport } from "../model/cluster/offline-reports.ts";
+import { readStateBackup } from "../cluster/persistence/state-backup.ts";
+import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../cluster/certificates/ca.ts";
+import { resolveNodeAttributes } from "../cluster/joining/bootstrap.ts";
 import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
-import { recoveryKeyRequiredError, unlockVault } from "./unlock.ts";
+import { recoveryKeyRequiredError, unlockVault } from "./unlock-secrets.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
-import { nextGeneration } from "../model/cluster.ts";
+import { nextGeneration } from "../model/cluster/cluster.ts";
+import { splitListen } from "../base/host-port.ts";
 
 interface RestoreOptions {
   file: string;

@@ -2,10 +2,10 @@
 import { readFile } from "node:fs/promises";
 import { text as readAll } from "node:stream/consumers";
 import { invalid } from "../base/errors.ts";
-import { type CommandOutput, runSchedulerExplain, runSchedulerPlan, runSchedulerReplay, runWhatIf } from "./planfile-run.ts";
+import { type CommandOutput, runSchedulerExplain, runSchedulerPlan, runSchedulerReplay, runWhatIf } from "./planfile/run.ts";
 import type { RebalanceOptions } from "../scheduler/rebalance.ts";
-import { runRebalance } from "./rebalance.ts";
-import { runRecordingReplay } from "./recording.ts";
+import { runRebalance } from "./planfile/rebalance.ts";
+import { runRecordingReplay } from "./planfile/replay.ts";
 
 /** Paths; one of them may be `-` for standard input. */
 export interface SchedulerFiles {

@@ -5,22 +5,20 @@
  * called by the loop on the leader, and by what-if. docs/design/013-admission.md.
  */
 import { computeUsage } from "../model/placement/capacity.ts";
-import { hash32 } from "../model/hash.ts";
-import { checkPlacement, getSettings } from "../model/placement/placement.ts";
-import { getToleranceGoal } from "../model/placement/tolerance.ts";
-import type { Shortfall } from "../model/placement/tolerance.ts";
-import { describeShortfall } from "../model/placement/tolerance-text.ts";
-import { getVdcName } from "../model/vdc.ts";
+import { hash32 } from "../model/placement/hash.ts";
+import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
+import { describeShortfall, getToleranceGoal, type Shortfall } from "../model/placement/tolerance.ts";
+import { getVdcName } from "../model/access/vdc.ts";
 import type { View } from "../model/view.ts";
-import type { Vm } from "../model/vm.ts";
-import type { PlannerCache } from "../scheduler/kept.ts";
+import type { Vm } from "../model/vm/vm.ts";
+import type { PlannerCache } from "../scheduler/cache.ts";
 import { planPlacements } from "../scheduler/plan.ts";
-import { RiskModel } from "../scheduler/risk.ts";
-import type { WorkBudget } from "../scheduler/risk.ts";
-import { isShortfall, checkFailure, checkTolerance } from "../scheduler/tolerance.ts";
-import type { Tolerance } from "../scheduler/tolerance.ts";
+import { RiskModel } from "../scheduler/tolerance/risk.ts";
+import type { WorkBudget } from "../scheduler/tolerance/risk.ts";
+import { isShortfall, checkFailure, checkTolerance } from "../scheduler/tolerance/tolerance.ts";
+import type { Tolerance } from "../scheduler/tolerance/tolerance.ts";
 import type { Plan, PlanRequest, PlannedPlacement, Reserve } from "../scheduler/types.ts";
-import { PlacementOverlay } from "./supposed.ts";
+import { PlacementOverlay } from "./tentative-view.ts";
 
 export interface AdmissionResult {
   plan: Plan;

@@ -1,11 +1,11 @@
 /** Explains a VM's last decision, or an earlier one, by making it again from the history. Also shows what would be decided now (SCH-17). Pure. */
-import type { Certificate, VmDecision } from "../model/placement/certificate.ts";
-import { listExcludedNodes } from "../model/node.ts";
-import type { Vm } from "../model/vm.ts";
-import { explainPlacement } from "../scheduler/explain.ts";
-import type { Explanation } from "../scheduler/explain.ts";
+import type { Certificate, VmDecision } from "../model/placement/plan-record.ts";
+import { listExcludedNodes } from "../model/node/node.ts";
+import type { Vm } from "../model/vm/vm.ts";
+import { explainPlacement } from "../scheduler/explain/explain.ts";
+import type { Explanation } from "../scheduler/explain/explain.ts";
 import { planPlacements } from "../scheduler/plan.ts";
-import { toCertificate } from "../scheduler/record.ts";
+import { toCertificate } from "../scheduler/explain/record.ts";
 import { oldestHistoryIndex, HistoryCursor } from "../state/history.ts";
 import type { State } from "../state/state.ts";
 import { loadPlanInputs } from "./replay.ts";

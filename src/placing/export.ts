@@ -1,8 +1,8 @@
 /** Writes the live cluster as a plan file (docs/planfile.md), with names instead of ids and without secrets. Pure. */
-import { listRequiredPools, getSettings } from "../model/placement/placement.ts";
+import { listRequiredPools, getSettings } from "../model/placement/constraints.ts";
 import type { Policy } from "../model/placement/policy.ts";
-import type { Node } from "../model/node.ts";
-import type { Vm } from "../model/vm.ts";
+import type { Node } from "../model/node/node.ts";
+import type { Vm } from "../model/vm/vm.ts";
 import { cloneSchedulerState } from "../state/history.ts";
 import type { RowChange, State } from "../state/state.ts";
 

@@ -2,21 +2,21 @@
  * Forecasts what happens if these nodes die now (HA-17, BEY-4): which VMs recover, where and when, and
  * why the others do not. It uses the code that plans real recoveries. Pure.
  */
-import { parseImageName } from "../base/image-name.ts";
+import { parseImageName } from "../model/storage/image-catalog.ts";
 import { formatDuration } from "../base/units.ts";
-import { needsDeadline } from "../model/claims.ts";
-import { isResponsive, type Node } from "../model/node.ts";
-import { findLocalPool, parsePoolName, getSettings } from "../model/placement/placement.ts";
+import { needsDeadline } from "../model/ha/claim.ts";
+import { isResponsive, type Node } from "../model/node/node.ts";
+import { findLocalPool, parsePoolName, getSettings } from "../model/placement/constraints.ts";
 import { listDisplacedVms, isAtRisk } from "../model/placement/tolerance.ts";
 import { groupImageCopies } from "../model/storage/image.ts";
 import { findStaleLock } from "../model/storage/mount.ts";
 import { needsSource, volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
-import { listDefinitions, type PendingReason, type Vm } from "../model/vm.ts";
+import { listDefinitions, type PendingReason, type Vm } from "../model/vm/vm.ts";
 import { compareHaOrder } from "../scheduler/items.ts";
-import { viewAfterFailure } from "../scheduler/loss.ts";
+import { viewAfterFailure } from "../scheduler/tolerance/after-failure.ts";
 import { planPlacements } from "../scheduler/plan.ts";
-import { PlacementOverlay } from "./supposed.ts";
+import { PlacementOverlay } from "./tentative-view.ts";
 
 export interface VmOutcome {
   vmId: string;

@@ -7,19 +7,19 @@ import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import type { Reservation } from "../model/placement/capacity.ts";
-import { numaMemoryMib } from "../model/placement/pinning.ts";
-import { getSettings } from "../model/placement/placement.ts";
-import { listExcludedNodes } from "../model/node.ts";
+import { numaMemoryMib } from "../model/placement/cpu-pinning.ts";
+import { getSettings } from "../model/placement/constraints.ts";
+import { listExcludedNodes } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
-import type { PendingReason, Vm } from "../model/vm.ts";
-import { PlannerCache } from "../scheduler/kept.ts";
-import { toCertificate } from "../scheduler/record.ts";
+import type { PendingReason, Vm } from "../model/vm/vm.ts";
+import { PlannerCache } from "../scheduler/cache.ts";
+import { toCertificate } from "../scheduler/explain/record.ts";
 import type { Plan, PlanKind, PlannedPlacement, PlanRequest } from "../scheduler/types.ts";
 import type { CommandResult } from "../state/outcome.ts";
-import { Backoff } from "../tasks/back-off.ts";
+import { Backoff } from "../tasks/backoff.ts";
 import { planWithReserve } from "./admission.ts";
 import { nodesToAvoid } from "./request.ts";
-import { PendingQueue } from "./waiting.ts";
+import { PendingQueue } from "./pending-vms.ts";
 import type { Command } from "../state/commands.ts";
 
 /** Most VMs in one plan. Limits the time for planning and the size of the command. */

@@ -7,8 +7,8 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { isResponsive } from "../model/node.ts";
-import { listVmsAwaitingHome, listMissingNodes } from "../model/outage.ts";
+import { isResponsive } from "../model/node/node.ts";
+import { listVmsAwaitingHome, listMissingNodes } from "../model/cluster/shutdown.ts";
 import type { Command } from "../state/commands.ts";
 
 /** How long VMs wait for a node that does not come back. Servers of one kind boot within such a time of each other. */

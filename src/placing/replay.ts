@@ -2,12 +2,12 @@
  * Makes plans again from the state's history (SCH-17, SCH-19), and compares them byte for byte. Each plan is made on the view that it was first
  * made on. So any difference comes from the policy, the settings or the release. Pure.
  */
-import type { Certificate } from "../model/placement/certificate.ts";
+import type { Certificate } from "../model/placement/plan-record.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
-import type { PendingReason } from "../model/vm.ts";
+import type { PendingReason } from "../model/vm/vm.ts";
 import { planPlacements } from "../scheduler/plan.ts";
-import { toCertificate } from "../scheduler/record.ts";
+import { toCertificate } from "../scheduler/explain/record.ts";
 import type { Plan, PlanRequest } from "../scheduler/types.ts";
 import { HistoryCursor } from "../state/history.ts";
 import type { HistoryRow } from "../state/history-rows.ts";

@@ -1,5 +1,5 @@
 /** Derives from the view alone what the loop asks of the scheduler, so that a replay asks the same (SCH-19). Pure. */
-import { checkPlacement, getSettings } from "../model/placement/placement.ts";
+import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
 
 /**

@@ -7,11 +7,11 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { allowedActions, type VmAction } from "../model/lifecycle.ts";
-import { isResponsive } from "../model/node.ts";
-import { sortByPriority, type ClusterShutdown, isVmInactive, listNodesStillDown } from "../model/shutdown.ts";
+import { allowedActions, type VmAction } from "../model/vm/lifecycle.ts";
+import { isResponsive } from "../model/node/node.ts";
+import { sortByPriority, type ClusterShutdown, isVmInactive, listNodesStillDown } from "../model/cluster/shutdown.ts";
 import type { View } from "../model/view.ts";
-import type { Vm } from "../model/vm.ts";
+import type { Vm } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
 
 /** How long the hosts that boot first wait for the others. Otherwise all VMs would start on the first hosts. */

@@ -1,7 +1,6 @@
 /** The words of `roost what-if`: statements with their place in the text, checked for form here and for names where they run. Pure. */
-import { RoostError, invalid } from "../base/errors.ts";
-import type { Violation } from "../base/errors.ts";
-import { didYouMean } from "../base/suggest.ts";
+import { invalid, RoostError, type Violation } from "../base/errors.ts";
+import { didYouMean } from "../base/text/suggest.ts";
 import { parseMib } from "../base/units.ts";
 
 export type Statement = { text: string; column: number } & (

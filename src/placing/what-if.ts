@@ -3,34 +3,34 @@
  * `apply`, plans through the scheduler, checked where they are applied. Nothing leaves the copy. Pure.
  */
 import { invalid, RoostError } from "../base/errors.ts";
-import { finishSteps, type Steps } from "../base/steps.ts";
-import { suggest } from "../base/suggest.ts";
+import { finishSteps, type Steps } from "../base/async/steps.ts";
+import { suggest } from "../base/text/suggest.ts";
 import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
 import { withoutAddresses } from "../model/network/network.ts";
-import type { Node } from "../model/node.ts";
-import { checkPlacement, getSettings } from "../model/placement/placement.ts";
+import type { Node } from "../model/node/node.ts";
+import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
 import { parseSetting } from "../model/settings.ts";
-import type { Claim, PendingReason, Vm, VmDefinition } from "../model/vm.ts";
+import type { Claim, PendingReason, Vm, VmDefinition } from "../model/vm/vm.ts";
 import type { PlanKind } from "../scheduler/types.ts";
 import { apply } from "../state/apply.ts";
-import { markVmRunning } from "../state/appliers/vm-report.ts";
+import { markVmRunning } from "../state/vm/reports.ts";
 import { removeVm } from "../state/tasks/effects.ts";
 import { Transaction } from "../state/transaction.ts";
 import type { Command } from "../state/commands.ts";
-import type { VmObservation } from "../state/commands/vm.ts";
+import type { VmObservation } from "../state/vm/commands.ts";
 import { cloneSchedulerState } from "../state/history.ts";
-import { nodeRequestId } from "../state/requests.ts";
+import { nodeRequestId } from "../state/requests/deduplication.ts";
 import type { State } from "../state/state.ts";
 import type { CommandResult, Event } from "../state/outcome.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../state/tables.ts";
 import { planWithReserve } from "./admission.ts";
 import { planDrain } from "./drain.ts";
 import type { DrainStep } from "./drain.ts";
-import { planMigrations } from "./moves.ts";
-import type { PlannedMigration as PlannedMove } from "./moves.ts";
+import { planMigrations } from "./migration-plan.ts";
+import type { PlannedMigration as PlannedMove } from "./migration-plan.ts";
 import { nodesToAvoid } from "./request.ts";
-import { PendingQueue } from "./waiting.ts";
-import { shouldStayPaused } from "../model/paused.ts";
+import { PendingQueue } from "./pending-vms.ts";
+import { shouldStayPaused } from "../model/vm/lifecycle.ts";
 import type { Statement } from "./what-if-script.ts";
 
 export interface WhatIfMigration {

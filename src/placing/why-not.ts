@@ -3,11 +3,11 @@
  * state, and the production planner is asked again, so every answer was tried. Smallest means: the fewest
  * changes of the kinds below, then the gentlest, then the least memory moved. Pure.
  */
-import { finishSteps, type Steps } from "../base/steps.ts";
+import { finishSteps, type Steps } from "../base/async/steps.ts";
 import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
-import { formatNodeState, type Node, type NodeInfo } from "../model/node.ts";
-import { checkPlacement, findLocalPool, listRequiredPools, getSettings } from "../model/placement/placement.ts";
-import type { Rejection } from "../model/placement/placement.ts";
+import { formatNodeState, type Node, type NodeInfo } from "../model/node/node.ts";
+import { checkPlacement, findLocalPool, listRequiredPools, getSettings } from "../model/placement/constraints.ts";
+import type { Rejection } from "../model/placement/constraints.ts";
 import {
   satisfiesPolicy,
   describePolicy,
@@ -16,10 +16,10 @@ import {
   otherMemberNodes,
   listVmPolicies,
 } from "../model/placement/policy.ts";
-import { type Remedy, remedy } from "../model/remedy.ts";
+import { type Remedy, remedy } from "../model/health/remedy.ts";
 import { localPoolHint } from "../model/storage/disk-move.ts";
-import type { Vm, VmDefinition } from "../model/vm.ts";
-import { collectRejections } from "../scheduler/explain.ts";
+import type { Vm, VmDefinition } from "../model/vm/vm.ts";
+import { collectRejections } from "../scheduler/explain/explain.ts";
 import { planPlacements } from "../scheduler/plan.ts";
 import type { PlanRequest } from "../scheduler/types.ts";
 import { cloneSchedulerState } from "../state/history.ts";

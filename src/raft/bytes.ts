@@ -1,6 +1,5 @@
 /** Reads and writes compact binary data: varints (7 bits a byte, low ones first) up to 2^53 - 1, and byte strings. */
-import { AssertionError } from "../base/assert.ts";
-import { RoostError } from "../base/errors.ts";
+import { AssertionError, RoostError } from "../base/errors.ts";
 
 /** Writes into a buffer of a size known to be enough. */
 export class ByteWriter {

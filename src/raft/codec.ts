@@ -3,7 +3,7 @@
  * messages are heartbeats and acknowledgements of a few numbers: fields that are 0 are left out, and entries are written as differences to
  * the one before. The data does not describe itself, so peers of neighbouring versions must agree: never give a number here a new meaning.
  */
-import { AssertionError } from "../base/assert.ts";
+import { AssertionError } from "../base/errors.ts";
 import { ByteReader, ByteWriter } from "./bytes.ts";
 import { isLocalThread, newMessage } from "./core/message.ts";
 import type { Checkpoint, ConfState, Entry, EntryKind, Message, MessageType } from "./core/types.ts";

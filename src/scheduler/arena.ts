@@ -1,19 +1,19 @@
 /**
  * The nodes as columns of numbers, sorted by id. Decisions read them, and placements change them. The arena is made once for each plan, or kept and
- * updated from plan to plan (kept.ts). So a decision touches no object.
+ * updated from plan to plan (cache.ts). So a decision touches no object.
  */
-import { listClaims } from "../model/claims.ts";
+import { listClaims } from "../model/ha/claim.ts";
 import { getNodeLimits, nodeUsage, placedNodeId, computeUsage } from "../model/placement/capacity.ts";
 import type { Reservation, Usage } from "../model/placement/capacity.ts";
-import type { PinnedCpus } from "../model/placement/pinning.ts";
-import { sizeKey } from "./waste.ts";
-import type { SizeCount } from "./waste.ts";
-import { hash32 } from "../model/hash.ts";
-import type { Node } from "../model/node.ts";
-import { getSettings } from "../model/placement/placement.ts";
+import type { PinnedCpus } from "../model/placement/cpu-pinning.ts";
+import { sizeKey } from "./scoring/waste.ts";
+import type { SizeCount } from "./scoring/waste.ts";
+import { hash32 } from "../model/placement/hash.ts";
+import type { Node } from "../model/node/node.ts";
+import { getSettings } from "../model/placement/constraints.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
-import { getVmSize, type Vm } from "../model/vm.ts";
+import { getVmSize, type Vm } from "../model/vm/vm.ts";
 
 /** Columns of `cells`. Hard limits by SCH-1, MiB and vCPUs; Infinity if there is none. */
 export const LIMIT_MEMORY = 0;

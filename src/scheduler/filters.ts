@@ -2,16 +2,16 @@
  * The filter chain: SCH-1, then what the scheduler adds. Filters that read only rows are answered once for each class of equal requests, and
  * remembered as one code for each node. Capacity is compared at every decision.
  */
-import { requiredMachineType } from "../model/machine.ts";
-import { findTargetBlocker } from "../model/placement/migration.ts";
-import type { Node } from "../model/node.ts";
-import { getAwaitedHome } from "../model/outage.ts";
-import { PLACEMENT_CHECKS, findLocalPool, listRequiredPools } from "../model/placement/placement.ts";
-import type { PlacementContext, Rejection } from "../model/placement/placement.ts";
-import { getSpaceLevel } from "../model/storage/room.ts";
+import { requiredMachineType } from "../model/vm/machine-layout.ts";
+import { findTargetBlocker } from "../model/placement/migration-blockers.ts";
+import type { Node } from "../model/node/node.ts";
+import { getAwaitedHome } from "../model/cluster/shutdown.ts";
+import { PLACEMENT_CHECKS, findLocalPool, listRequiredPools } from "../model/placement/constraints.ts";
+import type { PlacementContext, Rejection } from "../model/placement/constraints.ts";
+import { getSpaceLevel } from "../model/storage/pool.ts";
 import { findAttachedVolume } from "../model/storage/volume.ts";
-import { isOwnDisk, isWritten } from "../model/storage/written.ts";
-import type { DiskDefinition, Vm } from "../model/vm.ts";
+import { isOwnDisk, isWritten } from "../model/storage/written-disks.ts";
+import type { DiskDefinition, Vm } from "../model/vm/vm.ts";
 import {
   satisfiesPolicy,
   isInterVmPolicy,

@@ -3,21 +3,21 @@ import { checkRank } from "../model/expression/check.ts";
 import { nodeValue, evaluateRank } from "../model/expression/evaluate.ts";
 import type { Value } from "../model/expression/evaluate.ts";
 import { fits } from "../model/placement/capacity.ts";
-import { hash32 } from "../model/hash.ts";
-import { chooseCpus, isPinned, numaMemoryMib, listPinnedCpus } from "../model/placement/pinning.ts";
-import type { PinnedCpus } from "../model/placement/pinning.ts";
+import { hash32 } from "../model/placement/hash.ts";
+import { chooseCpus, isPinned, numaMemoryMib, listPinnedCpus } from "../model/placement/cpu-pinning.ts";
+import type { PinnedCpus } from "../model/placement/cpu-pinning.ts";
 import { satisfiesPolicy, isHardPolicy, otherMemberNodes } from "../model/placement/policy.ts";
 import type { LocationOverrides } from "../model/placement/policy.ts";
 import type { Settings } from "../model/settings.ts";
-import { getVdcName } from "../model/vdc.ts";
+import { getVdcName } from "../model/access/vdc.ts";
 import type { View } from "../model/view.ts";
-import type { Vm } from "../model/vm.ts";
+import type { Vm } from "../model/vm/vm.ts";
 import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH, sharedCpuLimit } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import { classKey, interVmPolicies, runStaticFilters, preferenceTier } from "./filters.ts";
 import type { FilterContext, MemberNodes } from "./filters.ts";
-import { getScorer } from "./scorers.ts";
-import type { Scorer } from "./scorers.ts";
+import { getScorer } from "./scoring/scorers.ts";
+import type { Scorer } from "./scoring/scorers.ts";
 import type { PlanKind, Scoring } from "./types.ts";
 
 /** Requests that the fixed filters and the preferences treat alike. */

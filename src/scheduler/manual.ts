@@ -1,10 +1,10 @@
 /** Placement by hand (SCH-16). It passes the same filters as any other placement. Force can override only preferences. */
 import { satisfiesPolicy, describePolicy, isHardPolicy, isSecondary, otherMemberNodes, listVmPolicies } from "../model/placement/policy.ts";
-import { getSettings } from "../model/placement/placement.ts";
-import type { Node } from "../model/node.ts";
+import { getSettings } from "../model/placement/constraints.ts";
+import type { Node } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
-import type { Vm } from "../model/vm.ts";
-import { collectRejections } from "./explain.ts";
+import type { Vm } from "../model/vm/vm.ts";
+import { collectRejections } from "./explain/explain.ts";
 import { runFilters } from "./filters.ts";
 import type { FilterContext } from "./filters.ts";
 

@@ -4,16 +4,16 @@
  */
 import { computeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
-import { getSettings } from "../model/placement/placement.ts";
+import { getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
-import { getVmSize, type PendingReason, type Vm } from "../model/vm.ts";
+import { getVmSize, type PendingReason, type Vm } from "../model/vm/vm.ts";
 import { CPUS, LIMIT_MEMORY, MEMORY, USED_MEMORY, WIDTH, buildArena, copyColumn, markArena, rewindArena } from "./arena.ts";
 import type { Arena } from "./arena.ts";
-import { compareValues, placeGreedily, liftItem, countPlaced, topUp, attemptValue } from "./attempt.ts";
-import type { Attempt } from "./attempt.ts";
-import { reachesBound } from "./bound.ts";
-import { certify, playback } from "./certify.ts";
-import { packOnFewestNodes } from "./fewest.ts";
+import { compareValues, placeGreedily, liftItem, countPlaced, topUp, attemptValue } from "./batch/attempt.ts";
+import type { Attempt } from "./batch/attempt.ts";
+import { reachesBound } from "./batch/upper-bound.ts";
+import { certify, playback } from "./explain/record.ts";
+import { packOnFewestNodes } from "./batch/fewest-nodes.ts";
 import type { FilterContext } from "./filters.ts";
 import {
   createClassifier,
@@ -27,11 +27,11 @@ import {
   tieBreaker,
 } from "./items.ts";
 import type { Item, RequestClass } from "./items.ts";
-import type { PlannerCache } from "./kept.ts";
-import { computePendingReasons } from "./reasons.ts";
-import { DEFAULT_REPACK_STEPS, repack } from "./repack.ts";
-import type { Scorer } from "./scorers.ts";
-import { DEFAULT_SEARCH_STEPS, search } from "./search.ts";
+import type { PlannerCache } from "./cache.ts";
+import { computePendingReasons } from "./explain/pending-reasons.ts";
+import { DEFAULT_REPACK_STEPS, repack } from "./batch/repack.ts";
+import type { Scorer } from "./scoring/scorers.ts";
+import { DEFAULT_SEARCH_STEPS, search } from "./batch/search.ts";
 import type { Plan, PlanMethod, PlanRejection, PlanRequest, PlannedPlacement, Scoring } from "./types.ts";
 
 /**

@@ -7,15 +7,15 @@
  */
 import { fits, computeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
-import { checkPlacement, getSettings } from "../model/placement/placement.ts";
+import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
-import { getVmSize, type Vm } from "../model/vm.ts";
+import { getVmSize, type Vm } from "../model/vm/vm.ts";
 import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, USED_CPUS, USED_MEMORY, WIDTH, buildArena, pinCpus, adjustUsage } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import type { FilterContext } from "./filters.ts";
 import { createClassifier, createOverlay, createPinning } from "./items.ts";
 import type { Item } from "./items.ts";
-import { arenaReservations } from "./reasons.ts";
+import { arenaReservations } from "./explain/pending-reasons.ts";
 
 export interface RebalanceOptions {
   /** Most memory that may be moved in total, MiB; null for no limit. */

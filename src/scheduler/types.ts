@@ -1,6 +1,6 @@
 /** What the scheduler is asked and what it answers. Data only, so that both can be kept, sent and planned again. */
 import type { Reservation } from "../model/placement/capacity.ts";
-import type { PendingReason } from "../model/vm.ts";
+import type { PendingReason } from "../model/vm/vm.ts";
 
 export type Scoring = "balance" | "even" | "consolidate" | "rank";
 

@@ -1,12 +1,12 @@
 /**
- * The bytes of replicated and stored values (src/base/values.ts): JSON, which every tool can read and to which fields can be added without breaking
+ * The bytes of replicated and stored values (src/base/value-codec.ts): JSON, which every tool can read and to which fields can be added without breaking
  * the version before, and byte arrays as they are (docs/design/002-json-and-bytes.md). The log has checksums, so there are none here.
  */
 import { invalid, RoostError } from "../base/errors.ts";
-import { decodeValue, encodeValue, exceedsDepth } from "../base/values.ts";
+import { decodeValue, encodeValue, exceedsDepth } from "../base/value-codec.ts";
 import { validateCommand, type Envelope } from "./commands.ts";
-import { newerVersionError } from "./levels.ts";
-import { type PackedResult, unpackResult } from "./requests.ts";
+import { newerVersionError } from "./feature-levels.ts";
+import { type PackedResult, unpackResult } from "./requests/deduplication.ts";
 import type { Position, RowChange } from "./state.ts";
 import { type TableName, TABLES } from "./tables.ts";
 

@@ -1,25 +1,23 @@
 /**
- * All commands that can be replicated. src/state/commands has a file for each kind of object. A command contains every id, time and random number
+ * All commands that can be replicated. Each topic declares them in its own `commands.ts`. A command contains every id, time and random number
  * that it needs, so that applying it is pure (STA-1). src/state/apply.ts applies them.
  */
 import { validateSchema, type Infer } from "../base/schema.ts";
-import { ALERT_COMMANDS } from "./commands/alert.ts";
-import { BACKUP_COMMANDS } from "./commands/backup.ts";
-import { BENCH_COMMANDS } from "./commands/bench.ts";
-import { CLUSTER_COMMANDS } from "./commands/cluster.ts";
-import { FENCING_COMMANDS } from "./commands/fencing.ts";
-import { LEVEL_4_COMMANDS } from "./commands/level-4.ts";
-import { NODE_COMMANDS } from "./commands/node.ts";
-import { POLICY_COMMANDS } from "./commands/policy.ts";
-import { POOL_COMMANDS } from "./commands/pool.ts";
-import { SECRETS_COMMANDS } from "./commands/secrets.ts";
-import { PROVIDER_COMMANDS } from "./commands/provider.ts";
-import { SUBSCRIPTION_COMMANDS } from "./commands/subscription.ts";
-import { TASK_COMMANDS } from "./commands/task.ts";
-import { USER_COMMANDS } from "./commands/user.ts";
-import { RESOURCE_COMMANDS } from "./commands/resource.ts";
-import { VM_COMMANDS } from "./commands/vm.ts";
-import { VOLUME_COMMANDS } from "./commands/volume.ts";
+import {
+  ALERT_COMMANDS,
+  BACKUP_COMMANDS,
+  BENCH_COMMANDS,
+  CLUSTER_COMMANDS,
+  SECRETS_COMMANDS,
+  SUBSCRIPTION_COMMANDS,
+} from "./cluster/commands.ts";
+import { FENCING_COMMANDS, NODE_COMMANDS } from "./node/commands.ts";
+import { LEVEL_4_COMMANDS } from "./level-4/commands.ts";
+import { POLICY_COMMANDS, VM_COMMANDS } from "./vm/commands.ts";
+import { POOL_COMMANDS, VOLUME_COMMANDS } from "./storage/commands.ts";
+import { PROVIDER_COMMANDS, USER_COMMANDS } from "./access/commands.ts";
+import { TASK_COMMANDS } from "./tasks/commands.ts";
+import { RESOURCE_COMMANDS } from "./resource-commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,

@@ -2,8 +2,7 @@
  * The newest events, complete and in order (STA-3). They are a table like the others, so they survive restarts and are part of checkpoints. A
  * replicated setting says how many are kept, so every replica can answer from the same revisions on.
  */
-import { assert } from "../base/assert.ts";
-import { RoostError } from "../base/errors.ts";
+import { assert, RoostError } from "../base/errors.ts";
 import type { Event } from "./outcome.ts";
 import type { RowsSnapshot, TableRows } from "./table.ts";
 

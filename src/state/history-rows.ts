@@ -1,5 +1,5 @@
 /** The table with earlier inputs of the scheduler (src/state/history.ts), oldest first. Its keys are indexes. */
-import type { Certificate } from "../model/placement/certificate.ts";
+import type { Certificate } from "../model/placement/plan-record.ts";
 import { Table } from "./table.ts";
 import type { TableName } from "./tables.ts";
 

@@ -3,8 +3,8 @@
  * gives the state on which a plan was made (docs/design/011-explain-by-replay.md). Old values need less room than new ones: for a new VM only its id
  * is stored, and every replica has the present state anyway.
  */
-import type { Certificate } from "../model/placement/certificate.ts";
-import { getSettings } from "../model/placement/placement.ts";
+import type { Certificate } from "../model/placement/plan-record.ts";
+import { getSettings } from "../model/placement/constraints.ts";
 import type { HistoryRow, Undo } from "./history-rows.ts";
 import { type RowChange, State } from "./state.ts";
 import { type SchedulerReads, TABLES, type TableName } from "./tables.ts";

@@ -1,7 +1,7 @@
 /** Applies the create, update and delete commands of every declared resource kind (src/model/resource.ts). */
 import { RoostError } from "../base/errors.ts";
-import { formatList } from "../base/some-of.ts";
-import { isDeepEqual } from "../model/definition.ts";
+import { formatList } from "../base/text/format-list.ts";
+import { isDeepEqual } from "../model/vm/validate.ts";
 import {
   apiNames,
   kindNoun,
@@ -16,10 +16,10 @@ import {
   validateSpec,
 } from "../model/resource.ts";
 import { findKind, type ResourceRows, type ResourceTable } from "../model/resources.ts";
-import { forgetReceiver } from "./appliers/alert.ts";
-import { forgetPoolVolumes } from "./appliers/pool.ts";
-import { requireSealedText } from "./appliers/secrets.ts";
-import { revokeVdcRoles } from "./appliers/vdc.ts";
+import { forgetReceiver } from "./cluster/alerts.ts";
+import { forgetPoolVolumes } from "./storage/pools.ts";
+import { requireSealedText } from "./cluster/secrets.ts";
+import { revokeVdcRoles } from "./access/vdcs.ts";
 import type { Command } from "./commands.ts";
 import type { CommandResult } from "./outcome.ts";
 import type { Transaction } from "./transaction.ts";

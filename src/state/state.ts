@@ -2,11 +2,11 @@
  * The replicated state: all tables in memory (src/state/tables.ts). Only src/state/apply.ts changes it. Nothing here waits, reads a clock or uses
  * random numbers (STA-1).
  */
-import type { Cluster } from "../model/cluster.ts";
-import type { Membership } from "../model/membership.ts";
-import { sumUsage, type VdcUsage } from "../model/vdc.ts";
+import type { Cluster } from "../model/cluster/cluster.ts";
+import type { Membership } from "../model/cluster/membership.ts";
+import { sumUsage, type VdcUsage } from "../model/access/vdc.ts";
 import type { View } from "../model/view.ts";
-import { NODE_RESULT_REVISIONS } from "./requests.ts";
+import { NODE_RESULT_REVISIONS } from "./requests/deduplication.ts";
 import type { TableRows } from "./table.ts";
 import { emptyTables, type Rows, TABLE_NAMES, type TableName, TABLES, type Tables } from "./tables.ts";
 

@@ -2,29 +2,28 @@
  * Each table, declared once. Restarts, checkpoints, backups and digests use every table in this list. So does the history of the scheduler's inputs,
  * unless the table says otherwise. A transaction reads and writes all of them by name.
  */
-import type { Provider } from "../model/access/provider.ts";
+import type { Provider } from "../model/access/identity-provider.ts";
 import type { RevokedSession, User } from "../model/access/user.ts";
-import type { Alert } from "../model/alert.ts";
-import type { StateBackupStatus } from "../model/backup.ts";
-import type { Cluster, JoinToken } from "../model/cluster.ts";
-import type { DigestRow } from "../model/digest.ts";
-import type { Fencing } from "../model/fencing.ts";
-import type { Node } from "../model/node.ts";
+import type { Alert } from "../model/health/alert.ts";
+import type { StateBackupStatus } from "../model/cluster/state-backup.ts";
+import type { Cluster, JoinToken } from "../model/cluster/cluster.ts";
+import type { DigestRow } from "../model/cluster/digest.ts";
+import type { Fencing } from "../model/ha/fencing.ts";
+import type { Node } from "../model/node/node.ts";
 import type { ZoneRole } from "../model/placement/policy.ts";
 import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { RESOURCE_KINDS, type ResourceRows, type ResourceTable } from "../model/resources.ts";
-import { AuditRows } from "./audit.ts";
-import { BenchRows } from "./bench-rows.ts";
-import { CallerResults } from "./caller-answers.ts";
+import { AuditRows } from "./access/audit-log.ts";
+import { BenchRows } from "./cluster/bench-rows.ts";
+import { CallerResults } from "./requests/response-cache.ts";
 import { EventRing } from "./events.ts";
 import { HistoryRows } from "./history-rows.ts";
-import { LeaseRows } from "./lease-rows.ts";
-import { NodeResults } from "./requests.ts";
+import { LeaseRows } from "./network/rows.ts";
+import { NodeResults } from "./requests/deduplication.ts";
 import { Table, type TableRows } from "./table.ts";
-import { TaskRows } from "./tasks/index.ts";
-import { TrashRows } from "./trash-rows.ts";
-import { VmRows } from "./vm-rows.ts";
-import { VolumeRows } from "./volume-rows.ts";
+import { TaskRows } from "./tasks/rows.ts";
+import { TrashRows, VmRows } from "./vm/rows.ts";
+import { VolumeRows } from "./storage/rows.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
   /** Prefix of its keys on the disk. A number that was once used is never used for anything else. */

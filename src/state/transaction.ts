@@ -2,17 +2,16 @@
  * Collects the changes of one command. Reads see its own writes, and the state changes only when the applier has finished. So if an applier throws,
  * nothing is half changed.
  */
-import { assert } from "../base/assert.ts";
-import type { Certificate } from "../model/placement/certificate.ts";
-import { RoostError } from "../base/errors.ts";
-import { canTransition } from "../model/lifecycle.ts";
+import { assert, RoostError } from "../base/errors.ts";
+import type { Certificate } from "../model/placement/plan-record.ts";
+import { canTransition } from "../model/vm/lifecycle.ts";
 import { defaultSettings, type Settings } from "../model/settings.ts";
-import { getVdcName } from "../model/vdc.ts";
-import { VM_LIMITS, type Vm, type VmState } from "../model/vm.ts";
-import type { Node } from "../model/node.ts";
-import { queueKey } from "../model/task/task-turn.ts";
+import { getVdcName } from "../model/access/vdc.ts";
+import { VM_LIMITS, type Vm, type VmState } from "../model/vm/vm.ts";
+import type { Node } from "../model/node/node.ts";
+import { queueKey } from "../model/task/conflicts.ts";
 import { FINISHED_STATES, type Task } from "../model/task/task.ts";
-import type { Cluster, JoinToken } from "../model/cluster.ts";
+import type { Cluster, JoinToken } from "../model/cluster/cluster.ts";
 import type { Envelope } from "./commands.ts";
 import type { Event, EventKind } from "./outcome.ts";
 import type { RowChange, State } from "./state.ts";

@@ -12,10 +12,10 @@
  * - What a driver cannot do is an optional member that it leaves out.
  */
 import type { GenerationMarks } from "./generation-marks.ts";
-import type { HostDirs } from "./folders.ts";
+import type { HostDirs } from "./dir/allowed-paths.ts";
 import { invalid, RoostError } from "../base/errors.ts";
-import type { PoolStatus } from "../model/node.ts";
-import type { DiskAddress } from "../model/storage/address.ts";
+import type { PoolStatus } from "../model/node/node.ts";
+import type { DiskAddress } from "../model/storage/disk.ts";
 import type { Pool } from "../model/storage/pool.ts";
 import type { RawFile } from "../model/storage/raw-files.ts";
 
@@ -156,7 +156,7 @@ export interface ResolvedOpenOptions extends OpenOptions {
   limits: PoolLimits;
 }
 
-/** A kind of pool. One line in the table of src/storage/open.ts makes it known to the API, the agents and the command line. */
+/** A kind of pool. One line in the table of src/storage/drivers.ts makes it known to the API, the agents and the command line. */
 export interface PoolDriver {
   /** For people: `files in a folder`. */
   about: string;

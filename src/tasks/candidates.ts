@@ -1,11 +1,11 @@
 /** Finds the jobs that wait for nothing but a free slot: it is their turn in their task, and their node answers. Pure. */
 import type { Slot } from "../model/task/limits.ts";
-import { listExcludedNodes } from "../model/node.ts";
-import { canRunGuest, listReadyJobs } from "../model/task/task-flow.ts";
-import { admitJob, getJobTarget } from "../model/task/task-target.ts";
+import { listExcludedNodes } from "../model/node/node.ts";
+import { canRunGuest, listReadyJobs } from "../model/task/flow.ts";
+import { admitJob, getJobTarget } from "../model/task/target.ts";
 import type { Job, Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
-import type { Backoff } from "./back-off.ts";
+import type { Backoff } from "./backoff.ts";
 import type { Command } from "../state/commands.ts";
 
 export type Dispatch = Command<"task.dispatch">["sends"][number];

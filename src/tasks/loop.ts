@@ -4,10 +4,10 @@
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { Backoff } from "./back-off.ts";
+import { Backoff } from "./backoff.ts";
 import type { Dispatch } from "./candidates.ts";
 import { orchestrate, RoundRobin } from "./orchestrate.ts";
-import { ReadyQueue } from "./ready.ts";
+import { ReadyQueue } from "./ready-jobs.ts";
 
 /** Most sends in one command. Limits its size and the time it takes to apply. */
 const MAX_BATCH = 200;

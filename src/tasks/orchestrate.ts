@@ -6,7 +6,7 @@
 import { isSlotFree } from "../model/task/limits.ts";
 import type { View } from "../model/view.ts";
 import { type JobCandidate, dispatchKey, type Dispatch } from "./candidates.ts";
-import { ReadyQueue } from "./ready.ts";
+import { ReadyQueue } from "./ready-jobs.ts";
 
 /**
  * When each vdc was last served, for each pool of slots; a higher number is later. Only this orchestrator remembers it: a new leader begins anew.

@@ -1,9 +1,9 @@
 /** Shows the pools of slots to people (LIM-8): which jobs hold slots, which ones wait and in what order, and for about how long. Pure. */
 import { parseLimitKey } from "../model/task/limit-settings.ts";
 import { computeConnection, findJobConnection, isSlotFree, getSlotPool, getJobSlot, type Connection } from "../model/task/limits.ts";
-import { JOBS } from "../model/task/task-definitions.ts";
-import { findJob, findPlaceJob } from "../model/task/task-flow.ts";
-import { getJobTarget } from "../model/task/task-target.ts";
+import { JOBS } from "../model/task/definitions.ts";
+import { findJob, findPlaceJob } from "../model/task/flow.ts";
+import { getJobTarget } from "../model/task/target.ts";
 import { FINISHED_STATES, isDispatched, type Job, type Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
 import { type JobCandidate, listJobCandidates } from "./candidates.ts";

@@ -1,11 +1,11 @@
 /** The web page of roost: shows the cluster, and changes it by the same API as everybody else. */
 import { render } from "preact";
 import type { JSX } from "preact";
-import { AppLayout } from "./frame.tsx";
-import { Login } from "./login.tsx";
-import { Skeleton, ErrorMessage } from "./parts/basics.tsx";
-import { interceptLinks } from "./place.ts";
-import { phase, problem, start } from "./store.ts";
+import { AppLayout } from "./layout/frame.tsx";
+import { Login } from "./layout/login.tsx";
+import { Skeleton, ErrorMessage } from "./components/basics.tsx";
+import { interceptLinks } from "./router.ts";
+import { phase, problem, start } from "./client/store.ts";
 
 function App(): JSX.Element {
   if (phase.value === "ready") return <AppLayout />;

@@ -2,18 +2,18 @@
 import { signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { EventList } from "./pages/events.tsx";
-import { Failovers } from "./pages/failovers.tsx";
-import { NodePage } from "./pages/node.tsx";
-import { NodeList } from "./pages/nodes.tsx";
+import { Failovers } from "./pages/ha/failovers.tsx";
+import { NodePage } from "./pages/node/detail.tsx";
+import { NodeList } from "./pages/node/list.tsx";
 import { Overview } from "./pages/overview.tsx";
-import { ProofPage } from "./pages/proof.tsx";
-import { TaskPage } from "./pages/task.tsx";
-import { TaskList } from "./pages/tasks.tsx";
-import { VmPage } from "./pages/vm.tsx";
-import { VmList } from "./pages/vms.tsx";
-import type * as Later from "./pages/later.ts";
-import { Skeleton } from "./parts/basics.tsx";
-import { hasRole, hasRoleAnywhere, nodes, canViewCluster, vms } from "./store.ts";
+import { ProofPage } from "./pages/ha/proof.tsx";
+import { TaskPage } from "./pages/task/detail.tsx";
+import { TaskList } from "./pages/task/list.tsx";
+import { VmPage } from "./pages/vm/detail.tsx";
+import { VmList } from "./pages/vm/list.tsx";
+import type * as Later from "./pages/lazy.ts";
+import { Skeleton } from "./components/basics.tsx";
+import { hasRole, hasRoleAnywhere, nodes, canViewCluster, vms } from "./client/store.ts";
 
 export interface Page {
   /** `/vms/:name` is open for `/vms/web1`, and its view gets `web1`. */
@@ -37,7 +37,7 @@ const lazyPages = signal<typeof Later | "failed" | null>(null);
 
 /** Called when the first page is there, and not when one of them is opened: the node may be away by then. */
 export async function loadLazyPages(): Promise<void> {
-  lazyPages.value = await import("./pages/later.ts").catch(() => "failed" as const);
+  lazyPages.value = await import("./pages/lazy.ts").catch(() => "failed" as const);
 }
 
 function lazyView(name: keyof typeof Later): Page["view"] {

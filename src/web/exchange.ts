@@ -1,12 +1,15 @@
 /** One HTTP request with its answer, whether it came by HTTP/1.1 or HTTP/2. */
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { Readable } from "node:stream";
+import { pipeline } from "node:stream/promises";
 import { gzip } from "node:zlib";
+import type protobuf from "protobufjs";
 import type { ApiDispatcher } from "../api/server.ts";
 import { invalid, RoostError, unavailable } from "../base/errors.ts";
+import { CALLER_QUOTA, type CallerQuota, quotaExceededError } from "../base/rpc/caller-memory-quota.ts";
+import { UNAUTHENTICATED } from "../base/rpc/connection-limits.ts";
 import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
-import { UNAUTHENTICATED } from "../base/rpc/connection-limits.ts";
-import { CALLER_QUOTA, type CallerQuota, quotaExceededError } from "../base/rpc/shares.ts";
 
 const BODY_TIMEOUT_MS = 30_000;
 /** What a client can send before anybody reads it. */
@@ -141,4 +144,24 @@ export async function callMethod<T>(calls: ApiDispatcher, exchange: Exchange, pa
   } catch (thrown) {
     throw calls.toCallerError(thrown, info);
   }
+}
+
+/** True if the messages of the stream are pieces of a file. */
+export function isFileStream({ fieldsArray: [first, ...others] }: protobuf.Type): boolean {
+  return first?.name === "data" && first.type === "bytes" && others.length === 0;
+}
+
+/** The type of bytes as they are. */
+export const OCTET_STREAM = "application/octet-stream";
+
+/** The client sees by the end of the connection if the file is not complete. */
+export async function sendFile({ response }: Exchange, pieces: AsyncIterable<unknown>): Promise<void> {
+  const iterator = (pieces as AsyncIterable<{ data: Uint8Array }>)[Symbol.asyncIterator]();
+  // What is refused is refused before anything is sent, with its own status.
+  const first = await iterator.next();
+  response.writeHead(200, { "content-type": OCTET_STREAM, "cache-control": "no-store" });
+  const bytes = async function* (): AsyncGenerator<Uint8Array> {
+    for (let next = first; next.done !== true; next = await iterator.next()) yield next.value.data;
+  };
+  await pipeline(Readable.from(bytes()), response);
 }

@@ -1,10 +1,10 @@
 /** What Prometheus reads (OBS-1). Each node is a target of its own. Tokens are shown only to voters, so one of them answers for a node that does not vote. */
 import type { ApiDispatcher } from "../api/server.ts";
-import { joinHostPort, splitListen, webPort } from "../base/config.ts";
 import { notFound } from "../base/errors.ts";
 import type { Node__Output } from "../gen/roost/v1/node.ts";
 import { callMethod, type Exchange, sendJson } from "./exchange.ts";
-import { MethodNotAllowedError } from "./problem.ts";
+import { MethodNotAllowedError } from "./problem-details.ts";
+import { joinHostPort, splitListen, webPort } from "../base/host-port.ts";
 
 export const METRICS_PATH = "/metrics";
 /** A list for `http_sd_configs`. */

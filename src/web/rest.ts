@@ -6,9 +6,9 @@ import type { ApiDispatcher } from "../api/server.ts";
 import { denied, invalid } from "../base/errors.ts";
 import type { Method } from "../base/rpc/grpc-server.ts";
 import type { DryRunRequest__Output, DryRunResponse__Output } from "../gen/roost/v1/dry_run.ts";
-import type { DryRunResult } from "../base/dry-run-result.ts";
-import { EVENTS_PATH, resumeRevision, sendEvents } from "./events.ts";
-import { type Exchange, toCallInfo, readBody, sendJson } from "./exchange.ts";
+import type { DryRunResult } from "../base/rpc/dry-run-result.ts";
+import { EVENTS_PATH, resumeRevision, sendEvents } from "./server-sent-events.ts";
+import { type Exchange, isFileStream, readBody, sendFile, sendJson, toCallInfo } from "./exchange.ts";
 import {
   encodeRequest,
   FIELDS_PARAM,
@@ -19,7 +19,6 @@ import {
   toJson,
   getMethodTypes,
 } from "../base/rpc/json.ts";
-import { isFileStream, sendFile } from "./file.ts";
 import { findRoute, type RouteMatch, hasBody, API_PREFIX } from "./routes.ts";
 
 const CALL_OPTIONS = /^(?:name|request_?id|dry_?run|if_?revision|update_?mask)$/i;

@@ -1,7 +1,7 @@
 /** The addresses of the REST API, from the table of methods. */
 import { type MethodRule, METHODS } from "../api/methods.ts";
 import { invalid, notFound } from "../base/errors.ts";
-import { MethodNotAllowedError } from "./problem.ts";
+import { MethodNotAllowedError } from "./problem-details.ts";
 
 export const API_PREFIX = "/v1";
 

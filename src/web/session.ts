@@ -6,7 +6,7 @@ import type { ApiDispatcher } from "../api/server.ts";
 import type { BeginProviderLoginResponse__Output, LoginResponse__Output } from "../gen/roost/v1/user.ts";
 import { type Exchange, toCallInfo, readBody, sendJson } from "./exchange.ts";
 import { encodeRequest, parseBody, getMethodTypes } from "../base/rpc/json.ts";
-import { MethodNotAllowedError } from "./problem.ts";
+import { MethodNotAllowedError } from "./problem-details.ts";
 import { API_PREFIX } from "./routes.ts";
 
 /** Browsers accept a name with this beginning only from the host itself, over TLS and for all paths. */

@@ -4,13 +4,13 @@
  * address gives no right: each request calls `UploadImage` or `ImportImage` in the name of its sender.
  */
 import type { ApiDispatcher } from "../api/server.ts";
-import { validateChecksum } from "../api/volume-source.ts";
+import { validateChecksum } from "../api/services/storage/volume-source.ts";
 import { asRoostError, invalid, notFound, RoostError } from "../base/errors.ts";
-import { deriveImageName } from "../base/image-name.ts";
+import { deriveImageName } from "../model/storage/image-catalog.ts";
 import { newId } from "../base/ids.ts";
 import type { GetImageResponse__Output, ImportImageResponse__Output, UploadImageResponse__Output } from "../gen/roost/v1/image.ts";
 import { callMethod, type Exchange, readChunks } from "./exchange.ts";
-import { HttpError, MethodNotAllowedError } from "./problem.ts";
+import { HttpError, MethodNotAllowedError } from "./problem-details.ts";
 import { API_PREFIX } from "./routes.ts";
 
 export const UPLOADS_PATH = `${API_PREFIX}/image-uploads`;

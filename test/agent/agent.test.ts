@@ -1,9 +1,9 @@
 import t from "tap";
 import { initialKeeperState } from "../../src/agent/keeper/machine.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import { MigrationSink } from "../../src/hypervisor/simulated-migration.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { oneNode } from "../support/one-node.ts";
+import { MigrationSink } from "../../src/hypervisor/simulated/migration.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { oneNode } from "../support/cluster/one-node.ts";
 
 const ID = "00000000-0000-4000-8000-00000000000a";
 const limits = { timeout: 20_000 };

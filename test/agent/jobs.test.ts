@@ -1,9 +1,9 @@
 /** Jobs on a node: what is done once and what again, what is told, and what is left when something goes wrong in the middle. */
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import type { Operation } from "../../src/hypervisor/simulated-faults.ts";
+import type { Operation } from "../../src/hypervisor/simulated/faults.ts";
 import type { Job, Task } from "../../src/model/task/task.ts";
-import { oneNode } from "../support/one-node.ts";
+import { oneNode } from "../support/cluster/one-node.ts";
 
 const ID = "00000000-0000-4000-8000-00000000000a";
 const OTHER = "00000000-0000-4000-8000-00000000000b";

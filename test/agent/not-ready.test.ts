@@ -1,8 +1,8 @@
 /** What an agent does while no VM can be started on its node: the hypervisor's daemon is gone or hangs, or every start fails. */
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import type { Node } from "../../src/model/node.ts";
-import { oneNode } from "../support/one-node.ts";
+import type { Node } from "../../src/model/node/node.ts";
+import { oneNode } from "../support/cluster/one-node.ts";
 
 const ID = "00000000-0000-4000-8000-00000000000a";
 const limits = { timeout: 20_000 };

@@ -2,9 +2,9 @@
 import t from "tap";
 import { watchForLeader } from "../../src/alerts/no-leader.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { testCluster } from "../support/api.ts";
-import { ManualClock } from "../support/manual-clock.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { ManualClock } from "../support/fakes/manual-clock.ts";
 
 t.test("the loss of the quorum is told once, and its return, too", async (t) => {
   const { store, server, nodeIds } = await testCluster(2);

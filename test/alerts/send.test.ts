@@ -5,8 +5,8 @@ import { SMTPServer, type SMTPServerOptions } from "smtp-server";
 import t from "tap";
 import { buildNotification } from "../../src/alerts/message.ts";
 import { sendNotification } from "../../src/alerts/send.ts";
-import type { Alert } from "../../src/model/alert.ts";
-import { testCluster } from "../support/api.ts";
+import type { Alert } from "../../src/model/health/alert.ts";
+import { testCluster } from "../support/api/cluster.ts";
 
 const alert: Alert = {
   id: "a1",

@@ -3,11 +3,11 @@ import t from "tap";
 import type { AlertNotification } from "../../src/alerts/message.ts";
 import { alertsService } from "../../src/alerts/service.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import type { Problem } from "../../src/model/alert.ts";
+import type { Problem } from "../../src/model/health/alert.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { testCluster } from "../support/api.ts";
-import { ManualClock } from "../support/manual-clock.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { ManualClock } from "../support/fakes/manual-clock.ts";
 
 const problem = (subject: string, severity: Problem["severity"] = "error"): Problem => ({
   code: "pool-room",

@@ -1,12 +1,12 @@
 /** Each method of the API is allowed or refused as src/api/methods.ts says, whoever calls, and a refusal says what is missing. */
 import t from "tap";
-import { authorize } from "../../src/api/auth.ts";
-import type { Identity } from "../../src/api/identity.ts";
+import { authorize } from "../../src/api/auth/authorize.ts";
+import type { Identity } from "../../src/api/auth/authenticate.ts";
 import { type MethodRule, findMethodRule } from "../../src/api/methods.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { packageDefinition } from "../support/package-definition.ts";
-import { type Grants, ROLES, type Role } from "../../src/model/access/rights.ts";
-import { testCluster } from "../support/api.ts";
+import { type Grants, ROLES, type Role } from "../../src/model/access/rbac.ts";
+import { testCluster } from "../support/api/cluster.ts";
 
 const paths = Object.entries(packageDefinition)
   .filter(([name]) => /^roost\.v1\.\w+Service$/.test(name))

@@ -1,7 +1,7 @@
 /** What a node tells Prometheus. */
 import t from "tap";
-import { usageService } from "../../src/api/services/usage.ts";
-import { testCluster } from "../support/api.ts";
+import { usageService } from "../../src/api/services/cluster/usage.ts";
+import { testCluster } from "../support/api/cluster.ts";
 import { definition } from "../state/log.ts";
 
 const totals = { cpus: 2, cpuTimeNs: 3e9, memoryBytes: 5, diskReadBytes: 1, diskWriteBytes: 2, netRxBytes: 3, netTxBytes: 4, atMs: 0 };

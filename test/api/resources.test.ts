@@ -1,13 +1,13 @@
 /** What every declared resource kind gets from its declaration. */
 import t from "tap";
-import { scopeStore } from "../../src/api/vdc-scope.ts";
+import { scopeStore } from "../../src/api/auth/vdc-scope.ts";
 import { isUnset } from "../../src/model/resource-fields.ts";
 import { apiNames } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS, RESOURCES } from "../../src/model/resources.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
-import { nodeInfo } from "../support/api.ts";
-import { create, catchError, LIMITS, openTestApi, vm } from "../support/users.ts";
+import { nodeInfo } from "../support/api/cluster.ts";
+import { create, catchError, LIMITS, openTestApi, vm } from "../support/api/users.ts";
 
 /** For each kind: the fields of a valid resource named `one`, and a change to it. The compiler asks for a line for each kind. */
 const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]> = {

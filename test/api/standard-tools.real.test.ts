@@ -1,15 +1,15 @@
 /** Standard tools work with the API: buf, grpcurl by reflection, and a TypeScript client generated from the OpenAPI document. */
 import { GRPCURL, grpcurlMissing, TOOLS_DIR } from "../support/client-tools.ts";
-import "../support/own-network.ts";
+import "../support/real/private-network.ts";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { CHECKOUT } from "../../scripts/lab/places.ts";
+import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { run, tryRun } from "../../scripts/lab/run.ts";
 import { METHODS } from "../../src/api/methods.ts";
-import { testCluster } from "../support/api.ts";
-import { serveWithVdc } from "../support/served.ts";
-import { startTestWeb } from "../support/web.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { serveWithVdc } from "../support/api/tls-server.ts";
+import { startTestWeb } from "../support/web/server.ts";
 
 // Inside the tools' directory, so that the generated client finds its packages.
 const directory = await mkdtemp(join(TOOLS_DIR, "run-"));

@@ -2,12 +2,11 @@ import grpc from "@grpc/grpc-js";
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import t from "tap";
-import { GRPC_STATUS, toGrpcStatus } from "../../src/api/status.ts";
-import { asRoostError, RoostError } from "../../src/base/errors.ts";
-import type { ErrorInfo } from "../../src/base/errors.ts";
-import { fromServiceError, STATUS_TRAILER } from "../../src/base/rpc/fault-detail.ts";
+import { GRPC_STATUS, toGrpcStatus } from "../../src/api/grpc-status.ts";
+import { asRoostError, type ErrorInfo, RoostError } from "../../src/base/errors.ts";
+import { fromServiceError, STATUS_TRAILER } from "../../src/base/rpc/error-details.ts";
 import { parseAddress } from "../../src/base/host-port.ts";
-import { editDistance, suggest } from "../../src/base/suggest.ts";
+import { editDistance, suggest } from "../../src/base/text/suggest.ts";
 import {
   formatBytes,
   formatBytesExact,

@@ -1,7 +1,7 @@
 /** Lists in sentences, and lists that come in pages. */
 import t from "tap";
-import { fetchAllPages } from "../../src/base/pages.ts";
-import { formatList } from "../../src/base/some-of.ts";
+import { fetchAllPages } from "../../src/base/pagination.ts";
+import { formatList } from "../../src/base/text/format-list.ts";
 
 t.test("a sentence names some, and all if only one more is left", async (t) => {
   t.equal(formatList([]), "");

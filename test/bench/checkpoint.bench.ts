@@ -6,7 +6,7 @@
 import { readFile } from "node:fs/promises";
 import { performance } from "node:perf_hooks";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { BenchAgents, type Gaps } from "../support/bench-agents.ts";
+import { BenchAgents, type Gaps } from "../support/real/bench-agents.ts";
 
 const MB = Number(process.argv[2] ?? 200);
 const ROW_BYTES = 48 * 1024;

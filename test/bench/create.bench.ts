@@ -9,7 +9,7 @@ import { loadavg } from "node:os";
 import { join } from "node:path";
 import { ensureGuest } from "../../scripts/guest.ts";
 import { roostCommand } from "../../scripts/lab/agent.ts";
-import { clusterForTest } from "../support/e2e.ts";
+import { clusterForTest } from "../support/real/e2e.ts";
 
 const rounds = Number(process.argv[2] ?? 5);
 const LIMIT = { timeoutMs: 300_000 };

@@ -3,7 +3,7 @@
  * Turns are counted in CPU time of this thread, so that other work on the machine does not show.
  */
 import { systemClock } from "../../src/base/clock.ts";
-import { encodeStateBackup } from "../../src/cluster/persistence/backup.ts";
+import { encodeStateBackup } from "../../src/cluster/persistence/state-backup.ts";
 import { computeDigests, snapshotTables } from "../../src/cluster/persistence/digest.ts";
 import { CommandLog } from "../state/log.ts";
 

@@ -20,7 +20,7 @@ import { join } from "node:path";
 import { seededRandom } from "../../src/base/random.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
 import { rebalance } from "../../src/scheduler/rebalance.ts";
-import { testNode, testView, testVm } from "../support/world.ts";
+import { testNode, testView, testVm } from "../support/cluster/builders.ts";
 
 const HAIL = "/usr/lib/ganeti/iallocators/hail";
 const VMS = 1_000;

@@ -4,7 +4,7 @@
  */
 import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
 import { ipToMac } from "../../src/model/network/network.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { INNER, Site } from "../network/site.ts";
 import { CommandLog } from "../state/log.ts";
 

@@ -2,14 +2,14 @@
  * The web page in Chromium over a large cluster in memory: `page [NODES] [VMS] [FOLDER for pictures]`, 1,000 and 10,000 by default. "agent" is the
  * longest time for which the thread that serves the page stood still, "page" the same of the browser.
  */
-import "../support/own-network.ts";
+import "../support/real/private-network.ts";
 import { loadavg } from "node:os";
 import { join } from "node:path";
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
-import { waitForRender, serveSite } from "../support/browser.ts";
-import { autoCluster } from "../support/living.ts";
-import { typicalVm } from "../support/scenes.ts";
+import { waitForRender, serveSite } from "../support/web/browser.ts";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { typicalVm } from "../support/web/scenarios.ts";
 
 const [nodes = "1000", count = "10000", pictures] = process.argv.slice(2);
 const BATCH = 500;

@@ -11,8 +11,8 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { newSecret } from "../../src/base/ids.ts";
-import { createClient } from "../../src/base/rpc/rpc-client.ts";
-import { buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../src/cluster/joining/certificates.ts";
+import { createClient } from "../../src/base/rpc/client.ts";
+import { buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../src/cluster/certificates/ca.ts";
 import type { BenchNode, FromNode, ToNode } from "./placing/node.ts";
 
 const [vms = 20_000, batch = 500, nodes = 1_000] = process.argv.slice(2).map(Number);

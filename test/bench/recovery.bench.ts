@@ -12,10 +12,10 @@ import { loadavg } from "node:os";
 import { join } from "node:path";
 import { listDirProcesses } from "../../scripts/lab/processes.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
+import { createClient, type RpcClient } from "../../src/base/rpc/client.ts";
 import type { Failover__Output } from "../../src/gen/roost/v1/cluster.ts";
-import { BenchAgents } from "../support/bench-agents.ts";
-import { pollFeed } from "../support/poller.ts";
+import { BenchAgents } from "../support/real/bench-agents.ts";
+import { pollFeed } from "../support/real/feed-lock-holder.ts";
 
 const vms = Number(process.argv[2] ?? 500);
 const leaderDies = process.argv[3] === "leader";

@@ -10,9 +10,9 @@ import { join } from "node:path";
 import { performance } from "node:perf_hooks";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { daemonEnvironment } from "../../src/base/process/environment.ts";
-import { fetchAllPages } from "../../src/base/pages.ts";
-import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
-import { BenchAgents } from "../support/bench-agents.ts";
+import { fetchAllPages } from "../../src/base/pagination.ts";
+import { createClient, type RpcClient } from "../../src/base/rpc/client.ts";
+import { BenchAgents } from "../support/real/bench-agents.ts";
 import { median, rssMb } from "./etcd/measure.ts";
 import { enlarge } from "./scale/state.ts";
 

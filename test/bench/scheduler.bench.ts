@@ -1,15 +1,15 @@
 /** The scheduler: decisions per CPU-second, packing of batches, consolidation, memory. Sections: speed quality nodes consolidate single memory. Ends with a table of goals, and the same as JSON. */
 import { seededRandom } from "../../src/base/random.ts";
 import { computeUsage } from "../../src/model/placement/capacity.ts";
-import { checkPlacement } from "../../src/model/placement/placement.ts";
+import { checkPlacement } from "../../src/model/placement/constraints.ts";
 import { buildArena, adjustUsage } from "../../src/scheduler/arena.ts";
 import type { Item } from "../../src/scheduler/items.ts";
-import { pickNode } from "../../src/scheduler/pick.ts";
+import { pickNode } from "../../src/scheduler/scoring/pick.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
-import { scoreStopped } from "../../src/scheduler/scorers.ts";
-import { createPicker } from "../../src/scheduler/tree.ts";
+import { scoreStopped } from "../../src/scheduler/scoring/scorers.ts";
+import { createPicker } from "../../src/scheduler/scoring/tree.ts";
 import type { Plan } from "../../src/scheduler/types.ts";
-import { testNode, testView, testVm } from "../support/world.ts";
+import { testNode, testView, testVm } from "../support/cluster/builders.ts";
 import { fragmented, plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "./scheduler/instances.ts";
 
 const sections = process.argv.slice(2);

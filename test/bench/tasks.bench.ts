@@ -8,10 +8,10 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
-import { createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
+import { createClient, type RpcClient } from "../../src/base/rpc/client.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { State } from "../../src/state/state.ts";
-import { BenchAgents } from "../support/bench-agents.ts";
+import { BenchAgents } from "../support/real/bench-agents.ts";
 import { CommandLog } from "../state/log.ts";
 
 const [sessions = 16] = process.argv.slice(2).map(Number);

@@ -8,8 +8,8 @@ import { validateToleranceProof } from "../../src/model/placement/tolerance-chec
 import type { View } from "../../src/model/view.ts";
 import { planWithReserve } from "../../src/placing/admission.ts";
 import { forecastFailure } from "../../src/placing/forecast.ts";
-import { checkTolerance } from "../../src/scheduler/tolerance.ts";
-import { testNode, testView, testVm } from "../support/world.ts";
+import { checkTolerance } from "../../src/scheduler/tolerance/tolerance.ts";
+import { testNode, testView, testVm } from "../support/cluster/builders.ts";
 
 const NODES = 100;
 

@@ -1,6 +1,6 @@
 /** roost apply and roost export, with manifests that mix kinds. */
 import t from "tap";
-import { type CliHost, cliHost, startFakeAgents } from "../support/cli.ts";
+import { type CliHost, cliHost, startFakeAgents } from "../support/api/cli.ts";
 
 // In the reverse of the order in which they must be created.
 const MANIFEST = `kind: port-forward

@@ -1,19 +1,19 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import t from "tap";
 import { parse } from "yaml";
-import { parseMemoryOption, resolveConfig } from "../../src/base/config.ts";
-import type { ConfigKey } from "../../src/base/config.ts";
-import { isPrintable } from "../../src/base/plain-text.ts";
+import { parseMemoryOption, resolveConfig } from "../../src/model/node/config.ts";
+import type { ConfigKey } from "../../src/model/node/config.ts";
+import { isPrintable } from "../../src/base/text/sanitize.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { bashScript, fishScript, listCompletionSpecs, zshScript } from "../../src/cli/completion.ts";
 import { toExitCode } from "../../src/cli/exit.ts";
 import { buildProgram } from "../../src/cli/program.ts";
-import { readContextCertificate, type ContextFile } from "../../src/cli/context.ts";
-import { formatTimeline } from "../../src/cli/timeline.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { nodeRemovedError } from "../../src/model/node.ts";
-import { cliHost, startFakeAgents } from "../support/cli.ts";
-import type { CliHost } from "../support/cli.ts";
+import { readContextCertificate, type ContextFile } from "../../src/cli/client/context.ts";
+import { formatTimeline } from "../../src/cli/output/failover-timeline.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { nodeRemovedError } from "../../src/model/node/node.ts";
+import { cliHost, startFakeAgents } from "../support/api/cli.ts";
+import type { CliHost } from "../support/api/cli.ts";
 
 const A = "name: a\ncpus: 1\nmemory: 128MiB\n";
 

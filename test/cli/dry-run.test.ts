@@ -2,12 +2,12 @@
 import type { Command } from "commander";
 import t from "tap";
 import { METHODS, findMethodRule, supportsDryRun } from "../../src/api/methods.ts";
-import { createClient } from "../../src/base/rpc/rpc-client.ts";
+import { createClient } from "../../src/base/rpc/client.ts";
 import { NO_DRY_RUN } from "../../src/cli/dry-run.ts";
 import { buildProgram } from "../../src/cli/program.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { encodeRequest, getMethodTypes } from "../../src/base/rpc/json.ts";
-import { cliHost, listCommands, startFakeAgents } from "../support/cli.ts";
+import { cliHost, listCommands, startFakeAgents } from "../support/api/cli.ts";
 
 const host = await cliHost(3);
 t.teardown(() => host.close());

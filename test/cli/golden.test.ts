@@ -1,13 +1,13 @@
 /** What people see, word for word. ROOST_GOLDEN=write rewrites test/golden/cli; read the difference before it is committed. */
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import type { RpcClient } from "../../src/base/rpc/rpc-client.ts";
-import type { NodeRun } from "../../src/model/run.ts";
+import type { RpcClient } from "../../src/base/rpc/client.ts";
+import type { NodeRun } from "../../src/model/ha/run.ts";
 import { placementService } from "../../src/placing/loop.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { cliHost, startFakeAgents } from "../support/cli.ts";
-import type { JobResponder } from "../support/cli.ts";
-import { golden, transcript } from "../support/golden.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { cliHost, startFakeAgents } from "../support/api/cli.ts";
+import type { JobResponder } from "../support/api/cli.ts";
+import { golden, transcript } from "../support/api/golden.ts";
 
 const WEB = `name: web
 cpus: 1

@@ -3,8 +3,8 @@ import t from "tap";
 import { buildProgram } from "../../src/cli/program.ts";
 import { apiNames, listResources } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
-import { cliHost, listCommands, startFakeAgents } from "../support/cli.ts";
-import { startTestWeb } from "../support/web.ts";
+import { cliHost, listCommands, startFakeAgents } from "../support/api/cli.ts";
+import { startTestWeb } from "../support/web/server.ts";
 
 const host = await cliHost(2, Date.now());
 t.teardown(() => host.close());

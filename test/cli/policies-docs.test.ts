@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { cliHost, startFakeAgents } from "../support/cli.ts";
+import { cliHost, startFakeAgents } from "../support/api/cli.ts";
 
 const text = readFileSync(join(import.meta.dirname, "../../docs/policies.md"), "utf8");
 const block = /```sh\n([\s\S]*?)```/.exec(text)?.[1] ?? "";

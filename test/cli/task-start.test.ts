@@ -1,6 +1,6 @@
 import t from "tap";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { cliHost, startFakeAgents } from "../support/cli.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { cliHost, startFakeAgents } from "../support/api/cli.ts";
 
 t.test("roost task start queues a job with its parameters, and refuses what the job does not declare", async (t) => {
   const host = await cliHost(1);

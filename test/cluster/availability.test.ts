@@ -2,8 +2,8 @@
 import t from "tap";
 import { Availability } from "../../src/cluster/availability.ts";
 import type { Clock } from "../../src/base/clock.ts";
-import { initialMembership } from "../../src/model/membership.ts";
-import type { Node } from "../../src/model/node.ts";
+import { initialMembership } from "../../src/model/cluster/membership.ts";
+import type { Node } from "../../src/model/node/node.ts";
 
 const ELECTION_MS = 1_000;
 

@@ -1,5 +1,5 @@
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { ClaimFeed } from "../../src/cluster/claim-feed.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
 import { CommandLog } from "../state/log.ts";

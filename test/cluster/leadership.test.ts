@@ -1,15 +1,15 @@
 /** The leader's services run while it leads, one run at a time, and end with it; a join nobody confirms is undone. */
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { initialMembership } from "../../src/model/membership.ts";
-import type { MembershipChange } from "../../src/cluster/consensus/protocol.ts";
+import { initialMembership } from "../../src/model/cluster/membership.ts";
+import type { MembershipChange } from "../../src/cluster/consensus/thread/protocol.ts";
 import { JOIN_CONFIRM_MS, joiningService } from "../../src/cluster/joining/service.ts";
 import { type LeaderService, runWhileLeading } from "../../src/cluster/leadership.ts";
 import type { Replica } from "../../src/cluster/replica.ts";
-import { nodeInfo, testCluster } from "../support/api.ts";
-import { MemoryStore } from "../support/memory-store.ts";
+import { nodeInfo, testCluster } from "../support/api/cluster.ts";
+import { MemoryStore } from "../support/cluster/memory-store.ts";
 import { joining } from "../state/log.ts";
 
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(() => setImmediate(resolve)));

@@ -1,8 +1,8 @@
 /** Who votes (RAFT-1): the rule as a table of who is there, who votes, who has caught up → the next step. */
 import t from "tap";
 import { nextMembershipStep } from "../../src/cluster/membership.ts";
-import type { Membership } from "../../src/model/membership.ts";
-import type { NodeState } from "../../src/model/node.ts";
+import type { Membership } from "../../src/model/cluster/membership.ts";
+import type { NodeState } from "../../src/model/node/node.ts";
 
 interface Case {
   what: string;

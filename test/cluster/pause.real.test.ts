@@ -6,7 +6,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { getPriority } from "node:os";
 import t from "tap";
-import { BenchAgents, freePort } from "../support/bench-agents.ts";
+import { BenchAgents, freePort } from "../support/real/bench-agents.ts";
 
 // The binary takes no NODE_OPTIONS, and so no debugger.
 process.env["ROOST_LAB_AGENT"] = "source";

@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { Worker } from "node:worker_threads";
 import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
-import type { FromConsensus } from "../../src/cluster/consensus/protocol.ts";
-import { TestCluster, type TestNode, until } from "../support/replicas.ts";
+import type { FromConsensus } from "../../src/cluster/consensus/thread/protocol.ts";
+import { TestCluster, type TestNode, until } from "../support/cluster/replicas.ts";
 
 const PAUSE_MS = 2_000;
 

@@ -2,7 +2,7 @@ import t from "tap";
 import type { RoostError } from "../../src/base/errors.ts";
 import type { State } from "../../src/state/state.ts";
 import { encodeCheckpoint } from "../state/log.ts";
-import { TestCluster, type TestNode, until } from "../support/replicas.ts";
+import { TestCluster, type TestNode, until } from "../support/cluster/replicas.ts";
 
 const actor = "test";
 const token = (id: string) => ({ type: "token.create", id, secretHash: "x", ttlMs: 60_000, uses: 1 }) as const;

@@ -2,8 +2,8 @@
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test as Tap } from "tap";
-import { Hosts, type Host } from "../support/hosts.ts";
-import { pollFeed } from "../support/poller.ts";
+import { Hosts, type Host } from "../support/real/loopback-hosts.ts";
+import { pollFeed } from "../support/real/feed-lock-holder.ts";
 
 t.setTimeout(600_000);
 

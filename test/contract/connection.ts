@@ -1,6 +1,6 @@
 /** The contract of drivers for devices and backup managers as a suite: whoever writes one runs it through this. */
 import t from "tap";
-import type { ConnectionDriver, ConnectionWork } from "../../src/hypervisor/connection.ts";
+import type { ConnectionDriver, ConnectionWork } from "../../src/hypervisor/connection-driver.ts";
 
 export interface ConnectionHarness {
   driver: ConnectionDriver;

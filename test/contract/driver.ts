@@ -15,7 +15,7 @@ import type {
   DriverAction,
   Session,
 } from "../../src/hypervisor/driver.ts";
-import { isGone, kill } from "../../src/hypervisor/kill.ts";
+import { isGone, kill } from "../../src/hypervisor/process/kill.ts";
 
 export interface DriverHarness {
   /** It owns no node's domains but those of `n1`. */

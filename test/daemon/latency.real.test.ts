@@ -1,8 +1,8 @@
 /** The latency histograms of a running agent, whose fsyncs are measured in the consensus thread. */
 import t from "tap";
-import { socketPath } from "../../src/base/config.ts";
-import { createClient } from "../../src/base/rpc/rpc-client.ts";
-import { Hosts } from "../support/hosts.ts";
+import { socketPath } from "../../src/model/node/config.ts";
+import { createClient } from "../../src/base/rpc/client.ts";
+import { Hosts } from "../support/real/loopback-hosts.ts";
 
 const LIMITS = { timeoutMs: 20_000 };
 

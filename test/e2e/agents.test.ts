@@ -4,10 +4,10 @@ import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t, { type Test as Tap } from "tap";
-import { type Cluster, clusterForTest, SOON_MS, type VmRow } from "../support/e2e.ts";
+import { type Cluster, clusterForTest, SOON_MS, type VmRow } from "../support/real/e2e.ts";
 import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 const NAMES = ["g1", "g2", "g3"];
 

@@ -4,9 +4,9 @@ import { closeSync, openSync, readFileSync, statSync, writeFileSync } from "node
 import http2 from "node:http2";
 import { join } from "node:path";
 import t from "tap";
-import { socketPath } from "../../src/base/config.ts";
-import { createKeyAndRequest } from "../../src/base/key-request.ts";
-import { type ClientOptions, createClient, type RpcClient } from "../../src/base/rpc/rpc-client.ts";
+import { socketPath } from "../../src/model/node/config.ts";
+import { createKeyAndRequest } from "../../src/base/crypto/certificate-request.ts";
+import { type ClientOptions, createClient, type RpcClient } from "../../src/base/rpc/client.ts";
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
 import { loadIdentity } from "../../src/cluster/joining/identity.ts";
@@ -16,9 +16,9 @@ import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
 import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { encodeEnvelope } from "../../src/state/codec.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { findFilesContaining } from "../support/clear-text.ts";
-import { type Host, Hosts } from "../support/hosts.ts";
-import { create, catchError, HOUR_MS, LIMITS, vm } from "../support/users.ts";
+import { findFilesContaining } from "../support/checkers/plaintext-secrets.ts";
+import { type Host, Hosts } from "../support/real/loopback-hosts.ts";
+import { create, catchError, HOUR_MS, LIMITS, vm } from "../support/api/users.ts";
 
 t.setTimeout(600_000);
 

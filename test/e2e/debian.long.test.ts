@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
 import { waitForAgent } from "../../scripts/lab/cluster.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 import { debianGuest } from "./debian.ts";
 
 const ALL_MS = 60 * 60_000;

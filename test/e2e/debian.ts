@@ -5,7 +5,7 @@ import type { Test } from "tap";
 import { ensureDebianGuest } from "../../scripts/guest/debian.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { run } from "../../scripts/lab/run.ts";
-import { clusterForTest, type VmRow } from "../support/e2e.ts";
+import { clusterForTest, type VmRow } from "../support/real/e2e.ts";
 
 const BOOT_MS = 20 * 60_000;
 const STEP_MS = 5 * 60_000;

@@ -8,7 +8,7 @@ import { DrillCluster } from "../support/drill/cluster.ts";
 import { runDrill } from "../support/drill/drill.ts";
 import type { Kind } from "../support/drill/faults.ts";
 import { runMigrations } from "../support/drill/migrations.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);

@@ -1,9 +1,9 @@
 /** A node dies with all that is on it, then the leader does: their VMs run elsewhere, each exactly once, with their disks. */
 // @lane exclusive: measures failover times
 import t, { type Test as Tap } from "tap";
-import { type Cluster, clusterForTest } from "../support/e2e.ts";
+import { type Cluster, clusterForTest } from "../support/real/e2e.ts";
 import type { LabNode } from "../../scripts/lab/lab.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 const NAMES = ["a1", "a2", "a3", "a4", "a5", "a6"];
 /** Not the budget, which is for a quiet machine: beyond this something waited for what it need not wait for. */

@@ -7,8 +7,8 @@ import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, writeFile
 import { join } from "node:path";
 import t from "tap";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
-import { type Cluster, clusterForTest, SOON_MS, type VmRow } from "../support/e2e.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { type Cluster, clusterForTest, SOON_MS, type VmRow } from "../support/real/e2e.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 const AGENT = join(import.meta.dirname, "..", "fencing", "fixtures", "fence_lab");
 

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import t from "tap";
 import { ensureGuest } from "../../scripts/guest.ts";
 import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
-import { BINARY } from "../../scripts/lab/built.ts";
+import { BINARY } from "../../scripts/lab/binary.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
 import { buildPackage } from "../../scripts/package.ts";
 

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { ensureGuest } from "../../scripts/guest.ts";
-import { BINARY } from "../../scripts/lab/built.ts";
+import { BINARY } from "../../scripts/lab/binary.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
 
 const CREATE = "roost vm create --image tiny --cpus 1 --memory 256MiB --ssh-key ~/.ssh/id_ed25519.pub --wait";

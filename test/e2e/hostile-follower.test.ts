@@ -2,7 +2,7 @@
 import http2 from "node:http2";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
-import { createClient } from "../../src/base/rpc/rpc-client.ts";
+import { createClient } from "../../src/base/rpc/client.ts";
 import { serviceDefinition } from "../../src/base/rpc/rpc.ts";
 import { encodeFrame } from "../../src/cluster/consensus/frames.ts";
 import { loadIdentity } from "../../src/cluster/joining/identity.ts";
@@ -10,8 +10,8 @@ import { newMessage } from "../../src/raft/core/message.ts";
 import { GENERATION_KEY } from "../../src/raft/transport/generation.ts";
 import { encodeWireFrame } from "../../src/raft/transport/wire.ts";
 import { encodeEnvelope } from "../../src/state/codec.ts";
-import { type Host, Hosts } from "../support/hosts.ts";
-import { LIMITS } from "../support/users.ts";
+import { type Host, Hosts } from "../support/real/loopback-hosts.ts";
+import { LIMITS } from "../support/api/users.ts";
 
 /** Twelve election timeouts at the default tick. */
 const OUTAGE_MS = 12_000;

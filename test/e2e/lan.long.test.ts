@@ -4,8 +4,8 @@ import { join } from "node:path";
 import t from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { tryRun } from "../../scripts/lab/run.ts";
-import { clusterForTest } from "../support/e2e.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { clusterForTest } from "../support/real/e2e.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 import { loginGuest } from "./login-guest.ts";
 
 t.setTimeout(900_000);

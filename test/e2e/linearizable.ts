@@ -3,8 +3,8 @@ import { join } from "node:path";
 import { rm } from "node:fs/promises";
 import t from "tap";
 import { Lab } from "../../scripts/lab/lab.ts";
-import { consistencyLab, runConsistency } from "../support/consistency.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { consistencyLab, runConsistency } from "../support/checkers/consistency.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 export async function testLinearizability({ seconds, nodes }: { seconds: number; nodes: number }): Promise<void> {
   const seed = Number(process.env["ROOST_SEED"] ?? 1);

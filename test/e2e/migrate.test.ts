@@ -3,10 +3,10 @@
 import { execFileSync } from "node:child_process";
 import { copyFileSync, readdirSync, readlinkSync, renameSync } from "node:fs";
 import t from "tap";
-import { clusterForTest, guestDefinition, readSerial, SOON_MS, type VmRow } from "../support/e2e.ts";
+import { clusterForTest, guestDefinition, readSerial, SOON_MS, type VmRow } from "../support/real/e2e.ts";
 import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 const boots = (printed: string): number => printed.split("guest up").length - 1;
 

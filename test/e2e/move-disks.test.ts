@@ -3,8 +3,8 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { BOOT_SECTOR_DISK_BYTES, bootSector } from "../../scripts/guest/boot-sector.ts";
-import { clusterForTest, readSerial } from "../support/e2e.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { clusterForTest, readSerial } from "../support/real/e2e.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 t.setTimeout(600_000);
 t.test("what the guest wrote before the move, it finds on another node", { skip: await labSkipReason() }, async (t) => {

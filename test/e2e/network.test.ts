@@ -1,8 +1,8 @@
 /** A VM that says nothing of networks: it has an address and a name, takes a key from its definition, and is reached from other nodes (NET-0, NET-4). */
 import t from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { clusterForTest, SOON_MS } from "../support/e2e.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 import { loginGuest } from "./login-guest.ts";
 
 t.setTimeout(600_000);

@@ -6,7 +6,7 @@ import t from "tap";
 import { unpackKernel } from "../../scripts/guest.ts";
 import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
 import { cpioArchive } from "../../scripts/guest/cpio.ts";
-import { BINARY } from "../../scripts/lab/built.ts";
+import { BINARY } from "../../scripts/lab/binary.ts";
 import { debianRoot } from "../../scripts/lab/debian.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { baseSystem, findKernel } from "../../scripts/machine/files.ts";

@@ -1,9 +1,9 @@
 /** The network fails: guests of a node that is cut off stand still before others start them. Without a quorum all do, and go on when it is back. */
 // @lane exclusive: guests must stop before their claims expire
 import t from "tap";
-import { clusterForTest, SOON_MS } from "../support/e2e.ts";
+import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 t.setTimeout(600_000);
 t.test("partitions", { skip: await labSkipReason() }, async (t) => {

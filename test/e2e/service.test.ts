@@ -5,7 +5,7 @@ import { join } from "node:path";
 import t from "tap";
 import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
 import { type DebianHost, DebianHosts } from "../../scripts/lab/debian.ts";
-import { CHECKOUT } from "../../scripts/lab/places.ts";
+import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { buildPackage } from "../../scripts/package.ts";
 

@@ -2,12 +2,12 @@
 import { mkdir, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test as Tap } from "tap";
-import { type Cluster, clusterForTest, guestDefinition, SOON_MS, type VmRow } from "../support/e2e.ts";
+import { type Cluster, clusterForTest, guestDefinition, SOON_MS, type VmRow } from "../support/real/e2e.ts";
 import type { RunResult } from "../../scripts/lab/run.ts";
 import { agentCommand } from "../../scripts/lab/agent.ts";
 import { waitForAgent } from "../../scripts/lab/cluster.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 t.setTimeout(600_000);
 t.test("VMs", { skip: await labSkipReason() }, async (t) => {

@@ -1,10 +1,10 @@
 /** Every task definition as a case: how the VM or volume stands before, how the task is asked for, and what must be so after it was done. */
 import type { DomainStatus } from "../../src/hypervisor/driver.ts";
-import { TASK_DEFINITIONS } from "../../src/model/task/task-definitions.ts";
+import { TASK_DEFINITIONS } from "../../src/model/task/definitions.ts";
 import type { TaskAction } from "../../src/model/task/task.ts";
 import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
-import { listDefinitions, type VmDefinition } from "../../src/model/vm.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { listDefinitions, type VmDefinition } from "../../src/model/vm/vm.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import type { World } from "./world.ts";
 
 /** Of a VM, or (`present`) of a volume that belongs to none. */
@@ -23,7 +23,7 @@ export interface Case {
 
 /** Definitions that no user can start yet on this cluster, and why. */
 export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
-  migrate: "no agent is sent it, two words in the log decide it: test/sim/ha.test.ts",
+  migrate: "no agent is sent it, two words in the log decide it: test/sim/ha/simulation.test.ts",
   "update-devices": "its jobs go to network devices: test/tasks/limits",
   "copy-image": "it has the one job of import-volume",
   ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),

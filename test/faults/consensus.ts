@@ -1,16 +1,16 @@
 /**
  * Consensus as tasks see it: one committed log, every node its own replica of it, terms, and leaders that may be deposed
- * without knowing. That Raft keeps these promises is shown elsewhere (test/sim/raft.ts).
+ * without knowing. That Raft keeps these promises is shown elsewhere (test/sim/replica/simulation.ts).
  */
 import { RoostError } from "../../src/base/errors.ts";
 import type { Change, Leadership, ProposeOptions, Store } from "../../src/cluster/store.ts";
 import type { View } from "../../src/model/view.ts";
-import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
 import { applyMembership, applyNoOp } from "../../src/state/apply.ts";
-import { applyStrict } from "../support/apply.ts";
+import { applyStrict } from "../support/cluster/apply.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
 import type { CommandResult, Event, Outcome } from "../../src/state/outcome.ts";
-import { nodeRequestId } from "../../src/state/requests.ts";
+import { nodeRequestId } from "../../src/state/requests/deduplication.ts";
 import { changedObjects, State } from "../../src/state/state.ts";
 import { snapshotTables } from "../../src/cluster/persistence/digest.ts";
 import type { RowChange } from "../../src/state/state.ts";

@@ -3,7 +3,7 @@
  * the fault matrix puts a gate before and after each change.
  */
 import { invalid, RoostError } from "../../src/base/errors.ts";
-import type { PoolStatus } from "../../src/model/node.ts";
+import type { PoolStatus } from "../../src/model/node/node.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
 import { checkFileName, checkVolumeName } from "../../src/storage/names.ts";
 import { checkSize } from "../../src/storage/pool.ts";

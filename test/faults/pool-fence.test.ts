@@ -1,6 +1,6 @@
 /** The real agents, orchestrator and scheduler on a pool that has a fence, in virtual time. */
 import t from "tap";
-import { recoveryProblems } from "../../src/api/problems.ts";
+import { recoveryProblems } from "../../src/api/alert-sources.ts";
 import { bring } from "./cases.ts";
 import { World } from "./world.ts";
 

@@ -1,7 +1,7 @@
 /** One case with one fault: the fault at its moment, then everything that must be so afterwards. */
 import { RoostError } from "../../src/base/errors.ts";
-import { diagnose, findingKey } from "../../src/model/doctor.ts";
-import type { Finding, Inspection } from "../../src/model/doctor.ts";
+import { diagnose, findingKey } from "../../src/model/health/doctor.ts";
+import type { Finding, Inspection } from "../../src/model/health/doctor.ts";
 import { FINISHED_STATES, isTaskId } from "../../src/model/task/task.ts";
 import type { Task } from "../../src/model/task/task.ts";
 import { bring, domainsOf, during, nameOf, standing } from "./cases.ts";

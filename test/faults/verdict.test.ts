@@ -1,15 +1,15 @@
 /** The HA verdict is true: real agents, keepers and placing on virtual time bring back every VM that it calls HA-protected. */
 import t from "tap";
-import { describeVmWait } from "../../src/api/waits.ts";
+import { describeVmWait } from "../../src/api/messages/wait-reasons.ts";
 import { listVmsAwaitingFence } from "../../src/ha/fence-plan.ts";
-import { getSettings } from "../../src/model/placement/placement.ts";
+import { getSettings } from "../../src/model/placement/constraints.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { seededRandom } from "../../src/base/random.ts";
-import type { DiskDefinition, Vm, VmDefinition } from "../../src/model/vm.ts";
-import { createHaEvaluator, findHaRegressions, evaluateClusterHa } from "../../src/placing/verdict.ts";
+import type { DiskDefinition, Vm, VmDefinition } from "../../src/model/vm/vm.ts";
+import { createHaEvaluator, findHaRegressions, evaluateClusterHa } from "../../src/placing/ha-verdict.ts";
 import { simulateCommand } from "../../src/placing/what-if.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { LEVEL_5, PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { LEVEL_5, PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { during } from "./cases.ts";
 import { World } from "./world.ts";
 

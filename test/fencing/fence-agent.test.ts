@@ -3,7 +3,7 @@ import { join } from "node:path";
 import t from "tap";
 import { agentFence, findAgent, validateAgentOptions, readMetadata } from "../../src/fencing/fence-agent.ts";
 import { PASSWORD, powerFenceContract } from "../contract/power-fence.ts";
-import { fakeAgent } from "../support/fake-agent.ts";
+import { fakeAgent } from "../support/fakes/fence-agent.ts";
 
 t.test("contract", (t) => {
   powerFenceContract(t, (t) => {

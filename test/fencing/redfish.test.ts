@@ -1,7 +1,7 @@
 import t from "tap";
 import { validateRedfishOptions, redfishFence } from "../../src/fencing/redfish.ts";
 import { PASSWORD, powerFenceContract } from "../contract/power-fence.ts";
-import { fakeBmc } from "../support/fake-bmc.ts";
+import { fakeBmc } from "../support/fakes/bmc.ts";
 
 const never = new AbortController().signal;
 

@@ -5,9 +5,9 @@ import { silentLogger } from "../../src/base/log.ts";
 import type { PowerFence } from "../../src/fencing/driver.ts";
 import { FenceExecutor } from "../../src/ha/fence-executor.ts";
 import { fencerService } from "../../src/ha/fencer.ts";
-import type { FenceDevice } from "../../src/model/fencing.ts";
+import type { FenceDevice } from "../../src/model/ha/fencing.ts";
 import { CommandLog } from "../state/log.ts";
-import { MemoryStore } from "../support/memory-store.ts";
+import { MemoryStore } from "../support/cluster/memory-store.ts";
 
 /** n1 leads, n2 helps, n3 is silent and holds `kept`, which only a fence frees. Devices are named by level. */
 function setUp(t: { teardown(run: () => void): void }, levels: number[] = [1]) {

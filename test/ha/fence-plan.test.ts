@@ -1,7 +1,7 @@
 import t from "tap";
 import { planFencing, listVmsAwaitingFence } from "../../src/ha/fence-plan.ts";
-import type { FenceAttempt, Fencing } from "../../src/model/fencing.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import type { FenceAttempt, Fencing } from "../../src/model/ha/fencing.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { CommandLog } from "../state/log.ts";
 
 /** n3 is silent for `silentMs` and holds an HA VM (`ha`, deadline) and one that keeps running without quorum (`kept`). */

@@ -1,15 +1,15 @@
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { MemoryStore } from "../support/memory-store.ts";
-import type { NodeBeat } from "../../src/ha/detector.ts";
-import { failoverBudgetMs } from "../../src/ha/budget.ts";
+import { MemoryStore } from "../support/cluster/memory-store.ts";
+import type { NodeBeat } from "../../src/ha/failure-detector.ts";
+import { failoverBudgetMs } from "../../src/ha/failover-budget.ts";
 import { Supervisor } from "../../src/ha/supervisor.ts";
 import { defaultSettings, SETTING_PROFILES } from "../../src/model/settings.ts";
-import { nodeInfo } from "../sim/ha-info.ts";
-import { testVm } from "../support/world.ts";
+import { nodeInfo } from "../sim/ha/node-info.ts";
+import { testVm } from "../support/cluster/builders.ts";
 
 /** A store with n1 (leader) and n2, which holds `vm`; time stands still until told. */
 async function setUp() {

@@ -3,11 +3,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
-import { type ConfigKey, type NodeConfig, resolveConfig } from "../../src/base/config.ts";
+import { type ConfigKey, type NodeConfig, resolveConfig } from "../../src/model/node/config.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { CoreSession } from "../../src/hypervisor/driver.ts";
 import { openDriver, checkDriverSwitch, checkHypervisor } from "../../src/hypervisor/drivers.ts";
-import { isGone, kill } from "../../src/hypervisor/kill.ts";
+import { isGone, kill } from "../../src/hypervisor/process/kill.ts";
 import { describeMissingHypervisor } from "../../src/hypervisor/libvirt/setup.ts";
 import { composeSession } from "../../src/hypervisor/partial-session.ts";
 

@@ -12,7 +12,7 @@ import { labNamespaces, networkNames } from "../../scripts/lab/network.ts";
 import { isAlive, listDirProcesses } from "../../scripts/lab/processes.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { lastRunMarks, runInterval } from "../../scripts/guest/serial.ts";
-import { domainXml, labForTest, labSkipReason, startDomain } from "../support/lab.ts";
+import { domainXml, labForTest, labSkipReason, startDomain } from "../support/real/lab.ts";
 
 /** A stand-in that looks like the agent to whoever reads command lines. */
 const STAND_IN = { argv: ["bash", "-c", "exec -a roost perl '-esleep(1000)' up"], env: { STAND_IN: "yes" } };

@@ -1,7 +1,7 @@
 /** Other programs change the host's rules: roost notices it at once, and says what a closed firewall needs. */
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 import { INNER, Site } from "./site.ts";
 
 t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {

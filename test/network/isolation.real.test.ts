@@ -1,7 +1,7 @@
 /** What guests may reach through NAT, and what is left of that after `nft flush ruleset`. Guests are network namespaces. */
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { NetnsHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/real/lan-hosts.ts";
 import { INNER, Site } from "./site.ts";
 
 const GATEWAY = "10.200.255.254";

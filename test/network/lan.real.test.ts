@@ -1,6 +1,6 @@
 /** VMs on the LAN of the hosts' bridge br0, with real packets (NET-1, NET-3). VLANs are in vlan.long.test.ts. */
 import t from "tap";
-import { NetnsHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/real/lan-hosts.ts";
 import { INNER, Site } from "./site.ts";
 
 const ROUTER = NetnsHosts.outside;

@@ -8,7 +8,7 @@ import { silentLogger } from "../../src/base/log.ts";
 import { ipToMac, tapName } from "../../src/model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "../../src/network/fabric.ts";
 import { LinuxFabric } from "../../src/network/linux.ts";
-import { NetnsHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/real/lan-hosts.ts";
 
 const HOSTS = ["h1", "h2", "h3"] as const;
 const BRIDGE = "roost1";

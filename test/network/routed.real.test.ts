@@ -2,9 +2,9 @@
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { bootScript } from "../../src/cli/boot-script.ts";
+import { bootScript } from "../../src/cli/commands/vm/boot-script.ts";
 import { DNS_DOMAIN, ipToMac, tapName } from "../../src/model/network/network.ts";
-import { NetnsHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/real/lan-hosts.ts";
 import { INNER, Site } from "./site.ts";
 
 const GATEWAY = "10.200.0.1";

@@ -1,7 +1,7 @@
 import { Readable } from "node:stream";
 import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
-import { watchRules } from "../../src/network/rule-watch.ts";
+import { watchRules } from "../../src/network/flush-guard.ts";
 
 async function changesAfter(...lines: string[]): Promise<number> {
   const timers: (() => void)[] = [];

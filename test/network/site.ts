@@ -8,11 +8,11 @@ import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { NewNetwork } from "../../src/model/network/network.ts";
-import type { NicDefinition } from "../../src/model/vm.ts";
+import type { NicDefinition } from "../../src/model/vm/vm.ts";
 import { LinuxFabric } from "../../src/network/linux.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { CommandLog } from "../state/log.ts";
-import { NetnsHosts } from "../support/plugged-hosts.ts";
+import { NetnsHosts } from "../support/real/lan-hosts.ts";
 
 export const INNER: NewNetwork = { id: "inner", name: "inner", base: "10.200.0.0", size: 250, prefix: 16, mtu: 1_450 };
 

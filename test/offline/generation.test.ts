@@ -5,21 +5,21 @@ import t, { type Test } from "tap";
 import { startApi } from "../../src/api/server.ts";
 import { newSecret } from "../../src/base/ids.ts";
 import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
-import { newKeyPair } from "../../src/base/sealed.ts";
-import { createCa } from "../../src/cluster/joining/certificates.ts";
+import { newKeyPair } from "../../src/base/crypto/hpke.ts";
+import { createCa } from "../../src/cluster/certificates/ca.ts";
 import { type Identity, loadIdentity, saveIdentity } from "../../src/cluster/joining/identity.ts";
-import { newIdentity } from "../../src/cluster/joining/signing.ts";
+import { newIdentity } from "../../src/cluster/certificates/signing.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
-import { signGeneration } from "../../src/cluster/secrets/generation-proof.ts";
+import { signGeneration } from "../../src/cluster/secrets/proofs.ts";
 import { loadOrCreateNodeKey } from "../../src/cluster/secrets/node-key.ts";
 import { newRecoveryKey } from "../../src/cluster/secrets/recovery-key.ts";
 import { newKeyring, sealSecret, Vault } from "../../src/cluster/secrets/vault.ts";
-import { CA_KEY } from "../../src/model/keyring.ts";
-import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { CA_KEY } from "../../src/model/cluster/keyring.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
 import { recover } from "../../src/offline/recover.ts";
 import { rejoin } from "../../src/offline/rejoin.ts";
 import { verifyGenerationProof } from "../../src/raft/transport/generation.ts";
-import { testCluster } from "../support/api.ts";
+import { testCluster } from "../support/api/cluster.ts";
 import { CommandLog } from "../state/log.ts";
 
 function identityOf(nodeId: string, tls: TlsIdentity): Identity {

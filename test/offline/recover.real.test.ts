@@ -5,14 +5,14 @@ import { createServer } from "node:tls";
 import t from "tap";
 import { newSecret } from "../../src/base/ids.ts";
 import type { TlsIdentity } from "../../src/base/rpc/rpc.ts";
-import { expiresAtMs } from "../../src/cluster/joining/certificates.ts";
+import { expiresAtMs } from "../../src/cluster/certificates/ca.ts";
 import { loadIdentity, saveIdentity } from "../../src/cluster/joining/identity.ts";
-import { newIdentity, nodeCertificateTtlMs } from "../../src/cluster/joining/signing.ts";
+import { newIdentity, nodeCertificateTtlMs } from "../../src/cluster/certificates/signing.ts";
 import { loadOrCreateNodeKey } from "../../src/cluster/secrets/node-key.ts";
 import { Vault } from "../../src/cluster/secrets/vault.ts";
 import { StateDb } from "../../src/cluster/persistence/state-db.ts";
-import type { Vm } from "../../src/model/vm.ts";
-import { Hosts, type Host } from "../support/hosts.ts";
+import type { Vm } from "../../src/model/vm/vm.ts";
+import { Hosts, type Host } from "../support/real/loopback-hosts.ts";
 
 t.setTimeout(600_000);
 

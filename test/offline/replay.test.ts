@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { brotliDecompressSync } from "node:zlib";
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { COMMANDS } from "../../src/state/commands.ts";
 import { fixturePath, loadProgram, type RecordedLog, replayEntry, tableDigests } from "../support/replay.ts";
 

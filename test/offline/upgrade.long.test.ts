@@ -4,9 +4,9 @@ import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { roostCommand } from "../../scripts/lab/agent.ts";
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { type Host, Hosts } from "../support/hosts.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { type Host, Hosts } from "../support/real/loopback-hosts.ts";
 
 t.setTimeout(600_000);
 

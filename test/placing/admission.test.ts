@@ -2,9 +2,9 @@
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { replay } from "../../src/placing/replay.ts";
-import { PlacementOverlay } from "../../src/placing/supposed.ts";
-import { checkTolerance } from "../../src/scheduler/tolerance.ts";
-import { placementCluster } from "../support/placing.ts";
+import { PlacementOverlay } from "../../src/placing/tentative-view.ts";
+import { checkTolerance } from "../../src/scheduler/tolerance/tolerance.ts";
+import { placementCluster } from "../support/cluster/placing.ts";
 import { fencing } from "../state/log.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 411);

@@ -10,9 +10,9 @@ import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";
 import type { Store } from "../../src/cluster/store.ts";
 import { getNodeLimits, nodeUsage } from "../../src/model/placement/capacity.ts";
-import { checkPlacement, getSettings } from "../../src/model/placement/placement.ts";
+import { checkPlacement, getSettings } from "../../src/model/placement/constraints.ts";
 import { placementService } from "../../src/placing/loop.ts";
-import { placementCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/cluster/placing.ts";
 import type { Command } from "../../src/state/commands.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 77);

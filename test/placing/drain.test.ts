@@ -3,9 +3,9 @@ import t from "tap";
 import type { LeaderService } from "../../src/cluster/leadership.ts";
 import { drainService } from "../../src/placing/drain.ts";
 import type { Command } from "../../src/state/commands.ts";
-import type { VmObservation } from "../../src/state/commands/vm.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { MemoryStore } from "../support/memory-store.ts";
+import type { VmObservation } from "../../src/state/vm/commands.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { MemoryStore } from "../support/cluster/memory-store.ts";
 import { CommandLog, diskIn, pool } from "../state/log.ts";
 
 /** VMs v0, v1, … run on n1 of three nodes. */

@@ -1,14 +1,14 @@
 /** `roost ha forecast` says what what-if, which plays the death with the production's commands, then brings about (HA-17). */
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { seededRandom } from "../../src/base/random.ts";
-import { checkExpirable } from "../../src/model/proof.ts";
+import { checkExpirable } from "../../src/model/ha/proof.ts";
 import type { PoolMount } from "../../src/model/storage/mount.ts";
 import { forecastFailure } from "../../src/placing/forecast.ts";
 import { parseWhatIf } from "../../src/placing/what-if-script.ts";
 import { whatIf } from "../../src/placing/what-if.ts";
 import { diskIn } from "../state/log.ts";
-import { placementCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/cluster/placing.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 77);
 t.comment(`seed ${seed}`);

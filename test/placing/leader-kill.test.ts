@@ -9,11 +9,11 @@ import { newId, newRequestId } from "../../src/base/ids.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { runWhileLeading } from "../../src/cluster/leadership.ts";
 import { getNodeLimits, nodeUsage } from "../../src/model/placement/capacity.ts";
-import { getSettings } from "../../src/model/placement/placement.ts";
+import { getSettings } from "../../src/model/placement/constraints.ts";
 import { placementService } from "../../src/placing/loop.ts";
 import { replay } from "../../src/placing/replay.ts";
 import type { State } from "../../src/state/state.ts";
-import { TestCluster, type TestNode, until } from "../support/replicas.ts";
+import { TestCluster, type TestNode, until } from "../support/cluster/replicas.ts";
 import { definition } from "../state/log.ts";
 
 const KILLS = 2;

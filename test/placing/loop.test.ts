@@ -1,8 +1,8 @@
 /** The scheduler's loop over a store in memory: what it proposes, when, and when it keeps quiet. */
 import t from "tap";
-import type { NodeInfo } from "../../src/model/node.ts";
-import type { VmDefinition } from "../../src/model/vm.ts";
-import { placementCluster } from "../support/placing.ts";
+import type { NodeInfo } from "../../src/model/node/node.ts";
+import type { VmDefinition } from "../../src/model/vm/vm.ts";
+import { placementCluster } from "../support/cluster/placing.ts";
 import { definition, diskIn, fencing, INFO, pool } from "../state/log.ts";
 
 t.test("what waits is placed in one plan; nothing to do is nothing said", async (t) => {

@@ -1,10 +1,10 @@
 /** All hosts were off at once, and boot one after the other: VMs start where they ran (HOST-8). */
 import t from "tap";
 import { silentLogger } from "../../src/base/log.ts";
-import { getBootIds } from "../../src/model/outage.ts";
+import { getBootIds } from "../../src/model/cluster/shutdown.ts";
 import { OUTAGE_TIMEOUT_MS, outageService } from "../../src/placing/outage.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { placementCluster } from "../support/placing.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { placementCluster } from "../support/cluster/placing.ts";
 
 /** `v1` ran on n1, and so on. Now the power is back, n1 leads, and no node has reported yet. */
 async function powerIsBack(boot = "second") {

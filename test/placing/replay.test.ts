@@ -6,9 +6,9 @@ import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { replay } from "../../src/placing/replay.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
-import { toCertificate } from "../../src/scheduler/record.ts";
+import { toCertificate } from "../../src/scheduler/explain/record.ts";
 import { State } from "../../src/state/state.ts";
-import { placementCluster } from "../support/placing.ts";
+import { placementCluster } from "../support/cluster/placing.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 9_001);
 const rounds = Number(process.env["ROOST_ROUNDS"] ?? 6);

@@ -1,10 +1,10 @@
 /** The cluster goes off and on again: whichever node is switched on first, what ran runs, in order of priority, and nothing else. */
 import t from "tap";
 import { silentLogger } from "../../src/base/log.ts";
-import { shouldStopWithCluster } from "../../src/model/shutdown.ts";
+import { shouldStopWithCluster } from "../../src/model/cluster/shutdown.ts";
 import { BOOT_WAIT_MS, shutdownService } from "../../src/placing/shutdown.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
-import { placementCluster } from "../support/placing.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { placementCluster } from "../support/cluster/placing.ts";
 import { INFO } from "../state/log.ts";
 
 const LIMIT_MS = 60_000;

@@ -1,13 +1,13 @@
 import t from "tap";
 import { asRoostError } from "../../src/base/errors.ts";
-import { runWhatIf } from "../../src/offline/planfile-run.ts";
+import { runWhatIf } from "../../src/offline/planfile/run.ts";
 import { parseWhatIf } from "../../src/placing/what-if-script.ts";
 import { whatIf } from "../../src/placing/what-if.ts";
-import { parsePlanCluster } from "../../src/offline/planfile.ts";
-import { parseClusterText } from "../../src/offline/planfile-text.ts";
-import { PROGRAM_LEVEL } from "../../src/state/levels.ts";
+import { parsePlanCluster } from "../../src/offline/planfile/schema.ts";
+import { parseClusterText } from "../../src/offline/planfile/text-format.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { CommandLog } from "../state/log.ts";
-import { buildPlanState } from "../../src/offline/planfile-view.ts";
+import { buildPlanState } from "../../src/offline/planfile/to-state.ts";
 
 const CLUSTER = `
 node n1 cpus=8 memory=4096 zone=a

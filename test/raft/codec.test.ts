@@ -4,7 +4,7 @@ import { RoostError } from "../../src/base/errors.ts";
 import { decodeMessage, encodeMessage } from "../../src/raft/codec.ts";
 import { newMessage } from "../../src/raft/core/message.ts";
 import { APPEND_THREAD } from "../../src/raft/core/types.ts";
-import { randomRaftMessage } from "../support/made-frames.ts";
+import { randomRaftMessage } from "../support/fuzz/frames.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);

@@ -3,7 +3,7 @@
 import { readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
-import { readPlanFiles } from "../../src/offline/planfile-run.ts";
+import { readPlanFiles } from "../../src/offline/planfile/run.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { Plan } from "../../src/scheduler/types.ts";
 

@@ -3,13 +3,13 @@ import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { replaceVm, computeUsage } from "../../src/model/placement/capacity.ts";
 import type { Reservation } from "../../src/model/placement/capacity.ts";
-import type { CpuTopology, Node } from "../../src/model/node.ts";
-import { chooseCpus, numaMemoryMib } from "../../src/model/placement/pinning.ts";
-import { verifyPlacement } from "../../src/model/placement/placement.ts";
-import type { Vm } from "../../src/model/vm.ts";
+import type { CpuTopology, Node } from "../../src/model/node/node.ts";
+import { chooseCpus, numaMemoryMib } from "../../src/model/placement/cpu-pinning.ts";
+import { verifyPlacement } from "../../src/model/placement/constraints.ts";
+import type { Vm } from "../../src/model/vm/vm.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";
-import { testNode, testView, testVm } from "../support/world.ts";
+import { testNode, testView, testVm } from "../support/cluster/builders.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 404);
 t.comment(`seed ${seed}`);

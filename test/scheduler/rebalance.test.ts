@@ -3,7 +3,7 @@ import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Policy } from "../../src/model/placement/policy.ts";
 import { rebalance } from "../../src/scheduler/rebalance.ts";
-import { testNode, testView, testVm } from "../support/world.ts";
+import { testNode, testView, testVm } from "../support/cluster/builders.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 15);
 t.comment(`seed ${seed}`);

@@ -3,7 +3,7 @@ import { mkdirSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { whichRoost } from "../../scripts/lab/agent.ts";
-import { binaryStatus } from "../../scripts/lab/built.ts";
+import { binaryStatus } from "../../scripts/lab/binary.ts";
 
 t.test("a binary is stale when anything it is made of changed after it", async (t) => {
   const checkout = t.testdir({ src: { base: { "a.ts": "" } }, proto: {}, docs: { "b.md": "" }, dist: {} });

@@ -2,7 +2,7 @@
 import { readFile } from "node:fs/promises";
 import t from "tap";
 import { lifecyclePage } from "../../scripts/docs/lifecycle.ts";
-import { TRANSITIONS } from "../../src/model/lifecycle.ts";
+import { TRANSITIONS } from "../../src/model/vm/lifecycle.ts";
 
 const page = await readFile(new URL("../../docs/lifecycle.md", import.meta.url), "utf8");
 t.equal(page, lifecyclePage(), "docs/lifecycle.md is up to date; if not: node scripts/docs.ts");

@@ -1,6 +1,6 @@
 /** What a command may look like on its way into the log and out of it. */
 import t from "tap";
-import { encodeValue } from "../../src/base/values.ts";
+import { encodeValue } from "../../src/base/value-codec.ts";
 import { MAX_COMMAND_BYTES, decodeEnvelope, encodeEnvelope } from "../../src/state/codec.ts";
 import type { Envelope } from "../../src/state/commands.ts";
 

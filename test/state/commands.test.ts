@@ -1,6 +1,6 @@
 /** Every command that does not move VMs about: what it does, and each way it is refused. */
 import t from "tap";
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { applyMembership } from "../../src/state/apply.ts";
 import { defaultSettings, SETTING_PROFILES, type Settings, findSettingsConflict } from "../../src/model/settings.ts";
 import type { Command } from "../../src/state/commands.ts";

@@ -4,7 +4,7 @@ import { applyMembership } from "../../src/state/apply.ts";
 import { eventKey, EventRing } from "../../src/state/events.ts";
 import type { Event } from "../../src/state/outcome.ts";
 import { State } from "../../src/state/state.ts";
-import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
 import { checkpointText, CommandLog, decodeCheckpoint, encodeCheckpoint, faultOf } from "./log.ts";
 
 t.test("every event is kept in the order of the log, and what is dropped is refused with the oldest that is kept", (t) => {

@@ -6,7 +6,7 @@ import { decodeEnvelope } from "../../src/state/codec.ts";
 import { apply } from "../../src/state/apply.ts";
 import { oldestHistoryIndex, HistoryCursor } from "../../src/state/history.ts";
 import { State } from "../../src/state/state.ts";
-import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
 import { CommandLog, decodeCheckpoint, definition, encodeCheckpoint, INFO, pool } from "./log.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 20_261);

@@ -1,7 +1,7 @@
 /** A replicated log without Raft: commands applied one by one, kept so that a test can apply them again elsewhere. */
-import { MIN_LEVEL } from "../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { apply, type ApplyResult } from "../../src/state/apply.ts";
-import { applyStrict } from "../support/apply.ts";
+import { applyStrict } from "../support/cluster/apply.ts";
 import {
   decodeCheckpointHeader,
   decodeCheckpointRows,
@@ -11,18 +11,18 @@ import {
   RowsWriter,
 } from "../../src/state/codec.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
-import type { JoiningNode } from "../../src/state/commands/node.ts";
+import type { JoiningNode } from "../../src/state/node/commands.ts";
 import type { CommandResult, Event } from "../../src/state/outcome.ts";
 import type { Position, RowChange } from "../../src/state/state.ts";
 import { asRoostError, type ErrorInfo } from "../../src/base/errors.ts";
-import { encodeValue } from "../../src/base/values.ts";
-import { EMPTY_MEMBERSHIP } from "../../src/model/membership.ts";
-import type { NodeInfo } from "../../src/model/node.ts";
+import { encodeValue } from "../../src/base/value-codec.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
+import type { NodeInfo } from "../../src/model/node/node.ts";
 import { isDispatched, type JobName, type Task } from "../../src/model/task/task.ts";
 import { listJobCandidates } from "../../src/tasks/candidates.ts";
 import { findAttachedVolume, type Volume } from "../../src/model/storage/volume.ts";
-import { listDefinitions, type Vm, type VmDefinition } from "../../src/model/vm.ts";
-import { nodeRequestId, packResult } from "../../src/state/requests.ts";
+import { listDefinitions, type Vm, type VmDefinition } from "../../src/model/vm/vm.ts";
+import { nodeRequestId, packResult } from "../../src/state/requests/deduplication.ts";
 import { changedObjects, State } from "../../src/state/state.ts";
 
 export interface Said {

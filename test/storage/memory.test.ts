@@ -1,17 +1,16 @@
 /** A second driver beside `dir`, to keep the contract honest: its volumes are no files, and its pools have no folder. */
 import t from "tap";
-import { PoolManager } from "../../src/agent/jobs/pools.ts";
+import { KnownPools, PoolManager } from "../../src/agent/jobs/pools.ts";
 import { decryptPoolSecrets } from "../../src/cluster/secrets/pool-secrets.ts";
 import { buildResealCommand } from "../../src/cluster/secrets/vault.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { KnownPools } from "../../src/agent/jobs/known-pools.ts";
-import { POOL_DRIVERS } from "../../src/storage/open.ts";
+import { POOL_DRIVERS } from "../../src/storage/drivers.ts";
 import type { PoolDriver } from "../../src/storage/pool.ts";
 import { poolContract } from "../contract/pool.ts";
 import { storageFenceContract } from "../contract/storage-fence.ts";
 import { guestBytes, MemoryPool, Shelf } from "../faults/memory-pool.ts";
-import { catchError, LIMITS, openTestApi } from "../support/users.ts";
+import { catchError, LIMITS, openTestApi } from "../support/api/users.ts";
 import { poolRow } from "./support.ts";
 
 const atOnce = async <T>(_operation: string, _subject: string, change: () => T): Promise<T> => change();

@@ -1,11 +1,11 @@
 /**
- * Third-party clients of the API, installed into .lab/client-tools on first import. Import this module before own-network.ts, because
+ * Third-party clients of the API, installed into .lab/client-tools on first import. Import this module before test/support/real/private-network.ts, because
  * installing needs the network.
  */
 import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { CHECKOUT } from "../../scripts/lab/places.ts";
+import { CHECKOUT } from "../../scripts/lab/paths.ts";
 
 const MANIFEST_DIR = join(import.meta.dirname, "client-tools");
 export const TOOLS_DIR = join(CHECKOUT, ".lab", "client-tools");

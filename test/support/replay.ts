@@ -2,11 +2,11 @@
 import { join } from "node:path";
 import type { Clock } from "../../src/base/clock.ts";
 import type * as digest from "../../src/cluster/persistence/digest.ts";
-import type { TableDigest } from "../../src/model/digest.ts";
-import type { Membership } from "../../src/model/membership.ts";
+import type { TableDigest } from "../../src/model/cluster/digest.ts";
+import type { Membership } from "../../src/model/cluster/membership.ts";
 import type * as appliers from "../../src/state/apply.ts";
 import type * as codec from "../../src/state/codec.ts";
-import type * as levels from "../../src/state/levels.ts";
+import type * as levels from "../../src/state/feature-levels.ts";
 import type { Event, Outcome } from "../../src/state/outcome.ts";
 import type * as states from "../../src/state/state.ts";
 
@@ -37,7 +37,7 @@ export async function loadProgram(tree: string): Promise<Program> {
   const paths = [
     "src/state/apply.ts",
     "src/state/codec.ts",
-    "src/state/levels.ts",
+    "src/state/feature-levels.ts",
     "src/state/state.ts",
     "src/cluster/persistence/digest.ts",
   ];

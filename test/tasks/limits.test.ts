@@ -2,9 +2,9 @@
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { ignoredLimits, parseLimitKey, parseLimit } from "../../src/model/task/limit-settings.ts";
-import type { NodeInfo } from "../../src/model/node.ts";
+import type { NodeInfo } from "../../src/model/node/node.ts";
 import { explainLimits, listSlotPools } from "../../src/tasks/queue-view.ts";
-import { Factory, overlap, peak, trace, type FactoryOptions, type Span } from "../support/factory.ts";
+import { Factory, overlap, peak, trace, type FactoryOptions, type Span } from "../support/cluster/task-engine.ts";
 
 const VCD: Partial<NodeInfo> = { driver: "vcd", vdcs: true };
 const KVM: Partial<NodeInfo> = { driver: "kvm" };

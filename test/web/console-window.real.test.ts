@@ -1,10 +1,10 @@
 /** The window of a VM's console in a real browser, over guests in memory (CON-1, CON-3). */
-import "../support/own-network.ts";
+import "../support/real/private-network.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { findA11yProblems, serveSite, type Tab } from "../support/browser.ts";
-import { autoCluster } from "../support/living.ts";
-import { redScreen } from "../support/vnc-screen.ts";
+import { findA11yProblems, serveSite, type Tab } from "../support/web/browser.ts";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { redScreen } from "../support/fakes/vnc-server.ts";
 
 t.setTimeout(240_000);
 const cluster = await autoCluster(1, 4 * 1024);

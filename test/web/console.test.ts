@@ -6,8 +6,8 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import t from "tap";
 import type { ApiDispatcher } from "../../src/api/server.ts";
 import { serveConsole } from "../../src/web/console.ts";
-import { testCluster } from "../support/api.ts";
-import { startTestWeb } from "../support/web.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { startTestWeb } from "../support/web/server.ts";
 
 // Node's WebSocket has no other way to trust the test's certificate.
 process.env["NODE_TLS_REJECT_UNAUTHORIZED"] = "0";

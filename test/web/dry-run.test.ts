@@ -1,10 +1,10 @@
 /** Every change has a dry run, under /v1/dry-run. */
 import t from "tap";
-import { userService } from "../../src/api/services/user.ts";
-import type { DryRunResult } from "../../src/base/dry-run-result.ts";
-import { seedCluster } from "../support/furnished.ts";
-import { autoCluster } from "../support/living.ts";
-import { startTestWeb } from "../support/web.ts";
+import { userService } from "../../src/api/services/access/user.ts";
+import type { DryRunResult } from "../../src/base/rpc/dry-run-result.ts";
+import { seedCluster } from "../support/web/sample-resources.ts";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { startTestWeb } from "../support/web/server.ts";
 
 const cluster = await autoCluster(3, 8 * 1024 + 256);
 const { store } = cluster;

@@ -12,14 +12,14 @@ import { roostCommand } from "../../scripts/lab/agent.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { run } from "../../scripts/lab/run.ts";
 import { ensurePackage } from "../../scripts/packages.ts";
-import { codeBlocks, fillForm, findA11yProblems, newTab, submitForm, waitForRender, startBrowser } from "../support/browser.ts";
-import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../support/e2e.ts";
+import { codeBlocks, fillForm, findA11yProblems, newTab, submitForm, waitForRender, startBrowser } from "../support/web/browser.ts";
+import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../support/real/e2e.ts";
 
 t.setTimeout(2_400_000);
 const guest = await ensureGuest(() => {});
 await ensurePackage("python3-tuspy", () => {});
 // Nothing can be downloaded after this.
-await import("../support/own-network.ts");
+await import("../support/real/private-network.ts");
 
 const cluster = await clusterForTest(t, "page");
 // It asks for all VMs again and again. Other tests show that none runs twice.

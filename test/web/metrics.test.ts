@@ -2,8 +2,8 @@
 import t from "tap";
 import type { Node__Output } from "../../src/gen/roost/v1/node.ts";
 import { listScrapeTargets } from "../../src/web/metrics.ts";
-import { testCluster } from "../support/api.ts";
-import { startTestWeb } from "../support/web.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { startTestWeb } from "../support/web/server.ts";
 
 t.test("metrics and the list of nodes need a login", async (t) => {
   const { call, login } = await startTestWeb(t, await testCluster(2));

@@ -1,8 +1,8 @@
 /** The OpenAPI document says what the API does: every answer to a GET is as its schema says. */
 import t from "tap";
 import { buildOpenApi } from "../../src/web/openapi.ts";
-import { testCluster } from "../support/api.ts";
-import { startTestWeb } from "../support/web.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { startTestWeb } from "../support/web/server.ts";
 
 interface Schema {
   $ref?: string;

@@ -2,18 +2,18 @@
  * Every form of the web page, in a real browser over a cluster in memory (WEB-3, WEB-9, WEB-10). Each is opened by its button, says what would happen
  * without doing it, and then does the same as the `roost` command and the YAML that it shows.
  */
-import "../support/own-network.ts";
+import "../support/real/private-network.ts";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import type { Problem } from "../../src/model/alert.ts";
-import { findingSubject } from "../../src/model/doctor.ts";
+import type { Problem } from "../../src/model/health/alert.ts";
+import { findingSubject } from "../../src/model/health/doctor.ts";
 import type { Command } from "../../src/state/commands.ts";
-import { codeBlocks, fillForm, findA11yProblems, serveSite } from "../support/browser.ts";
-import { seedCluster } from "../support/furnished.ts";
-import { autoCluster } from "../support/living.ts";
-import { createShell } from "../support/shell.ts";
+import { codeBlocks, fillForm, findA11yProblems, serveSite } from "../support/web/browser.ts";
+import { seedCluster } from "../support/web/sample-resources.ts";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { createShell } from "../support/web/shell.ts";
 
 t.setTimeout(400_000);
 const cluster = await autoCluster(3, 8 * 1024);

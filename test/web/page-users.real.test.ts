@@ -1,10 +1,10 @@
 /** The web page in a real browser, for its different users: how they log in, and what they see (WEB-2, USR-2, USR-5). */
-import "../support/own-network.ts";
+import "../support/real/private-network.ts";
 import t from "tap";
-import { userService } from "../../src/api/services/user.ts";
-import { serveSite } from "../support/browser.ts";
-import { identityProvider } from "../support/identity-provider.ts";
-import { autoCluster } from "../support/living.ts";
+import { userService } from "../../src/api/services/access/user.ts";
+import { serveSite } from "../support/web/browser.ts";
+import { identityProvider } from "../support/fakes/identity-provider.ts";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
 
 const PASSWORD = "a long enough password";
 /** Pages about the whole cluster. */

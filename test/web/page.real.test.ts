@@ -1,13 +1,13 @@
 /** The web page in a real browser, over a cluster in memory (WEB-1..11). */
-import "../support/own-network.ts";
+import "../support/real/private-network.ts";
 import t from "tap";
-import { userService } from "../../src/api/services/user.ts";
+import { userService } from "../../src/api/services/access/user.ts";
 import { definition } from "../state/log.ts";
-import { codeBlocks, findA11yProblems, waitForRender, serveSite, type Tab } from "../support/browser.ts";
-import { seedCluster } from "../support/furnished.ts";
-import { autoCluster } from "../support/living.ts";
-import { SCENES } from "../support/scenes.ts";
-import { createShell } from "../support/shell.ts";
+import { codeBlocks, findA11yProblems, waitForRender, serveSite, type Tab } from "../support/web/browser.ts";
+import { seedCluster } from "../support/web/sample-resources.ts";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { SCENES } from "../support/web/scenarios.ts";
+import { createShell } from "../support/web/shell.ts";
 
 /** Every page, of things that are there and of things that are not. */
 const PATHS = [

@@ -7,8 +7,8 @@ import { parse } from "yaml";
 import { unpackPackages } from "../../scripts/guest.ts";
 import { run, tryRun } from "../../scripts/lab/run.ts";
 import { waitFor } from "../../scripts/lab/wait.ts";
-import { clusterForTest, SOON_MS } from "../support/e2e.ts";
-import { labSkipReason } from "../support/lab.ts";
+import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 const DOCS = join(import.meta.dirname, "../../docs");
 const PORT = 19_090;

@@ -2,12 +2,12 @@
 import http2 from "node:http2";
 import type { IncomingMessage } from "node:http";
 import t from "tap";
-import { userService } from "../../src/api/services/user.ts";
+import { userService } from "../../src/api/services/access/user.ts";
 import { newRequestId } from "../../src/base/ids.ts";
 import { ROUTES } from "../../src/web/routes.ts";
-import { testCluster } from "../support/api.ts";
-import { identityProvider } from "../support/identity-provider.ts";
-import { startTestWeb } from "../support/web.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { identityProvider } from "../support/fakes/identity-provider.ts";
+import { startTestWeb } from "../support/web/server.ts";
 
 t.test("no two methods have the same address", (t) => {
   const addresses = ROUTES.map(({ verb, segments }) => `${verb} /${segments.join("/")}`);

@@ -1,10 +1,10 @@
 /** An image file that is dropped on the page Images, in a real browser (WEB-10). */
-import "../support/own-network.ts";
+import "../support/real/private-network.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
-import { testCluster } from "../support/api.ts";
-import { serveSite } from "../support/browser.ts";
-import { acceptUploads } from "../support/uploads.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { serveSite } from "../support/web/browser.ts";
+import { acceptUploads } from "../support/api/uploads.ts";
 
 t.setTimeout(120_000);
 

@@ -1,12 +1,12 @@
 /** Images that are sent by the tus protocol (STO-7). The page's client is in upload.real.test.ts, a client of others in lab.long.test.ts. */
 import { request } from "node:https";
 import t from "tap";
-import { userService } from "../../src/api/services/user.ts";
+import { userService } from "../../src/api/services/access/user.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { groupImageCopies } from "../../src/model/storage/image.ts";
-import { testCluster } from "../support/api.ts";
-import { acceptUploads } from "../support/uploads.ts";
-import { type WebResponse, startTestWeb } from "../support/web.ts";
+import { testCluster } from "../support/api/cluster.ts";
+import { acceptUploads } from "../support/api/uploads.ts";
+import { type WebResponse, startTestWeb } from "../support/web/server.ts";
 
 t.setTimeout(120_000);
 const IMAGE = Buffer.alloc(9 * 2 ** 20 + 7, "an image that is longer than any other request may be, ");

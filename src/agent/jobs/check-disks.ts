@@ -1,11 +1,11 @@
 /** Compares a VM's disks with what its pools and its hypervisor have. It changes nothing. */
 import { invalid } from "../../base/errors.ts";
 import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
-import type { DiskDefinition, Vm } from "../../model/vm.ts";
+import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import { requirePool } from "../vms/disks.ts";
+import { requirePool } from "../vms/disks/disks.ts";
 import { type JobContext, type JobHandler, requireVm } from "./handler.ts";
 
 type DiskReport = JobResult<"check-disks">["disks"][number];

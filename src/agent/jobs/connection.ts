@@ -1,7 +1,7 @@
 /** Runs a job on a network device or a backup manager, in a session of its own. */
 import { asRoostError, RoostError } from "../../base/errors.ts";
-import { withTimeout } from "../../base/time-limit.ts";
-import { JOBS } from "../../model/task/task-definitions.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
+import { JOBS } from "../../model/task/definitions.ts";
 import type { JobContext } from "./handler.ts";
 
 const SESSION_TIMEOUT_MS = 10_000;

@@ -4,17 +4,17 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import { parsePoolName } from "../../model/placement/placement.ts";
+import { parsePoolName } from "../../model/placement/constraints.ts";
 import { listDisksToMove } from "../../model/storage/disk-move.ts";
 import { isNvram } from "../../model/storage/nvram.ts";
 import { poolLocation } from "../../model/storage/pool.ts";
 import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written.ts";
-import { STEPS } from "../../model/task/task-steps.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { STEPS } from "../../model/task/definitions.ts";
 import type { View } from "../../model/view.ts";
-import { listDefinitions, type DiskDefinition, type Vm } from "../../model/vm.ts";
+import { listDefinitions, type DiskDefinition, type Vm } from "../../model/vm/vm.ts";
 import type { StoragePool } from "../../storage/pool.ts";
-import { diskLostError, vmOwner, requirePool, type Pools, type VolumeCall } from "../vms/disks.ts";
+import { diskLostError, vmOwner, requirePool, type Pools, type VolumeCall } from "../vms/disks/disks.ts";
 import { type JobHandler, requireVm } from "./handler.ts";
 
 export const copyDisksJob: JobHandler<"copy-disks"> = {

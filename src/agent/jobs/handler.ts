@@ -2,15 +2,15 @@
 import { RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
-import type { ConnectionDriver } from "../../hypervisor/connection.ts";
+import type { ConnectionDriver } from "../../hypervisor/connection-driver.ts";
 import type { Volume } from "../../model/storage/volume.ts";
 import type { Job, JobProgress, Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult, WORKER_JOBS, WorkerJob } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import type { FilePart, VolumeLocation } from "../../storage/pool.ts";
 import type { Hypervisor } from "../hypervisor.ts";
-import type { Pools } from "../vms/disks.ts";
+import type { Pools } from "../vms/disks/disks.ts";
 
 /** What the node offers to every job. */
 export interface NodeServices {

@@ -1,20 +1,22 @@
 /** Keeps the cluster's pools open on this node, as the state names them. */
-import { asRoostError } from "../../base/errors.ts";
+import { mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
-import { isResponsive, type PoolStatus } from "../../model/node.ts";
-import { listRequiredPools } from "../../model/placement/placement.ts";
+import { isResponsive, type PoolStatus } from "../../model/node/node.ts";
+import { listRequiredPools } from "../../model/placement/constraints.ts";
 import { type Pool, poolLocation } from "../../model/storage/pool.ts";
 import { listRawFiles } from "../../model/storage/raw-files.ts";
-import { isWritten } from "../../model/storage/written.ts";
+import { isWritten } from "../../model/storage/written-disks.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm.ts";
-import type { HostDirs } from "../../storage/folders.ts";
-import { openPool } from "../../storage/open.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
+import { openPool } from "../../storage/drivers.ts";
 import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
-import type { Pools } from "../vms/disks.ts";
-import type { KnownPools } from "./known-pools.ts";
+import type { Pools } from "../vms/disks/disks.ts";
 
 /** When to check a pool again that is not available. At first another node may still be marking the folder; later a person must create it. */
 const NEW_POOL_MS = 60_000;
@@ -186,5 +188,46 @@ export class PoolManager {
     const { vms, volumes } = this.#store.view();
     if ([...volumes.values()].some((one) => one.pool === pool.name && one.state === "ready" && one.inPlace !== true)) return false;
     return ![...vms.values()].some((vm) => vm.homeNodeId !== null && listRequiredPools(vm.definition).includes(pool.name));
+  }
+}
+
+// Which pools this node has had, as one small file for each in the data folder. If the folder of such a pool has no marker any more, it is an empty
+// mount point or a new disk. Then it is not marked again automatically.
+
+export class KnownPools {
+  readonly #dir: string;
+  /** By pool: the Raft index of the last take-over on this node; 0 for none. */
+  readonly #pools: Map<string, number>;
+
+  private constructor(folder: string, pools: Map<string, number>) {
+    this.#dir = folder;
+    this.#pools = pools;
+  }
+
+  static async open(folder: string): Promise<KnownPools> {
+    await mkdir(folder, { recursive: true, mode: 0o700 });
+    const ids = (await readdir(folder)).filter((name) => !name.endsWith(".new"));
+    const read = async (id: string): Promise<[string, number]> => [id, Number(await readFile(join(folder, id), "utf8")) || 0];
+    return new KnownPools(folder, new Map(await Promise.all(ids.map(read))));
+  }
+
+  /** null: it was never here. */
+  takenOverAt(poolId: string): number | null {
+    return this.#pools.get(poolId) ?? null;
+  }
+
+  async add(poolId: string, takenOverAt: number): Promise<void> {
+    if (this.#pools.get(poolId) === takenOverAt) return;
+    await writeDurably(join(this.#dir, poolId), `${takenOverAt}\n`);
+    this.#pools.set(poolId, takenOverAt);
+  }
+
+  /** Forgets all pools but these. */
+  async retain(poolIds: ReadonlyMap<string, unknown>): Promise<void> {
+    for (const id of this.#pools.keys()) {
+      if (poolIds.has(id)) continue;
+      await rm(join(this.#dir, id), { force: true });
+      this.#pools.delete(id);
+    }
   }
 }

@@ -13,8 +13,8 @@ import {
   formatSource,
   parseUploadSource,
 } from "../../model/storage/volume.ts";
-import { STEPS } from "../../model/task/task-steps.ts";
-import { computeChecksum } from "../../storage/checksum.ts";
+import { STEPS } from "../../model/task/definitions.ts";
+import { computeChecksum } from "../../storage/images/checksum.ts";
 import {
   type CreateVolumeOptions,
   type StoragePool,
@@ -24,7 +24,7 @@ import {
   type VolumeLocation,
 } from "../../storage/pool.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import { type VolumeCall, volumeMarkOwner } from "../vms/disks.ts";
+import { type VolumeCall, volumeMarkOwner } from "../vms/disks/disks.ts";
 import { deleteCopies, unmarkIfUnused } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
 

@@ -3,17 +3,17 @@
  * job's timeout, reports its progress, and repeats its answer until the cluster has it. If the agent dies, the next one runs the same attempt again.
  */
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
-import { withTimeout } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import type { Store } from "../../cluster/store.ts";
-import type { NodeConnection } from "../../model/node.ts";
-import { getSettings } from "../../model/placement/placement.ts";
-import { isHypervisorJob, JOBS } from "../../model/task/task-definitions.ts";
-import { findJob } from "../../model/task/task-flow.ts";
+import type { NodeConnection } from "../../model/node/node.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { isHypervisorJob, JOBS } from "../../model/task/definitions.ts";
+import { findJob } from "../../model/task/flow.ts";
 import { isDispatched, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
-import { clusterLevel, LEVEL_5 } from "../../state/levels.ts";
-import type { Pools } from "../vms/disks.ts";
+import { clusterLevel, LEVEL_5 } from "../../state/feature-levels.ts";
+import type { Pools } from "../vms/disks/disks.ts";
 import type { NodeServices } from "./handler.ts";
 import { runHandler } from "./handlers.ts";
 

@@ -3,7 +3,7 @@
  * can set it, so deadlines are counted on it and never on wall clocks (HA-2).
  */
 import { readFileSync } from "node:fs";
-import { readStartTicks } from "../../base/process/start-ticks.ts";
+import { readStartTicks } from "../../base/process/start-time.ts";
 
 export interface BootClock {
   /** ms since boot, with suspended time; resolution 10 ms, rounded down. */

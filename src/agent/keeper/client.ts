@@ -5,11 +5,19 @@
 import { createConnection } from "node:net";
 import type { Socket } from "node:net";
 import { RoostError } from "../../base/errors.ts";
-import { LineReader } from "./lines.ts";
+import {
+  type Beat,
+  type KeeperRequest,
+  type KeeperResponse,
+  type KeeperStatus,
+  LineReader,
+  type Registration,
+  type RejectReason,
+  type ResponseFrame,
+} from "./protocol.ts";
 import { keeperPaths } from "./process.ts";
-import type { DeadlineRules } from "../../model/freeze.ts";
-import type { Acknowledgement, VmGeneration } from "../../model/heartbeat.ts";
-import type { ResponseFrame, Beat, KeeperResponse, KeeperRequest, KeeperStatus, RejectReason, Registration } from "./protocol.ts";
+import type { DeadlineRules } from "../../model/ha/quorum-loss.ts";
+import type { Acknowledgement, VmGeneration } from "../../model/ha/heartbeat.ts";
 
 export type KeeperReply = { ok: true; deadlineMs: number } | { ok: false; reason: RejectReason; detail: string };
 

@@ -6,13 +6,24 @@
  * late acknowledgement could extend the deadline (docs/never-twice.md, rule 4).
  */
 import type { KillRecipe } from "../../hypervisor/driver.ts";
-import { MAX_PARK_MS } from "../../model/node.ts";
-import { WATCHDOG_PET_MS } from "../../model/watchdog.ts";
-import { KEEPER_VERSION, MAX_GRANTED_MS, MAX_REGISTERED } from "./protocol.ts";
-import { isRecoveredSince } from "../../model/heartbeat.ts";
-import type { Acknowledgement, VmGeneration } from "../../model/heartbeat.ts";
-import type { FreezeResult } from "../../hypervisor/freeze.ts";
-import type { EndReason, KeeperResponse, KeeperRequest, KeeperStatus, Pause, Phase, RejectReason, Registration } from "./protocol.ts";
+import { MAX_PARK_MS } from "../../model/node/node.ts";
+import { WATCHDOG_PET_MS } from "../../model/ha/timing.ts";
+import {
+  type EndReason,
+  KEEPER_VERSION,
+  type KeeperRequest,
+  type KeeperResponse,
+  type KeeperStatus,
+  MAX_GRANTED_MS,
+  MAX_REGISTERED,
+  type Pause,
+  type Phase,
+  type Registration,
+  type RejectReason,
+} from "./protocol.ts";
+import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
+import type { Acknowledgement, VmGeneration } from "../../model/ha/heartbeat.ts";
+import type { FreezeResult } from "../../hypervisor/process/freeze.ts";
 
 /** Heartbeats whose mint time is remembered. At the shortest interval (100 ms) they cover acknowledgements that take up to 25 s. */
 const MAX_TRACKED_BEATS = 256;

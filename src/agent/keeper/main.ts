@@ -9,22 +9,20 @@ import type { Server, Socket } from "node:net";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { KillRecipe } from "../../hypervisor/driver.ts";
-import { freeze, thaw } from "../../hypervisor/freeze.ts";
-import type { FreezeResult } from "../../hypervisor/freeze.ts";
-import { isGone, kill, refreshProcesses } from "../../hypervisor/kill.ts";
-import { maxWatchdogTimeoutMs } from "../../model/watchdog.ts";
+import { freeze, thaw } from "../../hypervisor/process/freeze.ts";
+import type { FreezeResult } from "../../hypervisor/process/freeze.ts";
+import { isGone, kill, refreshProcesses } from "../../hypervisor/process/kill.ts";
+import { maxWatchdogTimeoutMs } from "../../model/ha/timing.ts";
 import { openGuardian, readFeed } from "./guardian.ts";
 import type { Guardian, GuardianKind } from "./guardian.ts";
 import { RunLog } from "../runs/log.ts";
 import type { Stamp } from "../runs/records.ts";
 import { openBootClock } from "./boot-clock.ts";
 import type { BootClock } from "./boot-clock.ts";
-import { LineReader } from "./lines.ts";
+import { type KeeperResponse, LineReader, parseRequest, type ResponseFrame } from "./protocol.ts";
 import { deadlineMs, initialKeeperState, keeperStatus, step, wakeAtMs } from "./machine.ts";
 import type { Feed, KeeperEffect, KeeperInput, KeeperState } from "./machine.ts";
 import { keeperPaths, killStaleKeeper, pingKeeper } from "./process.ts";
-import { parseRequest } from "./protocol.ts";
-import type { ResponseFrame, KeeperResponse } from "./protocol.ts";
 
 export interface KeeperOptions {
   dataDir: string;

@@ -4,7 +4,7 @@ import { createConnection } from "node:net";
 import { join } from "node:path";
 import { type DetachedProcess, startDetached } from "../../base/process/detached.ts";
 import { NO_EXTRA_CAS } from "../../base/process/environment.ts";
-import { readStartTicks } from "../../base/process/start-ticks.ts";
+import { readStartTicks } from "../../base/process/start-time.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 

@@ -5,7 +5,7 @@
 import { closeSync, constants, openSync, readFileSync, writeSync } from "node:fs";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { WATCHDOG_PET_MS } from "../../model/watchdog.ts";
+import { WATCHDOG_PET_MS } from "../../model/ha/timing.ts";
 import type { Feed } from "./machine.ts";
 
 export interface WatchdogOptions {

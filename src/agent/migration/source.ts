@@ -4,16 +4,16 @@ import type { IncomingHttpHeaders } from "node:http2";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { withTimeout } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import type { DomainRef, PushProgress, Session } from "../../hypervisor/driver.ts";
-import { getSettings } from "../../model/placement/placement.ts";
-import { findMigrationJob } from "../../model/task/task-flow.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { findMigrationJob } from "../../model/task/flow.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm.ts";
-import { readBacklog } from "../vms/serial-output.ts";
-import { MIGRATION_METHOD, MigrationWire } from "./wire.ts";
-import { requireNoDetached } from "../../model/storage/detached.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import { readBacklog } from "../vms/console/serial-output.ts";
+import { MIGRATION_METHOD, MigrationWire } from "./protocol.ts";
+import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { Command } from "../../state/commands.ts";
 
 export interface SourceDeps {

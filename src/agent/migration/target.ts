@@ -7,13 +7,13 @@ import { pipeline } from "node:stream/promises";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { abortable } from "../../base/time-limit.ts";
+import { abortable } from "../../base/async/timeout.ts";
 import type { Attachments, DomainRef, DomainSpec, Session } from "../../hypervisor/driver.ts";
-import { getSettings } from "../../model/placement/placement.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import type { NicUpHook } from "../networks/nic-scripts.ts";
-import { MigrationWire } from "./wire.ts";
+import { MigrationWire } from "./protocol.ts";
 
 export interface TargetDeps {
   nodeId: string;

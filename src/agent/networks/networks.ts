@@ -2,13 +2,13 @@
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { formatList } from "../../base/some-of.ts";
-import { withTimeout } from "../../base/time-limit.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import type { Change, Store } from "../../cluster/store.ts";
-import { parseIp } from "../../model/network/address.ts";
-import { networkBridgeName } from "../../model/network/bridge.ts";
+import { parseIp } from "../../model/network/ipv4.ts";
+import { networkBridgeName } from "../../model/network/network.ts";
 
-import type { NetworkStatus } from "../../model/node.ts";
+import type { NetworkStatus } from "../../model/node/node.ts";
 import type { Fabric, NodeNetworks } from "../../network/fabric.ts";
 import type { Event } from "../../state/outcome.ts";
 import { describeIgnoredForwards, desiredNetworks } from "./reconcile.ts";

@@ -2,11 +2,10 @@
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, type RoostError, precondition } from "../../base/errors.ts";
-import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
-import { checkTrustedFile } from "../../base/process/trusted.ts";
+import { checkTrustedFile, cleanEnvironment, runProgram } from "../../base/process/run.ts";
 import type { DomainDevices } from "../../hypervisor/driver.ts";
-import { isScriptName } from "../../model/definition.ts";
-import type { NicDefinition, Vm } from "../../model/vm.ts";
+import { isScriptName } from "../../model/vm/validate.ts";
+import type { NicDefinition, Vm } from "../../model/vm/vm.ts";
 
 const TIMEOUT_MS = 10_000;
 

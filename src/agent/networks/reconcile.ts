@@ -1,25 +1,25 @@
 /** What networks this node shall have, as the cluster's state says (NET-10). Pure. */
-import { parseIp } from "../../model/network/address.ts";
+import { parseIp } from "../../model/network/ipv4.ts";
 import { type FirewallRule, listParsedRules, parseFirewallRule, splitRules } from "../../model/network/firewall.ts";
-import { findPortConflict, type ForwardedPort } from "../../model/network/forward.ts";
+import { findPortConflict, type ForwardedPort } from "../../model/network/port-forward.ts";
 import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "../../model/network/infrastructure.ts";
-import type { Lease } from "../../model/network/lease.ts";
 import {
   findDefaultRouteNic,
+  formatSubnet,
   getGateway,
   getNameServers,
+  type Lease,
   type Network,
   nodeAddresses,
   tapName,
-  formatSubnet,
 } from "../../model/network/network.ts";
-import type { Node } from "../../model/node.ts";
+import type { Node } from "../../model/node/node.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import { listResources } from "../../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forward.ts";
 import type { View } from "../../model/view.ts";
-import { getVdcName } from "../../model/vdc.ts";
-import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
 
 /** `underlay` are the addresses of the nodes, still as their operators wrote them: names too. */

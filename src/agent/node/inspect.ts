@@ -1,9 +1,9 @@
 /** Collects what is on this node, for `roost doctor`. Each part is asked separately. So if one does not answer, the others are still shown. */
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import { asRoostError } from "../../base/errors.ts";
-import { withTimeout } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
-import type { Inspection } from "../../model/doctor.ts";
+import type { Inspection } from "../../model/health/doctor.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { Keeper } from "../keeper/client.ts";
 

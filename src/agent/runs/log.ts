@@ -6,7 +6,7 @@ import { type FileHandle, mkdir, open, readFile, rename } from "node:fs/promises
 import { dirname } from "node:path";
 import { asRoostError, nullIfMissing } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { withTimeout } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import { parseRecord, type RunRecord } from "./records.ts";
 
 export interface RunLogOptions {

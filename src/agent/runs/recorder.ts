@@ -4,7 +4,7 @@
  */
 import type { Logger } from "../../base/log.ts";
 import type { DomainEvent, DomainRef, DomainStatus, Driver, Session } from "../../hypervisor/driver.ts";
-import type { NodeRuns } from "../../model/run.ts";
+import type { NodeRuns } from "../../model/ha/run.ts";
 import type { BootClock } from "../keeper/boot-clock.ts";
 import { readRecords, RunLog } from "./log.ts";
 import { type RunRecord, buildRuns, type Stamp } from "./records.ts";

@@ -2,7 +2,7 @@
  * What a node records about the runs of its VMs, and how the runs are read from these records. Agent and keeper each have a file of their own,
  * because each sees ends that the other may miss.
  */
-import type { NodeRun, NodeRuns } from "../../model/run.ts";
+import type { NodeRun, NodeRuns } from "../../model/ha/run.ts";
 
 /** A moment on one node. Within a boot, order and durations follow from `bootMs`. Between boots the wall clock is used. */
 export interface Stamp {

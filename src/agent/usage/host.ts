@@ -1,7 +1,7 @@
 /** What this host has used so far, as its kernel counts it (proc(5)). */
 import { readFile, readlink } from "node:fs/promises";
 import { cpus } from "node:os";
-import type { Counters } from "../../model/usage.ts";
+import type { Counters } from "../../model/health/usage.ts";
 
 /** Kernels count disks in sectors of this size, whatever the disk's own are. */
 const SECTOR_BYTES = 512;

@@ -5,9 +5,9 @@
 import { type Clock, runEvery } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { withTimeout } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import type { Driver, DomainStats } from "../../hypervisor/driver.ts";
-import { type Rates, computeRates, type Reading, USAGE_RETENTION_MS, type UsagePoint, UsageSeries } from "../../model/usage.ts";
+import { type Rates, computeRates, type Reading, USAGE_RETENTION_MS, type UsagePoint, UsageSeries } from "../../model/health/usage.ts";
 import type { HostCounters } from "./host.ts";
 
 const STATS_TIMEOUT_MS = 4_000;

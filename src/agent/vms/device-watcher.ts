@@ -6,12 +6,12 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainEvent } from "../../hypervisor/driver.ts";
-import { isDeepEqual } from "../../model/definition.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm.ts";
-import { checkCommandLevel } from "../../state/levels.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import { checkCommandLevel } from "../../state/feature-levels.ts";
 import type { Hypervisor } from "../hypervisor.ts";
-import type { Propose } from "./telling.ts";
+import type { Propose } from "./status-reporter.ts";
 
 interface DeviceWatcherDeps {
   nodeId: string;

@@ -5,14 +5,15 @@
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Session } from "../../hypervisor/driver.ts";
-import { STEPS } from "../../model/task/task-steps.ts";
+import { STEPS } from "../../model/task/definitions.ts";
 import type { TaskError } from "../../model/task/task.ts";
-import type { VmObservation } from "../../state/commands/vm.ts";
-import { unreportedSteps } from "./memory.ts";
-import { ClaimLostError, JobTimeoutError, type OperationDeps, Operations, KeeperRejectedError } from "./operations.ts";
-import { type Action, OUTCOME_UNKNOWN, jobTimeoutError, type Plan, type DispatchedJob } from "./reconcile.ts";
-import { DiskLostError } from "./disks.ts";
-import { DiskLockedError } from "./pool-access.ts";
+import type { VmObservation } from "../../state/vm/commands.ts";
+import { unreportedSteps } from "./reconcile-cache.ts";
+import { ClaimLostError, JobTimeoutError, KeeperRejectedError, type OperationDeps, Operations } from "./operations.ts";
+import { jobTimeoutError, OUTCOME_UNKNOWN } from "./reconcile.ts";
+import { DiskLostError } from "./disks/disks.ts";
+import { DiskLockedError } from "./disks/pool-access.ts";
+import type { Action, DispatchedJob, Plan } from "./plan.ts";
 
 export interface ExecutorDeps extends OperationDeps {
   log: Logger;

@@ -2,26 +2,25 @@
 import { asRoostError, type ErrorInfo, isRetryable, RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Attachments, DiskAttachment, DomainRef, DomainSpec, Driver, NicAttachment, Session } from "../../hypervisor/driver.ts";
-import { isDeepEqual } from "../../model/definition.ts";
-import { chooseMachineType, countSockets } from "../../model/machine.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { chooseMachineType, countSockets } from "../../model/vm/machine-layout.ts";
 import { findNetworkByName, tapName } from "../../model/network/network.ts";
-import { STEPS } from "../../model/task/task-steps.ts";
+import { STEPS } from "../../model/task/definitions.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import { findClaim, hasDeadline } from "../../model/claims.ts";
-import type { Claim, NicDefinition, Vm } from "../../model/vm.ts";
-import { checkCommandLevel } from "../../state/levels.ts";
+import { findClaim, hasDeadline } from "../../model/ha/claim.ts";
+import type { Claim, NicDefinition, Vm } from "../../model/vm/vm.ts";
+import { checkCommandLevel } from "../../state/feature-levels.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
 import type { NicUpHook } from "../networks/nic-scripts.ts";
-import { computeCpuPlacement } from "./cpu-placement.ts";
-import { sharedDiskPaths } from "./last-writes.ts";
-import { unreportedSteps } from "./memory.ts";
-import type { ReconcileCache } from "./memory.ts";
-import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./plugging.ts";
-import type { Action, Plan } from "./reconcile.ts";
-import { requireNoDetached } from "../../model/storage/detached.ts";
-import type { StatusReporter } from "./telling.ts";
+import { computeCpuPlacement } from "./cpu-affinity.ts";
+import { sharedDiskPaths } from "./disks/pending-writes.ts";
+import { type ReconcileCache, unreportedSteps } from "./reconcile-cache.ts";
+import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./hotplug.ts";
+import { requireNoDetached } from "../../model/storage/detached-disks.ts";
+import type { StatusReporter } from "./status-reporter.ts";
+import type { Action, Plan } from "./plan.ts";
 
 /** Prepares and deletes a VM's disks, with the help of the pools. All methods can be repeated. */
 export interface VmVolumes {

@@ -1,6 +1,6 @@
 /** The addresses that VMs have in virtual networks. */
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { parseIp } from "../../model/network/address.ts";
+import { parseIp } from "../../model/network/ipv4.ts";
 import { type CallContext, readState } from "../context.ts";
 import { findNetwork, paginateByKey } from "../lookup.ts";
 

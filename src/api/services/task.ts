@@ -2,15 +2,14 @@
 import { invalid, notFound } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { validateSchema } from "../../base/schema.ts";
+import type { LimitPool, Task as TaskMessage } from "../../gen/roost/v1/task.ts";
+import { FINISHED_STATES, isTaskId, type Task, type TaskState } from "../../model/task/task.ts";
 import { isVmJob, listParams, VM_JOBS } from "../../model/task/worker-jobs.ts";
-import { FINISHED_STATES, isTaskId } from "../../model/task/task.ts";
-import type { Task, TaskState } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
-import type { Task as TaskMessage } from "../../gen/roost/v1/task.ts";
-import { propose, readState } from "../context.ts";
-import type { CallContext } from "../context.ts";
-import { toTask } from "../convert-task.ts";
+import { explainLimits, listSlotPools, type PoolView } from "../../tasks/queue-view.ts";
+import { type CallContext, propose, readState } from "../context.ts";
 import { findDeletion, findNode, findVm, paginate } from "../lookup.ts";
+import { toTask } from "../messages/task.ts";
 import { watchChanges } from "../watch.ts";
 
 const STATES: readonly TaskState[] = ["waiting", "running", "rolling-back", "done", "failed", "cancelled", "unknown"];
@@ -118,4 +117,36 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
 function latestTask(context: CallContext, task: Task): TaskMessage {
   const view = context.store.view();
   return toTask(view, view.tasks.get(task.id) ?? task, context.nowMs());
+}
+
+// Limits: how many slots each pool has, and why a task waits for one (LIM-8).
+
+const KINDS: readonly PoolView["kind"][] = ["compute", "device", "backup"];
+
+export const limitService: ServiceMethods<"LimitService", CallContext> = {
+  async ListLimits(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    // Sorted by the names that people know, not by the ids in the keys.
+    const nameOf = ({ kind, connection, vdc }: PoolView): string => [KINDS.indexOf(kind), connection, vdc].join("\n");
+    const pools = listSlotPools(view, context.nowMs()).toSorted((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
+    return { pools: pools.map(toPool), read: info };
+  },
+
+  async ExplainLimits(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const task = findTask(view, request.task);
+    const nowMs = context.nowMs();
+    const jobs = explainLimits(view, task, nowMs).map(({ why, place, ...job }) => ({
+      ...job,
+      reason: why,
+      queuePosition: place,
+      pool: job.pool === null ? null : toPool(job.pool),
+    }));
+    return { task: toTask(view, task, nowMs), jobs, read: info };
+  },
+};
+
+function toPool({ why, ...pool }: PoolView): LimitPool {
+  const toHolder = ({ taskId, ...holder }: PoolView["holders"][number]) => ({ task: taskId, ...holder });
+  return { ...pool, reason: why, holders: pool.holders.map(toHolder), waiting: pool.waiting.map(toHolder) };
 }

@@ -1,8 +1,9 @@
 /**
  * Runs programs of the host to their end: without a shell, with a limit, and in a process group of their own, so that whatever they started ends
- * with them. Programs that run as long as the agent are for watched.ts.
+ * with them. Programs that run as long as the agent are for supervised.ts.
  */
 import { spawn } from "node:child_process";
+import type { Stats } from "node:fs";
 import { RoostError } from "../errors.ts";
 
 export interface RunOptions {
@@ -172,4 +173,10 @@ function programName(program: string): string {
 
 function maskSecrets(text: string, secrets: readonly string[]): string {
   return secrets.reduce((shown, secret) => (secret === "" ? shown : shown.replaceAll(secret, "***")), text);
+}
+
+/** Why a file that the host's owner has provided is not run, for people; null: it may be. */
+export function checkTrustedFile({ mode, uid }: Stats): string | null {
+  if ((mode & 0o022) !== 0) return "other users may write to it, so it is not run (chmod go-w)";
+  return uid === 0 || uid === process.getuid?.() ? null : `belongs to user ${uid}: not run`;
 }

@@ -8,13 +8,12 @@ import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import { systemClock } from "../clock.ts";
 import { asRoostError, type RoostError } from "../errors.ts";
-import { getClientCertificate, getNodeCertificate } from "./client-certificate.ts";
+import { getClientCertificate, getNodeCertificate, isSignedBy, splitPem } from "./peer-certificate.ts";
 import { ConnectionLimits, UNAUTHENTICATED } from "./connection-limits.ts";
 import { Call, type CallInfo, type ClientCertificate, CODE, isGrpc, QUOTA_EXCEEDED, sendError, type Status } from "./grpc-call.ts";
-import { splitPem, isSignedBy } from "./node-certificate.ts";
-import { listenUnix, TcpListeners } from "./rpc-listen.ts";
+import { listenUnix, TcpListeners } from "./unix-socket.ts";
 import type { TlsIdentity } from "./rpc.ts";
-import { CALLER_QUOTA, type CallerQuota, CallerQuotas } from "./shares.ts";
+import { CALLER_QUOTA, type CallerQuota, CallerQuotas } from "./caller-memory-quota.ts";
 
 export interface CallListenerOptions {
   /** Called before any of the request is read. A status, or a RoostError thrown, refuses the call; null accepts it. */
@@ -24,7 +23,7 @@ export interface CallListenerOptions {
   quotaKey?: (info: CallInfo) => string | null | undefined;
   /** Whether a node of the cluster has this IP address. Members have connection slots that nobody else can use up. */
   isMember?: (address: string) => boolean;
-  /** Accept only clients with a node's certificate, even an expired one (node-certificate.ts). Otherwise a certificate is optional. */
+  /** Accept only clients with a node's certificate, even an expired one (peer-certificate.ts). Otherwise a certificate is optional. */
   nodesOnly?: boolean;
   /** How much a caller may send ahead on one stream, in bytes. */
   streamWindowBytes?: number;

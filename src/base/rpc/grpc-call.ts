@@ -2,7 +2,7 @@
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Writable } from "node:stream";
 import { UNAUTHENTICATED } from "./connection-limits.ts";
-import { CALLER_QUOTA, type CallerQuota, QUOTA_EXCEEDED_MESSAGE, CallerQuotas, quotaExceededError } from "./shares.ts";
+import { CALLER_QUOTA, type CallerQuota, QUOTA_EXCEEDED_MESSAGE, CallerQuotas, quotaExceededError } from "./caller-memory-quota.ts";
 
 /** What the client's certificate says, once TLS has verified it. */
 export interface ClientCertificate {

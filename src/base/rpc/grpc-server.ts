@@ -4,8 +4,7 @@
  */
 import type { Http2SecureServer, Http2Server, IncomingHttpHeaders, SecureServerOptions, ServerHttp2Stream } from "node:http2";
 import grpc from "@grpc/grpc-js";
-import { assert } from "../assert.ts";
-import { asRoostError, invalid, RoostError } from "../errors.ts";
+import { asRoostError, assert, invalid, RoostError } from "../errors.ts";
 import { CallListener, LINGER_MS, MAX_SESSION_MIB, STREAM_WINDOW_BYTES } from "./call-listener.ts";
 import {
   type Call,
@@ -21,7 +20,7 @@ import {
   writeWithinQuota,
 } from "./grpc-call.ts";
 import { type LargeRequest, RequestMemory } from "./request-memory.ts";
-import { CALLER_QUOTA } from "./shares.ts";
+import { CALLER_QUOTA } from "./caller-memory-quota.ts";
 
 export type Method = { decode(bytes: Buffer): unknown; encode(value: unknown): Buffer } & (
   | { kind: "unary"; call(request: unknown, info: CallInfo): Promise<unknown> }

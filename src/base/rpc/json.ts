@@ -2,11 +2,11 @@
  * Messages of the API as JSON: the names of proto/ in camelCase, numbers as numbers, bytes in base64. Answers have every field. Messages and optional
  * fields that are not there are null. Requests are checked strictly, because a field that is ignored does something else than its author meant.
  */
-import { isObject } from "../shape.ts";
+import { isObject } from "../text/input-shape.ts";
 import protobuf from "protobufjs";
 import { invalid, RoostError, type Violation } from "../errors.ts";
-import { checkJsonPartLimit } from "./request-parts.ts";
-import { didYouMean } from "../suggest.ts";
+import { checkJsonPartLimit } from "./message-complexity.ts";
+import { didYouMean } from "../text/suggest.ts";
 import { messageType, serviceMethods } from "./message-types.ts";
 
 /** Returns the JSON encoder of a message in roost.v1, such as `Vm`. REST and the CLI both use it, so they print the same. */

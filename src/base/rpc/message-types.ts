@@ -4,7 +4,7 @@
  */
 import protobuf from "protobufjs";
 import { descriptor } from "../../gen/descriptor.ts";
-import { assert } from "../assert.ts";
+import { assert } from "../errors.ts";
 
 /** A package, message, enum or service as the descriptor has it. */
 interface Declaration {

@@ -1,20 +1,20 @@
 /** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/manifests.md). */
-import { type DefinitionInput, exportDefinition, listRedactedKeys, readDefinition } from "../../base/definition.ts";
+import { type DefinitionInput, exportDefinition, listRedactedKeys, readDefinition } from "../../model/vm/definition-format.ts";
 import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
-import { didYouMean } from "../../base/suggest.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
 import { findViolatedField, isUnset, listFields, readManifest, type Values, writeManifest } from "../../model/resource-fields.ts";
 import { type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import type { RoostCommand } from "../command.ts";
-import { confirm, YES } from "../confirm.ts";
-import { type DefinitionFile, parseFile, splitField } from "../definition-file.ts";
+import { confirm, YES } from "../input/confirm.ts";
+import { type DefinitionFile, parseFile, splitField } from "../input/definition-file.ts";
 import { type Io, isDryRun } from "../io.ts";
-import { isHumanFormat, printValue, toYaml } from "../output.ts";
+import { isHumanFormat, printValue, toYaml } from "../output/format.ts";
 import { listResources, printWarnings, writeResource } from "../resource.ts";
-import { type Session, withSession } from "../session.ts";
-import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm-change.ts";
-import { locateViolations, readInput, getViolations } from "./vm-create.ts";
-import { listAllVms } from "./vm-verbs.ts";
+import { type Session, withSession } from "../client/session.ts";
+import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm/update.ts";
+import { locateViolations, readInput, getViolations } from "./vm/create.ts";
+import { listAllVms } from "./vm/lifecycle.ts";
 
 const VM = "vm";
 const KIND_NAMES = [...RESOURCE_KINDS.map(({ name }) => name), VM];

@@ -1,9 +1,9 @@
 /** roost limits: how many jobs may run at the same time, which do now, and which wait (LIM-8). */
-import { formatList } from "../../base/some-of.ts";
+import { formatList } from "../../base/text/format-list.ts";
 import type { ExplainLimitsResponse__Output, LimitHolder__Output, LimitPool__Output } from "../../gen/roost/v1/task.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
-import { formatElapsed, formatTaskLine } from "../task-text.ts";
+import { formatElapsed, formatTaskLine } from "../output/task.ts";
 
 function formatHolders(holders: readonly LimitHolder__Output[]): string {
   return formatList(holders.map((holder) => `${holder.objectName} ${holder.job} (${holder.task})`));

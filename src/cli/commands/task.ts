@@ -1,17 +1,17 @@
 /** roost task …, roost vm tasks: what is done, what was done, and what it waits for. */
 import { invalid } from "../../base/errors.ts";
-import { parseKeyValue } from "../../base/pair.ts";
+import { parseKeyValue } from "../../base/text/option-values.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { listParams, mapVmJobs } from "../../model/task/worker-jobs.ts";
 import type { RoostCommand } from "../command.ts";
-import { followTask } from "../follow-task.ts";
+import { followTask } from "../client/follow-task.ts";
 import type { Io } from "../io.ts";
-import { formatTime } from "../moment.ts";
-import { printValue } from "../output.ts";
-import type { Column } from "../output.ts";
-import { forEachRow, findAll, showEach } from "../session.ts";
-import type { Session } from "../session.ts";
-import { colorTaskState, formatElapsed, formatTaskLine, formatTask, elapsedMs } from "../task-text.ts";
+import { formatTime } from "../output/time.ts";
+import { printValue } from "../output/format.ts";
+import type { Column } from "../output/format.ts";
+import { forEachRow, findAll, showEach } from "../client/session.ts";
+import type { Session } from "../client/session.ts";
+import { colorTaskState, formatElapsed, formatTaskLine, formatTask, elapsedMs } from "../output/task.ts";
 
 const DEFAULT_LIMIT = 50;
 

@@ -1,11 +1,11 @@
 /**
  * Elects a new leader at once when the old leader's process has evidently ended, without waiting for the election timeout. The voters take
- * turns, a moment apart, to ask for votes. If this fails, the core's own election timeout still applies. docs/design/016-leader-gone.md.
+ * turns, a moment apart, to ask for votes. If this fails, the core's own election timeout still applies. docs/design/016-leader-crash.md.
  */
 import type { Clock } from "../../base/clock.ts";
 import type { RaftNode } from "../../raft/core/node.ts";
 import { type Message, NONE } from "../../raft/core/types.ts";
-import type { TimerGroup } from "./effects.ts";
+import type { TimerGroup } from "./thread/effects.ts";
 
 export interface FastElectionEffects {
   peerId: number;

@@ -1,6 +1,6 @@
 /** Frames between nodes: Raft's messages, heartbeats and their acknowledgements, and the feeds to followers. The first byte tells the kind. */
 import { RoostError } from "../../base/errors.ts";
-import type { Acknowledgement, Heartbeat, VmGeneration } from "../../model/heartbeat.ts";
+import type { Acknowledgement, Heartbeat, VmGeneration } from "../../model/ha/heartbeat.ts";
 import { decodeMessage, encodeMessage } from "../../raft/codec.ts";
 import { NO_DATA } from "../../raft/core/message.ts";
 import type { Message } from "../../raft/core/types.ts";
@@ -14,7 +14,7 @@ import {
   type Feed,
   type FollowRequest,
   type LeaderHint,
-} from "./follow-frames.ts";
+} from "./followers/messages.ts";
 
 export type PeerFrame =
   | { kind: "raft"; message: Message }

@@ -1,14 +1,14 @@
 /**
  * A peer that hears no leader asks other nodes. Their answers tell it which of its own entries are committed, and whether it was taken out
  * of the membership meanwhile, which nobody would tell it unasked. A peer also asks when a node that it does not know as a peer sends it
- * Raft messages. docs/design/006-who-follows.md.
+ * Raft messages. docs/design/006-voters-and-followers.md.
  */
 import type { Clock } from "../../base/clock.ts";
-import { isPeer } from "../../model/membership.ts";
+import { isPeer } from "../../model/cluster/membership.ts";
 import { type EntryId, type Message, NONE } from "../../raft/core/types.ts";
 import type { Peer } from "../../raft/transport/links.ts";
-import type { ApplyPipeline } from "./applying.ts";
-import type { LeaderHint } from "./follow-frames.ts";
+import type { ApplyPipeline } from "./log/applier.ts";
+import type { LeaderHint } from "./followers/messages.ts";
 import type { VoterTrust } from "./voter-trust.ts";
 
 /** In election times without a leader: when a peer begins to ask. */

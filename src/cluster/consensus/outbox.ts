@@ -2,10 +2,10 @@
  * Appends on their way to other peers. What somebody waits for is sent at once. The rest is held for a moment and sent together, because
  * waking a host up costs more than the work itself. Two kinds are held: appends without entries, which only tell the commit index, and
  * entries for voters that are too slow to matter for the majority. Raft allows any message to be late or lost, so this breaks no promise.
- * Gain and cost: docs/design/018-in-company.md.
+ * Gain and cost: docs/design/018-append-batching.md.
  */
 import type { Message } from "../../raft/core/types.ts";
-import type { TimerGroup } from "./effects.ts";
+import type { TimerGroup } from "./thread/effects.ts";
 
 /** Nothing is held for longer than this. If a peer was told nothing for this long, its next append is sent at once. */
 const MAX_DELAY_MS = 50;

@@ -1,8 +1,7 @@
 /** Where a node listens, and where others reach it. Other nodes use the port after the API's. */
 import { isIPv6 } from "node:net";
-import { joinHostPort, isWildcard, splitListen } from "../../base/config.ts";
 import { invalid } from "../../base/errors.ts";
-import { parseAddress } from "../../base/host-port.ts";
+import { isWildcard, joinHostPort, parseAddress, splitListen } from "../../base/host-port.ts";
 import type { Identity } from "./identity.ts";
 
 /** Each is host:port. */

@@ -1,10 +1,10 @@
 /** This node's identity, made once and kept in DATA/identity.json, which only its owner can read. */
 import { chmod, mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { writeDurably } from "../../base/durable-file.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
 import { RoostError, precondition } from "../../base/errors.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import type { Keyring } from "../../model/keyring.ts";
+import type { Keyring } from "../../model/cluster/keyring.ts";
 import type { Peer } from "../../raft/transport/links.ts";
 import type { AddressOverride } from "../consensus/address-book.ts";
 

@@ -3,11 +3,11 @@
  * so a join that fails half-way leaves the node as it was.
  */
 import { RoostError } from "../../base/errors.ts";
-import { createClient } from "../../base/rpc/rpc-client.ts";
-import { PROGRAM_LEVEL } from "../../state/levels.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
-import { buildChain, createKeyAndRequest, derToPem, fingerprint, fingerprints } from "./certificates.ts";
-import { fetchServerChain } from "../../base/rpc/shown-certificates.ts";
+import { buildChain, createKeyAndRequest, derToPem, fingerprint, fingerprints } from "../certificates/ca.ts";
+import { fetchServerChain } from "../../base/rpc/server-certificates.ts";
 import { parseToken } from "./tokens.ts";
 
 export interface JoinOptions {

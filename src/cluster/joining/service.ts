@@ -4,8 +4,8 @@
  */
 import type { Clock } from "../../base/clock.ts";
 import type { LeaderService } from "../leadership.ts";
-import { isPeer } from "../../model/membership.ts";
-import { getSettings } from "../../model/placement/placement.ts";
+import { isPeer } from "../../model/cluster/membership.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
 import { nextMembershipStep } from "../membership.ts";
 import type { Replica } from "../replica.ts";
 

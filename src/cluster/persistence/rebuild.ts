@@ -5,10 +5,10 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { newId } from "../../base/ids.ts";
-import { REVISIONS_PER_GENERATION } from "../../model/heartbeat.ts";
-import { initialMembership } from "../../model/membership.ts";
+import { REVISIONS_PER_GENERATION } from "../../model/ha/heartbeat.ts";
+import { initialMembership } from "../../model/cluster/membership.ts";
 import { apply } from "../../state/apply.ts";
-import { nodeRequestId } from "../../state/requests.ts";
+import { nodeRequestId } from "../../state/requests/deduplication.ts";
 import type { Position, RowChange, State } from "../../state/state.ts";
 import type { Command } from "../../state/commands.ts";
 

@@ -8,14 +8,14 @@
  */
 import { Level } from "level";
 import { asRoostError, RoostError } from "../../base/errors.ts";
-import { levelErrorCode, levelErrorMessage } from "../../base/level.ts";
-import { decodeValue } from "../../base/values.ts";
-import { EMPTY_MEMBERSHIP } from "../../model/membership.ts";
+import { levelErrorCode, levelErrorMessage } from "../../base/files/leveldb.ts";
+import { decodeValue } from "../../base/value-codec.ts";
+import { EMPTY_MEMBERSHIP } from "../../model/cluster/membership.ts";
 import { readRows, UnknownTableError } from "../../state/codec.ts";
-import { newerVersionError, requireSupportedLevel } from "../../state/levels.ts";
-import { packResult, type PackedResult } from "../../state/requests.ts";
+import { newerVersionError, requireSupportedLevel } from "../../state/feature-levels.ts";
+import { packResult, type PackedResult } from "../../state/requests/deduplication.ts";
 import { State, type Position, type RowChange } from "../../state/state.ts";
-import { StateSnapshot } from "./frozen-state.ts";
+import { StateSnapshot } from "./snapshot.ts";
 import {
   type Digest,
   type Half,
@@ -28,7 +28,7 @@ import {
   addChecksum,
   stripChecksum,
 } from "./state-rows.ts";
-import { corruptStateError, type Operation, wrapLevelDb, type StateDatabase } from "./state-database.ts";
+import { corruptStateError, type Operation, wrapLevelDb, type StateDatabase } from "./database.ts";
 
 /** Limit of what waits for the disk. Beyond it the replica reports no further batch as applied until there is room. */
 const MAX_BACKLOG_BYTES = 64 * 2 ** 20;

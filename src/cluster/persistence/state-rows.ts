@@ -3,12 +3,12 @@
  * digest shows one that is missing, or is back although it was deleted.
  */
 import { crc32 } from "node:zlib";
-import { encodeValue } from "../../base/values.ts";
+import { encodeValue } from "../../base/value-codec.ts";
 import { UnknownTableError } from "../../state/codec.ts";
-import { NODE_RESULT_REVISIONS, packResult, type PackedResult, packedRevision } from "../../state/requests.ts";
+import { NODE_RESULT_REVISIONS, packResult, type PackedResult, packedRevision } from "../../state/requests/deduplication.ts";
 import type { RowChange } from "../../state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../state/tables.ts";
-import type { KeyRange, Operation } from "./state-database.ts";
+import type { KeyRange, Operation } from "./database.ts";
 
 const TABLE_BY_PREFIX: ReadonlyMap<string, TableName> = new Map(TABLE_NAMES.map((table) => [TABLES[table].prefix, table]));
 export const POSITION_KEY = "01";
@@ -35,7 +35,7 @@ export function halfRange(half: Half): KeyRange {
 const CRC_BYTES = 4;
 
 /**
- * Returns the CRC-32 (zlib's) of key and value, then the encoded value (src/base/values.ts). The key is included to notice a row that lies
+ * Returns the CRC-32 (zlib's) of key and value, then the encoded value (src/base/value-codec.ts). The key is included to notice a row that lies
  * under another's key.
  */
 export function addChecksum(key: string, value: unknown): Uint8Array {

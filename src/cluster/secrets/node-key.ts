@@ -4,9 +4,9 @@
  */
 import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { writeDurably } from "../../base/durable-file.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
 import { asRoostError, RoostError, precondition, unavailable } from "../../base/errors.ts";
-import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/sealed.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/hpke.ts";
 import { HOST_TPM, isSealedByTpm, type Tpm } from "./tpm.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;

@@ -1,5 +1,5 @@
 /** Gives a node the secret settings of a pool. Every node that runs VMs needs them, but only voters can decrypt them. */
-import { createClient } from "../../base/rpc/rpc-client.ts";
+import { createClient } from "../../base/rpc/client.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import type { Pool } from "../../model/storage/pool.ts";

@@ -3,8 +3,8 @@
  * be written down: 64 hexadecimal digits in groups, because nobody takes one of these for another.
  */
 import { invalid, RoostError } from "../../base/errors.ts";
-import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/sealed.ts";
-import type { Cluster } from "../../model/cluster.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/hpke.ts";
+import type { Cluster } from "../../model/cluster/cluster.ts";
 import { unwrapClusterKey } from "./vault.ts";
 
 const DIGITS = 64;

@@ -7,9 +7,9 @@ import { existsSync } from "node:fs";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { writeDurably } from "../../base/durable-file.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { RUN_DIR } from "../../network/leftovers.ts";
+import { RUN_DIR } from "../../network/cleanup.ts";
 
 const DEVICE = "/dev/tpmrm0";
 /** `noda`: power cuts do not lock these keys. */

@@ -1,9 +1,9 @@
 /** Seals and opens the secrets of the replicated state on one node. Any node seals; only a voter opens (docs/design/020-secrets.md). */
 import { RoostError } from "../../base/errors.ts";
-import { type KeyPair, deriveKeyPair, newKeyPair, openSealed, sealTo } from "../../base/sealed.ts";
-import { formatList } from "../../base/some-of.ts";
-import type { Cluster } from "../../model/cluster.ts";
-import type { FenceDevice } from "../../model/fencing.ts";
+import { type KeyPair, deriveKeyPair, newKeyPair, openSealed, sealTo } from "../../base/crypto/hpke.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import type { Cluster } from "../../model/cluster/cluster.ts";
+import type { FenceDevice } from "../../model/ha/fencing.ts";
 import {
   CA_KEY,
   mapClusterSecrets,
@@ -16,11 +16,11 @@ import {
   parseSealed,
   formatSealed,
   mapUserSecrets,
-} from "../../model/keyring.ts";
+} from "../../model/cluster/keyring.ts";
 import { listResourcesWithSecrets } from "../../model/resources.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
-import type { Ca } from "../joining/certificates.ts";
+import type { Ca } from "../certificates/ca.ts";
 
 /** What of the state the secrets and their keys are in. */
 type VaultView = Pick<View, "cluster" | "nodes" | "fencing" | "users" | "provider" | "index">;

@@ -3,8 +3,8 @@ import { watchForLeader } from "../../alerts/no-leader.ts";
 import { sendNotification } from "../../alerts/send.ts";
 import { alertsService } from "../../alerts/service.ts";
 import type { CallContext, ServerContext } from "../../api/context.ts";
-import { localRootIdentity } from "../../api/identity.ts";
-import { inspectProblems, listProblems } from "../../api/problems.ts";
+import { localRootIdentity } from "../../api/auth/authenticate.ts";
+import { inspectProblems, listProblems } from "../../api/alert-sources.ts";
 import { runWhileLeading } from "../../cluster/leadership.ts";
 import type { PartContext } from "./context.ts";
 

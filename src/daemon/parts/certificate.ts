@@ -1,9 +1,9 @@
 /** Renews the node's own certificate while the agent runs (CLU-4). Nobody restarts for that. */
 import { asRoostError } from "../../base/errors.ts";
 import { newSecret } from "../../base/ids.ts";
-import { CertificateRenewer } from "../../cluster/joining/renewal.ts";
+import { CertificateRenewer } from "../../cluster/certificates/renewal.ts";
 import type { Store } from "../../cluster/store.ts";
-import type { Cluster } from "../../model/cluster.ts";
+import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { PartContext } from "./context.ts";
 
 const RETRY_MS = 5_000;

@@ -1,13 +1,13 @@
 /** What every part of the agent gets (docs/checklists/new-daemon-part.md). */
 import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
-import type { NodeConfig } from "../../base/config.ts";
+import type { NodeConfig } from "../../model/node/config.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Identity } from "../../cluster/joining/identity.ts";
-import type { NodeCertificate } from "../../cluster/joining/own-certificate.ts";
+import type { NodeCertificate } from "../../cluster/certificates/node-certificate.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
-import { RUN_DIR } from "../../network/leftovers.ts";
-import type { Lifecycle } from "./stopping.ts";
+import { RUN_DIR } from "../../network/cleanup.ts";
+import type { Lifecycle } from "./shutdown.ts";
 
 export interface PartContext {
   config: NodeConfig;

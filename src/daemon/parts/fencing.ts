@@ -5,9 +5,9 @@ import { join } from "node:path";
 import type { FencingHook } from "../../api/context.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { PowerFence } from "../../fencing/driver.ts";
-import { openFence, validateDriverOptions } from "../../fencing/open.ts";
+import { openFence, validateDriverOptions } from "../../fencing/drivers.ts";
 import { FenceExecutor } from "../../ha/fence-executor.ts";
-import type { FenceDevice } from "../../model/fencing.ts";
+import type { FenceDevice } from "../../model/ha/fencing.ts";
 import type { PartContext } from "./context.ts";
 
 /** A program in the data folder is preferred to the host's own. */

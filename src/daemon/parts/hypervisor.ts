@@ -7,9 +7,9 @@ import { listResetCauses } from "../../agent/runs/records.ts";
 import { RunRecorder } from "../../agent/runs/recorder.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
-import type { NodeRuns } from "../../model/run.ts";
+import type { NodeRuns } from "../../model/ha/run.ts";
 import { openDriver, WITNESS_DRIVER } from "../../hypervisor/drivers.ts";
-import { probeAccelerationCached } from "../probed.ts";
+import { probeAccelerationCached } from "../host/acceleration-cache.ts";
 import type { PartContext } from "./context.ts";
 
 export interface HypervisorPart {

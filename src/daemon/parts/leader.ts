@@ -3,18 +3,18 @@ import { newId } from "../../base/ids.ts";
 import { joiningService } from "../../cluster/joining/service.ts";
 import { runWhileLeading } from "../../cluster/leadership.ts";
 import type { Replica } from "../../cluster/replica.ts";
-import { caService } from "../../cluster/secrets/ca-service.ts";
+import { caService } from "../../cluster/certificates/ca-rotation.ts";
 import { secretsService } from "../../cluster/secrets/service.ts";
-import { maintenanceService } from "../../cluster/upkeep.ts";
+import { maintenanceService } from "../../cluster/maintenance.ts";
 import { fencerService } from "../../ha/fencer.ts";
 import { Supervisor } from "../../ha/supervisor.ts";
 import { drainService } from "../../placing/drain.ts";
 import { placementService } from "../../placing/loop.ts";
 import { type HostBoots, outageService } from "../../placing/outage.ts";
 import { shutdownService } from "../../placing/shutdown.ts";
-import { imagesService } from "../../tasks/images.ts";
+import { imagesService } from "../../tasks/image-replication.ts";
 import { tasksService } from "../../tasks/loop.ts";
-import { trashService } from "../../tasks/trash.ts";
+import { trashService } from "../../tasks/trash-purge.ts";
 import type { PartContext } from "./context.ts";
 
 export function startLeaderServices({ identity, vault, stopping, clock, log }: PartContext, replica: Replica, boots: HostBoots): void {

@@ -5,14 +5,14 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import { NetworkReconciler } from "../../agent/networks/networks.ts";
-import { splitListen } from "../../base/config.ts";
 import { asRoostError } from "../../base/errors.ts";
-import { withTimeout } from "../../base/time-limit.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
 import type { Store } from "../../cluster/store.ts";
-import { parseIp } from "../../model/network/address.ts";
+import { parseIp } from "../../model/network/ipv4.ts";
 import { type Fabric, outboundOnlyFabric } from "../../network/fabric.ts";
 import { LinuxFabric } from "../../network/linux.ts";
-import { publicDir, type PartContext } from "./context.ts";
+import { type PartContext, publicDir } from "./context.ts";
+import { splitListen } from "../../base/host-port.ts";
 
 const START_TIMEOUT_MS = 5_000;
 /** capabilities(7) */

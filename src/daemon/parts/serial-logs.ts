@@ -1,6 +1,6 @@
 /** What guests print on their serial consoles. */
 import { join } from "node:path";
-import { SerialLogs } from "../../agent/vms/serial-logs.ts";
+import { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { PartContext } from "./context.ts";
 

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { precondition, RoostError } from "../../base/errors.ts";
 import { StateDb } from "../../cluster/persistence/state-db.ts";
-import { initialMembership } from "../../model/membership.ts";
+import { initialMembership } from "../../model/cluster/membership.ts";
 import type { Position, State } from "../../state/state.ts";
 import { checkDriverSwitch } from "../../hypervisor/drivers.ts";
 import type { PartContext } from "./context.ts";

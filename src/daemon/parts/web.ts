@@ -2,15 +2,15 @@
 import { readFileSync, unwatchFile, watchFile } from "node:fs";
 import { createSecureContext } from "node:tls";
 import type { ApiDispatcher } from "../../api/server.ts";
-import { joinHostPort, splitListen, webPort } from "../../base/config.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Store } from "../../cluster/store.ts";
-import { isResponsive, WEB_DOWN_PREFIX } from "../../model/node.ts";
+import { isResponsive, WEB_DOWN_PREFIX } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { createWebServer } from "../../web/server.ts";
 import type { PartContext } from "./context.ts";
+import { joinHostPort, splitListen, webPort } from "../../base/host-port.ts";
 
 /** How often the file of the certificate is looked at. */
 const CERT_POLL_MS = 60_000;

@@ -5,8 +5,8 @@ import { dirname, join } from "node:path";
 import { denied, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { IS_BINARY } from "../../base/version.ts";
 import { loadIdentity } from "../../cluster/joining/identity.ts";
-import { removeStaleNetworks } from "../../network/leftovers.ts";
-import { findRunningAgent } from "../running.ts";
+import { removeStaleNetworks } from "../../network/cleanup.ts";
+import { findRunningAgent } from "../startup/pid-file.ts";
 import { ADMIN_UNIT_DIR, isSystemdBooted, systemctl } from "./systemd.ts";
 import { AGENT_UNIT, agentUnit, KEEPER_UNIT, SERVICE_DATA_DIR, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "./units.ts";
 

@@ -2,21 +2,21 @@
 import { chmod, copyFile, mkdir, readlink, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { UpgradeState } from "../../api/context.ts";
-import { type NodeConfig, resolveConfig, socketPath } from "../../base/config.ts";
+import { type NodeConfig, resolveConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
-import { fetchAllPages } from "../../base/pages.ts";
+import { fetchAllPages } from "../../base/pagination.ts";
 import { startDetached } from "../../base/process/detached.ts";
-import { selfCommand } from "../../base/process/own-program.ts";
+import { selfCommand } from "../../base/process/self.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { createClient, type RpcClient } from "../../base/rpc/rpc-client.ts";
-import { isResponsive, checkSafeToStop } from "../../model/node.ts";
-import { checkProgramLevel } from "../../state/levels.ts";
-import { logLocation, restartAgent } from "../detached.ts";
-import { type RunningAgent, findRunningAgent } from "../running.ts";
+import { createClient, type RpcClient } from "../../base/rpc/client.ts";
+import { isResponsive, checkSafeToStop } from "../../model/node/node.ts";
+import { checkProgramLevel } from "../../state/feature-levels.ts";
+import { logLocation, restartAgent } from "../startup/detached.ts";
+import { type RunningAgent, findRunningAgent } from "../startup/pid-file.ts";
 import { INSTALL_PATH, PACKAGE_PATH } from "../service/install.ts";
 import { isService, stopUnit } from "../service/systemd.ts";
 import { AGENT_UNIT } from "../service/units.ts";
-import { isUpgradeRunning, recordUpgrade, type UpgradeJob } from "./note.ts";
+import { isUpgradeRunning, recordUpgrade, type UpgradeJob } from "./progress.ts";
 import { openProgramFile, type ProgramFile, sha256File, readProgramVersion } from "./program-file.ts";
 
 export interface Upgrade {
@@ -93,7 +93,7 @@ function previousBinaryPath(data: string): string {
   return join(upgradeDir(data), "before");
 }
 
-/** If this process is killed while no agent runs, nobody else would start one. So another process waits for that (successor.ts). */
+/** If this process is killed while no agent runs, nobody else would start one. So another process waits for that (resume.ts). */
 function startSupervisor(data: string): void {
   const words = ["upgrade-successor", String(process.pid), "--data", data];
   startDetached([...selfCommand(), ...words], { logPath: join(upgradeDir(data), "log"), env: process.env });

@@ -3,8 +3,8 @@ import { createPublicKey, type KeyObject, verify } from "node:crypto";
 import { readdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, denied, precondition, type RoostError } from "../../base/errors.ts";
-import { checkTrustedFile } from "../../base/process/trusted.ts";
-import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/release.ts";
+import { checkTrustedFile } from "../../base/process/run.ts";
+import { CHECKSUMS_FILE, type ReleaseSignature, SIGNATURE_FILE } from "../../base/crypto/release-signature.ts";
 
 const LOCAL_UPGRADE_HINT = "run `roost upgrade FILE` as root on that host";
 /** A release also lists files that are not programs, such as its SBOM. */

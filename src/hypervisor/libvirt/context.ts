@@ -1,9 +1,9 @@
 import type { DomainSpec } from "../driver.ts";
-import type { LibvirtClient } from "./client.ts";
-import type { ExitTracker } from "./end-signs.ts";
-import type { NonnullDomain } from "./protocol.gen.ts";
+import type { LibvirtClient } from "./rpc/client.ts";
+import type { ExitTracker } from "./stop-reason.ts";
+import type { NonnullDomain } from "./rpc/protocol.gen.ts";
 import type { Inventory } from "./inventory.ts";
-import type { ProbeResult } from "./probe.ts";
+import type { ProbeResult } from "./kvm-probe.ts";
 
 /** What the sessions of a driver share. */
 export interface LibvirtDriverContext {

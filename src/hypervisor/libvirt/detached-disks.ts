@@ -1,8 +1,8 @@
 /** Finds disks whose file was deleted, renamed or replaced while QEMU has it open. QEMU then holds the only current copy. */
 import { readdir, readlink } from "node:fs/promises";
 import { runProgram } from "../../base/process/run.ts";
-import type { DetachedDisk } from "../../model/storage/detached.ts";
-import { getAttributes, childElements, parseDomain, findChild, tagName, diskTarget, textContent } from "./elements.ts";
+import type { DetachedDisk } from "../../model/storage/detached-disks.ts";
+import { getAttributes, childElements, parseDomain, findChild, tagName, diskTarget, textContent } from "./xml/elements.ts";
 
 const STAT_TIMEOUT_MS = 4_000;
 

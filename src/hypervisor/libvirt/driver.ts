@@ -4,25 +4,24 @@
  */
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { NotReadyReason } from "../../model/node.ts";
+import type { NotReadyReason } from "../../model/node/node.ts";
 import { directSession } from "../partial-session.ts";
 import type { Capabilities, DomainEvent, DomainRef, DomainStatus, Driver, KillRecipe, OwnerFilter, Session } from "../driver.ts";
-import { kill, listProcesses } from "../kill.ts";
-import { refKey } from "../refs.ts";
-import { SessionCounter } from "../session-counter.ts";
-import { DEFAULT_CLIENT_OPTIONS, LibvirtClient } from "./client.ts";
-import type { LibvirtClientOptions } from "./client.ts";
-import type { DomainMetadata } from "./domain-xml.ts";
-import { readFeatures, readGuestCpus, readHostCpu, readMachineTypes, readTopology } from "./host-xml.ts";
-import { ExitTracker } from "./end-signs.ts";
-import { EventFeed } from "./event-feed.ts";
+import { kill, listProcesses } from "../process/kill.ts";
+import { refKey, SessionCounter } from "../driver-helpers.ts";
+import { DEFAULT_CLIENT_OPTIONS, LibvirtClient } from "./rpc/client.ts";
+import type { LibvirtClientOptions } from "./rpc/client.ts";
+import type { DomainMetadata } from "./xml/domain.ts";
+import { readFeatures, readGuestCpus, readHostCpu, readMachineTypes, readTopology } from "./xml/capabilities.ts";
+import { ExitTracker } from "./stop-reason.ts";
+import { EventFeed } from "./events.ts";
 import { LibvirtGuestAgents } from "./guest-agents.ts";
 import { HealthChecker } from "./health.ts";
 import { Inventory } from "./inventory.ts";
-import { processMark, formatUuid } from "./mark.ts";
-import { probeAcceleration } from "./probe.ts";
-import { constants } from "./protocol.gen.ts";
-import type { ProbeResult } from "./probe.ts";
+import { processMark, formatUuid } from "./domain-mark.ts";
+import { probeAcceleration } from "./kvm-probe.ts";
+import { constants } from "./rpc/protocol.gen.ts";
+import type { ProbeResult } from "./kvm-probe.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { LibvirtSession } from "./session.ts";
 

@@ -3,16 +3,16 @@
  * all. So guests that do not answer cannot hold up the driver's own calls, and they leave threads for the keeper.
  */
 import { asRoostError } from "../../base/errors.ts";
-import { sanitize } from "../../base/plain-text.ts";
-import type { GuestAddress } from "../../model/guest.ts";
+import { sanitize } from "../../base/text/sanitize.ts";
+import type { GuestAddress } from "../../model/vm/guest-agent.ts";
 import type { DomainRef } from "../driver.ts";
 import { GuestAgentError, type GuestAgents } from "../guest-agents.ts";
-import { noSuchDomain } from "../refs.ts";
-import type { LibvirtClient } from "./client.ts";
-import { Connection } from "./connection.ts";
-import { LibvirtFailure } from "./errors.ts";
-import { nameHasMark, processMark, uuidBytes } from "./mark.ts";
-import { constants, type NonnullDomain } from "./protocol.gen.ts";
+import { noSuchDomain } from "../driver-helpers.ts";
+import type { LibvirtClient } from "./rpc/client.ts";
+import { Connection } from "./rpc/connection.ts";
+import { LibvirtFailure } from "./rpc/errors.ts";
+import { nameHasMark, processMark, uuidBytes } from "./domain-mark.ts";
+import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 
 /** Without this libvirt waits for ever. */
 const AGENT_TIMEOUT_S = 3;

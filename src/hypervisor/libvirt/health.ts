@@ -8,14 +8,14 @@ import { access, constants as fsConstants, mkdtemp, rm } from "node:fs/promises"
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { asRoostError } from "../../base/errors.ts";
-import { withTimeout } from "../../base/time-limit.ts";
-import type { NotReadyReason } from "../../model/node.ts";
-import type { LibvirtClientOptions } from "./client.ts";
-import { Connection } from "./connection.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
+import type { NotReadyReason } from "../../model/node/node.ts";
+import type { LibvirtClientOptions } from "./rpc/client.ts";
+import { Connection } from "./rpc/connection.ts";
 import type { LibvirtDriverContext } from "./context.ts";
-import { buildDomainXml } from "./domain-xml.ts";
-import { LibvirtFailure } from "./errors.ts";
-import { constants } from "./protocol.gen.ts";
+import { buildDomainXml } from "./xml/domain.ts";
+import { LibvirtFailure } from "./rpc/errors.ts";
+import { constants } from "./rpc/protocol.gen.ts";
 
 /** Time limit of one question. A working daemon answers in milliseconds, also while it starts domains. */
 const PROBE_TIMEOUT_MS = 2_000;

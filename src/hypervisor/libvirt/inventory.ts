@@ -4,17 +4,17 @@
  */
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { DiskIoError } from "../../model/storage/disk-trouble.ts";
-import { VM_LIMITS } from "../../model/vm.ts";
+import type { DiskIoError } from "../../model/storage/io-errors.ts";
+import { VM_LIMITS } from "../../model/vm/vm.ts";
 import type { DomainRef, DomainState, DomainStatus } from "../driver.ts";
-import { isStopped } from "../kill.ts";
-import type { LibvirtClient } from "./client.ts";
-import { readMark } from "./domain-xml.ts";
-import type { DomainMetadata } from "./domain-xml.ts";
-import { hasLibvirtCode } from "./errors.ts";
-import { processMark, uuidBytes, formatUuid } from "./mark.ts";
-import { constants } from "./protocol.gen.ts";
-import type { NonnullDomain } from "./protocol.gen.ts";
+import { isStopped } from "../process/kill.ts";
+import type { LibvirtClient } from "./rpc/client.ts";
+import { readMark } from "./xml/domain.ts";
+import type { DomainMetadata } from "./xml/domain.ts";
+import { hasLibvirtCode } from "./rpc/errors.ts";
+import { processMark, uuidBytes, formatUuid } from "./domain-mark.ts";
+import { constants } from "./rpc/protocol.gen.ts";
+import type { NonnullDomain } from "./rpc/protocol.gen.ts";
 
 /** Time limit for one domain. If its QEMU does not answer, the others must still be listed. */
 const LOOKUP_TIMEOUT_MS = 5_000;

@@ -19,16 +19,16 @@ import type { Server, Socket } from "node:net";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError, unavailable, precondition, invalid } from "../../base/errors.ts";
-import { parseJsonFields } from "../../base/shape.ts";
+import { parseJsonFields } from "../../base/text/input-shape.ts";
 import type { DomainRef, DomainSpec, OutgoingMigration, IncomingMigration, PushOptions } from "../driver.ts";
-import { noSuchDomain, refKey } from "../refs.ts";
-import { stopTpm, startTpm } from "../tpm.ts";
+import { noSuchDomain, refKey } from "../driver-helpers.ts";
+import { stopTpm, startTpm } from "../process/tpm.ts";
 import type { LibvirtDriverContext } from "./context.ts";
-import { domainName } from "./mark.ts";
-import { buildMigratedXml } from "./migrated-xml.ts";
-import { prepareHost } from "./prepare.ts";
-import { constants } from "./protocol.gen.ts";
-import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
+import { domainName } from "./domain-mark.ts";
+import { buildMigratedXml } from "./xml/migrated.ts";
+import { prepareHost } from "./file-ownership.ts";
+import { constants } from "./rpc/protocol.gen.ts";
+import type { NonnullDomain, TypedParam } from "./rpc/protocol.gen.ts";
 
 /**
  * UNSAFE: libvirt regards only network file systems that it recognises as shared, but the cluster knows which pools are. AUTO_CONVERGE: a guest that

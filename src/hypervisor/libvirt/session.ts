@@ -2,10 +2,9 @@
 import { access, constants as fsConstants } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { Duplex } from "node:stream";
-import { RoostError, precondition } from "../../base/errors.ts";
-import type { Violation } from "../../base/errors.ts";
-import type { MachineLayout } from "../../model/machine.ts";
-import type { Counters } from "../../model/usage.ts";
+import { precondition, RoostError, type Violation } from "../../base/errors.ts";
+import type { MachineLayout } from "../../model/vm/machine-layout.ts";
+import type { Counters } from "../../model/health/usage.ts";
 import type {
   Device,
   DeviceName,
@@ -21,25 +20,25 @@ import type {
   Session,
 } from "../driver.ts";
 import { FIRMWARE_FILES } from "../firmware.ts";
-import { killStopped, findProcesses } from "../kill.ts";
-import { requireValidSpec } from "../spec-check.ts";
+import { killStopped, findProcesses } from "../process/kill.ts";
+import { requireValidSpec } from "../validate-spec.ts";
 import { openScreen, openSerial } from "./consoles.ts";
-import { buildAdoptedXml } from "./adopted-xml.ts";
-import { buildDomainXml } from "./domain-xml.ts";
-import { describeUnmanaged, listUnmanaged, undefineOriginal } from "./foreign.ts";
+import { buildAdoptedXml } from "./xml/adopted.ts";
+import { buildDomainXml } from "./xml/domain.ts";
+import { describeUnmanaged, listUnmanaged, undefineOriginal } from "./unmanaged-domains.ts";
 import type { LibvirtDriverContext } from "./context.ts";
-import { getDevices, grow, plug, unplug } from "./devices.ts";
-import { hasLibvirtCode, LibvirtFailure } from "./errors.ts";
-import { applyLayout, readLayout } from "./layout-xml.ts";
-import { processMark } from "./mark.ts";
-import { constants } from "./protocol.gen.ts";
-import type { NonnullDomain, TypedParam } from "./protocol.gen.ts";
-import { definedStatus, noSuchDomain, refKey } from "../refs.ts";
-import { stopTpm, startTpm } from "../tpm.ts";
+import { getDevices, grow, plug, unplug } from "./hotplug.ts";
+import { hasLibvirtCode, LibvirtFailure } from "./rpc/errors.ts";
+import { applyLayout, readLayout } from "./xml/machine-layout.ts";
+import { processMark } from "./domain-mark.ts";
+import { constants } from "./rpc/protocol.gen.ts";
+import type { NonnullDomain, TypedParam } from "./rpc/protocol.gen.ts";
+import { definedStatus, noSuchDomain, refKey } from "../driver-helpers.ts";
+import { stopTpm, startTpm } from "../process/tpm.ts";
 import { migrateOut, migrateIn, rollbackMigration } from "./migration.ts";
-import type { DetachedDisk } from "../../model/storage/detached.ts";
+import type { DetachedDisk } from "../../model/storage/detached-disks.ts";
 import { findDetachedDisks } from "./detached-disks.ts";
-import { prepareHost } from "./prepare.ts";
+import { prepareHost } from "./file-ownership.ts";
 
 /** Pause before a domain is destroyed again, if libvirt could not end it at once because its process waits for a disk. */
 const DESTROY_RETRY_MS = 200;

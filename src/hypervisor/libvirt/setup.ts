@@ -2,9 +2,9 @@
 import { existsSync } from "node:fs";
 import { createConnection } from "node:net";
 import { join } from "node:path";
-import type { NodeConfig } from "../../base/config.ts";
+import type { NodeConfig } from "../../model/node/config.ts";
 import type { Driver, DriverContext } from "../driver.ts";
-import { DEFAULT_CLIENT_OPTIONS } from "./client.ts";
+import { DEFAULT_CLIENT_OPTIONS } from "./rpc/client.ts";
 import { LibvirtDriver } from "./driver.ts";
 
 const EMULATOR = "/usr/bin/qemu-system-x86_64";

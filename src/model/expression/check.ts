@@ -1,5 +1,5 @@
 /** Checks names and types in expressions, so that a mistake is refused when it is written. Otherwise it would show only when a VM stays pending. */
-import { didYouMean } from "../../base/suggest.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
 import { parseExpression } from "./parse.ts";
 import type { Expression, ExpressionError } from "./parse.ts";
 

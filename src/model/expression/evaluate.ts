@@ -1,7 +1,7 @@
 /** Computes the values of checked expressions for a node. */
 import { parseDynamicName } from "./check.ts";
 import type { Expression } from "./parse.ts";
-import type { Node } from "../node.ts";
+import type { Node } from "../node/node.ts";
 
 export type Value = number | string | boolean | null;
 

@@ -1,13 +1,12 @@
 /** Checks a new or changed network against the other networks, the nodes and the leases. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { formatList } from "../../base/some-of.ts";
-import { LEVEL_5 } from "../feature-level.ts";
-import type { Node } from "../node.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { LEVEL_5 } from "../cluster/feature-level.ts";
+import type { Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import { rangesOverlap } from "./address.ts";
-import type { Lease } from "./lease.ts";
-import { type NewNetwork, nodeAddresses, subnetRange, formatSubnet, checkLeasable } from "./network.ts";
+import { rangesOverlap } from "./ipv4.ts";
+import { checkLeasable, formatSubnet, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
 
 /** @param before the network as it is now, if this is an update @throws RoostError `invalid` or `precondition` */
 export function checkNetworkConflicts(network: NewNetwork, view: View, before: NewNetwork | undefined): void {

@@ -4,10 +4,10 @@
  */
 import type { Violation } from "../../base/errors.ts";
 import { objectSchema, list, record, text } from "../../base/schema.ts";
-import { isValidName, validateLabels, NAME_RULE } from "../definition.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../vm/validate.ts";
 import type { View } from "../view.ts";
-import type { VmDefinition } from "../vm.ts";
-import { parseCidr } from "./address.ts";
+import type { VmDefinition } from "../vm/vm.ts";
+import { parseCidr } from "./ipv4.ts";
 
 export interface Firewall {
   /** Also the row's key. */

@@ -1,9 +1,9 @@
 /** The machines that guests must not reach by default. NAT gives a guest its node's address, which these machines trust. Pure. */
-import type { Node } from "../node.ts";
+import type { Node } from "../node/node.ts";
 import type { SettingKey } from "../settings.ts";
 import type { PoolMount } from "../storage/mount.ts";
 import type { View } from "../view.ts";
-import { parseIp } from "./address.ts";
+import { parseIp } from "./ipv4.ts";
 
 /** The setting that holds the exceptions for each group. */
 export const ALLOW_SETTINGS = {

@@ -7,11 +7,26 @@
  * A network on a LAN has only the range. The rest of its subnet belongs to others, and so does its gateway.
  */
 import { objectSchema, list, optional, text, wholeNumber } from "../../base/schema.ts";
-import { formatList } from "../../base/some-of.ts";
+import { formatList } from "../../base/text/format-list.ts";
 import type { View } from "../view.ts";
-import type { VmDefinition } from "../vm.ts";
-import { networkBridgeName } from "./bridge.ts";
-import { cidrRange, formatIp, type IpRange, rangesOverlap, parseIp } from "./address.ts";
+import type { VmDefinition } from "../vm/vm.ts";
+import { cidrRange, formatIp, type IpRange, rangesOverlap, parseIp } from "./ipv4.ts";
+import type { ForwardedPort } from "./port-forward.ts";
+
+/** @param number the network's own */
+export function networkBridgeName({ number }: { number: number }): string {
+  return `roost${number}`;
+}
+
+/** Whoever got onto such a bridge without its network could send by others' addresses. */
+export function isNetworkBridge(bridge: string): boolean {
+  return /^roost\d+$/.test(bridge);
+}
+
+/** Linux: IFNAMSIZ is 16, with the closing zero. */
+export function isBridgeName(name: string): boolean {
+  return /^[A-Za-z0-9_.-]{1,15}$/.test(name) && !/^\.+$/.test(name);
+}
 
 export interface Network {
   id: string;
@@ -231,4 +246,16 @@ export function findDefaultRouteNic<Nic extends { network?: string }>(view: View
     const network = name === undefined ? null : findNetworkByName(view, name);
     return network === null || getGateway(network) !== null;
   });
+}
+
+// An address of a network that a VM has, from its creation until it is deleted (NET-2).
+
+export interface Lease {
+  /** Also the row's key, since no two networks overlap. */
+  ip: string;
+  mac: string;
+  networkId: string;
+  vmId: string;
+  /** Level 4 only. Later levels store port forwards in their own table. */
+  forwards?: ForwardedPort[];
 }

@@ -2,12 +2,12 @@
  * How much VMs take from which node. The scheduler's filters and the check of a plan when
  * it is applied both use these functions (SCH-20), so they cannot disagree.
  */
-import { findClaim, listClaims } from "../claims.ts";
-import { unmanagedUsage, type Node } from "../node.ts";
-import type { PinnedCpus } from "./pinning.ts";
+import { findClaim, listClaims } from "../ha/claim.ts";
+import { unmanagedUsage, type Node } from "../node/node.ts";
+import type { PinnedCpus } from "./cpu-pinning.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
-import { getVmSize, type Vm } from "../vm.ts";
+import { getVmSize, type Vm } from "../vm/vm.ts";
 
 /** What the VMs take from one node. */
 export interface NodeUsage {

@@ -3,10 +3,10 @@
  * of the nodes that the hard checks left. A `prefer` only puts them in order.
  */
 import { flag, type FieldSchemas, objectSchema, list, number, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
-import { listClaims } from "../claims.ts";
-import type { Node } from "../node.ts";
+import { listClaims } from "../ha/claim.ts";
+import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
-import type { Vm } from "../vm.ts";
+import type { Vm } from "../vm/vm.ts";
 
 export interface Policy {
   id: string;

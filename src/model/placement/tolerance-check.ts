@@ -4,15 +4,23 @@
  */
 import { getNodeLimits, nodeUsage, replaceVm, computeUsage } from "./capacity.ts";
 import type { Usage } from "./capacity.ts";
-import type { Node } from "../node.ts";
-import { getAwaitedHome } from "../outage.ts";
-import { isPinned } from "./pinning.ts";
-import { PLACEMENT_CHECKS, checkPlacement, findLocalPool, listRequiredPools, getSettings, nodeName } from "./placement.ts";
+import type { Node } from "../node/node.ts";
+import { getAwaitedHome } from "../cluster/shutdown.ts";
+import { isPinned } from "./cpu-pinning.ts";
+import { PLACEMENT_CHECKS, checkPlacement, findLocalPool, listRequiredPools, getSettings, nodeName } from "./constraints.ts";
 import { isInterVmPolicy, isHardPolicy, listVmPolicies } from "./policy.ts";
-import { listDisplacedVms, listLiveNodes, listLiveZones, mustCheckSubsets, listVmsAtRisk } from "./tolerance.ts";
-import type { Evidence, FailureSet, ToleranceProof } from "./tolerance.ts";
+import {
+  type Evidence,
+  type FailureSet,
+  listDisplacedVms,
+  listLiveNodes,
+  listLiveZones,
+  listVmsAtRisk,
+  mustCheckSubsets,
+  type ToleranceProof,
+} from "./tolerance.ts";
 import type { View } from "../view.ts";
-import { getVmSize, type Vm } from "../vm.ts";
+import { getVmSize, type Vm } from "../vm/vm.ts";
 
 /** Everything that is wrong with the proof, in words. Empty if the proof holds for this view. */
 export function validateToleranceProof(view: View, proof: ToleranceProof): string[] {

@@ -1,13 +1,13 @@
 /**
  * N+k (HA-16): would every VM under HA find a place again if these nodes died? This file defines the question, and
- * the evidence that answers it. The scheduler looks for evidence (src/scheduler/tolerance.ts). A small checker
+ * the evidence that answers it. The scheduler looks for evidence (src/scheduler/tolerance/tolerance.ts). A small checker
  * verifies it and trusts nothing (tolerance-check.ts). docs/design/013-admission.md.
  */
-import type { Node } from "../node.ts";
-import { findLocalPool } from "./placement.ts";
+import type { Node } from "../node/node.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
-import type { Vm } from "../vm.ts";
+import type { Vm } from "../vm/vm.ts";
+import { findLocalPool } from "./constraints.ts";
 
 /** What the cluster must survive: the loss of any `nodes` nodes, and of any one zone if `zones` is set. */
 export interface ToleranceGoal {
@@ -116,4 +116,42 @@ export function mustCheckSubsets(view: Pick<View, "policies">): boolean {
   return [...view.policies.values()].some(
     ({ enabled, strength, target }) => enabled && strength === "must" && target.kind === "vms" && target.rule === "same-node",
   );
+}
+
+// Says in words what a failure would do, with the numbers.
+
+const MAX_LISTED = 3;
+
+type VmVisibility = (vmId: string) => boolean;
+
+/** `if n1 died, 3 VMs (a, b, c) would need 6144 MiB, with 4096 MiB free for them`. `mayName` says which VMs the reader may know. */
+export function describeShortfall(view: Pick<View, "nodes" | "vms">, impossible: Shortfall, mayName: VmVisibility = () => true): string {
+  const { kind, vmIds, resource, needed, available, size } = impossible;
+  const loss = `if ${describeFailure(view, impossible)} died`;
+  const unit = resource === "cpus" ? "vCPUs" : "MiB";
+  const who = describeVms(view, vmIds, mayName);
+  switch (kind) {
+    case "node":
+      return `${loss}, no node left may run ${who}`;
+    case "vm":
+      return `${loss}, ${who} would need ${needed} ${unit}, and no node left has more than ${available} free`;
+    case "sum":
+      return `${loss}, ${who} would need ${needed} ${unit}, with ${available} free for them`;
+    case "slots":
+      return `${loss}, ${who} would need ${size} ${unit} or more each, with room for ${available} of them`;
+    case "search":
+      return `${loss}, there would be no way to place ${who}: all were tried`;
+  }
+}
+
+export function describeFailure(view: Pick<View, "nodes">, { lost, zone }: { lost: readonly string[]; zone: string | null }): string {
+  if (zone !== null) return `zone ${zone}`;
+  const names = lost.map((id) => view.nodes.get(id)?.name ?? id);
+  return names.length < 2 ? (names[0] ?? "nothing") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
+}
+
+function describeVms(view: Pick<View, "vms">, ids: readonly string[], mayName: VmVisibility): string {
+  const names = ids.slice(0, MAX_LISTED).map((id) => (mayName(id) ? (view.vms.get(id)?.definition.name ?? id) : "another vdc's VM"));
+  if (ids.length === 1) return names[0]!;
+  return `${ids.length} VMs (${[...names, ...(ids.length > MAX_LISTED ? ["…"] : [])].join(", ")})`;
 }

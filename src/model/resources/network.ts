@@ -1,29 +1,29 @@
 /** The resource kind `network`. */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/network.ts";
-import { cidrRange, formatIp, parseIp } from "../network/address.ts";
-import { networkBridgeName } from "../network/bridge.ts";
-import { checkNetworkConflicts } from "../network/conflicts.ts";
-import { validateNetwork } from "../network/faults.ts";
+import { cidrRange, formatIp, parseIp } from "../network/ipv4.ts";
 import {
+  computePrefixLength,
   defaultNetwork,
   defaultRange,
   DNS_DOMAIN,
+  findNetworkByName,
   type FixedAddress,
   fixedRange,
+  formatSubnet,
   getGateway,
+  leaseRange,
   MTU,
   type Network,
-  findNetworkByName,
+  networkBridgeName,
   type NewNetwork,
   newNetworkSchema,
   nodeAddresses,
   PREFIX_LENGTH,
-  computePrefixLength,
-  leaseRange,
   subnetRange,
-  formatSubnet,
 } from "../network/network.ts";
+import { checkNetworkConflicts } from "../network/conflicts.ts";
+import { validateNetwork } from "../network/validate.ts";
 import { listResources, type ResourceKind } from "../resource.ts";
 import type { View } from "../view.ts";
 

@@ -1,8 +1,8 @@
 /** The resource kind `policy`. The API names VMs and nodes; the row stores their ids. */
 import { RoostError, type Violation, precondition } from "../../base/errors.ts";
-import { didYouMean } from "../../base/suggest.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
 import type { Policy__Output } from "../../gen/roost/v1/policy.ts";
-import { POLICY_LIMITS, validatePolicy } from "../placement/policy-check.ts";
+import { POLICY_LIMITS, validatePolicy } from "../placement/policy-validation.ts";
 import { findPolicyConflict } from "../placement/policy-conflict.ts";
 import { listPolicyMembers, newPolicySchema, type Policy, type PolicyTarget } from "../placement/policy.ts";
 import { formatSelector, isUnset } from "../resource-fields.ts";

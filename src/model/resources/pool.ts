@@ -3,13 +3,13 @@ import { precondition } from "../../base/errors.ts";
 import { flag, objectSchema, oneOf, optional, record, text } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Pool__Output, PoolOnNode__Output } from "../../gen/roost/v1/pool.ts";
-import { listRequiredPools } from "../placement/placement.ts";
+import { listRequiredPools } from "../placement/constraints.ts";
 import { formatLabels } from "../resource-fields.ts";
 import { listResources, type ResourceKind } from "../resource.ts";
 import { poolMountFindings } from "../storage/mount.ts";
 import { poolLocation, type Pool, poolSecretPath } from "../storage/pool.ts";
 import type { View } from "../view.ts";
-import { listDefinitions } from "../vm.ts";
+import { listDefinitions } from "../vm/vm.ts";
 
 export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "createdAtMs" | "revision">;
 

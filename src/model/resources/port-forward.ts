@@ -2,8 +2,8 @@
 import { invalid, RoostError, precondition } from "../../base/errors.ts";
 import { objectSchema, oneOf, text, wholeNumber } from "../../base/schema.ts";
 import type { PortForward__Output } from "../../gen/roost/v1/network.ts";
-import { findPortConflict, type ForwardedPort, formatPort } from "../network/forward.ts";
-import type { Lease } from "../network/lease.ts";
+import { findPortConflict, type ForwardedPort, formatPort } from "../network/port-forward.ts";
+import type { Lease } from "../network/network.ts";
 import { listResources, type ResourceKind, sortedRows, type SpecContext } from "../resource.ts";
 
 /** It is deleted with the lease of `ip`, so it never leads to the next VM that gets the address. */

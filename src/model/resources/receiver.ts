@@ -3,8 +3,8 @@ import { invalid } from "../../base/errors.ts";
 import { objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import type { Receiver__Output } from "../../gen/roost/v1/alert.ts";
-import { deliverySchema, type Receiver, validateReceiver } from "../alert.ts";
-import { receiverSecretPath } from "../keyring.ts";
+import { deliverySchema, type Receiver, validateReceiver } from "../health/alert.ts";
+import { receiverSecretPath } from "../cluster/keyring.ts";
 import type { ResourceKind } from "../resource.ts";
 
 type Spec = Pick<Receiver, "name" | "by" | "secret" | "least" | "repeatMs">;

@@ -1,9 +1,9 @@
-/** The resource kind `vdc`. Quotas are enforced in src/state/quotas.ts. */
+/** The resource kind `vdc`. Quotas are enforced in src/state/access/quotas.ts. */
 import { objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
 import { type Column, type ResourceKind, sortedRows } from "../resource.ts";
-import { type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../vdc.ts";
-import { DEFAULT_VDC } from "../vm.ts";
+import { type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
+import { DEFAULT_VDC } from "../vm/vm.ts";
 
 type Spec = Pick<Vdc, "name" | "description" | "quota">;
 

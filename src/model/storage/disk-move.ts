@@ -1,9 +1,9 @@
 /** A VM that is off gets its own disks in another pool (STO-9). What the state, the agents and the messages have to agree on. Pure. */
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
-import type { DiskDefinition, VmDefinition } from "../vm.ts";
+import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";
 import { listPossibleNvramDisks } from "./nvram.ts";
-import { isOwnDisk } from "./written.ts";
+import { isOwnDisk } from "./written-disks.ts";
 
 /** What has to be copied: the VM's own disks that lie elsewhere, and the files that its firmware and TPM may have beside them. */
 export function listDisksToMove({ disks }: Pick<VmDefinition, "disks">, pool: string): DiskDefinition[] {

@@ -3,12 +3,12 @@
  * `image`, or several if nodes have copies in pools of their own. Pure.
  */
 import { RoostError } from "../../base/errors.ts";
-import { IMAGE_PREFIX, parseImageName } from "../../base/image-name.ts";
+import { IMAGE_PREFIX, parseImageName } from "./image-catalog.ts";
 import type { View } from "../view.ts";
-import { listClaims } from "../claims.ts";
-import { isResponsive } from "../node.ts";
-import type { Vm } from "../vm.ts";
-import { getSpaceLevel } from "./room.ts";
+import { listClaims } from "../ha/claim.ts";
+import { isResponsive } from "../node/node.ts";
+import type { Vm } from "../vm/vm.ts";
+import { getSpaceLevel } from "./pool.ts";
 import { needsSource, listNodesWithPool, volumeReference, type Volume } from "./volume.ts";
 
 /** The copies of each image, by its name. They have the same `POOL/FILE`. */

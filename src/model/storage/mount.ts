@@ -2,9 +2,9 @@
  * What the file system of a shared pool means for HA (HA-20): how long the image locks of a dead node stay, and what is wrong with the mount. Pure.
  */
 
-import { parsePoolName } from "../placement/placement.ts";
+import { parsePoolName } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
-import type { VmDefinition } from "../vm.ts";
+import type { VmDefinition } from "../vm/vm.ts";
 import type { Pool } from "./pool.ts";
 
 /** The mount of a pool's folder on one node. */

@@ -3,8 +3,8 @@
  * trusts, and its TPM the keys with which the guest opens its disks. They are made, marked and deleted like disks of the VM, and lie in the pool of its
  * first own disk. So they are wherever the VM can run.
  */
-import type { DiskDefinition, Firmware, VmDefinition } from "../vm.ts";
-import { isOwnDisk } from "./written.ts";
+import type { DiskDefinition, Firmware, VmDefinition } from "../vm/vm.ts";
+import { isOwnDisk } from "./written-disks.ts";
 
 type Machine = Pick<VmDefinition, "firmware" | "tpm" | "disks">;
 

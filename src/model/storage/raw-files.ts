@@ -1,9 +1,9 @@
 /** Which files of a pool are raw according to the cluster's records. Pure. */
 import type { View } from "../view.ts";
-import { listDefinitions, type Vm } from "../vm.ts";
+import { listDefinitions, type Vm } from "../vm/vm.ts";
 import type { Pool } from "./pool.ts";
 import { volumeNodeId } from "./volume.ts";
-import { isOwnDisk } from "./written.ts";
+import { isOwnDisk } from "./written-disks.ts";
 
 export interface RawFile {
   name: string;

@@ -1,6 +1,6 @@
 /** Deleted VMs whose disks are kept for a while (VM-20). Pure. */
-import type { Vm } from "../vm.ts";
-import { isOwnDisk } from "./written.ts";
+import type { Vm } from "../vm/vm.ts";
+import { isOwnDisk } from "./written-disks.ts";
 
 export interface TrashedVm {
   /** As it was, off; its volumes keep their rows. */

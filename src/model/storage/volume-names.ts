@@ -1,6 +1,6 @@
 /** Ids and file names of volumes. A name is chosen once and stored in the volume's row. It says nothing about who owns the volume. */
-import { hash32 } from "../hash.ts";
-import type { DiskDefinition } from "../vm.ts";
+import { hash32 } from "../placement/hash.ts";
+import type { DiskDefinition } from "../vm/vm.ts";
 
 /** Returns a UUID (version 8) that depends only on the seed, because appliers cannot draw random numbers. */
 export function deriveVolumeId(seed: string): string {

@@ -1,12 +1,12 @@
 /** Volumes: the data of disks, each a file of a pool (STO-3). Pure. */
 import { RoostError } from "../../base/errors.ts";
 import { objectSchema, nullable, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
-import type { Node } from "../node.ts";
+import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
-import { DEFAULT_VDC, listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../vm.ts";
+import { DEFAULT_VDC, listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../vm/vm.ts";
 import type { Pool } from "./pool.ts";
 import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
-import { isOwnDisk, isWritten } from "./written.ts";
+import { isOwnDisk, isWritten } from "./written-disks.ts";
 
 export interface Volume {
   id: string;

@@ -2,8 +2,8 @@
  * The settings of concurrency limits (LIM-2): the general value, and with a prefix the one for a kind of driver, device or backup manager:
  * `vcd.openSession`, `nsx.device.openSession`, `veeam.backup.openSession.byvdc`.
  */
-import type { Cluster } from "../cluster.ts";
-import type { Node } from "../node.ts";
+import type { Cluster } from "../cluster/cluster.ts";
+import type { Node } from "../node/node.ts";
 import { defaultSettings, parseSetting, SETTING_RULES, type SettingKey } from "../settings.ts";
 import type { PoolKind } from "./job-rule.ts";
 

@@ -2,14 +2,14 @@
  * How many operations run at the same time on one connection (LIM-1): a node's hypervisor or a cloud endpoint, a network device, a backup manager. It
  * says which pool a job's slot comes from, and how large the pool is. The orchestrator, the appliers and `roost limits` use it.
  */
-import { findPlaceJob } from "./task-flow.ts";
+import { findPlaceJob } from "./flow.ts";
 import type { Job, Task } from "./task.ts";
-import { JOBS } from "./task-definitions.ts";
+import { JOBS } from "./definitions.ts";
 import type { PoolKind } from "./job-rule.ts";
 import { limitSetting } from "./limit-settings.ts";
-import type { Node } from "../node.ts";
+import type { Node } from "../node/node.ts";
 import { defaultSettings } from "../settings.ts";
-import type { Cluster } from "../cluster.ts";
+import type { Cluster } from "../cluster/cluster.ts";
 
 /** What a job needs to be sent. */
 export interface Slot {

@@ -1,10 +1,10 @@
 /**
  * Tasks: every change of the world on one object, as a tree of jobs held as data (TSK-1). The rows live in the replicated
  * state, which is the queue (TSK-3); the leader's orchestrator sends jobs, agents do them and answer. What each action and
- * job is stands in task-definitions.ts.
+ * job is stands in definitions.ts.
  */
 import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
-import type { HistoryEntry } from "../vm.ts";
+import type { HistoryEntry } from "../vm/vm.ts";
 import type { VmJob, WorkerJob } from "./worker-jobs.ts";
 
 /** What somebody asked for, or the cluster by itself. Each has one definition. */
@@ -163,7 +163,7 @@ export interface Task {
   id: string;
   number: number;
   action: TaskAction;
-  /** What it changes. No two tasks change one object at the same time (task-turn.ts). */
+  /** What it changes. No two tasks change one object at the same time (conflicts.ts). */
   object: { kind: ObjectKind; id: string; name: string };
   /** Absent: nothing. */
   uses?: readonly ResourceUse[];

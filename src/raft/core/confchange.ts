@@ -2,7 +2,7 @@
  * Computes the next membership from the present one and a change (thesis chapter 4). It works on copies, so that a refused change leaves
  * nothing half done. Errors are returned as text.
  */
-import { assert, AssertionError } from "../../base/assert.ts";
+import { assert, AssertionError } from "../../base/errors.ts";
 import { Progress } from "./progress.ts";
 import type { Membership, PeerSets, Tracker } from "./tracker.ts";
 import { entersJoint, leavesJoint } from "./confdata.ts";

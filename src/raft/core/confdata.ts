@@ -2,7 +2,7 @@
  * Membership changes as entry data. The bytes are those of etcd's raftpb.ConfChange and ConfChangeV2 (protobuf). This way limits cut at the
  * same entries as in etcd (sizes.ts), and tools for etcd's log can read ours.
  */
-import { assert } from "../../base/assert.ts";
+import { assert } from "../../base/errors.ts";
 import type { ChangeKind, ConfChange, Entry, PeerChange } from "./types.ts";
 
 const KINDS: readonly ChangeKind[] = ["voter", "remove", "update", "learner"];

@@ -1,4 +1,4 @@
-import { assert } from "../../base/assert.ts";
+import { assert } from "../../base/errors.ts";
 
 /**
  * The append messages on their way to one peer, oldest first, limited by count and by payload bytes. Stored in a ring buffer that grows up

@@ -1,4 +1,4 @@
-import { assert, AssertionError } from "../../base/assert.ts";
+import { assert, AssertionError } from "../../base/errors.ts";
 import { countWithin, entriesSize } from "./sizes.ts";
 import { NO_ENTRIES } from "./message.ts";
 import type { Checkpoint, Entry, EntryId, LogError, LogReader } from "./types.ts";

@@ -1,5 +1,5 @@
 /** The membership in force: taken from a ConfState at start and with a checkpoint, changed when a change is applied. */
-import { assert, AssertionError } from "../../base/assert.ts";
+import { assert, AssertionError } from "../../base/errors.ts";
 import { changeMembership, restoreMembership } from "./confchange.ts";
 import type { Raft } from "./raft.ts";
 import { broadcastAppend, broadcastUpdates } from "./replicate.ts";

@@ -1,4 +1,4 @@
-import { assert } from "../../base/assert.ts";
+import { assert } from "../../base/errors.ts";
 import { decodeConfChange, encodeConfChange } from "./confdata.ts";
 import { learnCommitted } from "./election.ts";
 import { applyConfChange, restoreConfState } from "./membership.ts";

@@ -1,4 +1,4 @@
-import { assert } from "../../base/assert.ts";
+import { assert } from "../../base/errors.ts";
 import type { Inflights } from "./inflights.ts";
 import type { PeerId, ProgressState, ProgressStatus } from "./types.ts";
 

@@ -1,4 +1,4 @@
-import { assert, AssertionError } from "../../base/assert.ts";
+import { assert, AssertionError } from "../../base/errors.ts";
 import { RaftLog } from "./log.ts";
 import { newMessage, NO_DATA } from "./message.ts";
 import { ReadQueue } from "./reads.ts";

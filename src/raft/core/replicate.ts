@@ -1,5 +1,5 @@
 /** What a leader sends to bring others up to date: appends, checkpoints, heartbeats. */
-import { assert, AssertionError } from "../../base/assert.ts";
+import { assert, AssertionError } from "../../base/errors.ts";
 import { newMessage, NO_ENTRIES } from "./message.ts";
 import type { Progress } from "./progress.ts";
 import type { Raft } from "./raft.ts";

@@ -1,5 +1,5 @@
 /** Processes one message: first the rules about terms that hold in every role, votes and storage acknowledgements, then those of the present role. */
-import { assert } from "../../base/assert.ts";
+import { assert } from "../../base/errors.ts";
 import { maybeCampaign, voteReplyType, TRANSFER_CONTEXT } from "./election.ts";
 import { newMessage, NO_DATA } from "./message.ts";
 import type { Raft } from "./raft.ts";

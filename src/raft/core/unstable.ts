@@ -1,4 +1,4 @@
-import { AssertionError } from "../../base/assert.ts";
+import { AssertionError } from "../../base/errors.ts";
 import type { Checkpoint, Entry, EntryId } from "./types.ts";
 
 /**

@@ -1,4 +1,4 @@
-import { assert, AssertionError } from "../../base/assert.ts";
+import { assert, AssertionError } from "../../base/errors.ts";
 import { NO_DATA } from "../core/message.ts";
 import { countWithin } from "../core/sizes.ts";
 import type { Checkpoint, ConfState, Entry, EntryId, HardState, LogError, LogReader } from "../core/types.ts";
@@ -6,7 +6,7 @@ import type { Checkpoint, ConfState, Entry, EntryId, HardState, LogError, LogRea
 const NO_PEERS: ConfState = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
 /**
- * The log in memory. Tests and the simulator use it alone; the durable log uses it for what is not compacted (level.ts). Behaves like
+ * The log in memory. Tests and the simulator use it alone; the durable log uses it for what is not compacted (leveldb.ts). Behaves like
  * etcd's MemoryStorage.
  */
 export class MemoryLog implements LogReader {

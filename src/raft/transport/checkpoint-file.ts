@@ -5,7 +5,7 @@
 import { type FileHandle, mkdir, open, readdir, rename, rm, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { crc32 } from "node:zlib";
-import { syncDir } from "../../base/durable-file.ts";
+import { syncDir } from "../../base/files/atomic-write.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { CheckpointChunk, CheckpointInbox } from "./links.ts";
 

@@ -5,10 +5,10 @@ import { Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { runEvery, systemClock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
-import { certificateNodeId } from "../../base/rpc/node-certificate.ts";
-import { splitListen } from "../../base/config.ts";
+import { certificateNodeId } from "../../base/rpc/peer-certificate.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import type { Peer } from "./links.ts";
+import { splitListen } from "../../base/host-port.ts";
 
 /** A cut link must be noticed soon. Otherwise TCP's own back-off delays the first frames after the link is back. */
 const PING_INTERVAL_MS = 1_000;
@@ -46,7 +46,7 @@ export interface ConnectionEvents {
 
 /**
  * Opens a connection. TLS and HTTP/2 begin only after TCP is connected: a node that has lost a peer tries often, and needs its CPU for the
- * election then (docs/design/016-leader-gone.md).
+ * election then (docs/design/016-leader-crash.md).
  */
 export function connectToPeer(peer: Peer, identity: TlsIdentity, told: ConnectionEvents): Connection {
   const tcp = new Socket();
@@ -123,7 +123,7 @@ function openHttp2(
   over: (why: string, ending: CloseReason) => void,
 ): ClientHttp2Session {
   const socket = connectTls({ socket: tcp, ca, cert, key, servername: peer.nodeId, ALPNProtocols: ["h2"], rejectUnauthorized: false });
-  // The certificate must be this very node's, whoever answers at its address. It may have ended (node-certificate.ts). This listener must
+  // The certificate must be this very node's, whoever answers at its address. It may have ended (peer-certificate.ts). This listener must
   // be added before HTTP/2's own, which reports nothing for a session that has ended by then.
   socket.once("secureConnect", () => {
     const certificate = socket.getPeerX509Certificate();

@@ -1,10 +1,10 @@
 /**
  * The cluster generation, as nodes tell it to each other: each stream names its sender's, and each refusal the receiver's. Whoever tells of a later one
- * shows a proof, which only the key of the cluster's CA can sign (docs/design/022-proof-of-a-recover.md).
+ * shows a proof, which only the key of the cluster's CA can sign (docs/design/022-recovery-proof.md).
  */
 import { createSign, createVerify, X509Certificate } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http2";
-import { splitPem } from "../../base/rpc/node-certificate.ts";
+import { splitPem } from "../../base/rpc/peer-certificate.ts";
 
 export const GENERATION_KEY = "roost-generation";
 const PROOF_KEY = "roost-generation-proof";

@@ -5,7 +5,7 @@ import { splitHostPort } from "../../base/host-port.ts";
 import { RoostError } from "../../base/errors.ts";
 import { type Call, type CallInfo, CODE, MessageReader, QUOTA_EXCEEDED, sendError, type Status } from "../../base/rpc/grpc-call.ts";
 import { CallListener } from "../../base/rpc/call-listener.ts";
-import { CALLER_QUOTA } from "../../base/rpc/shares.ts";
+import { CALLER_QUOTA } from "../../base/rpc/caller-memory-quota.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { CHECKPOINT_PATH, receiveChunks, toChunkStatus, sendChunks } from "./chunks.ts";
 import { LocalGeneration } from "./generation.ts";

@@ -1,8 +1,8 @@
 /** Keeps background jobs with their VMs. It runs after every command, so no applier that moves or deletes a VM has to know about them. */
-import { getJobTarget } from "../../model/task/task-target.ts";
-import { backgroundQueue } from "../../model/task/task-turn.ts";
+import { getJobTarget } from "../../model/task/target.ts";
+import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { isDispatched, type Task } from "../../model/task/task.ts";
-import type { Vm } from "../../model/vm.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask } from "./queue.ts";
 

@@ -1,7 +1,7 @@
 /** What the end of a VM's claim means for its tasks. The claim may end by an answer, a report or a proof. */
 import type { TaskError } from "../../model/task/task.ts";
-import { isStartTask, findPlaceJob } from "../../model/task/task-flow.ts";
-import type { Vm } from "../../model/vm.ts";
+import { isStartTask, findPlaceJob } from "../../model/task/flow.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, enqueue } from "./queue.ts";
 

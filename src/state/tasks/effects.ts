@@ -1,13 +1,13 @@
 /** How the progress of a job changes its VM (the table in docs/design/015-tasks.md). */
-import { isStopTask, isStartTask, findJob, canUndoJob, findPlaceJob } from "../../model/task/task-flow.ts";
+import { isStopTask, isStartTask, findJob, canUndoJob, findPlaceJob } from "../../model/task/flow.ts";
 import type { Job, Task } from "../../model/task/task.ts";
-import type { Claim, Vm } from "../../model/vm.ts";
-import { forgetVm } from "../appliers/policy.ts";
-import { onHotplugDispatched } from "../appliers/vm-devices.ts";
-import { isPermanentError, onStartUndone } from "../appliers/vm-disks.ts";
-import { releaseVm } from "../appliers/vm-moves.ts";
-import { scheduleRetry, markDiskLocked, markVmRunning, markVmStarted } from "../appliers/vm-report.ts";
-import { releaseLeases } from "../leases.ts";
+import type { Claim, Vm } from "../../model/vm/vm.ts";
+import { forgetVm } from "../vm/policies.ts";
+import { onHotplugDispatched } from "../vm/hotplug.ts";
+import { isPermanentError, onStartUndone } from "../vm/disks.ts";
+import { releaseVm } from "../vm/transitions.ts";
+import { scheduleRetry, markDiskLocked, markVmRunning, markVmStarted } from "../vm/reports.ts";
+import { releaseLeases } from "../network/leases.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask } from "./queue.ts";
 import { removeVolumes, setVolumesPrepared } from "./vm-volumes.ts";

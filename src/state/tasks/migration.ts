@@ -1,8 +1,8 @@
 /** The task of a live migration. The VM's row decides, and the task only records this, so no other task waits longer than necessary. */
-import { findJob, findMigrationJob } from "../../model/task/task-flow.ts";
-import { STEPS } from "../../model/task/task-steps.ts";
+import { findJob, findMigrationJob } from "../../model/task/flow.ts";
+import { STEPS } from "../../model/task/definitions.ts";
 import type { Job, Task } from "../../model/task/task.ts";
-import type { Claim, Vm } from "../../model/vm.ts";
+import type { Claim, Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask, enqueue } from "./queue.ts";
 

@@ -1,8 +1,8 @@
 /** The queue. Tasks are made here, and every change of a task's row goes through here. So each change passes the reducer and is reported. */
 import { RoostError } from "../../base/errors.ts";
 import { volumeReference, type Volume } from "../../model/storage/volume.ts";
-import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/task-definitions.ts";
-import { queueKey } from "../../model/task/task-turn.ts";
+import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/definitions.ts";
+import { queueKey } from "../../model/task/conflicts.ts";
 import {
   FINISHED_STATES,
   TASK_LIMITS,
@@ -13,8 +13,8 @@ import {
   type TaskAction,
   type ResourceUse,
 } from "../../model/task/task.ts";
-import { getVdcName } from "../../model/vdc.ts";
-import { type Vm } from "../../model/vm.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { type Vm } from "../../model/vm/vm.ts";
 import type { EventKind } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { reduce, type TaskEvent } from "./reduce.ts";

@@ -13,8 +13,8 @@ import {
   type Task,
 } from "../../model/task/task.ts";
 import type { TaskError } from "../../model/task/task.ts";
-import { JOBS } from "../../model/task/task-definitions.ts";
-import { isStopTask, isStartTask, findJob, canStartJob, canUndoJob, findMigrationJob, findPlaceJob } from "../../model/task/task-flow.ts";
+import { JOBS } from "../../model/task/definitions.ts";
+import { isStopTask, isStartTask, findJob, canStartJob, canUndoJob, findMigrationJob, findPlaceJob } from "../../model/task/flow.ts";
 
 export type JobOutcome = { ok: true; result?: object } | { ok: false; error: TaskError };
 

@@ -1,9 +1,9 @@
 /** Creates, detaches and deletes the rows of a VM's volumes as the VM changes. */
 import { deriveVolumeId } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/storage/volume.ts";
-import { isWritten } from "../../model/storage/written.ts";
-import { listDefinitions, type Vm } from "../../model/vm.ts";
-import { LEVEL_5 } from "../levels.ts";
+import { isWritten } from "../../model/storage/written-disks.ts";
+import { listDefinitions, type Vm } from "../../model/vm/vm.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** @param key distinguishes the volumes that one command creates */

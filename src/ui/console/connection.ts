@@ -1,7 +1,7 @@
 /** The connection of a console's window to its VM, wherever that runs. */
 import { signal } from "@preact/signals";
 import type { CreateConsoleTicketResponse__Output } from "../../gen/roost/v1/console.ts";
-import { ApiError, send } from "../api.ts";
+import { ApiError, send } from "../client/api.ts";
 
 /** What the window can do with a console, be it text or a screen. */
 export interface ConsoleView {

@@ -1,7 +1,7 @@
 /** Forms about users. */
 import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
-import { roost } from "../shell.ts";
-import { caller } from "../store.ts";
+import { roost } from "../format/shell-commands.ts";
+import { caller } from "../client/store.ts";
 import { deleteForm, diffPairs, form, type Form, parsePairs, formatPairs } from "./form.ts";
 
 const ROLE = {

@@ -1,5 +1,5 @@
 /** The form that pauses a receiver. */
-import { roost } from "../shell.ts";
+import { roost } from "../format/shell-commands.ts";
 import { form, type Form } from "./form.ts";
 
 const HOUR_MS = 3_600_000;

@@ -1,5 +1,5 @@
 /** All forms and their dialog. They are loaded when the first one is opened, because the first page has to be small. */
-export { FormDialog } from "../parts/form-dialog.tsx";
+export { FormDialog } from "../components/form/dialog.tsx";
 export * from "./access.ts";
 export * from "./alerts.ts";
 export * from "./cluster.ts";
@@ -8,5 +8,5 @@ export * from "./node.ts";
 export * from "./policy.ts";
 export * from "./remedy.ts";
 export * from "./storage.ts";
-export * from "./vm-life.ts";
+export * from "./vm-lifecycle.ts";
 export * from "./vm.ts";

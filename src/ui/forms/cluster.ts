@@ -1,7 +1,7 @@
 /** Forms about settings and tasks. */
 import { formatSetting } from "../../base/units.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
-import { roost } from "../shell.ts";
+import { roost } from "../format/shell-commands.ts";
 import { form, type Form, confirmForm } from "./form.ts";
 
 export function changeSetting({ key, value, description: about, expected }: Setting__Output): Form {

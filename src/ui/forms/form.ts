@@ -1,6 +1,6 @@
-/** What a form is: fields, and the call that their values make. parts/form-dialog.tsx draws it, with its plan, its faults and the same as text (WEB-9). */
-import { parseKeyValue } from "../../base/pair.ts";
-import { roost } from "../shell.ts";
+/** What a form is: fields, and the call that their values make. ui/components/form/dialog.tsx draws it, with its plan, its faults and the same as text (WEB-9). */
+import { parseKeyValue } from "../../base/text/option-values.ts";
+import { roost } from "../format/shell-commands.ts";
 
 export interface FormField {
   label: string;

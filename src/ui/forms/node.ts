@@ -2,11 +2,11 @@
 import type { CreateTokenResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
-import { read } from "../api.ts";
-import { isNodeDown } from "../node-state.ts";
-import { roost } from "../shell.ts";
-import type { Node } from "../store.ts";
-import { pluralize, formatMemory } from "../text.ts";
+import { read } from "../client/api.ts";
+import { isNodeDown } from "../view-models/node-state.ts";
+import { roost } from "../format/shell-commands.ts";
+import type { Node } from "../client/store.ts";
+import { pluralize, formatMemory } from "../format/text.ts";
 import { diffPairs, form, type Form, formatPairs, confirmForm } from "./form.ts";
 
 export function addNode(): Form {

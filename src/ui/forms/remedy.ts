@@ -3,15 +3,15 @@ import type { ListSettingsResponse__Output } from "../../gen/roost/v1/cluster.ts
 import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { GetNodeResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { GetVmResponse__Output, ListTrashResponse__Output } from "../../gen/roost/v1/vm.ts";
-import type { RemedyCommand } from "../../model/remedy.ts";
-import { read, ApiError } from "../api.ts";
-import type { Node, Vm } from "../store.ts";
+import type { RemedyCommand } from "../../model/health/remedy.ts";
+import { read, ApiError } from "../client/api.ts";
+import type { Node, Vm } from "../client/store.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
 import { type Form, formatPairs } from "./form.ts";
 import { addNode, changeNode, enableNode, fenceNode, removeNode, undrainNode } from "./node.ts";
 import { setPolicyEnabled } from "./policy.ts";
 import { createResource, deleteResource } from "./resource.ts";
-import { emptyTrash, moveVm, startVm, stopVm, unpauseVm } from "./vm-life.ts";
+import { emptyTrash, moveVm, startVm, stopVm, unpauseVm } from "./vm-lifecycle.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 
 function required<Thing>(thing: Thing | null | undefined): Thing {

@@ -2,8 +2,8 @@
 import { formatField, listFields, type NamedField, parseField, type Values, writeManifest } from "../../model/resource-fields.ts";
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
-import { toYaml } from "../definition.ts";
-import { roost } from "../shell.ts";
+import { toYaml } from "../format/definition.ts";
+import { roost } from "../format/shell-commands.ts";
 import { choices, deleteForm, type Form, type FormField } from "./form.ts";
 
 type Texts = Record<string, string>;

@@ -2,10 +2,10 @@
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
-import { read } from "../api.ts";
-import { roost } from "../shell.ts";
-import { nodes } from "../store.ts";
-import { formatSize } from "../text.ts";
+import { read } from "../client/api.ts";
+import { roost } from "../format/shell-commands.ts";
+import { nodes } from "../client/store.ts";
+import { formatSize } from "../format/text.ts";
 import { choices, deleteForm, form, type Form } from "./form.ts";
 
 export function takeOverPool(name: string, node: string): Form {

@@ -1,14 +1,14 @@
 /** Forms that change what a VM is and has. */
-import { describeChanges, desiredDefinition } from "../../base/definition-changes.ts";
-import { type SetOptions, applySetOptions } from "../../base/definition-options.ts";
+import { describeChanges, desiredDefinition } from "../../model/vm/definition-diff.ts";
+import { type SetOptions, applySetOptions } from "../../model/vm/definition-options.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { UpdateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
-import { read } from "../api.ts";
-import { definitionYaml } from "../definition.ts";
-import { roost, withInput } from "../shell.ts";
-import type { Vm } from "../store.ts";
+import { read } from "../client/api.ts";
+import { definitionYaml } from "../format/definition.ts";
+import { roost, withInput } from "../format/shell-commands.ts";
+import type { Vm } from "../client/store.ts";
 import { choices, diffPairs, form, type Form, type FormField, formatPairs } from "./form.ts";
 
 /** @param optionsOf gets only the values that were changed, so that the command says no more than that */

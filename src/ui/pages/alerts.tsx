@@ -2,13 +2,13 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ListAlertsResponse__Output, Receiver__Output } from "../../gen/roost/v1/alert.ts";
-import { FormButton } from "../parts/ask.tsx";
-import { Action } from "../parts/basics.tsx";
-import { findingKey, FindingLine, mergeProblems, useDoctor } from "../parts/finding.tsx";
-import { useSubmit } from "../parts/forms.tsx";
-import { Table, Timestamp } from "../parts/table.tsx";
-import { useQuery } from "../store.ts";
-import { pluralize, formatAge, formatNames } from "../text.ts";
+import { FormButton } from "../components/form/button.tsx";
+import { Action } from "../components/basics.tsx";
+import { findingKey, FindingLine, mergeProblems, useDoctor } from "../components/finding.tsx";
+import { useSubmit } from "../components/form/fields.tsx";
+import { Table, Timestamp } from "../components/table.tsx";
+import { useQuery } from "../client/store.ts";
+import { pluralize, formatAge, formatNames } from "../format/text.ts";
 import { ResourceSection } from "./resources.tsx";
 
 export function Alerts(): JSX.Element {

@@ -2,12 +2,12 @@
 import { computed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
-import { Skeleton } from "../parts/basics.tsx";
-import { Filter, filter, matches } from "../parts/filter.tsx";
-import { query, updateQuery } from "../place.ts";
-import { coalesce, listen, nodes, vms } from "../store.ts";
-import { type Event, eventsSince, latestRevision } from "../stream.ts";
-import { convertToGib, formatTime } from "../text.ts";
+import { Skeleton } from "../components/basics.tsx";
+import { Filter, filter, matches } from "../components/filter.tsx";
+import { query, updateQuery } from "../router.ts";
+import { coalesce, listen, nodes, vms } from "../client/store.ts";
+import { type Event, eventsSince, latestRevision } from "../client/event-stream.ts";
+import { convertToGib, formatTime } from "../format/text.ts";
 
 /** So many revisions back the page begins. */
 const INITIAL_REVISIONS = 1_000;

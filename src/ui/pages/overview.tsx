@@ -4,13 +4,13 @@ import type { JSX } from "preact";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
-import { isNodeDown, nodeBadge } from "../node-state.ts";
-import { groupFailovers, describeRecovery } from "../failovers.ts";
-import { CapacityPanel } from "../parts/room.tsx";
-import { FormButton } from "../parts/ask.tsx";
-import { Skeleton, NodeName, StatusBadge } from "../parts/basics.tsx";
-import { findingKey, FindingLine, mergeProblems, useDoctor } from "../parts/finding.tsx";
-import { FINISHED_QUERY, TaskLine } from "../parts/tasks.tsx";
+import { isNodeDown, nodeBadge } from "../view-models/node-state.ts";
+import { groupFailovers, describeRecovery } from "../view-models/failovers.ts";
+import { CapacityPanel } from "../components/charts/headroom.tsx";
+import { FormButton } from "../components/form/button.tsx";
+import { Skeleton, NodeName, StatusBadge } from "../components/basics.tsx";
+import { findingKey, FindingLine, mergeProblems, useDoctor } from "../components/finding.tsx";
+import { FINISHED_QUERY, TaskLine } from "../components/tasks.tsx";
 import {
   cluster,
   hasQuorum,
@@ -24,10 +24,10 @@ import {
   vms,
   vmsByNode,
   fetchVm,
-} from "../store.ts";
-import { pluralize, formatNumber, formatTime, formatNames } from "../text.ts";
-import { isPending, vmBadge, needsAttention, pendingReason } from "../vm-state.ts";
-import { GettingStarted } from "./begin.tsx";
+} from "../client/store.ts";
+import { pluralize, formatNumber, formatTime, formatNames } from "../format/text.ts";
+import { isPending, vmBadge, needsAttention, pendingReason } from "../view-models/vm-state.ts";
+import { GettingStarted } from "./getting-started.tsx";
 
 /** Findings that are shown before the rest is only counted. */
 const MAX_FINDINGS = 3;

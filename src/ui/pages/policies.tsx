@@ -1,8 +1,8 @@
 /** Placement policies, with the problems that the linter finds in them. */
 import type { JSX } from "preact";
 import type { LintPoliciesResponse__Output, Policy__Output } from "../../gen/roost/v1/policy.ts";
-import { FormButton } from "../parts/ask.tsx";
-import { useQuery } from "../store.ts";
+import { FormButton } from "../components/form/button.tsx";
+import { useQuery } from "../client/store.ts";
 import { ResourceSection } from "./resources.tsx";
 
 export function Policies(): JSX.Element {

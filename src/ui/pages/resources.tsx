@@ -1,6 +1,6 @@
 /** The default table and page of every declared resource kind (src/model/resource.ts). */
 import type { ComponentChildren, JSX } from "preact";
-import { fetchAllPages } from "../../base/pages.ts";
+import { fetchAllPages } from "../../base/pagination.ts";
 import { listFields } from "../../model/resource-fields.ts";
 import {
   apiNames,
@@ -12,11 +12,11 @@ import {
   type ResourceMessage,
 } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
-import { read } from "../api.ts";
-import { FormButton, DeleteButton } from "../parts/ask.tsx";
-import { Table } from "../parts/table.tsx";
-import { canViewCluster, useLoader } from "../store.ts";
-import { formatTime } from "../text.ts";
+import { read } from "../client/api.ts";
+import { FormButton, DeleteButton } from "../components/form/button.tsx";
+import { Table } from "../components/table.tsx";
+import { canViewCluster, useLoader } from "../client/store.ts";
+import { formatTime } from "../format/text.ts";
 
 interface SectionProps<Resource> {
   kind: string;

@@ -1,12 +1,12 @@
 /** The cluster's settings, each with its default and its meaning. */
-import { Filter, filter } from "../parts/filter.tsx";
+import { Filter, filter } from "../components/filter.tsx";
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatSetting } from "../../base/units.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
-import { FormButton, showForm } from "../parts/ask.tsx";
-import { Action, Skeleton, ErrorMessage } from "../parts/basics.tsx";
-import { hasRole, useQuery } from "../store.ts";
+import { FormButton, showForm } from "../components/form/button.tsx";
+import { Action, Skeleton, ErrorMessage } from "../components/basics.tsx";
+import { hasRole, useQuery } from "../client/store.ts";
 
 export function Settings(): JSX.Element {
   const { value, error } = useQuery<ListSettingsResponse__Output>("/settings", ["cluster.setting"]).value;

@@ -3,9 +3,9 @@ import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { copyDisks, deleteCopies } from "../../../src/agent/jobs/disk-move.ts";
-import type { Vm } from "../../../src/model/vm.ts";
-import { requireEqual } from "../../../src/storage/compare.ts";
-import { openPool } from "../../../src/storage/open.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
+import { requireEqual } from "../../../src/storage/images/checksum.ts";
+import { openPool } from "../../../src/storage/drivers.ts";
 import { definition, diskIn } from "../../state/log.ts";
 import { faultOf, poolRow } from "../../storage/support.ts";
 

@@ -3,15 +3,14 @@ import { dirname, join } from "node:path";
 import t from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { KnownPools } from "../../../src/agent/jobs/known-pools.ts";
-import { PoolManager } from "../../../src/agent/jobs/pools.ts";
-import { diagnose } from "../../../src/model/doctor.ts";
-import type { PoolStatus } from "../../../src/model/node.ts";
-import { markWritten } from "../../../src/model/storage/written.ts";
-import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { KnownPools, PoolManager } from "../../../src/agent/jobs/pools.ts";
+import { diagnose } from "../../../src/model/health/doctor.ts";
+import type { PoolStatus } from "../../../src/model/node/node.ts";
+import { markWritten } from "../../../src/model/storage/written-disks.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { diskIn } from "../../state/log.ts";
-import { nodeInfo, testCluster } from "../../support/api.ts";
-import { testVm } from "../../support/world.ts";
+import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
+import { testVm } from "../../support/cluster/builders.ts";
 
 /** `allowed`: folders of the host in which pools may be. */
 const effects = async (folder: string, allowed = [dirname(folder)]) => ({

@@ -9,9 +9,9 @@ import type { Volume } from "../../../src/model/storage/volume.ts";
 import type { JobResult } from "../../../src/model/task/worker-jobs.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { State } from "../../../src/state/state.ts";
-import { openPool } from "../../../src/storage/open.ts";
+import { openPool } from "../../../src/storage/drivers.ts";
 import { faultOf, poolRow } from "../../storage/support.ts";
-import { OLD, serveImage } from "../../support/image-server.ts";
+import { OLD, serveImage } from "../../support/fakes/image-server.ts";
 
 type ReadImage = JobContext["readImage"];
 const noCopy: ReadImage = () => {

@@ -5,10 +5,10 @@ import { silentLogger } from "../../../src/base/log.ts";
 import { JobWorker } from "../../../src/agent/jobs/worker.ts";
 import type { Store } from "../../../src/cluster/store.ts";
 import type { Task } from "../../../src/model/task/task.ts";
-import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { testConnection } from "../../contract/connection.ts";
-import { Factory } from "../../support/factory.ts";
-import { SimulatedConnection } from "../../support/simulated-connection.ts";
+import { Factory } from "../../support/cluster/task-engine.ts";
+import { SimulatedConnection } from "../../support/fakes/connection-driver.ts";
 
 for (const pool of ["device", "backup"] as const) {
   testConnection(`the simulated ${pool}`, async () => {

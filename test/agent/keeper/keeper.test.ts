@@ -6,12 +6,12 @@ import { join } from "node:path";
 import t from "tap";
 import { parseFeed, parseGuardian, formatFeed } from "../../../src/agent/keeper/guardian.ts";
 import { openBootClock } from "../../../src/agent/keeper/boot-clock.ts";
-import { readStartTicks } from "../../../src/base/process/start-ticks.ts";
+import { readStartTicks } from "../../../src/base/process/start-time.ts";
 import { KeeperClient } from "../../../src/agent/keeper/client.ts";
 import { ensureKeeper, keeperPaths } from "../../../src/agent/keeper/process.ts";
 import { readRecords } from "../../../src/agent/runs/log.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { pollFeed } from "../../support/poller.ts";
+import { pollFeed } from "../../support/real/feed-lock-holder.ts";
 
 const ENTRY = `
 import { runKeeper } from ${JSON.stringify(new URL("../../../src/agent/keeper/main.ts", import.meta.url).pathname)};

@@ -1,5 +1,5 @@
 import t from "tap";
-import { REVISIONS_PER_GENERATION } from "../../../src/model/heartbeat.ts";
+import { REVISIONS_PER_GENERATION } from "../../../src/model/ha/heartbeat.ts";
 import { deadlineMs, initialKeeperState, step, wakeAtMs } from "../../../src/agent/keeper/machine.ts";
 import type { Feed, KeeperEffect, KeeperInput, KeeperState } from "../../../src/agent/keeper/machine.ts";
 import type { KeeperResponse, KeeperRequest } from "../../../src/agent/keeper/protocol.ts";

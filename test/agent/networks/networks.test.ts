@@ -5,9 +5,9 @@ import { describeIgnoredForwards, desiredNetworks } from "../../../src/agent/net
 import { silentLogger } from "../../../src/base/log.ts";
 import { listInfrastructureHosts, MAX_FOLLOWER_HOSTS } from "../../../src/model/network/infrastructure.ts";
 import { type Fabric, type NodeNetworks, outboundOnlyFabric } from "../../../src/network/fabric.ts";
-import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog, joining } from "../../state/log.ts";
-import { MemoryStore } from "../../support/memory-store.ts";
+import { MemoryStore } from "../../support/cluster/memory-store.ts";
 
 const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
 const onLan = { network: "lan", bridge: "", mac: "", model: "virtio" } as const;

@@ -4,8 +4,8 @@ import { type HostCounters, readHostCounters } from "../../../src/agent/usage/ho
 import { UsageMeter } from "../../../src/agent/usage/meter.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
-import { SimulatedDriver } from "../../../src/hypervisor/simulated.ts";
-import { ManualClock } from "../../support/manual-clock.ts";
+import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
 
 const VM = "0a0b0c0d-0000-4000-8000-000000000001";
 const spec: DomainSpec = {

@@ -1,11 +1,11 @@
 import t from "tap";
 import { isStillWanted, isUnguarded, planCancel, reconcile } from "../../../src/agent/vms/reconcile.ts";
-import type { Action, JobCacheEntry, Plan, ReconcileInput, DispatchedJob, VmCacheEntry } from "../../../src/agent/vms/reconcile.ts";
 import type { RegisteredVm } from "../../../src/agent/keeper/protocol.ts";
 import type { DomainState, DomainStatus } from "../../../src/hypervisor/driver.ts";
 import type { HypervisorJob } from "../../../src/model/task/task.ts";
-import type { Vm, VmState } from "../../../src/model/vm.ts";
-import { testVm } from "../../support/world.ts";
+import type { Vm, VmState } from "../../../src/model/vm/vm.ts";
+import { testVm } from "../../support/cluster/builders.ts";
+import type { Action, DispatchedJob, JobCacheEntry, Plan, ReconcileInput, VmCacheEntry } from "../../../src/agent/vms/plan.ts";
 
 const ME = "me";
 const NOW = 100_000;

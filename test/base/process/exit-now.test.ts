@@ -9,7 +9,7 @@ t.test("a call that never comes back does not keep the process", async (t) => {
   execFileSync("mkfifo", [fifo]);
   const source = `
     import { open } from "node:fs/promises";
-    import { exitNow } from ${JSON.stringify(join(import.meta.dirname, "../../../src/base/process/exit-now.ts"))};
+    import { exitNow } from ${JSON.stringify(join(import.meta.dirname, "../../../src/base/process/self.ts"))};
     open(${JSON.stringify(fifo)}, "r");
     // The second call on that pool: by its answer the first one is under way.
     await (await open("/dev/null", "r")).close();

@@ -1,7 +1,7 @@
 /** When memory is given back: on an idle thread, when enough has gathered, twice each time, and for a small part of the time. */
 import t from "tap";
 import { collectWhenIdle, type IdleMemoryEffects } from "../../../src/base/process/idle-memory.ts";
-import { ManualClock } from "../../support/manual-clock.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
 
 const MIB = 2 ** 20;
 

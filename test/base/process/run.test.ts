@@ -4,7 +4,7 @@ import { join } from "node:path";
 import t from "tap";
 import { asRoostError } from "../../../src/base/errors.ts";
 import { ProgramError, type RunOptions, runProgram } from "../../../src/base/process/run.ts";
-import { waitForProcessExit } from "../../support/processes.ts";
+import { waitForProcessExit } from "../../support/real/processes.ts";
 
 const timeoutMs = 60_000;
 const sh = (script: string, options: RunOptions = {}) => runProgram("sh", ["-c", script], { timeoutMs, ...options });

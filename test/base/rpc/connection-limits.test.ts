@@ -8,8 +8,8 @@ import { CallListener } from "../../../src/base/rpc/call-listener.ts";
 import { GrpcServer } from "../../../src/base/rpc/grpc-server.ts";
 import { MessageReader } from "../../../src/base/rpc/grpc-call.ts";
 import { UNAUTHENTICATED, ConnectionLimits } from "../../../src/base/rpc/connection-limits.ts";
-import { ManualClock } from "../../support/manual-clock.ts";
-import { testCluster } from "../../support/api.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
+import { testCluster } from "../../support/api/cluster.ts";
 
 class FakeSocket extends EventEmitter {
   readonly remoteAddress: string;

@@ -9,8 +9,8 @@ import { roostCommand } from "../../../scripts/lab/agent.ts";
 import { waitFor } from "../../../scripts/lab/wait.ts";
 import { daemonEnvironment } from "../../../src/base/process/environment.ts";
 import { newSecret } from "../../../src/base/ids.ts";
-import { createClient } from "../../../src/base/rpc/rpc-client.ts";
-import { type Ca, buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../../src/cluster/joining/certificates.ts";
+import { createClient } from "../../../src/base/rpc/client.ts";
+import { type Ca, buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../../src/cluster/certificates/ca.ts";
 
 const run = promisify(execFile);
 const START_MS = 60_000;

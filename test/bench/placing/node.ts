@@ -3,20 +3,20 @@
  * scheduler's loop and API. What is left out is the agent: the rows of the simulated nodes are in the tables from the start,
  * the same on all three.
  */
-import { IDLE_HOOKS } from "../../support/idle-hooks.ts";
+import { IDLE_HOOKS } from "../../support/api/idle-hooks.ts";
 import { Session } from "node:inspector/promises";
 import type { Profiler } from "node:inspector";
-import { MIN_LEVEL } from "../../../src/model/feature-level.ts";
+import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { newId, newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import { startWorker } from "../../../src/base/process/worker.ts";
-import { newKeyPair } from "../../../src/base/sealed.ts";
+import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
 import { startApi } from "../../../src/api/server.ts";
-import { consensusPort } from "../../../src/cluster/consensus/port.ts";
-import type { ConsensusConfig } from "../../../src/cluster/consensus/protocol.ts";
+import { consensusPort } from "../../../src/cluster/consensus/thread/port.ts";
+import type { ConsensusConfig } from "../../../src/cluster/consensus/thread/protocol.ts";
 import { runWhileLeading } from "../../../src/cluster/leadership.ts";
 import { Replica } from "../../../src/cluster/replica.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
@@ -24,7 +24,7 @@ import { defaultSettings } from "../../../src/model/settings.ts";
 import { placementService } from "../../../src/placing/loop.ts";
 import { readCheckpointFile } from "../../../src/raft/transport/checkpoint-file.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
-import { testNode } from "../../support/world.ts";
+import { testNode } from "../../support/cluster/builders.ts";
 
 export interface BenchNode {
   id: string;

@@ -1,9 +1,9 @@
 /** The state of a large cluster, made by the product's own commands and written as a backup. */
 import { randomUUID } from "node:crypto";
 import { writeFile } from "node:fs/promises";
-import { encodeStateBackup, readStateBackup } from "../../../src/cluster/persistence/backup.ts";
+import { encodeStateBackup, readStateBackup } from "../../../src/cluster/persistence/state-backup.ts";
 import { snapshotTables } from "../../../src/cluster/persistence/digest.ts";
-import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog } from "../../state/log.ts";
 
 export interface Size {

@@ -1,15 +1,15 @@
 /**
  * Voters whose leader's process is gone, on a virtual clock: nobody's tick comes, so whoever is elected is so because the voters took turns.
- * Whole agents: leader-gone.test.ts; under every other fault: npm run sim.
+ * Whole agents: leader-crash.test.ts; under every other fault: npm run sim.
  */
 import t, { type Test } from "tap";
 import type { Clock } from "../../../src/base/clock.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
-import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/thread/effects.ts";
 import { FastElection } from "../../../src/cluster/consensus/fast-election.ts";
 import type { Message, PeerId } from "../../../src/raft/core/types.ts";
-import { SimPeer, type World } from "../../sim/core-peer.ts";
-import { EventQueue } from "../../sim/queue.ts";
+import { SimPeer, type World } from "../../sim/core/peer.ts";
+import { EventQueue } from "../../sim/event-queue.ts";
 
 const TICK_MS = 10;
 const ELECTION_TICKS = 10;

@@ -11,11 +11,11 @@ import { systemClock } from "../../../src/base/clock.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { ConsensusDriver } from "../../../src/cluster/consensus/driver.ts";
-import type { KeeperLink } from "../../../src/cluster/consensus/effects.ts";
-import type { Acknowledgement } from "../../../src/model/heartbeat.ts";
+import { ConsensusDriver } from "../../../src/cluster/consensus/thread/driver.ts";
+import type { KeeperLink } from "../../../src/cluster/consensus/thread/effects.ts";
+import type { Acknowledgement } from "../../../src/model/ha/heartbeat.ts";
 import { encodeFrame, type PeerFrame } from "../../../src/cluster/consensus/frames.ts";
-import { openRaftLog } from "../../../src/cluster/consensus/open-log.ts";
+import { openRaftLog } from "../../../src/cluster/consensus/log/open.ts";
 import type {
   CommittedEntry,
   ConsensusConfig,
@@ -23,13 +23,13 @@ import type {
   FromConsensus,
   MembershipChange,
   ToConsensus,
-} from "../../../src/cluster/consensus/protocol.ts";
-import { initialMembership, type Membership } from "../../../src/model/membership.ts";
-import { LevelLog } from "../../../src/raft/storage/level.ts";
+} from "../../../src/cluster/consensus/thread/protocol.ts";
+import { initialMembership, type Membership } from "../../../src/model/cluster/membership.ts";
+import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
 import type { CheckpointRequest, LinkEvents, Peer, WireChunk } from "../../../src/raft/transport/links.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../../src/state/codec.ts";
 import type { Envelope } from "../../../src/state/commands.ts";
-import { MemoryInbox } from "../../support/inbox.ts";
+import { MemoryInbox } from "../../support/fakes/checkpoint-inbox.ts";
 
 const decoder = new TextDecoder();
 const encoder = new TextEncoder();

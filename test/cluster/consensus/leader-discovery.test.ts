@@ -1,10 +1,10 @@
 /** Which nodes a peer that has lost its leader accepts as voters, and what it learns from their hints. */
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
-import type { LeaderHint, VoterProof } from "../../../src/cluster/consensus/follow-frames.ts";
+import type { LeaderHint, VoterProof } from "../../../src/cluster/consensus/followers/messages.ts";
 import { LeaderDiscovery } from "../../../src/cluster/consensus/leader-discovery.ts";
 import { VoterTrust, voterStatement } from "../../../src/cluster/consensus/voter-trust.ts";
-import { EMPTY_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { EMPTY_MEMBERSHIP } from "../../../src/model/cluster/membership.ts";
 import { newMessage } from "../../../src/raft/core/message.ts";
 import { type Message, NONE } from "../../../src/raft/core/types.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";

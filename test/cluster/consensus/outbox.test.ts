@@ -1,10 +1,10 @@
 /** Appends that nobody waits for: news of commits, and entries for voters that no majority needs. */
 import t from "tap";
-import { TimerGroup } from "../../../src/cluster/consensus/effects.ts";
+import { TimerGroup } from "../../../src/cluster/consensus/thread/effects.ts";
 import { Outbox } from "../../../src/cluster/consensus/outbox.ts";
 import { newMessage } from "../../../src/raft/core/message.ts";
 import type { Message } from "../../../src/raft/core/types.ts";
-import { ManualClock } from "../../support/manual-clock.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
 
 /** A leader's log, sent to the peers 2 and 3 as the core does; `sent` has "peer: entries after index, commit". */
 class Leader {

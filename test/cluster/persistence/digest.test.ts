@@ -2,8 +2,8 @@
 import t from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { computeDigests, snapshotTables } from "../../../src/cluster/persistence/digest.ts";
-import { getDigestVerdict } from "../../../src/model/digest.ts";
-import { EMPTY_MEMBERSHIP } from "../../../src/model/membership.ts";
+import { getDigestVerdict } from "../../../src/model/cluster/digest.ts";
+import { EMPTY_MEMBERSHIP } from "../../../src/model/cluster/membership.ts";
 import { State } from "../../../src/state/state.ts";
 import { CommandLog, decodeCheckpoint, encodeCheckpoint } from "../../state/log.ts";
 

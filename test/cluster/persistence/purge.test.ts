@@ -4,9 +4,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Level } from "level";
 import t from "tap";
-import { wrapLevelDb } from "../../../src/cluster/persistence/state-database.ts";
-import { LevelLog } from "../../../src/raft/storage/level.ts";
-import { findFilesContaining } from "../../support/clear-text.ts";
+import { wrapLevelDb } from "../../../src/cluster/persistence/database.ts";
+import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
+import { findFilesContaining } from "../../support/checkers/plaintext-secrets.ts";
 
 const root = await mkdtemp(join(tmpdir(), "roost-purge-"));
 t.teardown(() => rm(root, { recursive: true, force: true }));

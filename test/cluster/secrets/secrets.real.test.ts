@@ -2,9 +2,9 @@
 import { createPrivateKey } from "node:crypto";
 import { writeFile } from "node:fs/promises";
 import t from "tap";
-import { readClusterCa } from "../../support/ca-of.ts";
-import { findFilesContaining } from "../../support/clear-text.ts";
-import { type Host, Hosts } from "../../support/hosts.ts";
+import { readClusterCa } from "../../support/real/cluster-ca.ts";
+import { findFilesContaining } from "../../support/checkers/plaintext-secrets.ts";
+import { type Host, Hosts } from "../../support/real/loopback-hosts.ts";
 
 t.setTimeout(600_000);
 

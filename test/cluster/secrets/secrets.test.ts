@@ -1,16 +1,15 @@
 /** Who can read the secrets of the state, as voters come and go; nothing here needs a disk or a network. */
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
-import { newKeyPair } from "../../../src/base/sealed.ts";
+import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
 import { newRecoveryKey, openRecovery } from "../../../src/cluster/secrets/recovery-key.ts";
-import { secretsFindings } from "../../../src/cluster/secrets/findings.ts";
-import { secretsService } from "../../../src/cluster/secrets/service.ts";
+import { secretsFindings, secretsService } from "../../../src/cluster/secrets/service.ts";
 import { wrapClusterKey, buildResealCommand, sealDevice, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
-import { passwordSecretPath, PROVIDER_SECRET, receiverSecretPath } from "../../../src/model/keyring.ts";
-import type { FenceDevice } from "../../../src/model/fencing.ts";
+import { passwordSecretPath, PROVIDER_SECRET, receiverSecretPath } from "../../../src/model/cluster/keyring.ts";
+import type { FenceDevice } from "../../../src/model/ha/fencing.ts";
 import { applyMembership } from "../../../src/state/apply.ts";
-import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
-import { MemoryStore } from "../../support/memory-store.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { MemoryStore } from "../../support/cluster/memory-store.ts";
 import { CommandLog } from "../../state/log.ts";
 
 const bmc: FenceDevice = { name: "bmc", level: 1, agent: "redfish", options: {}, secrets: { password: "hunter2" }, timeoutMs: 10_000 };

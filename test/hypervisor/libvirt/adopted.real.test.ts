@@ -5,8 +5,8 @@ import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { guestDisk } from "../../support/guest.ts";
-import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
+import { guestDisk } from "../../support/real/guest.ts";
+import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
 
 const ID = "6f1c1d8e-9b1a-4a35-8a53-2f8c5f1f7a01";
 const MAC = "52:54:00:aa:bb:01";

@@ -3,12 +3,12 @@ import { join } from "node:path";
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainRef } from "../../../src/hypervisor/driver.ts";
-import { buildDomainXml } from "../../../src/hypervisor/libvirt/domain-xml.ts";
+import { buildDomainXml } from "../../../src/hypervisor/libvirt/xml/domain.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { driverContract } from "../../contract/driver.ts";
 import type { DriverHarness } from "../../contract/driver.ts";
-import { GUEST_UP, guestDisk } from "../../support/guest.ts";
-import { startLibvirtd } from "../../support/libvirtd.ts";
+import { GUEST_UP, guestDisk } from "../../support/real/guest.ts";
+import { startLibvirtd } from "../../support/real/libvirtd.ts";
 
 t.setTimeout(600_000);
 

@@ -6,8 +6,8 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { hasSwtpm, withNewTpm } from "../../../src/hypervisor/tpm.ts";
-import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
+import { hasSwtpm, withNewTpm } from "../../../src/hypervisor/process/tpm.ts";
+import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
 
 const skip = installedFirmwares().length === 2 && hasSwtpm() ? false : "needs Debian's packages ovmf and swtpm-tools";
 

@@ -9,11 +9,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
-import { freeze, thaw } from "../../../src/hypervisor/freeze.ts";
-import { kill } from "../../../src/hypervisor/kill.ts";
+import { freeze, thaw } from "../../../src/hypervisor/process/freeze.ts";
+import { kill } from "../../../src/hypervisor/process/kill.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { GUEST_UP, guestDisk } from "../../support/guest.ts";
-import { startLibvirtd } from "../../support/libvirtd.ts";
+import { GUEST_UP, guestDisk } from "../../support/real/guest.ts";
+import { startLibvirtd } from "../../support/real/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000f4ee";
 const LIMITS = { timeoutMs: 10_000, log: silentLogger };

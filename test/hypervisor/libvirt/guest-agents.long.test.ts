@@ -6,10 +6,10 @@ import t from "tap";
 import { ensureGuest, GUEST_MEMORY_MIB, guestCmdline } from "../../../scripts/guest.ts";
 import { waitFor } from "../../../scripts/lab/wait.ts";
 import { silentLogger as log } from "../../../src/base/log.ts";
-import { freeze, thaw } from "../../../src/hypervisor/freeze.ts";
-import { kill } from "../../../src/hypervisor/kill.ts";
+import { freeze, thaw } from "../../../src/hypervisor/process/freeze.ts";
+import { kill } from "../../../src/hypervisor/process/kill.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { startLibvirtd } from "../../support/libvirtd.ts";
+import { startLibvirtd } from "../../support/real/libvirtd.ts";
 
 const clusterId = "aaaaaaaa-0000-4000-8000-0000000000a9";
 const LIMITS = { timeoutMs: 10_000, log };

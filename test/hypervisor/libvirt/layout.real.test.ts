@@ -8,10 +8,10 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { DiskAttachment, DomainSpec, NicAttachment } from "../../../src/hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { isValidLayout, type MachineLayout } from "../../../src/model/machine.ts";
-import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { isValidLayout, type MachineLayout } from "../../../src/model/vm/machine-layout.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog, diskIn, pool } from "../../state/log.ts";
-import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
+import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000c9a6";
 const nic = (n: number): NicAttachment => ({ mac: `02:00:00:00:00:0${n}`, bridge: null, model: "virtio" });

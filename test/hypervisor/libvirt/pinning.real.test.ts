@@ -6,8 +6,8 @@ import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { guestDisk } from "../../support/guest.ts";
-import { createGuestDir, startLibvirtd } from "../../support/libvirtd.ts";
+import { guestDisk } from "../../support/real/guest.ts";
+import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
 
 const CLUSTER = "aaaaaaaa-0000-4000-8000-00000000c9a5";
 

@@ -2,7 +2,7 @@ import t from "tap";
 import { checkRank, checkRequirements, formatExpressionError } from "../../../src/model/expression/check.ts";
 import { evaluateCondition, nodeValue, evaluateRank } from "../../../src/model/expression/evaluate.ts";
 import { parseExpression } from "../../../src/model/expression/parse.ts";
-import { testNode } from "../../support/world.ts";
+import { testNode } from "../../support/cluster/builders.ts";
 
 const node = { ...testNode("n1", { cpus: 8, memoryMib: 4096 }), zone: "a", labels: { disk: "ssd", tier: "2", "rack-no": "r7" } };
 

@@ -1,7 +1,7 @@
 /** Virtual networks: which addresses are whose. */
 import t from "tap";
-import { formatIp, rangesOverlap, parseCidr, parseIp } from "../../../src/model/network/address.ts";
-import { validateNetwork } from "../../../src/model/network/faults.ts";
+import { formatIp, rangesOverlap, parseCidr, parseIp } from "../../../src/model/network/ipv4.ts";
+import { validateNetwork } from "../../../src/model/network/validate.ts";
 import {
   defaultRange,
   getGateway,

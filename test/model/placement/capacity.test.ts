@@ -11,8 +11,8 @@ import {
   computeUsage,
 } from "../../../src/model/placement/capacity.ts";
 import { defaultSettings } from "../../../src/model/settings.ts";
-import type { Vm } from "../../../src/model/vm.ts";
-import { testNode, testVm, testView } from "../../support/world.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
+import { testNode, testVm, testView } from "../../support/cluster/builders.ts";
 
 t.test("a claim reserves in every state; a stopped VM only counts as placed at home", async (t) => {
   const usage = emptyUsage();

@@ -5,7 +5,7 @@ import { findPolicyConflict, findContradiction, minimizeSet } from "../../../src
 import { satisfiesPolicy, isInterVmPolicy, listPolicyMembers } from "../../../src/model/placement/policy.ts";
 import type { Policy, PolicyTarget } from "../../../src/model/placement/policy.ts";
 import type { View } from "../../../src/model/view.ts";
-import { testNode, testView, testVm } from "../../support/world.ts";
+import { testNode, testView, testVm } from "../../support/cluster/builders.ts";
 
 function policy(id: string, members: string[], target: PolicyTarget, strength: Policy["strength"] = "must"): Policy {
   return { id, name: id, enabled: true, members, strength, weight: 1, target, revision: 1 };

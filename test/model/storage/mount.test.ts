@@ -2,7 +2,7 @@ import t from "tap";
 import { lockTimeoutMs, findStaleLock, mountFindings, poolMountFindings } from "../../../src/model/storage/mount.ts";
 import type { PoolMount } from "../../../src/model/storage/mount.ts";
 import { diskIn } from "../../state/log.ts";
-import { testNode, testPool, testView, testVm } from "../../support/world.ts";
+import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
 
 const NFS4: PoolMount = { type: "nfs4", source: "san:/vms", at: "/mnt/vms", options: "rw,vers=4.2,hard,local_lock=none", leaseMs: 10_000 };
 const NFS3: PoolMount = { type: "nfs", source: "san:/vms", at: "/mnt/vms", options: "rw,vers=3,hard,local_lock=none" };

@@ -1,4 +1,4 @@
-/** What a peer without a leader is told to be committed (docs/design/006-who-follows.md); etcd's core has no such thing. */
+/** What a peer without a leader is told to be committed (docs/design/006-voters-and-followers.md); etcd's core has no such thing. */
 import t from "tap";
 import { encodeConfChange } from "../../../src/raft/core/confdata.ts";
 import type { ConfChange } from "../../../src/raft/core/types.ts";

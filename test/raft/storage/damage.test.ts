@@ -8,16 +8,16 @@ import { basename, dirname, join } from "node:path";
 import t, { type Test } from "tap";
 import { type ErrorInfo, RoostError } from "../../../src/base/errors.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { alignLog } from "../../../src/cluster/consensus/open-log.ts";
+import { alignLog } from "../../../src/cluster/consensus/log/open.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
-import { initialMembership } from "../../../src/model/membership.ts";
+import { initialMembership } from "../../../src/model/cluster/membership.ts";
 import type { Entry } from "../../../src/raft/core/types.ts";
-import { LevelLog } from "../../../src/raft/storage/level.ts";
+import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
 import { apply } from "../../../src/state/apply.ts";
 import { decodeEnvelope } from "../../../src/state/codec.ts";
 import type { Position } from "../../../src/state/state.ts";
 import { checkpointText, CommandLog } from "../../state/log.ts";
-import { writtenBytes } from "../../support/journal.ts";
+import { writtenBytes } from "../../support/real/leveldb-journal.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 1);
 console.log(`# seed ${seed}`);
@@ -128,7 +128,7 @@ function saysWhatToDo(t: Test, error: RoostError | null, path: string, what: str
  */
 function faultElsewhere(kind: "state" | "log", path: string): RoostError | null {
   const code = `
-    const { LevelLog } = await import(${JSON.stringify(join(import.meta.dirname, "../../../src/raft/storage/level.ts"))});
+    const { LevelLog } = await import(${JSON.stringify(join(import.meta.dirname, "../../../src/raft/storage/leveldb.ts"))});
     const { StateDb } = await import(${JSON.stringify(join(import.meta.dirname, "../../../src/cluster/persistence/state-db.ts"))});
     const path = ${JSON.stringify(path)};
     let db;

@@ -9,9 +9,9 @@ import { join } from "node:path";
 import t, { type Test } from "tap";
 import { RoostError } from "../../../src/base/errors.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
-import { initialMembership } from "../../../src/model/membership.ts";
+import { initialMembership } from "../../../src/model/cluster/membership.ts";
 import type { Entry } from "../../../src/raft/core/types.ts";
-import { LevelLog } from "../../../src/raft/storage/level.ts";
+import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
 import { checkpointInbox, reclaimSpace, PartialCheckpoint } from "../../../src/raft/transport/checkpoint-file.ts";
 import { crc32 } from "node:zlib";
 

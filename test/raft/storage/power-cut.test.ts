@@ -2,7 +2,7 @@
 import t from "tap";
 import type { Entry, HardState } from "../../../src/raft/core/types.ts";
 import type { LogDatabase, LogOperation } from "../../../src/raft/storage/database.ts";
-import { LevelLog } from "../../../src/raft/storage/level.ts";
+import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
 
 const MARK = { atOpen: 0, record: () => {}, close: () => Promise.resolve() };
 

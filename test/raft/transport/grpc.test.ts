@@ -6,18 +6,11 @@ import t, { type Test } from "tap";
 import { newSecret } from "../../../src/base/ids.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
-import {
-  type Ca,
-  buildChain,
-  createCa,
-  createKeyAndRequest,
-  issueCertificate,
-  NODE_TTL_MS,
-} from "../../../src/cluster/joining/certificates.ts";
+import { type Ca, buildChain, createCa, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../../../src/cluster/certificates/ca.ts";
 import { proveGeneration } from "../../../src/raft/transport/generation.ts";
 import { openGrpcLinks } from "../../../src/raft/transport/grpc.ts";
 import type { CheckpointRequest, Peer, PeerLinks, WireChunk } from "../../../src/raft/transport/links.ts";
-import { freePort } from "../../support/bench-agents.ts";
+import { freePort } from "../../support/real/bench-agents.ts";
 
 t.setTimeout(120_000);
 

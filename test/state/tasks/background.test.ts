@@ -2,7 +2,7 @@
 import t from "tap";
 import type { Job, Task } from "../../../src/model/task/task.ts";
 import type { Command } from "../../../src/state/commands.ts";
-import { PROGRAM_LEVEL } from "../../../src/state/levels.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { enqueue } from "../../../src/state/tasks/queue.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
 import { listJobCandidates } from "../../../src/tasks/candidates.ts";

@@ -1,8 +1,8 @@
 /** The reducer against a naive model, over random histories legal and not; and each rule of its own by name. */
 import t from "tap";
 import { seededRandom, type Random } from "../../../src/base/random.ts";
-import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../../src/model/task/task-definitions.ts";
-import { findJob, listReadyJobs } from "../../../src/model/task/task-flow.ts";
+import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../../src/model/task/definitions.ts";
+import { findJob, listReadyJobs } from "../../../src/model/task/flow.ts";
 import {
   FINISHED_STATES,
   isDispatched,

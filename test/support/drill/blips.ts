@@ -6,7 +6,7 @@ import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { type LabNode, waitFor } from "../../../scripts/lab/lab.ts";
-import { readSerialRuns } from "../runs.ts";
+import { readSerialRuns } from "../checkers/run-overlap.ts";
 import type { DrillCluster, VmLocation } from "./cluster.ts";
 import type { DrillOptions } from "./drill.ts";
 import { type DrillResult, Judge } from "./judge.ts";

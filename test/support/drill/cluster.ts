@@ -6,10 +6,10 @@ import { emptyMarkerDisk, markerGuestDisk } from "../../../scripts/guest/marker.
 import { formCluster, roostOn } from "../../../scripts/lab/cluster.ts";
 import { Lab, type LabNode, waitFor } from "../../../scripts/lab/lab.ts";
 import { run, tryRun } from "../../../scripts/lab/run.ts";
-import { createClient, type RpcClient } from "../../../src/base/rpc/rpc-client.ts";
-import { Sampler } from "../e2e-sampler.ts";
-import type { VmRow } from "../e2e.ts";
-import { judgeRuns, readMarkerDisk, readSerialRuns, type Verdict } from "../runs.ts";
+import { createClient, type RpcClient } from "../../../src/base/rpc/client.ts";
+import { Sampler } from "../checkers/qemu-sampler.ts";
+import type { VmRow } from "../real/e2e.ts";
+import { judgeRuns, readMarkerDisk, readSerialRuns, type Verdict } from "../checkers/run-overlap.ts";
 
 export interface DrillVm {
   id: string;

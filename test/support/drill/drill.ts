@@ -1,6 +1,6 @@
 /**
  * Failures done to a lab's nodes, one trial after the other on one cluster: how long until their VMs run elsewhere, whether any ran
- * twice by its guests' own records (runs.ts), whether any moved that had no reason to.
+ * twice by its guests' own records (run-overlap.ts), whether any moved that had no reason to.
  */
 import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";

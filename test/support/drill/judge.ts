@@ -1,4 +1,4 @@
-/** What a kind of drill comes to: times, and whether anything ran twice or moved without a reason, by the guests' own records (runs.ts). */
+/** What a kind of drill comes to: times, and whether anything ran twice or moved without a reason, by the guests' own records (run-overlap.ts). */
 import type { DrillCluster, VmLocation } from "./cluster.ts";
 
 export interface DrillResult {

@@ -44,7 +44,7 @@ export interface VmService {
   WatchVm: Rpc<WatchVmRequest__Output, WatchVmResponse__Output>;
 }
 
-/** Driver-neutral definition (VM-1). People write it in YAML with the same fields (src/base/definition.ts), in this order. */
+/** Driver-neutral definition (VM-1). People write it in YAML with the same fields (src/model/vm/definition-format.ts), in this order. */
 export interface VmDefinition__Output {
   /** Required. */
   name: string;

@@ -1,4 +1,4 @@
-import { assert } from "../../../base/assert.ts";
+import { assert } from "../../../base/errors.ts";
 import { decodeConfChange } from "../confdata.ts";
 import { newMessage, NO_DATA } from "../message.ts";
 import type { Progress } from "../progress.ts";

@@ -3,14 +3,14 @@ import { once } from "node:events";
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { Adapter } from "../../../../src/base/rpc/rpc-serve.ts";
+import type { Adapter } from "../../../../src/base/rpc/serve.ts";
 import { versionLine } from "../../../../src/base/version.ts";
 
 async function grpcServer(): Promise<void> {
   const [{ default: grpc }, { createServer }, { Health, healthDefinition, serveHealth, serveReflection }] = await Promise.all([
     import("@grpc/grpc-js"),
-    import("../../../../src/base/rpc/rpc-serve.ts"),
-    import("../../../../src/api/standard.ts"),
+    import("../../../../src/base/rpc/serve.ts"),
+    import("../../../../src/api/health-reflection.ts"),
   ]);
   const adapter: Adapter<{ signal: AbortSignal }> = {
     createContext: ({ signal }) => ({ signal }),

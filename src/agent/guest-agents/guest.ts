@@ -1,0 +1,211 @@
+/** One running guest, as its node deals with its guest agent (NET-11). The agent gets one call at a time. */
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError, RoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { DomainRef } from "../../hypervisor/driver.ts";
+import { GuestAgentError, type GuestAgents } from "../../hypervisor/guest-agents.ts";
+import { filterGuestAddresses, type QuiesceRequest } from "../../model/vm/guest-agent.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { Command } from "../../state/commands.ts";
+import type { Propose } from "../vms/status-reporter.ts";
+
+/** A guest is asked again after a tenth of the time in which nothing has happened, within these limits. */
+const POLL_MS = { least: 3_000, most: 60_000 };
+/** Each report is an entry of the cluster's log. A guest may cause a few at once, and then one in this time. */
+const REPORT_RATE = { atOnce: 5, everyMs: 600_000 };
+/** For so long after a pause the node tries to set the clock. */
+const CLOCK_SYNC_WINDOW_MS = 600_000;
+const MAX_QUEUED = 3;
+
+export interface GuestDeps {
+  agents: GuestAgents;
+  view: () => View;
+  propose: Propose;
+  clock: Clock;
+  log: Logger;
+}
+
+/** What this process knows of the `quiesced` in the VM's row. */
+interface QuiesceHold {
+  index: number;
+  endsMs: number;
+  outcome: "unknown" | "quiesced" | "failed";
+}
+
+/** All times are monotonic. */
+export class Guest {
+  readonly ref: DomainRef;
+  readonly #deps: GuestDeps;
+  #queueTail: Promise<unknown> = Promise.resolve();
+  #queued = 0;
+  #lastChangeMs: number;
+  #nextPollMs: number;
+  /** From then on it may cause all of `REPORT_RATE.atOnce` again. */
+  #rateResetMs = -Infinity;
+  #pauses: string;
+  /** When it was seen to stand still; null: its clock needs nothing. */
+  #clockStaleSinceMs: number | null = null;
+  #hold: QuiesceHold | null = null;
+  #unquiesceMs = -Infinity;
+
+  constructor(vm: Vm, generation: number, deps: GuestDeps) {
+    this.ref = { vmId: vm.id, generation };
+    this.#deps = deps;
+    this.#lastChangeMs = this.#nowMs;
+    this.#nextPollMs = this.#nowMs + POLL_MS.least;
+    this.#pauses = pauseFingerprint(vm);
+  }
+
+  /** Notes what has happened to the VM, and ends a quiesce whose time is over. Returns since when `poll` is due; null if it is not. */
+  update(vm: Vm): number | null {
+    const nowMs = this.#nowMs;
+    const pauses = pauseFingerprint(vm);
+    if (vm.state === "paused" || pauses !== this.#pauses) this.#clockStaleSinceMs = this.#lastChangeMs = this.#nextPollMs = nowMs;
+    this.#pauses = pauses;
+    if (this.#queued > 0 || vm.state === "paused") return null;
+    const quiesced = vm.guest?.quiesced;
+    if (quiesced === undefined) return vm.state === "running" && nowMs >= this.#nextPollMs ? this.#nextPollMs : null;
+    const hold = this.#getHold(quiesced);
+    if (nowMs >= Math.max(hold.endsMs, this.#unquiesceMs)) {
+      this.#enqueue(() => this.#thaw(hold, hold.outcome === "failed" ? "failed" : "expired")).catch((thrown: unknown) => {
+        this.#unquiesceMs = this.#pollDelayMs(hold.endsMs);
+        this.#deps.log.warn("a guest may still be quiesced", { vm: vm.definition.name, reason: asRoostError(thrown).message });
+      });
+    }
+    return null;
+  }
+
+  /** Sets the guest's clock if it is late, and tells the cluster if its addresses have changed. Never throws. */
+  async poll(): Promise<void> {
+    await this.#enqueue(async (vm) => {
+      await this.#setClock(vm);
+      await this.#reportAddresses(vm);
+    }).catch(() => {}); // many guests have no agent
+    this.#nextPollMs = this.#pollDelayMs(this.#lastChangeMs);
+  }
+
+  setPassword(user: string, password: string): Promise<void> {
+    return this.#enqueue(() => this.#deps.agents.setPassword(this.ref, user, password));
+  }
+
+  changeKeys(user: string, change: { keys: string[]; remove: boolean }): Promise<void> {
+    return this.#enqueue(() => this.#deps.agents.changeKeys(this.ref, user, change));
+  }
+
+  /** Only while the VM's row asks for it, so that somebody ends it if this process does not. May be repeated. */
+  quiesce(): Promise<void> {
+    return this.#enqueue(async (vm) => {
+      const hold = this.#requireHold(vm);
+      if (hold.outcome === "quiesced") return;
+      try {
+        await this.#deps.agents.quiesce(this.ref);
+        hold.outcome = "quiesced";
+      } catch (error) {
+        // A slow guest may still do it, so it is taken back.
+        hold.outcome = "failed";
+        hold.endsMs = this.#nowMs;
+        if (error instanceof GuestAgentError && error.trouble === "absent") await this.#reportThaw(hold, "failed");
+        throw error;
+      }
+    });
+  }
+
+  /** Throws unless the file systems have stood still until now. */
+  unquiesce(): Promise<void> {
+    return this.#enqueue(async (vm) => {
+      const hold = this.#requireHold(vm);
+      hold.endsMs = this.#nowMs;
+      if (!(await this.#thaw(hold, "asked"))) throw notQuiescedError(vm);
+    });
+  }
+
+  get #nowMs(): number {
+    return this.#deps.clock.monotonicMs();
+  }
+
+  #pollDelayMs(sinceMs: number): number {
+    return this.#nowMs + Math.min(POLL_MS.most, Math.max(POLL_MS.least, (this.#nowMs - sinceMs) / 10));
+  }
+
+  async #enqueue<T>(work: (vm: Vm) => Promise<T>): Promise<T> {
+    if (this.#queued >= MAX_QUEUED)
+      throw new RoostError({ kind: "exhausted", reason: `${MAX_QUEUED} calls wait for this guest agent already` }, "try it again");
+    this.#queued++;
+    const done = this.#queueTail.then(() => {
+      const vm = this.#deps.view().vms.get(this.ref.vmId);
+      if (vm?.claim?.generation !== this.ref.generation) throw vmGoneError();
+      return work(vm);
+    });
+    this.#queueTail = done.catch(() => {}); // its caller gets the error
+    return await done.finally(() => this.#queued--);
+  }
+
+  async #setClock({ definition: { name } }: Vm): Promise<void> {
+    const { agents, log } = this.#deps;
+    const lateMs = this.#clockStaleSinceMs;
+    if (lateMs === null || this.#nowMs - lateMs > CLOCK_SYNC_WINDOW_MS) return;
+    try {
+      await agents.setClock(this.ref);
+      log.info("a guest's clock was set after its pause", { vm: name });
+    } catch (error) {
+      if (!(error instanceof GuestAgentError) || error.trouble !== "refused") throw error;
+      log.warn("a guest's clock may be late after its pause", { vm: name, reason: error.message });
+    }
+    // It may have stood still again meanwhile.
+    if (this.#clockStaleSinceMs === lateMs) this.#clockStaleSinceMs = null;
+  }
+
+  async #reportAddresses({ definition: { nics }, guest }: Vm): Promise<void> {
+    const { agents, propose } = this.#deps;
+    const restedMs = Math.max(this.#rateResetMs, this.#nowMs) + REPORT_RATE.everyMs;
+    const isTooSoon = restedMs - this.#nowMs > REPORT_RATE.atOnce * REPORT_RATE.everyMs;
+    if (nics.length === 0 || isTooSoon) return;
+    const addresses = filterGuestAddresses(nics, await agents.addresses(this.ref));
+    if (guest?.addresses !== undefined && JSON.stringify(addresses) === JSON.stringify(filterGuestAddresses(nics, guest.addresses))) return;
+    await propose({ type: "guest.addresses", ...this.ref, addresses });
+    this.#rateResetMs = restedMs;
+    this.#lastChangeMs = this.#nowMs;
+  }
+
+  /** Another node's clock has written the row. However wrong that is, the guest waits no longer than `forMs` from now. */
+  #getHold({ index, sinceMs, forMs }: QuiesceRequest): QuiesceHold {
+    if (this.#hold?.index !== index) {
+      const leftMs = Math.max(0, Math.min(forMs, sinceMs + forMs - this.#deps.clock.wallMs()));
+      this.#hold = { index, endsMs: this.#nowMs + leftMs, outcome: "unknown" };
+    }
+    return this.#hold;
+  }
+
+  #requireHold(vm: Vm): QuiesceHold {
+    const hold = vm.guest?.quiesced === undefined ? null : this.#getHold(vm.guest.quiesced);
+    if (hold === null || this.#nowMs >= hold.endsMs) throw notQuiescedError(vm);
+    return hold;
+  }
+
+  async #thaw(hold: QuiesceHold, why: Command<"guest.unquiesced">["why"]): Promise<boolean> {
+    const wasQuiesced = await this.#deps.agents.unquiesce(this.ref);
+    await this.#reportThaw(hold, why);
+    return wasQuiesced;
+  }
+
+  async #reportThaw({ index }: QuiesceHold, why: Command<"guest.unquiesced">["why"]): Promise<void> {
+    await this.#deps.propose({ type: "guest.unquiesced", ...this.ref, index, why });
+  }
+}
+
+/** A text that changes whenever the VM was frozen or paused. */
+function pauseFingerprint({ frozen, history }: Vm): string {
+  return `${frozen?.endedMs} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
+}
+
+function notQuiescedError({ definition: { name } }: Vm): RoostError {
+  return new RoostError(
+    { kind: "precondition", reason: `${name} is not quiesced` },
+    "if you had asked for it, it has ended before: do not trust a copy that was made meanwhile, and give --for more time",
+  );
+}
+
+export function vmGoneError(): RoostError {
+  return new RoostError({ kind: "unavailable", reason: "the VM has left this node" });
+}

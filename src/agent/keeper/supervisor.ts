@@ -1,0 +1,108 @@
+/**
+ * The agent's care for its keeper: starts it if needed and tells it the kill
+ * lead. If no keeper can be started, the agent ends the VMs in its place (HA-3).
+ */
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { deadlineRules } from "../../model/ha/quorum-loss.ts";
+import type { View } from "../../model/view.ts";
+import type { Hypervisor } from "../hypervisor.ts";
+import type { Keeper } from "./client.ts";
+import { KEEPER_VERSION, type KeeperStatus } from "./protocol.ts";
+
+export interface KeeperSupervisorDeps {
+  nodeId: string;
+  keeper: Keeper;
+  /** Starts or replaces the keeper's process; resolves when it answers. */
+  ensureKeeper: () => Promise<void>;
+  hypervisor: Hypervisor;
+  view: () => View;
+  /** Makes the agent check all VMs: the keeper is new and knows less than before, or it has ended a VM. */
+  requestReconcile: () => void;
+  clock: Clock;
+  log: Logger;
+}
+
+export class KeeperSupervisor {
+  readonly #deps: KeeperSupervisorDeps;
+  /** The keeper's last answer, and when it was asked for. */
+  #last: { status: KeeperStatus; atMs: number } | null = null;
+  /** Nonce of the keeper that was told what to do at the deadline, and what it was told. */
+  #configuredNonce = "";
+  #restoring: Promise<void> | null = null;
+
+  constructor(deps: KeeperSupervisorDeps) {
+    this.#deps = deps;
+  }
+
+  /** Asks the keeper for its status. Also tells it what to do at the deadline, if that is new to it. */
+  async status(): Promise<KeeperStatus> {
+    const { keeper, view, clock } = this.#deps;
+    const atMs = clock.monotonicMs();
+    const status = await keeper.list();
+    this.#last = { status, atMs };
+    const rules = deadlineRules(view(), this.#deps.nodeId);
+    const greeting = `${status.nonce} ${JSON.stringify(rules)}`;
+    if (rules !== null && this.#configuredNonce !== greeting) {
+      await keeper.hello(rules);
+      this.#configuredNonce = greeting;
+    }
+    return status;
+  }
+
+  /** Checks that the keeper answers. If not, starts another one, and returns null. */
+  async check(): Promise<KeeperStatus | null> {
+    if (this.#restoring === null) {
+      const before = this.#last?.status;
+      try {
+        const status = await this.status();
+        // A new keeper knows none of the domains. And VMs that the keeper has ended must be reported.
+        // One that was frozen and goes on is in the state before or in this one.
+        const changes = [...(before?.vms ?? []), ...status.vms].some((vm) => vm.phase !== "live");
+        if (status.nonce !== before?.nonce || changes) this.#deps.requestReconcile();
+        // An older keeper exits once no VM needs it, and the next check starts the current one.
+        if ((status.version ?? 0) < KEEPER_VERSION && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
+        return status;
+      } catch {
+        this.#restoring = this.#restore().finally(() => {
+          this.#restoring = null;
+        });
+      }
+    }
+    await this.#restoring;
+    return null;
+  }
+
+  async #restore(): Promise<void> {
+    const { ensureKeeper, requestReconcile, log } = this.#deps;
+    log.warn("the keeper does not answer; starting another");
+    try {
+      await ensureKeeper();
+      requestReconcile();
+    } catch (error) {
+      log.error("no keeper could be started", { reason: asRoostError(error).message });
+      await this.#enforceDeadline();
+    }
+  }
+
+  /** Ends the VMs with a deadline once the deadline is reached: without a keeper nothing renews it. */
+  async #enforceDeadline(): Promise<void> {
+    const { clock, hypervisor, log } = this.#deps;
+    const { cluster, vms } = this.#deps.view();
+    const leadMs = cluster?.settings["ha.killLeadMs"] ?? 500;
+    const last = this.#last;
+    const leftMs = last === null ? 0 : last.status.deadlineMs - last.status.nowMs - (clock.monotonicMs() - last.atMs);
+    if (leftMs > leadMs) return;
+    const domains = (await hypervisor.list()).filter(
+      (domain) => domain.clusterId === cluster?.id && vms.get(domain.vmId)?.claim?.deadline !== false,
+    );
+    if (domains.length === 0) return;
+    log.error("the deadline passed without a keeper: ending its VMs", { vms: domains.length });
+    const ends = await hypervisor.withSession((call) =>
+      Promise.allSettled(domains.map((domain) => call("ending a domain", (session) => session.destroy(domain)))),
+    );
+    for (const end of ends)
+      if (end.status === "rejected") log.error("a domain could not be ended", { reason: asRoostError(end.reason).message });
+  }
+}

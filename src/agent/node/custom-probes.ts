@@ -1,0 +1,135 @@
+/**
+ * The probes folder (CLU-7). Every executable in it prints KEY=VALUE lines, which requirements and rank can use. If an operator's program does
+ * something wrong, this is reported, and never delays the agent: each program has limits of time and size.
+ */
+import { readdir, stat } from "node:fs/promises";
+import { join } from "node:path";
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { checkTrustedFile, runProgram } from "../../base/process/run.ts";
+
+export interface ProbeResults {
+  /** Sorted by key. */
+  values: Record<string, string>;
+  /** For people, each with the file's name: `gpu: line 3 is not KEY=VALUE`. */
+  problems: string[];
+}
+
+export interface ProbeLimits {
+  timeoutMs: number;
+  bytes: number;
+}
+
+const LIMITS: ProbeLimits = { timeoutMs: 5_000, bytes: 64 * 1024 };
+const MAX_FILES = 64;
+const MAX_VALUES = 64;
+const MAX_VALUE_LENGTH = 255;
+const MAX_PROBLEMS = 20;
+const CONCURRENCY = 4;
+const INTERVAL_MS = 30_000;
+
+const LINE_PATTERN = /^([A-Za-z_][A-Za-z0-9_]{0,62})=(.*)$/;
+
+/** Runs the probes now and every 30 s, and keeps their last results. */
+export class ProbeRunner {
+  readonly #dir: string;
+  readonly #deps: { clock: Clock; log: Logger; changed: () => void };
+  #current: ProbeResults = { values: {}, problems: [] };
+  #cancel: (() => void) | null = null;
+  #running = false;
+
+  constructor(folder: string, deps: { clock: Clock; log: Logger; changed: () => void }) {
+    this.#dir = folder;
+    this.#deps = deps;
+  }
+
+  get current(): ProbeResults {
+    return this.#current;
+  }
+
+  start(): void {
+    this.#running = true;
+    void this.#runOnce();
+  }
+
+  stop(): void {
+    this.#running = false;
+    this.#cancel?.();
+  }
+
+  async #runOnce(): Promise<void> {
+    const { clock, log, changed } = this.#deps;
+    try {
+      const found = await runProbes(this.#dir);
+      const differs = JSON.stringify(found) !== JSON.stringify(this.#current);
+      this.#current = found;
+      if (differs && this.#running) changed();
+    } catch (error) {
+      log.warn("the probes could not be run", { folder: this.#dir, reason: asRoostError(error).message });
+    }
+    if (this.#running) this.#cancel = clock.after(INTERVAL_MS, () => void this.#runOnce());
+  }
+}
+
+/** Runs every executable of the folder once, a few at a time. Without a folder there are no probes. */
+export async function runProbes(folder: string, limits: ProbeLimits = LIMITS): Promise<ProbeResults> {
+  const problems: string[] = [];
+  const files = await listExecutables(folder, problems);
+  const answers = new Map<string, { text: string } | { problem: string }>();
+  let next = 0;
+  const worker = async (): Promise<void> => {
+    for (let i = next++; i < files.length; i = next++) {
+      const file = files[i]!;
+      const { timeoutMs, bytes: maxBytes } = limits;
+      const answer = runProgram(join(folder, file), [], { timeoutMs, maxBytes, cwd: folder, env: process.env });
+      await answer.then(
+        ({ stdout }) => answers.set(file, { text: stdout }),
+        (thrown: unknown) => answers.set(file, { problem: asRoostError(thrown).message }),
+      );
+    }
+  };
+  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, files.length) }, worker));
+
+  const values = new Map<string, { value: string; file: string }>();
+  for (const file of files) {
+    const answer = answers.get(file);
+    if (answer === undefined) continue;
+    if ("problem" in answer) problems.push(answer.problem);
+    else parseOutput(file, answer.text, values, problems);
+  }
+  const sorted = [...values].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([key, { value }]) => [key, value]);
+  const told =
+    problems.length > MAX_PROBLEMS ? [...problems.slice(0, MAX_PROBLEMS), `and ${problems.length - MAX_PROBLEMS} more`] : problems;
+  return { values: Object.fromEntries(sorted) as Record<string, string>, problems: told };
+}
+
+function parseOutput(file: string, text: string, values: Map<string, { value: string; file: string }>, problems: string[]): void {
+  for (const [i, line] of text.split("\n").entries()) {
+    const trimmed = line.trim();
+    if (trimmed === "" || trimmed.startsWith("#")) continue;
+    const [, key, value] = LINE_PATTERN.exec(trimmed) ?? [];
+    if (key === undefined || value === undefined)
+      problems.push(`${file}: line ${i + 1} is not KEY=VALUE: ${JSON.stringify(trimmed.slice(0, 60))}`);
+    else if (value.length > MAX_VALUE_LENGTH)
+      problems.push(`${file}: line ${i + 1}: the value of ${key} is longer than ${MAX_VALUE_LENGTH} characters`);
+    else if (values.has(key)) problems.push(`${file}: line ${i + 1}: ${key} was printed by ${values.get(key)?.file ?? ""} already`);
+    else if (values.size >= MAX_VALUES) problems.push(`${file}: line ${i + 1}: there are ${MAX_VALUES} values already, ${key} is left out`);
+    else values.set(key, { value, file });
+  }
+}
+
+/** Returns the names, sorted. Hidden files and files that are not executable are left out. Files that other users can write are not run as root. */
+async function listExecutables(folder: string, problems: string[]): Promise<string[]> {
+  const names = (await readdir(folder).catch(() => [])).filter((name) => !name.startsWith(".")).toSorted();
+  const found: string[] = [];
+  for (const name of names) {
+    const row = await stat(join(folder, name)).catch(() => null);
+    if (row === null || !row.isFile() || (row.mode & 0o111) === 0) continue;
+    const why = checkTrustedFile(row);
+    if (why !== null) problems.push(`${name}: ${why}`);
+    else if (found.length >= MAX_FILES) problems.push(`${name}: there are ${MAX_FILES} probes already: not run`);
+    else found.push(name);
+  }
+  return found;
+}

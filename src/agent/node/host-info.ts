@@ -1,0 +1,57 @@
+/** What this node is (CLU-6): the part of NodeInfo that needs no hypervisor. */
+import { readdir, stat } from "node:fs/promises";
+import { cpus, machine, totalmem } from "node:os";
+import { join } from "node:path";
+import type { NodeInfo } from "../../model/node/node.ts";
+
+export type NodeProbe = Pick<NodeInfo, "arch" | "cpus" | "cpuModel" | "memoryMib" | "reserveMib" | "bridges">;
+
+export interface ProbeOptions {
+  /** Memory for the node itself, MiB. Null: a tenth, at most 1024. Set it if several nodes share a machine's memory. */
+  reserveMib: number | null;
+  /** Memory of the node, MiB; null: that of the machine. Set it if several nodes share a machine. */
+  memoryMib: number | null;
+  /** The folder that describes network interfaces, `/sys/class/net`. It must belong to the agent's own network namespace. */
+  netDir?: string;
+}
+
+export async function probeNode(options: ProbeOptions): Promise<NodeProbe> {
+  const processors = cpus();
+  const memoryMib = options.memoryMib ?? Math.floor(totalmem() / 1024 / 1024);
+  return {
+    // As in `uname -m`, which VM definitions use as well.
+    arch: machine(),
+    cpus: processors.length,
+    cpuModel: processors[0]?.model.trim() ?? "unknown",
+    memoryMib,
+    reserveMib: options.reserveMib ?? defaultReserveMib(memoryMib),
+    bridges: await listBridges(options.netDir ?? "/sys/class/net"),
+  };
+}
+
+/** A tenth of the memory, at most 1 GiB: enough for the agent and libvirtd on any size of machine. */
+export function defaultReserveMib(memoryMib: number): number {
+  return Math.min(Math.floor(memoryMib / 10), 1024);
+}
+
+/** Names of the bridges, sorted. An interface is one if the kernel gives it a `bridge` folder (Documentation/ABI/testing/sysfs-class-net). */
+async function listBridges(netFolder: string): Promise<string[]> {
+  const found: string[] = [];
+  for (const name of await listDir(netFolder)) {
+    try {
+      if ((await stat(join(netFolder, name, "bridge"))).isDirectory()) found.push(name);
+    } catch {
+      // This is not a bridge, or it has disappeared since the folder was read.
+    }
+  }
+  return found.sort();
+}
+
+async function listDir(folder: string): Promise<string[]> {
+  try {
+    return await readdir(folder);
+  } catch {
+    // There is no sysfs, as in a bare container. Then no bridges are reported.
+    return [];
+  }
+}

@@ -1,0 +1,127 @@
+/**
+ * What a node tells the cluster about itself: its hello, when nothing without a claim is left on it; its information, when that changes; and that it
+ * parks its claims for a planned restart.
+ */
+import { RoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Node, NodeInfo } from "../../model/node/node.ts";
+import type { Keeper } from "../keeper/client.ts";
+import type { KeeperStatus } from "../keeper/protocol.ts";
+import type { Propose } from "../vms/status-reporter.ts";
+
+export interface NodeReporterOptions {
+  nodeId: string;
+  run: string;
+  apiAddress: string;
+  peerAddress: string;
+}
+
+export interface NodeReporterDeps {
+  keeper: Keeper;
+  nodeInfo: () => Promise<NodeInfo>;
+  propose: Propose;
+  log: Logger;
+}
+
+export class NodeReporter {
+  #options: NodeReporterOptions;
+  readonly #deps: NodeReporterDeps;
+  #due = true;
+  /** The node's information as it was last reported, as text. */
+  #lastReported = "";
+  /** Reports are sent one after the other. Otherwise an older one could be applied last, and stay. */
+  #reporting: Promise<void> = Promise.resolve();
+  /** The keeper, and its guardian, at the time of the last report. */
+  #keeper = "";
+
+  constructor(options: NodeReporterOptions, deps: NodeReporterDeps) {
+    this.#options = options;
+    this.#deps = deps;
+  }
+
+  /** The cluster does not expect this run of the node yet, and does not know what is left here from before. */
+  get isDue(): boolean {
+    return this.#due;
+  }
+
+  /** The cluster's information about this node is wrong, and another hello corrects it. */
+  invalidate(): void {
+    this.#due = true;
+  }
+
+  setAddresses({ apiAddress, peerAddress }: Pick<NodeReporterOptions, "apiAddress" | "peerAddress">): void {
+    this.#options = { ...this.#options, apiAddress, peerAddress };
+  }
+
+  /**
+   * Says hello. All VMs that run here must be registered with the keeper, and nothing older may be left. Returns false if the keeper does not accept
+   * this yet.
+   */
+  async sendHello(node: Node): Promise<boolean> {
+    const { keeper, propose, nodeInfo, log } = this.#deps;
+    // The node must give up a park before the cluster forgets it (docs/never-twice.md, rule 9). A node that was left out gets no time before it is
+    // accounted for. It reports the time that its keeper still has.
+    const reply = await keeper.unpark();
+    if (!reply.ok && node.leftOut === undefined) return false;
+    const info = await nodeInfo();
+    // The node cannot know how much time others than the present leader have granted.
+    const held = node.leftOut === undefined ? {} : { heldMs: remainingHoldMs(await keeper.list()) };
+    const who = { ...this.#options, afterRun: node.run ?? null };
+    await propose({ type: "node.hello", ...who, info, parkRevision: node.parkRevision, ...held });
+    this.#lastReported = JSON.stringify(info);
+    this.#due = false;
+    log.info("ready", { nodeId: node.id });
+    return true;
+  }
+
+  /** Reports the node's information, if it changed. */
+  async report(): Promise<void> {
+    const report = this.#reporting.then(() => this.#report());
+    this.#reporting = report.catch(() => {}); // told to the caller
+    await report;
+  }
+
+  async #report(): Promise<void> {
+    if (this.#due) return;
+    const info = await this.#deps.nodeInfo();
+    const text = JSON.stringify(info);
+    if (text === this.#lastReported) return;
+    await this.#deps.propose({ type: "node.info", nodeId: this.#options.nodeId, info });
+    this.#lastReported = text;
+  }
+
+  /**
+   * Another keeper may have another guardian, and a guardian may come and go. The cluster must know soon if there is none, because then expiry is no
+   * proof.
+   */
+  async reportKeeper({ nonce, guardian }: Pick<KeeperStatus, "nonce" | "guardian">): Promise<void> {
+    const keeper = `${nonce} ${guardian}`;
+    if (this.#due || keeper === this.#keeper) return;
+    await this.report();
+    this.#keeper = keeper;
+  }
+
+  /**
+   * Commits a parked claim (HA-9): the VMs go on if an agent is back within the duration. The node counts from a heartbeat that was made before the
+   * park was proposed. The leader counts from when it applied the park, so its time is never shorter.
+   */
+  async park(durationMs: number): Promise<void> {
+    const { keeper, propose } = this.#deps;
+    const beat = await keeper.beat();
+    await propose({ type: "node.park", nodeId: this.#options.nodeId, durationMs }).catch((thrown: unknown) => {
+      // The park may still take effect, but this agent stays. The next hello ends the park.
+      this.invalidate();
+      throw thrown;
+    });
+    const reply = await keeper.park(beat.seq, durationMs);
+    if (reply.ok) return;
+    // The cluster relies on a park that the keeper does not have. The next hello ends the park.
+    this.invalidate();
+    throw new RoostError({ kind: "conflict", reason: `the keeper refused to park: ${reply.detail}` });
+  }
+}
+
+/** How long the keeper still lets VMs run, rounded up, ms. */
+export function remainingHoldMs({ deadlineMs, nowMs }: Pick<KeeperStatus, "deadlineMs" | "nowMs">): number {
+  return Math.max(0, Math.ceil(deadlineMs - nowMs));
+}

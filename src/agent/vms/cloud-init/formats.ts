@@ -1,0 +1,75 @@
+/**
+ * The files of a seed, in the two formats that guests read. docs.cloud-init.io/en/latest/reference/datasources/ describes them, in nocloud.html and
+ * configdrive.html.
+ */
+import { formatIp } from "../../../model/network/ipv4.ts";
+
+/** A network card, as version 1 of cloud-init's network-config has it. */
+export interface SeedNic {
+  type: "physical";
+  name: string;
+  mac_address: string;
+  /** Without an address: by DHCP. */
+  subnets: { type: string; address?: string; gateway?: string; dns_nameservers?: string[]; dns_search?: string[] }[];
+}
+
+export interface SeedData {
+  /** cloud-init does its work once for each. */
+  instanceId: string;
+  hostname: string;
+  /** For the image's own account. Unlike those in `vendorData`, they also count if `userData` has keys. */
+  sshKeys: readonly string[];
+  nics: readonly SeedNic[];
+  userData: string;
+  vendorData: string;
+}
+
+interface SeedFormat {
+  /** Guests find the disk by it. */
+  label: string;
+  folder: readonly string[];
+  /** Texts by file name. */
+  files: (told: SeedData) => Record<string, string>;
+}
+
+export const SEED_FORMATS: Record<"nocloud" | "configdrive", SeedFormat> = {
+  nocloud: { label: "cidata", folder: [], files: noCloudFiles },
+  configdrive: { label: "config-2", folder: ["openstack", "latest"], files: configDriveFiles },
+};
+
+/** Host names that YAML may take for a number, a date or a truth value. */
+const YAML_NON_STRING = /^(?:\d.*|y|n|yes|no|on|off|true|false|null)$/i;
+
+function noCloudFiles({ instanceId, hostname, sshKeys, nics, userData, vendorData }: SeedData): Record<string, string> {
+  const keys = sshKeys.length === 0 ? "" : `public-keys: ${JSON.stringify(sshKeys)}\n`;
+  return {
+    "meta-data": `instance-id: ${instanceId}\nlocal-hostname: ${YAML_NON_STRING.test(hostname) ? `"${hostname}"` : hostname}\n${keys}`,
+    "network-config": JSON.stringify({ version: 1, config: nics }),
+    "user-data": userData,
+    "vendor-data": vendorData,
+  };
+}
+
+function configDriveFiles({ instanceId, hostname, sshKeys, nics, userData, vendorData }: SeedData): Record<string, string> {
+  const keys = Object.fromEntries(sshKeys.map((key, i) => [`key${i}`, key]));
+  const servers = new Set(nics.flatMap(({ subnets }) => subnets.flatMap((subnet) => subnet.dns_nameservers ?? [])));
+  return {
+    "meta_data.json": JSON.stringify({ uuid: instanceId, name: hostname, hostname, public_keys: keys }),
+    "network_data.json": JSON.stringify({
+      links: nics.map(({ name, mac_address }) => ({ id: name, name, type: "phy", ethernet_mac_address: mac_address })),
+      networks: nics.flatMap(({ name, subnets }) =>
+        subnets.map((subnet, i) => ({ id: `${name}-${i}`, link: name, ...toNetworkData(subnet) })),
+      ),
+      services: [...servers].map((address) => ({ type: "dns", address })),
+    }),
+    user_data: userData,
+    "vendor_data.json": JSON.stringify({ "cloud-init": vendorData }),
+  };
+}
+
+function toNetworkData({ address, gateway, dns_nameservers, dns_search }: SeedNic["subnets"][number]): object {
+  if (address === undefined) return { type: "ipv4_dhcp" };
+  const [ip, prefix] = address.split("/");
+  const routes = gateway === undefined ? [] : [{ network: "0.0.0.0", netmask: "0.0.0.0", gateway }];
+  return { type: "ipv4", ip_address: ip, netmask: formatIp(2 ** 32 - 2 ** (32 - Number(prefix))), routes, dns_nameservers, dns_search };
+}

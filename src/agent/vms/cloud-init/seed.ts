@@ -1,0 +1,139 @@
+/**
+ * The seed: a small disk from which cloud-init learns the guest's name, accounts and addresses at its first boot (NET-4). Every node makes the same
+ * bytes for the same VM. So a VM that migrates finds its seed on the new node.
+ */
+import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { buildIsoImage } from "../../../base/files/iso9660.ts";
+import { parseKeyLines } from "../../../base/crypto/authorized-keys.ts";
+import type { DiskAttachment } from "../../../hypervisor/driver.ts";
+import { DNS_DOMAIN, findDefaultRouteNic, getGateway, getNameServers, findNetworkByName } from "../../../model/network/network.ts";
+import { resolveSettings } from "../../../model/settings.ts";
+import type { View } from "../../../model/view.ts";
+import type { ContextDefinition, NicDefinition, Vm } from "../../../model/vm/vm.ts";
+import { SEED_FORMATS, type SeedNic } from "./formats.ts";
+
+/**
+ * The last possible target, so that later disks do not take its place. Virtio, because Debian's kernel for clouds has no drivers for SATA and IDE.
+ */
+const SEED_TARGET = "vdz";
+
+/** Texts by file name. */
+export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<Vm, "id" | "definition">): Map<string, string> {
+  const { context = {}, name, nics } = definition;
+  const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(resolveSettings(view.cluster)["vm.sshKeys"])])];
+  const files = SEED_FORMATS[context.format ?? "nocloud"].files({
+    instanceId: context.reruns === undefined ? id : `${id}-${context.reruns}`,
+    hostname: context.hostname ?? name,
+    sshKeys: context.user === undefined ? sshKeys : [],
+    nics: nics.map((nic, i) => toSeedNic(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),
+    // The owner's own text stays as it is, and counts more than what roost adds.
+    userData: context.userData ?? "#cloud-config\n{}\n",
+    vendorData: `#cloud-config\n${JSON.stringify(cloudConfig({ ...context, sshKeys }))}\n`,
+  });
+  return new Map(Object.entries(files));
+}
+
+function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefinition): object {
+  // cloud-init warns of an empty list.
+  const keys = sshKeys.length === 0 ? {} : { ssh_authorized_keys: sshKeys };
+  const account = {
+    name: user,
+    shell: "/bin/bash",
+    sudo: "ALL=(ALL) NOPASSWD:ALL",
+    ...keys,
+    ...(password === undefined ? {} : { hashed_passwd: password, lock_passwd: false }),
+  };
+  // Without a user they belong to the image's own account.
+  const ofDefault = {
+    ...keys,
+    ...(password === undefined ? {} : { password, chpasswd: { expire: false } }),
+  };
+  const written = Object.entries(files).map(([path, content]) => ({ path, content }));
+  return {
+    manage_etc_hosts: true,
+    // By default cloud-init configures the network once per instance id. A new id would also replace the SSH host keys and rerun user-data.
+    updates: { network: { when: ["boot-new-instance", "boot"] } },
+    ...(user === undefined ? ofDefault : { users: [account] }),
+    ...(written.length === 0 ? {} : { write_files: written }),
+  };
+}
+
+/** Version 1 of network-config, because cloud-init makes working files of it for every distribution, which it does not of version 2. */
+function toSeedNic(
+  view: View,
+  nodeId: string,
+  { network: name, ip, mac }: NicDefinition,
+  index: number,
+  hasDefaultRoute: boolean,
+): SeedNic {
+  const network = name === undefined ? null : findNetworkByName(view, name);
+  const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network?.id);
+  const isFixed = network !== null && ip !== undefined && status?.mode !== "outgoing";
+  const gateway = network === null ? null : getGateway(network);
+  const subnet = isFixed
+    ? {
+        type: "static",
+        address: `${ip}/${network.prefix}`,
+        dns_nameservers: getNameServers(network),
+        dns_search: network.lan === undefined ? [DNS_DOMAIN] : [],
+        // One way out is enough.
+        ...(hasDefaultRoute && gateway !== null ? { gateway } : {}),
+      }
+    : { type: "dhcp" };
+  return { type: "physical", name: `eth${index}`, mac_address: mac, subnets: [subnet] };
+}
+
+function buildImage(view: View, nodeId: string, vm: Vm): Uint8Array {
+  const files = new Map([...seedFiles(view, nodeId, vm)].map(([name, text]) => [name, Buffer.from(text)]));
+  const { label, folder } = SEED_FORMATS[vm.definition.context?.format ?? "nocloud"];
+  return buildIsoImage(label, files, vm.createdAtMs, folder);
+}
+
+/** The seeds of the VMs on this node, one file for each. */
+export class SeedStore {
+  readonly #dir: string;
+  /** The NICs that each seed was last refreshed for, as JSON, by VM id. */
+  readonly #nics = new Map<string, string>();
+
+  /** @param folder the hypervisor opens the files as another user. Whoever can read a file there sees what its VM is told. */
+  constructor(folder: string) {
+    this.#dir = folder;
+  }
+
+  /** Makes the disk for the VM again; null if the VM gets no seed. */
+  async create(view: View, nodeId: string, vm: Vm): Promise<DiskAttachment | null> {
+    if (vm.definition.context === undefined) return null;
+    await mkdir(this.#dir, { recursive: true, mode: 0o711 });
+    const path = join(this.#dir, `${vm.id}.iso`);
+    await writeFile(path, buildImage(view, nodeId, vm), { mode: 0o600 });
+    return {
+      source: { kind: "file", path, format: "raw" },
+      target: SEED_TARGET,
+      bus: "virtio",
+      device: "disk",
+      readonly: true,
+      cache: "default",
+    };
+  }
+
+  /** Updates a running VM's seed in place after its NICs changed, because a reboot inside the guest reads the file that QEMU already has open. */
+  async refresh(view: View, nodeId: string, vm: Vm): Promise<void> {
+    const nics = JSON.stringify(vm.definition.nics);
+    if (vm.definition.context === undefined || this.#nics.get(vm.id) === nics) return;
+    this.#nics.set(vm.id, nics);
+    const path = join(this.#dir, `${vm.id}.iso`);
+    const image = buildImage(view, nodeId, vm);
+    const file = await stat(path).catch(() => null);
+    // The guest's disk cannot grow. A larger seed has to wait for the VM's next start.
+    if (file !== null && image.length <= file.size) await writeFile(path, image, { flag: "r+" });
+  }
+
+  /** Deletes the seeds of VMs that do not exist any more. `view` must have all VMs that run here. */
+  async prune(view: () => Pick<View, "vms">): Promise<void> {
+    const names = await readdir(this.#dir).catch(() => []);
+    const { vms } = view();
+    for (const id of this.#nics.keys()) if (!vms.has(id)) this.#nics.delete(id);
+    for (const name of names) if (!vms.has(name.replace(/\.iso$/, ""))) await rm(join(this.#dir, name), { force: true });
+  }
+}

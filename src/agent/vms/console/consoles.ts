@@ -1,0 +1,103 @@
+/** The consoles of this node's VMs (CON-1): the serial line, and the screen. */
+import type { Duplex } from "node:stream";
+import { asRoostError, RoostError } from "../../../base/errors.ts";
+import type { Logger } from "../../../base/log.ts";
+import { withTimeout } from "../../../base/async/timeout.ts";
+import type { DomainRef, Driver, Session } from "../../../hypervisor/driver.ts";
+import type { View } from "../../../model/view.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+import { type OutputOptions, streamSerialOutput } from "./serial-output.ts";
+
+const OPEN_TIMEOUT_MS = 5_000;
+
+export interface ConsoleDeps {
+  nodeId: string;
+  view: () => View;
+  driver: Pick<Driver, "login">;
+  serialLogPath: (vm: Vm) => string;
+  log: Logger;
+}
+
+export class Consoles {
+  readonly #deps: ConsoleDeps;
+
+  constructor(deps: ConsoleDeps) {
+    this.#deps = deps;
+  }
+
+  /** What the guest prints. What is `typed` goes to the guest, as long as the output is read. An error of `typed` ends both. */
+  async *serial(vm: Vm, wish: OutputOptions, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Buffer> {
+    const over = new AbortController();
+    const ended = AbortSignal.any([signal, over.signal]);
+    let fault: unknown = null;
+    if (wish.follow) {
+      this.#forwardInput(vm.id, typed, ended).catch((thrown: unknown) => {
+        fault = thrown;
+        over.abort();
+      });
+    }
+    try {
+      yield* streamSerialOutput(this.#deps.serialLogPath(vm), wish, ended);
+    } finally {
+      over.abort();
+    }
+    if (fault !== null) throw fault;
+  }
+
+  /** The VM's screen, in VNC's protocol. Throws `unavailable` while the VM is on its way to this node or away from it. */
+  async screen({ id, definition: { name } }: Vm): Promise<Duplex> {
+    try {
+      return await this.#open(id, (session, ref) => session.openScreen(ref));
+    } catch (thrown) {
+      if (asRoostError(thrown).fault.kind !== "not-found") throw thrown;
+      throw new RoostError({ kind: "unavailable", reason: `${name} is starting or moving` });
+    }
+  }
+
+  /** A guest that was restarted has another line. What is typed while there is none is lost, as with a cable that is not plugged in. */
+  async #forwardInput(vmId: string, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {
+    // Opened now, because QEMU takes up to a second to notice.
+    let line = await this.#openSerial(vmId, signal);
+    for await (const bytes of typed) {
+      if (signal.aborted) return;
+      if (line === null || line.destroyed) line = await this.#openSerial(vmId, signal);
+      if (line?.write(bytes) === false) await waitForDrain(line);
+    }
+  }
+
+  async #openSerial(vmId: string, signal: AbortSignal): Promise<Duplex | null> {
+    try {
+      const line = await this.#open(vmId, (session, ref) => session.openSerial(ref));
+      line.on("error", () => {}); // it closes, too
+      // The output is read from the log. But the guest would wait if nobody took it here.
+      line.resume();
+      const end = (): void => void line.destroy();
+      signal.addEventListener("abort", end, { once: true });
+      line.once("close", () => signal.removeEventListener("abort", end));
+      if (signal.aborted) end();
+      return line;
+    } catch (thrown) {
+      this.#deps.log.info("nothing can be typed at a VM's serial console", { vmId, reason: asRoostError(thrown).message });
+      return null;
+    }
+  }
+
+  async #open(vmId: string, door: (session: Session, ref: DomainRef) => Promise<Duplex>): Promise<Duplex> {
+    const { nodeId, view, driver } = this.#deps;
+    const vm = view().vms.get(vmId);
+    if (vm?.claim?.nodeId !== nodeId) throw new RoostError({ kind: "unavailable", reason: "the VM is on another node now" });
+    const session = await withTimeout(driver.login(), OPEN_TIMEOUT_MS, "logging in to the hypervisor");
+    try {
+      return await withTimeout(door(session, { vmId, generation: vm.claim.generation }), OPEN_TIMEOUT_MS, "opening the VM's console");
+    } finally {
+      await session.logout();
+    }
+  }
+}
+
+function waitForDrain(stream: Duplex): Promise<void> {
+  return new Promise((resolve) => {
+    stream.once("drain", resolve);
+    stream.once("close", resolve);
+  });
+}

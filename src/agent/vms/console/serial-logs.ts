@@ -1,0 +1,95 @@
+/**
+ * What guests print on their serial consoles: one file for each VM, named after it and its id (SEC-12). The hypervisor appends to it, so nothing is
+ * lost while the agent is stopped. The agent shortens files that grow too long, and deletes those of deleted VMs. A guest can print at most a few MB
+ * a second. If libvirt has virtlogd, this shortens the files sooner, and keeps older parts as `.0`, `.1`, ….
+ */
+import { readdirSync } from "node:fs";
+import { mkdir, readdir, unlink } from "node:fs/promises";
+import { join } from "node:path";
+import { type Clock, runEvery } from "../../../base/clock.ts";
+import { rotateFile } from "../../../base/files/truncate.ts";
+import { asRoostError } from "../../../base/errors.ts";
+import type { Logger } from "../../../base/log.ts";
+import type { View } from "../../../model/view.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+
+/** A longer file is shortened. Together with the part before, a VM has twice as much. */
+export const MAX_SERIAL_BYTES = 2 * 1024 * 1024;
+const ROTATE_INTERVAL_MS = 5_000;
+
+/** `NAME-ID.log`, and the part before it, `NAME-ID.log.0`. */
+const FILE_PATTERN = /^.+-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})\.log(?:\.\d+)?$/;
+
+export class SerialLogs {
+  readonly #dir: string;
+  readonly #clock: Clock;
+  readonly #log: Logger;
+  #stop = (): void => {};
+
+  /** Also shortens files that grew while no agent ran, because they may fill the disk. */
+  static async open(folder: string, { clock, log }: { clock: Clock; log: Logger }): Promise<SerialLogs> {
+    await mkdir(folder, { recursive: true, mode: 0o700 });
+    const logs = new SerialLogs(folder, clock, log);
+    await logs.rotate();
+    return logs;
+  }
+
+  private constructor(folder: string, clock: Clock, log: Logger) {
+    this.#dir = folder;
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  /**
+   * The file for a VM's console. The name in it is for people; the id says which VM it belongs to. A VM that gets another name keeps its file, because
+   * its hypervisor goes on writing there.
+   */
+  path({ id, definition }: Pick<Vm, "id" | "definition">): string {
+    const name = readdirSync(this.#dir).find((one) => one.endsWith(`-${id}.log`));
+    return join(this.#dir, name ?? `${definition.name}-${id}.log`);
+  }
+
+  start(): void {
+    this.#stop = runEvery(this.#clock, { rhythmMs: 0, periodMs: () => ROTATE_INTERVAL_MS }, () => void this.rotate());
+  }
+
+  stop(): void {
+    this.#stop();
+  }
+
+  /** Keeps every file below MAX_SERIAL_BYTES. The earlier part is kept as `.0`. */
+  async rotate(): Promise<void> {
+    for (const name of await this.#listFiles()) {
+      const path = join(this.#dir, name);
+      if (!name.endsWith(".log")) continue;
+      await this.#tryOrLog(`a serial log could not be cut`, path, () => rotateFile(path, MAX_SERIAL_BYTES));
+    }
+  }
+
+  /** Deletes the files of VMs that do not exist any more. `view` must have all VMs that run here. */
+  async prune(view: () => Pick<View, "vms">): Promise<void> {
+    const names = await this.#listFiles();
+    // Read the VMs after the files, because a VM exists before its file.
+    const { vms } = view();
+    for (const name of names) {
+      const id = FILE_PATTERN.exec(name)?.[1] ?? "";
+      const path = join(this.#dir, name);
+      if (!vms.has(id)) await this.#tryOrLog("the serial log of a deleted VM could not be deleted", path, () => unlink(path));
+    }
+  }
+
+  async #listFiles(): Promise<string[]> {
+    return await readdir(this.#dir).catch((thrown: unknown) => {
+      this.#log.warn("the serial logs cannot be looked at", { reason: asRoostError(thrown).message });
+      return [];
+    });
+  }
+
+  async #tryOrLog(what: string, path: string, work: () => Promise<void>): Promise<void> {
+    try {
+      await work();
+    } catch (thrown) {
+      if ((thrown as NodeJS.ErrnoException).code !== "ENOENT") this.#log.warn(what, { path, reason: asRoostError(thrown).message });
+    }
+  }
+}

@@ -1,0 +1,120 @@
+/**
+ * What a guest prints, for whoever looks at its serial console. It is read from the log on the disk. So any number of readers see the same, a slow one
+ * holds up neither the guest nor the others, and nothing is kept in memory for it.
+ */
+import { watch } from "node:fs";
+import { type FileHandle, open, stat } from "node:fs/promises";
+import { basename, dirname } from "node:path";
+import { Notifier } from "../../../base/async/notifier.ts";
+import { RoostError, nullIfMissing } from "../../../base/errors.ts";
+
+/** What a reader gets of the past (CON-3). */
+export const BACKLOG_BYTES = 256 * 1024;
+/** A reader that has lost its place gets a screen of the past, not all that it has seen already. */
+const SCREEN_BYTES = 4 * 1024;
+const CHUNK_BYTES = 64 * 1024;
+
+export interface OutputOptions {
+  /** Goes on with what the guest prints from now on, until the signal. */
+  follow: boolean;
+  /** The last bytes that the reader has got; empty: it begins. */
+  after: Uint8Array;
+}
+
+/** @param path of the VM's serial log, which need not be there yet (serial-logs.ts) */
+export async function* streamSerialOutput(path: string, { follow, after }: OutputOptions, signal: AbortSignal): AsyncGenerator<Buffer> {
+  const bell = new Notifier(signal);
+  // The folder, because the file is replaced when it grows too long.
+  const watcher = follow ? watchDir(path, () => bell.notify()) : null;
+  let file: FileHandle | null = null;
+  try {
+    file = await nullIfMissing(open(path, "r"));
+    const size = (await file?.stat())?.size ?? 0;
+    yield* toChunks(sliceAfter(await readTail(size, file, path), after));
+    let position = size;
+    while (follow && !signal.aborted) {
+      const chunk: Buffer = await readAt(file, position, CHUNK_BYTES);
+      position += chunk.length;
+      if (chunk.length > 0) yield chunk;
+      else if (file !== null && (await file.stat()).size < position) position = 0;
+      else if (await isReplaced(path, file)) {
+        // The guest may have printed to the old file after the last look at it.
+        yield* readToEnd(file, position);
+        await file?.close();
+        file = await nullIfMissing(open(path, "r"));
+        position = 0;
+      } else await bell.wait();
+    }
+  } finally {
+    watcher?.close();
+    await file?.close();
+  }
+}
+
+function watchDir(path: string, changed: () => void): { close(): void } {
+  const name = basename(path);
+  try {
+    return watch(dirname(path), (_event, file) => {
+      if (file === name) changed();
+    });
+  } catch (cause) {
+    throw new RoostError(
+      { kind: "exhausted", reason: `the serial log cannot be followed: ${(cause as Error).message}` },
+      "the host's limit for watched files is reached: raise fs.inotify.max_user_instances and max_user_watches (see: man 7 inotify)",
+      { cause },
+    );
+  }
+}
+
+async function isReplaced(path: string, file: FileHandle | null): Promise<boolean> {
+  const now = await stat(path).catch(() => null);
+  return now !== null && now.ino !== (await file?.stat())?.ino;
+}
+
+async function readAt(file: FileHandle | null, position: number, bytes: number): Promise<Buffer> {
+  if (file === null) return Buffer.alloc(0);
+  const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(bytes), 0, bytes, position);
+  return buffer.subarray(0, bytesRead);
+}
+
+async function* readToEnd(file: FileHandle | null, from: number): AsyncGenerator<Buffer> {
+  for (let position = from; ;) {
+    const chunk = await readAt(file, position, CHUNK_BYTES);
+    if (chunk.length === 0) return;
+    position += chunk.length;
+    yield chunk;
+  }
+}
+
+/** The last 256 KiB that the guest has printed here; empty if there is nothing. */
+export async function readBacklog(path: string): Promise<Buffer> {
+  await using file = await nullIfMissing(open(path, "r"));
+  return await readTail((await file?.stat())?.size ?? 0, file, path);
+}
+
+/** The last lines before this place in the file, with those of the older file if they are needed. */
+async function readTail(size: number, file: FileHandle | null, path: string): Promise<Buffer> {
+  const end = await readAt(file, Math.max(0, size - BACKLOG_BYTES), Math.min(size, BACKLOG_BYTES));
+  const missing = BACKLOG_BYTES - end.length;
+  if (missing === 0) return trimPartialLine(end);
+  await using before = await nullIfMissing(open(`${path}.0`, "r"));
+  const length = (await before?.stat())?.size ?? 0;
+  const part = await readAt(before, Math.max(0, length - missing), Math.min(length, missing));
+  return Buffer.concat([part.length < length ? trimPartialLine(part) : part, end]);
+}
+
+/** Without the beginning of a line that was cut, because half of a terminal's control sequence would garble the rest. */
+function trimPartialLine(text: Buffer): Buffer {
+  return text.subarray(text.indexOf("\n") + 1);
+}
+
+function sliceAfter(text: Buffer, after: Uint8Array): Buffer {
+  if (after.length === 0) return text;
+  const at = text.lastIndexOf(after);
+  if (at >= 0) return text.subarray(at + after.length);
+  return text.length <= SCREEN_BYTES ? text : trimPartialLine(text.subarray(-SCREEN_BYTES));
+}
+
+function* toChunks(text: Buffer): Generator<Buffer> {
+  for (let at = 0; at < text.length; at += CHUNK_BYTES) yield text.subarray(at, at + CHUNK_BYTES);
+}

@@ -1,0 +1,468 @@
+/**
+ * A VM's volumes on this node. They are made before the VM starts (configure), deleted if that start is undone, and deleted with the VM
+ * (unconfigure). All of this can be repeated, and survives a crash at any point. Nothing is touched if a higher generation of the VM has been here
+ * (HA-6).
+ */
+import type { Clock } from "../../../base/clock.ts";
+import { invalid, RoostError, type Violation, precondition } from "../../../base/errors.ts";
+import { formatBytes, formatGeneration } from "../../../base/units.ts";
+import type { Attachments, DirectBoot, DiskAttachment } from "../../../hypervisor/driver.ts";
+import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
+import { withNewTpm } from "../../../hypervisor/process/tpm.ts";
+import { formatDiskAddress, getCacheMode } from "../../../model/storage/disk.ts";
+import { listPossibleNvramDisks, isNvram, isTpmState, listNvramDisks } from "../../../model/storage/nvram.ts";
+import { getSpaceLevel, poolLocation } from "../../../model/storage/pool.ts";
+import { diskFileName, findAttachedVolume, mayHoldData, type Volume } from "../../../model/storage/volume.ts";
+import { isOwnDisk } from "../../../model/storage/written-disks.ts";
+import type { View } from "../../../model/view.ts";
+import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
+import { STEPS } from "../../../model/task/definitions.ts";
+import type { JobProgress } from "../../../model/task/task.ts";
+import { parseVolumeReference } from "../../../storage/names.ts";
+import type { Mark } from "../../../storage/generation-marks.ts";
+import type { CallOptions, DeleteOptions, CreateVolumeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../../storage/pool.ts";
+import { DiskLockedError, fenceEarlierGenerations } from "./pool-access.ts";
+
+/** Opened pools by name. */
+export type Pools = ReadonlyMap<string, StoragePool>;
+
+type Rows = Pick<View, "volumes">;
+
+/** Returns the file name of an own disk. */
+type NameFile = (disk: DiskDefinition) => string;
+
+export interface VolumeCall extends CallOptions {
+  /** Called with each step that was done, in the words of model/task/definitions.ts. */
+  step?: ((name: string, detail: string) => void) | undefined;
+  progress?: ((progress: JobProgress) => void) | undefined;
+}
+
+export type PrepareOptions = VolumeCall & {
+  /** The VM comes by live migration. */
+  arriving?: boolean;
+  /** The target of the only disk to prepare, for a VM that runs; absent: all. */
+  only?: string;
+  /** Times the pools' fences. Absent: the system clock. */
+  clock?: Clock;
+};
+
+/** The volume does not exist, or does not contain what the guest wrote last. No new volume is made in its place, and no older data are used. */
+export class DiskLostError extends RoostError {}
+
+/** A disk, with everything that its definition refers to. */
+interface DiskPlan {
+  disk: DiskDefinition;
+  field: string;
+  pool: StoragePool;
+  /** The volume's name in `pool`. */
+  name: string;
+  /** True if roost makes the volume, from `source` or empty. False if the source itself is used. */
+  own: boolean;
+  source: VolumeLocation | null;
+}
+
+/**
+ * Makes the missing volumes of the VM, and returns how to attach them all. An existing volume is used as it is, or grown to the size that the VM's
+ * definition says; this is how a recovered VM finds its disks. Both the pool's mark and the VM's row record which volumes once existed, because the mark may be lost together with the volume.
+ *
+ * `arriving`: the VM comes by live migration. Its disks are open on the source node, and a missing one is never made.
+ *
+ * @throws RoostError `invalid` with all wrong fields, before anything is made; `conflict` if this node's generation is too old, or if a disk is still
+ * open elsewhere (try again later); DiskLostError if a volume that once existed is missing
+ */
+export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
+  const generation = claimGeneration(vm);
+  if (vm.claim === null) throw precondition(`VM ${vm.definition.name} has no claim on this node, so its disks are not prepared here`);
+  const { definition } = vm;
+  const only = options?.only;
+  const { firmware: _firmware, tpm: _tpm, ...others } = definition;
+  const asked =
+    only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
+  const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
+  const volumes = findVolumes(view, vm.id, asked.disks, pools);
+  const { boot, plans } = await planVolumes(asked, nameFile, pools, options);
+
+  const marks = new Map<StoragePool, Mark>();
+  for (const pool of writablePools(plans)) marks.set(pool, await pool.marks.add(vmOwner(vm.id), generation, lastAbandonedGeneration(vm)));
+  for (const { volume, pool } of volumes) await markVolume(volume, pool);
+  const arriving = options?.arriving === true;
+  const holder = { owner: vmOwner(vm.id), generation };
+  // The source of a live migration is still writing, and must be able to continue if the migration fails.
+  if (!arriving) for (const pool of marks.keys()) await fenceEarlierGenerations(pool, holder, options);
+  const missing = new Set<DiskPlan>();
+  /** The user wants them larger than they are. */
+  const small = new Set<DiskPlan>();
+  for (const step of plans) {
+    if (!step.own) continue;
+    const there = await step.pool.stat(step.name);
+    if (there !== null) {
+      if (!arriving && (step.disk.sizeBytes ?? 0) > there.sizeBytes) small.add(step);
+      continue;
+    }
+    if (arriving) throw new RoostError({ kind: "not-found", what: `volume in pool ${step.pool.pool.name}`, name: step.name });
+    const { target } = step.disk;
+    const wasThere = marks.get(step.pool)?.volumes.includes(step.name) === true || mayHoldData(view, vm, step.disk);
+    // A firmware without its settings finds the system by itself.
+    if (wasThere && !(isNvram(step.disk) && !isTpmState(step.disk)) && vm.givenUp?.includes(target) !== true) throw diskLostError(vm, step);
+    missing.add(step);
+  }
+
+  const disks: DiskAttachment[] = [];
+  const nvrams: Pick<Attachments, "firmware" | "tpm"> = {};
+  for (const step of plans) {
+    // Recorded before the volume is made. So wherever this stops, an undo recognises the volume.
+    const record = async (stamp: string): Promise<void> => {
+      const mark = await step.pool.marks.read(vmOwner(vm.id), generation);
+      const making = { ...mark?.making, [step.name]: stamp };
+      await step.pool.marks.record(vmOwner(vm.id), generation, { volumes: mark?.volumes ?? [], making });
+    };
+    if (missing.has(step)) await createVolume(step, record, options);
+    const source = await attachVolume(step, holder, marks.get(step.pool), options);
+    // Only now is it known that nobody has it open.
+    if (small.has(step)) await growVolume(step, options);
+    if (isNvram(step.disk)) {
+      Object.assign(nvrams, nvramAttachment(definition, step.disk, source));
+      continue;
+    }
+    const { target, bus, device, readonly, shareable } = step.disk;
+    disks.push({
+      source,
+      target,
+      bus,
+      device,
+      readonly,
+      ...(shareable === true ? { shareable } : {}),
+      cache: getCacheMode(step.disk, step.pool.pool),
+    });
+  }
+  // Disks that were removed from the VM are not missed.
+  const own = new Set([...definition.disks, ...listNvramDisks(definition)].filter(isOwnDisk).map(nameFile));
+  for (const [pool, mark] of marks) {
+    const kept = mark.volumes.filter((name) => own.has(name));
+    const made = plans.filter((step) => step.own && step.pool === pool).map((step) => step.name);
+    const making = (await pool.marks.read(vmOwner(vm.id), generation))?.making ?? {};
+    await pool.marks.record(vmOwner(vm.id), generation, { volumes: [...new Set([...kept, ...made])], making });
+  }
+  return { boot, disks, ...nvrams };
+}
+
+/**
+ * Undoes what `prepareDisks` did under the VM's present generation: deletes the volumes that it made, and its mark if no other generation has one. Volumes
+ * of older generations stay. So do volumes that somebody has replaced or written to since, because they may be the only copy.
+ *
+ * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
+ */
+export async function rollbackPrepare(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
+  const generation = claimGeneration(vm);
+  const owner = vmOwner(vm.id);
+  await requireCurrentRows(findVolumes(view, vm.id, vm.definition.disks, pools));
+  for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(diskPoolName(disk))))) {
+    const mark = (await pool?.marks.read(owner, generation)) ?? null;
+    if (pool === undefined || mark === null) continue;
+    const volumes = mark.volumes.filter((name) => !Object.hasOwn(mark.making, name));
+    // First take the volume out of the mark, then delete it. In the other order a crash in between would leave a missing volume that looks lost.
+    await pool.marks.record(owner, generation, { volumes, making: mark.making });
+    for (const [name, stamp] of Object.entries(mark.making)) {
+      const deleted = await removeVolume(pool, name, { ...options, stamp });
+      if (!deleted && (await pool.stat(name)) !== null) volumes.push(name);
+    }
+    if (volumes.length === 0 && mark.previous === null) await pool.marks.remove(owner, generation);
+    else await pool.marks.record(owner, generation, { volumes, making: {} });
+  }
+}
+
+async function removeVolume(pool: StoragePool, name: string, options: (VolumeCall & DeleteOptions) | undefined): Promise<boolean> {
+  const deleted = await pool.delete(name, options);
+  if (deleted) options?.step?.(STEPS.diskDeleted, `${pool.pool.name}/${name}`);
+  return deleted;
+}
+
+/**
+ * Deletes the volumes that `prepareDisks` made for the VM, and its marks. Standalone volumes and sources that are used in place stay.
+ *
+ * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
+ */
+export async function cleanDisks(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
+  const generation = claimGeneration(vm);
+  const owner = vmOwner(vm.id);
+  // A source that is used in place may not exist any more, and neither may its pool. At most a mark of ours is there.
+  const inPlace = vm.definition.disks.filter((disk) => !isOwnDisk(disk)).map((disk) => pools.get(diskPoolName(disk)));
+  const { disks } = vm.definition;
+  const own = [...disks, ...listPossibleNvramDisks(disks)]
+    .filter(isOwnDisk)
+    .map((disk) => ({ disk, pool: requirePool(pools, disk.pool, `VM ${vm.definition.name}, disk ${disk.target}`) }));
+  const marked = new Set([...own.map((step) => step.pool), ...inPlace.filter((pool) => pool !== undefined)]);
+  for (const pool of marked) await pool.marks.check(owner, generation, "none above");
+  await requireCurrentRows(findVolumes(view, vm.id, disks, pools));
+  for (const { disk, pool } of own) {
+    const volume = findAttachedVolume(view, vm.id, disk);
+    const isKept = disk.volumeId !== undefined && (volume === undefined || volume.standalone === true);
+    if (!isKept) await removeVolume(pool, diskFileName(view, vm.id, disk), options);
+  }
+  // Delete the marks last. After a crash in between they still turn away a node with an old generation.
+  for (const pool of marked) await pool.marks.remove(owner, generation);
+}
+
+function findVolumes(view: Rows, vmId: string, disks: readonly DiskDefinition[], pools: Pools): { volume: Volume; pool: StoragePool }[] {
+  return disks.flatMap((disk) => {
+    const volume = findAttachedVolume(view, vmId, disk);
+    const pool = pools.get(volume?.pool ?? "");
+    return volume === undefined || pool === undefined ? [] : [{ volume, pool }];
+  });
+}
+
+/**
+ * A VM's marks order only that VM's generations. A volume that was attached to another VM therefore gets a mark of its own, which refuses a node that
+ * still has the row from before. Each node of the new VM accepts the mark that the first one wrote.
+ */
+async function markVolume(volume: Volume, pool: StoragePool): Promise<void> {
+  const { generation } = volume;
+  await requireCurrentRows([{ volume, pool }]);
+  if (generation !== undefined && (await pool.marks.read(volumeMarkOwner(volume), generation)) === null)
+    await pool.marks.add(volumeMarkOwner(volume), generation);
+}
+
+async function requireCurrentRows(volumes: readonly { volume: Volume; pool: StoragePool }[]): Promise<void> {
+  for (const { volume, pool } of volumes) await pool.marks.check(volumeMarkOwner(volume), volume.generation ?? 1, "none above");
+}
+
+export function volumeMarkOwner({ id }: Volume): string {
+  return `volume-${id}`;
+}
+
+/** True if the pools of the VM's disks are available, and have room for what its guest writes. */
+export async function poolsHealthy(vm: Pick<Vm, "definition">, pools: Pools): Promise<boolean> {
+  for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(diskPoolName(disk))))) {
+    const status = await pool?.status();
+    if (status?.available !== true || getSpaceLevel(status) === "full") return false;
+  }
+  return true;
+}
+
+/** Looks up everything that the VM's disks refer to, and makes nothing. Throws the same errors as `prepareDisks`. */
+export async function planVolumes(
+  definition: Vm["definition"],
+  nameFile: NameFile,
+  pools: Pools,
+  options: CallOptions | undefined,
+): Promise<{ boot: DirectBoot | null; plans: DiskPlan[] }> {
+  const violations: Violation[] = [];
+  const hints = new Set<string>();
+  const attempt = async <T>(field: string, work: () => Promise<T>): Promise<T | null> => {
+    try {
+      return await work();
+    } catch (error) {
+      const wrong = toViolation(field, error);
+      if (wrong === null) throw error;
+      violations.push(wrong);
+      if (error instanceof RoostError && error.hint !== undefined) hints.add(error.hint);
+      return null;
+    }
+  };
+
+  const { boot, disks } = definition;
+  const file = async (reference: string): Promise<string> => {
+    const { pool, file: name } = parseVolumeReference(reference);
+    return await requirePool(pools, pool, reference).file(name);
+  };
+  const kernelPath = boot === null ? null : await attempt("boot.kernel", () => file(boot.kernel));
+  const initrd = boot?.initrd ?? null;
+  const initrdPath = initrd === null ? null : await attempt("boot.initrd", () => file(initrd));
+  const plans: DiskPlan[] = [];
+  for (const [i, disk] of disks.entries()) {
+    const field = `disks[${i}]`;
+    const planned = await attempt(disk.source === null ? field : `${field}.source`, () => planDisk(nameFile, disk, field, pools, options));
+    if (planned !== null) plans.push(planned);
+  }
+  for (const disk of listNvramDisks(definition)) {
+    const field = isTpmState(disk) ? "tpm" : "firmware";
+    const planned = await attempt(field, () => planNvram(definition, nameFile(disk), disk, field, pools));
+    if (planned !== null) plans.push(planned);
+  }
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hints.size === 0 ? undefined : [...hints].join("; "));
+  return { boot: boot === null || kernelPath === null ? null : { kernelPath, initrdPath, cmdline: boot.cmdline }, plans };
+}
+
+async function planDisk(
+  nameFile: NameFile,
+  disk: DiskDefinition,
+  field: string,
+  pools: Pools,
+  options: CallOptions | undefined,
+): Promise<DiskPlan> {
+  if (disk.source === null) {
+    if (disk.sizeBytes === null && disk.volumeId === undefined)
+      throw invalid("sizeBytes", "an empty disk needs a size", "give it a size, or a source to copy");
+    return { disk, field, pool: requirePool(pools, disk.pool, "the disk's pool"), name: nameFile(disk), own: true, source: null };
+  }
+  const reference = parseVolumeReference(disk.source);
+  const sourcePool = requirePool(pools, reference.pool, disk.source);
+  if (!disk.clone) {
+    const info = await sourcePool.stat(reference.file);
+    await sourcePool.attach(reference.file, { format: disk.format, exclusive: false }, options);
+    if (disk.sizeBytes !== null && disk.sizeBytes !== info?.sizeBytes) {
+      throw invalid(
+        "sizeBytes",
+        `a disk with clone: false keeps the size of its source, ${info?.sizeBytes ?? "?"} bytes`,
+        "leave out the size, or let the source be cloned",
+      );
+    }
+    return { disk, field, pool: sourcePool, name: reference.file, own: false, source: null };
+  }
+  const pool = requirePool(pools, disk.pool, "the disk's pool");
+  const name = nameFile(disk);
+  // When the copy exists, its source is no longer needed, and may have been deleted.
+  const source =
+    (await pool.stat(name)) === null ? await sourcePool.attach(reference.file, { format: null, exclusive: false }, options) : null;
+  return { disk, field, pool, name, own: true, source };
+}
+
+/** A firmware begins with the settings that came with it, and a TPM is made new. */
+async function planNvram(
+  { firmware }: Vm["definition"],
+  name: string,
+  disk: DiskDefinition,
+  field: string,
+  pools: Pools,
+): Promise<DiskPlan> {
+  const pool = requirePool(pools, disk.pool, `the VM's ${field}`);
+  const isCopied = !isTpmState(disk) && firmware !== undefined && (await pool.stat(name)) === null;
+  const source: VolumeLocation | null = isCopied ? { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } : null;
+  return { disk, field, pool, name, own: true, source };
+}
+
+function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, at: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
+  if (at.kind !== "file")
+    throw new RoostError({ kind: "unsupported", what: `a VM's firmware or TPM with its state on ${formatDiskAddress(at)}` });
+  if (isTpmState(disk)) return { tpm: { statePath: at.path } };
+  return firmware === undefined ? {} : { firmware: { kind: firmware, nvramPath: at.path } };
+}
+
+export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk" | "pool" | "name">): DiskLostError {
+  const vmName = vm.definition.name;
+  return new DiskLostError(
+    {
+      kind: "precondition",
+      reason: `disk ${disk.target} of VM ${vmName} is lost: its volume ${poolLocation(pool.pool)}/${name} does not exist any more`,
+    },
+    isTpmState(disk)
+      ? `restore that file, then: roost vm start ${vmName}. If it is lost for good, start the VM once without tpm and then again with it: its guest then asks for its recovery keys`
+      : `restore that file, then: roost vm start ${vmName}. If its data are lost for good: roost vm replace-disk ${vmName} ${disk.target}`,
+  );
+}
+
+/** @param record stores the stamp of the volume that is made; refuses if this node's generation is too old */
+async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<void>, options: VolumeCall | undefined): Promise<void> {
+  const { disk, pool, name } = step;
+  const at = `${pool.pool.name}/${name}`;
+  const from = disk.source ?? "the firmware's settings";
+  if (disk.source !== null && step.source === null) {
+    throw new RoostError({ kind: "conflict", reason: `volume ${name} went away while it was being prepared` }, "it is tried again");
+  }
+  const making: CreateVolumeOptions = {
+    signal: options?.signal,
+    confirm: record,
+    progress: (done, total) => options?.progress?.({ what: `copy of ${from} to ${at}`, done, total, unit: "bytes" }),
+  };
+  try {
+    if (isTpmState(disk)) {
+      const want = { format: disk.format, sizeBytes: null };
+      await withNewTpm(options?.signal, (path) => pool.clone({ kind: "file", path, format: "raw" }, name, want, making));
+      options?.step?.(STEPS.diskMade, `${at}, for a new TPM`);
+    } else if (step.source !== null) {
+      options?.step?.(STEPS.copyStarted, `${from} to ${at}`);
+      const { allocatedBytes } = await pool.clone(step.source, name, { format: disk.format, sizeBytes: disk.sizeBytes }, making);
+      options?.step?.(STEPS.copyFinished, `${at}, ${formatBytes(allocatedBytes)}`);
+    } else if (disk.sizeBytes !== null) {
+      await pool.create(name, { format: disk.format, sizeBytes: disk.sizeBytes }, making);
+      options?.step?.(STEPS.diskMade, `${at}, ${formatBytes(disk.sizeBytes)}`);
+    }
+  } catch (error) {
+    // Another run of this same step was faster. Its volume can be used.
+    if (error instanceof RoostError && error.fault.kind === "exists") return;
+    const wrong = toViolation(step.field, error);
+    throw wrong === null
+      ? error
+      : new RoostError({ kind: "invalid", violations: [wrong] }, error instanceof RoostError ? error.hint : undefined, { cause: error });
+  }
+}
+
+async function growVolume({ disk, pool, name }: DiskPlan, options: VolumeCall | undefined): Promise<void> {
+  const { sizeBytes } = await pool.resize(name, disk.sizeBytes ?? 0, options);
+  options?.step?.(STEPS.diskGrown, `${pool.pool.name}/${name}, ${formatBytes(sizeBytes)}`);
+}
+
+async function attachVolume(
+  step: DiskPlan,
+  holder: VolumeHolder,
+  mark: Mark | undefined,
+  options: PrepareOptions | undefined,
+): Promise<VolumeLocation> {
+  const { disk, pool, name } = step;
+  try {
+    const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
+    return await pool.attach(name, { format: disk.format, exclusive, holder }, options);
+  } catch (error) {
+    if (error instanceof RoostError && error.fault.kind === "precondition")
+      throw new DiskLostError(error.fault, error.hint, { cause: error });
+    if (!(error instanceof RoostError) || error.fault.kind !== "conflict") throw error;
+    // Name the node of the generation before: it probably has the disk open.
+    const before = mark?.previous ?? null;
+    const who = before === null ? "" : `; before, node ${before.nodeId} had it (generation ${formatGeneration(before.generation)})`;
+    throw new DiskLockedError({ kind: "conflict", reason: `${error.message}${who}` }, error.hint, { cause: error });
+  }
+}
+
+/** Pools with writable volumes of the VM. Only there can a node with an old generation do harm. */
+function writablePools(plans: readonly DiskPlan[]): Set<StoragePool> {
+  return new Set(plans.filter((step) => step.own || !step.disk.readonly).map((step) => step.pool));
+}
+
+/** The pool of a disk's volume. For a source that is used in place, the pool of the source. */
+function diskPoolName(disk: DiskDefinition): string {
+  return disk.source === null || disk.clone ? disk.pool : parseVolumeReference(disk.source).pool;
+}
+
+export function vmOwner(vmId: string): string {
+  return `vm-${vmId}`;
+}
+
+/**
+ * Only a migration takes a generation above that of the claim. Once the row says that it was cancelled or failed, that generation can never hold a
+ * claim, so this is safe with an old copy of the row too. The claim's holder removes the target's mark, because the target may have failed.
+ */
+function lastAbandonedGeneration({ migration, generation }: Vm): number {
+  return migration?.phase === "incoming" ? migration.claim.generation - 1 : generation;
+}
+
+function claimGeneration(vm: Vm): number {
+  return vm.claim?.generation ?? vm.generation;
+}
+
+export function requirePool(pools: Pools, name: string, usedBy: string): StoragePool {
+  const pool = pools.get(name);
+  if (pool === undefined) {
+    throw new RoostError(
+      { kind: "not-found", what: `pool (${usedBy})`, name },
+      pools.size === 0 ? "make one: roost pool create" : `there are: ${[...pools.keys()].sort().join(", ")}`,
+    );
+  }
+  return pool;
+}
+
+/** The violation, if the user must correct the definition. Null if the problem is the pool or the moment. */
+function toViolation(field: string, error: unknown): Violation | null {
+  if (!(error instanceof RoostError)) return null;
+  switch (error.fault.kind) {
+    case "invalid":
+      return {
+        field: error.fault.violations[0]?.field === "sizeBytes" ? `${field.replace(/\.source$/, "")}.size` : field,
+        message: error.fault.violations.map((v) => v.message).join("; "),
+      };
+    case "not-found":
+    case "denied":
+      return { field, message: error.message };
+    default:
+      return null;
+  }
+}

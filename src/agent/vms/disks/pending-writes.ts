@@ -1,0 +1,40 @@
+/**
+ * A VM that has ended may still have writes under way to disks that other nodes write to next (HA-20). The VM counts as gone only after these writes.
+ */
+import { dirname, join } from "node:path";
+import { waitForWrites } from "../../../base/files/pending-writes.ts";
+import { listNvramDisks } from "../../../model/storage/nvram.ts";
+import { vmFileName } from "../../../model/storage/volume-names.ts";
+import type { View } from "../../../model/view.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+import { FileGuard } from "../../../storage/dir/io-timeout.ts";
+import { parseVolumeReference } from "../../../storage/names.ts";
+
+const TIMEOUT_MS = 10_000;
+
+/**
+ * Paths of the VM's disks that other nodes can write to. They follow from the cluster's rows, so it does not matter which pools this node has open.
+ */
+export function sharedDiskPaths(
+  view: Pick<View, "pools" | "poolIdByName" | "volumes">,
+  { id, definition, plugging }: Pick<Vm, "id" | "definition" | "plugging">,
+): string[] {
+  const paths = [...definition.disks, ...listNvramDisks(definition), ...(plugging?.disks ?? [])].flatMap((disk) => {
+    const inPlace = disk.source !== null && !disk.clone ? parseVolumeReference(disk.source) : null;
+    const pool = view.pools.get(view.poolIdByName.get(inPlace?.pool ?? disk.pool) ?? "");
+    // A device or network disk has no page cache on this node. Its writes ended with the process.
+    return disk.readonly || pool?.shared !== true || pool.path === undefined
+      ? []
+      : [join(pool.path, inPlace?.file ?? view.volumes.get(disk.volumeId ?? "")?.file ?? vmFileName(id, disk))];
+  });
+  return [...new Set(paths)];
+}
+
+/** Resolves when none of this node's writes to these files is under way any more. Throws `timeout` or `unavailable` if that is not known. */
+export async function waitForPendingWrites(paths: readonly string[]): Promise<void> {
+  for (const path of paths) {
+    const folder = dirname(path);
+    const guard = new FileGuard({ limitMs: TIMEOUT_MS, where: folder, path: folder });
+    await guard.run(`waiting for the last writes to ${path}`, () => waitForWrites(path));
+  }
+}

@@ -1,0 +1,58 @@
+/** Finds out which problems the preparation of a VM's disks on this node would have, without making anything. For `roost vm create --dry-run`. */
+import { RoostError, type Violation } from "../../../base/errors.ts";
+import { formatBytes, formatBytesExact } from "../../../base/units.ts";
+import { vmFileName } from "../../../model/storage/volume-names.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+import { parseVolumeReference } from "../../../storage/names.ts";
+import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
+import { type Pools, planVolumes } from "./disks.ts";
+
+/**
+ * Returns the faults for each VM, in their order. The VMs are checked together: the space that one copy takes is not there for the next.
+ * @throws RoostError if the problem is a pool or the moment, not a definition
+ */
+export async function checkDisks(
+  vms: readonly Pick<Vm, "id" | "definition">[],
+  pools: Pools,
+  options?: CallOptions,
+): Promise<Violation[][]> {
+  const free = new Map<StoragePool, number>();
+  const faults: Violation[][] = [];
+  for (const vm of vms) faults.push(await validateVmDisks(vm, pools, free, options));
+  return faults;
+}
+
+async function validateVmDisks(
+  vm: Pick<Vm, "id" | "definition">,
+  pools: Pools,
+  free: Map<StoragePool, number>,
+  options: CallOptions | undefined,
+): Promise<Violation[]> {
+  const faults: Violation[] = [];
+  // The volumes have no rows yet, so any unused name will do.
+  const plans = await planVolumes(vm.definition, (disk) => vmFileName(vm.id, disk), pools, options).then(
+    ({ plans }) => plans,
+    (error: unknown) => {
+      if (!(error instanceof RoostError) || error.fault.kind !== "invalid") throw error;
+      faults.push(...error.fault.violations);
+      return [];
+    },
+  );
+  for (const { disk, field, pool, source } of plans) {
+    if (disk.source === null || source === null) continue; // an empty disk takes its space only as it is written
+    const reference = parseVolumeReference(disk.source);
+    const copied = await pools.get(reference.pool)?.stat(reference.file);
+    if (copied === null || copied === undefined) continue;
+    if (disk.sizeBytes !== null && disk.sizeBytes < copied.sizeBytes) {
+      const message = `${formatBytesExact(disk.sizeBytes)} is smaller than its source ${disk.source}, ${formatBytesExact(copied.sizeBytes)}: give at least that size, or none`;
+      faults.push({ field: `${field}.size`, message });
+    }
+    const leftBytes = (free.get(pool) ?? (await pool.status()).freeBytes) - copied.allocatedBytes;
+    if (leftBytes >= 0) free.set(pool, leftBytes);
+    else {
+      const message = `the copy of ${disk.source} takes ${formatBytes(copied.allocatedBytes)}, and pool ${pool.pool.name} has ${formatBytes(leftBytes + copied.allocatedBytes)} left`;
+      faults.push({ field, message });
+    }
+  }
+  return faults;
+}

@@ -1,0 +1,34 @@
+/** Waits for images that another node has. */
+import { unavailable } from "../../../base/errors.ts";
+import { abortable } from "../../../base/async/timeout.ts";
+import type { Store } from "../../../cluster/store.ts";
+import { listRequiredImages, groupImageCopies } from "../../../model/storage/image.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+
+/**
+ * Resolves when this node has all images that the VM's disks are yet to be copied from. The leader sees that they are missing, and has them copied
+ * here (src/tasks/image-replication.ts). Throws `unavailable` if that failed.
+ */
+export async function waitForImages(store: Pick<Store, "view" | "subscribe">, nodeId: string, vm: Vm, signal?: AbortSignal): Promise<void> {
+  const coming = new Set<string>();
+  /** True when nothing is missing. */
+  const look = (): boolean => {
+    const view = store.view();
+    const missing = listRequiredImages(view, groupImageCopies(view), vm, nodeId).filter(({ here }) => here?.state !== "ready");
+    for (const { name, here } of missing) {
+      if (here !== undefined) coming.add(name);
+      else if (coming.has(name)) throw unavailable(`image ${name} could not be copied to this node`, "roost task list says why");
+    }
+    return missing.length === 0;
+  };
+  if (look()) return;
+  const arrived = Promise.withResolvers<void>();
+  const unsubscribe = store.subscribe(() => {
+    try {
+      if (look()) arrived.resolve();
+    } catch (thrown) {
+      arrived.reject(thrown);
+    }
+  });
+  await (signal === undefined ? arrived.promise : abortable(arrived.promise, signal)).finally(unsubscribe);
+}

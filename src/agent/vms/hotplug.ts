@@ -1,0 +1,77 @@
+/**
+ * Which disks and network cards a running VM must get and lose, so that it has what its row asks for. Pure: the row and what the domain has go in. It
+ * can be worked out again after a crash at any point. Devices that the row does not know, such as the seed or what somebody else has added, stay.
+ */
+import type { DomainDevices, NicAttachment } from "../../hypervisor/driver.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import type { DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
+
+export interface DeviceChanges {
+  /** Targets of disks, and of drives whose medium is taken out. */
+  removedDisks: string[];
+  /** MAC addresses. */
+  removedNics: string[];
+  grownDisks: { target: string; sizeBytes: number }[];
+  /** Also media for a drive that the VM has. */
+  addedDisks: DiskDefinition[];
+  addedNics: NicAttachment[];
+  /** Targets of disks that are used in another way from the next start on. */
+  left: string[];
+}
+
+/** @param attachmentOf how the node connects a network card */
+export function diffDevices(
+  vm: Pick<Vm, "definition" | "plugging">,
+  has: DomainDevices,
+  attachmentOf: (nic: NicDefinition) => NicAttachment,
+): DeviceChanges {
+  const { definition, plugging: asked = definition } = vm;
+  const changes: DeviceChanges = { removedDisks: [], removedNics: [], grownDisks: [], addedDisks: [], addedNics: [], left: [] };
+  for (const { target } of definition.disks)
+    if (has.disks.includes(target) && !asked.disks.some((disk) => disk.target === target)) changes.removedDisks.push(target);
+  for (const disk of asked.disks) {
+    const { target, sizeBytes } = disk;
+    const before = definition.disks.find((one) => one.target === target);
+    if (!has.disks.includes(target)) changes.addedDisks.push(disk);
+    else if (before === undefined || isDeepEqual(before, disk)) continue;
+    else if (before.device === "cdrom" && isDeepEqual({ ...before, source: "", pool: "" }, { ...disk, source: "", pool: "" }))
+      changes.addedDisks.push(disk);
+    else if (isOwnDisk(disk) && sizeBytes !== null && isDeepEqual({ ...before, sizeBytes }, disk))
+      changes.grownDisks.push({ target, sizeBytes });
+    else changes.left.push(target);
+  }
+  const wanted = asked.nics.map(attachmentOf);
+  const isThere = (nic: NicAttachment): boolean =>
+    has.nics.some(({ mac, bridge, port }) => mac === nic.mac && bridge === nic.bridge && (nic.port === undefined || nic.port === port));
+  for (const { mac } of definition.nics)
+    if (has.nics.some((nic) => nic.mac === mac) && !wanted.some((nic) => nic.mac === mac && isThere(nic))) changes.removedNics.push(mac);
+  changes.addedNics.push(...wanted.filter((nic) => !isThere(nic)));
+  return changes;
+}
+
+/** What a change of devices means for unplug requests, which QEMU cannot withdraw. */
+export interface UnplugPlan {
+  /** Devices that the guest has been asked to release although the VM is to keep them. Any PCI hot plug or unplug would make it release them. */
+  endangered: string[];
+  /** Devices that must not be plugged or unplugged now, because of `endangered`. */
+  blocked: string[];
+  /** All requests that are outstanding once the guest has been asked for the other removals. */
+  pending: string[];
+}
+
+export function planUnplugs(vm: Pick<Vm, "definition" | "pendingUnplugs">, has: DomainDevices, changes: DeviceChanges): UnplugPlan {
+  const isPci = ({ bus }: DiskDefinition): boolean => bus === "virtio";
+  const removedDisks = vm.definition.disks.filter((disk) => isPci(disk) && changes.removedDisks.includes(disk.target));
+  const removed = [...removedDisks.map(({ target }) => target), ...changes.removedNics];
+  const earlier = filterAttached(vm.pendingUnplugs ?? [], has);
+  const endangered = earlier.filter((name) => !removed.includes(name));
+  if (endangered.length === 0) return { endangered, blocked: [], pending: removed };
+  const added = [...changes.addedDisks.filter(isPci).map(({ target }) => target), ...changes.addedNics.map(({ mac }) => mac)];
+  return { endangered, blocked: [...new Set([...removed, ...added])], pending: earlier };
+}
+
+/** @param names disk targets and MAC addresses */
+export function filterAttached(names: readonly string[], has: DomainDevices): string[] {
+  return names.filter((name) => has.disks.includes(name) || has.nics.some(({ mac }) => mac === name));
+}

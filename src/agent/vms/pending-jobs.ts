@@ -1,0 +1,49 @@
+/** The jobs that wait for this node's answer, in the form that reconcile needs. */
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { isHypervisorJob, JOBS } from "../../model/task/definitions.ts";
+import { WORKERLESS_JOBS } from "../../model/task/flow.ts";
+import { type HypervisorJob, isDispatched, type Job, type Task } from "../../model/task/task.ts";
+import type { View } from "../../model/view.ts";
+import type { DispatchedJob } from "./plan.ts";
+
+/** Stands for a run of the agent that this state does not know. */
+const PRE_RECOVERY_RUN = "before the recover";
+
+/** By VM. The tasks of an object run one after the other, and at most one job of a task at a time is for the hypervisor. */
+export function listDispatchedJobs(view: View, nodeId: string): Map<string, DispatchedJob> {
+  const jobs = new Map<string, DispatchedJob>();
+  for (const taskId of view.tasksByNode.get(nodeId) ?? []) {
+    const task = view.tasks.get(taskId);
+    for (const job of task?.jobs ?? []) {
+      const { name } = job;
+      if (task === undefined || !isDispatched(job) || job.nodeId !== nodeId || !isHypervisorJob(name) || WORKERLESS_JOBS.has(name))
+        continue;
+      jobs.set(task.object.id, toDispatchedJob(view, task, { ...job, name }));
+    }
+  }
+  return jobs;
+}
+
+function toDispatchedJob(view: View, task: Task, job: Job & { name: HypervisorJob }): DispatchedJob {
+  const setting = JOBS[job.name].limit ?? "vm.operationTimeoutMs";
+  const limit = view.cluster?.settings[setting];
+  return {
+    key: { taskId: task.id, path: job.path, attempt: job.attempt },
+    name: job.name,
+    undo: job.state === "undo-sent",
+    generation: job.generation,
+    begunBy: job.begunBy ?? (mayHaveBegun(view, job) ? PRE_RECOVERY_RUN : null),
+    cancel: task.cancel !== null,
+    limitMs: typeof limit === "number" ? limit : 15_000,
+    setting,
+  };
+}
+
+/**
+ * A claim of an earlier cluster generation, whose start had not ended in this state. The nodes of that generation may have finished it, so the guest
+ * may have run and written data.
+ */
+function mayHaveBegun(view: View, { name, generation }: Job): boolean {
+  const isOfBefore = generation < (view.cluster?.generation ?? 1) * GENERATIONS_PER_CLUSTER_GENERATION;
+  return isOfBefore && (name === "configure" || name === "power-on");
+}

@@ -1,0 +1,58 @@
+/** Tells the cluster about this node's VMs and jobs, by commands in the node's name. */
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { JobProgress, Step, TaskError } from "../../model/task/task.ts";
+import type { Command } from "../../state/commands.ts";
+import type { VmObservation } from "../../state/vm/commands.ts";
+import type { DispatchedJob } from "./plan.ts";
+
+/** Proposes in the node's name. Resolves when the local state has the change. */
+export type Propose = (command: Command) => Promise<unknown>;
+
+/** Each resolves when the local state has the change. */
+export interface StatusReporter {
+  report(vmId: string, generation: number, observed: VmObservation): Promise<void>;
+  /** This run of the agent is about to act for the job. Throws if the job does not belong to it any more. */
+  begin(job: DispatchedJob): Promise<void>;
+  /** An answer that comes too late is not an error. `left`: devices that the VM gets or loses only when it starts again. */
+  finish(job: DispatchedJob, error: TaskError | null, steps: Step[], left?: readonly string[]): Promise<void>;
+  /** Throws unless the list is committed, because the guest must not be asked before that. */
+  pendingUnplugs(vmId: string, generation: number, devices: readonly string[]): Promise<void>;
+  progress(job: DispatchedJob, steps: Step[], progress: JobProgress | null): Promise<void>;
+}
+
+/** @param afterRun the earlier run that, according to the state, is known to be over */
+export function createStatusReporter(
+  { nodeId, run }: { nodeId: string; run: string },
+  afterRun: () => string | null,
+  propose: Propose,
+  log: Logger,
+): StatusReporter {
+  const by = (): { nodeId: string; run: string; afterRun: string | null } => ({ nodeId, run, afterRun: afterRun() });
+  /** The row has changed since: the claim ended, or the task is finished. Nobody needs the report any more. */
+  const unlessLate = async (what: string, command: Command): Promise<void> => {
+    try {
+      await propose(command);
+    } catch (error) {
+      const { fault } = asRoostError(error);
+      if (fault.kind !== "precondition" && fault.kind !== "not-found") throw error;
+      log.debug(`${what} came too late`, { reason: asRoostError(error).message });
+    }
+  };
+  return {
+    report: (vmId, generation, observed) => unlessLate("a report", { type: "vm.report", vmId, generation, ...by(), observed }),
+    begin: async ({ key }) => void (await propose({ type: "task.begin", ...key, ...by() })),
+    finish: ({ key, generation }, error, steps, left = []) =>
+      unlessLate("an answer", {
+        type: "task.answer",
+        ...key,
+        nodeId,
+        generation,
+        outcome: error === null ? { ok: true } : { ok: false, error },
+        steps: [...steps],
+        ...(left.length === 0 ? {} : { left: [...left] }),
+      }),
+    pendingUnplugs: async (vmId, generation, devices) => void (await propose({ type: "vm.unplugs", vmId, generation, devices })),
+    progress: ({ key }, steps, progress) => unlessLate("a job's progress", { type: "task.progress", ...key, nodeId, steps, progress }),
+  };
+}

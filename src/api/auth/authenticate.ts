@@ -1,0 +1,165 @@
+/** Finds out who calls, from the certificate that TLS has verified, or from a token (USR-1, SEC-3). */
+import { createHash } from "node:crypto";
+import { denied, RoostError } from "../../base/errors.ts";
+import type { CallInfo, ClientCertificate } from "../../base/rpc/grpc-call.ts";
+import { parseCommonName } from "../../cluster/certificates/ca.ts";
+import type { Vault } from "../../cluster/secrets/vault.ts";
+import type { Grants } from "../../model/access/rbac.ts";
+import { isActive, isRoot, rootUserName, tokenGrants, type User, findUserByName } from "../../model/access/user.ts";
+import type { View } from "../../model/view.ts";
+import { sessionStartMs, identifySession, isSessionToken, decodeSession, sessionKey } from "./session.ts";
+
+export type Identity = UserIdentity | { kind: "node"; nodeId: string } | { kind: "anonymous" };
+
+export interface UserIdentity {
+  kind: "user";
+  /** `alice`, or `root@n1` for root of a node. */
+  name: string;
+  /** The roles that count for this call. */
+  grants: Grants;
+  /** When the certificate, token or session of the call ends, wall clock, ms; Infinity: never. */
+  endsMs: number;
+  /** He has logged in with his password. Only because of this, what he issues may last longer than his session. */
+  hasPassword?: true;
+  /** He calls with a session. `recent`: he logged in a few minutes ago at most. */
+  session?: "recent" | "old";
+  /** Identifies the session, so that it can be ended. */
+  sessionId?: string;
+  /** The name of the token, if he has used one. */
+  token?: string;
+  /** Of the methods that change something, the token allows only these. */
+  only?: readonly string[];
+}
+
+/** The name of the caller in commands, events and the audit trail. With a token it includes the token's name: `user:alice/ci`. */
+export function actorName(identity: Identity): string {
+  switch (identity.kind) {
+    case "user":
+      return `user:${identity.name}${identity.token === undefined ? "" : `/${identity.token}`}`;
+    case "node":
+      return `node:${identity.nodeId}`;
+    case "anonymous":
+      return "anonymous";
+  }
+}
+
+/** Whoever can open the socket of a node also owns its data folder. So he is an admin. */
+export function localRootIdentity(view: View, nodeId: string): UserIdentity {
+  const name = rootUserName(view.nodes.get(nodeId)?.name ?? nodeId);
+  return { kind: "user", name, grants: { role: "admin" }, endsMs: Infinity };
+}
+
+/** True for root on a node, calling through the socket or with a certificate issued there. A browser session of root does not count. */
+export function isHostRoot(identity: Identity): boolean {
+  return identity.kind === "user" && isRoot(identity.name) && identity.token === undefined && identity.session === undefined;
+}
+
+/** As long as there are no users, everybody with a certificate is an admin. The last admin cannot be deleted, so this is never true again later. */
+export function hasUsers({ users }: View): boolean {
+  return users !== undefined && users.size > 0;
+}
+
+/**
+ * @param at the node that answers, and its wall clock
+ * @throws RoostError `denied` if certificate or token are not valid, or not any more
+ */
+export function authenticate({ certificate, token }: Pick<CallInfo, "certificate" | "token">, view: View, at: AuthContext): Identity {
+  // If a caller sends both, the token counts, because he sends it on purpose.
+  if (token !== null) return authenticateToken(token, view, at);
+  return certificate === null ? { kind: "anonymous" } : authenticateCertificate(certificate, view, at);
+}
+
+export interface AuthContext {
+  nodeId: string;
+  nowMs: number;
+  /** Reads the key of the sessions, if this node may. */
+  vault: Vault;
+}
+
+function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCertificate, view: View, { nowMs }: AuthContext): Identity {
+  const subject = parseCommonName(name);
+  if (subject === null) throw denied("the certificate names neither a user nor a node of this cluster");
+  if (subject.kind === "node") return subject;
+  // TLS looks at the end only when a connection begins, and a connection can stay for ever.
+  if (endsMs <= nowMs) throw denied(`this certificate of ${subject.name} has ended`, "roost context issue makes another");
+  const made = parseCertificateUnit(unit);
+  if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
+  if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
+  const user = findUserByName(view, subject.name);
+  if (user === undefined)
+    throw denied(`the cluster has no user ${subject.name}`, `an admin makes one: roost user create ${subject.name} --role ROLE`);
+  if (made.revision < user.credentialsSince || user.revokedSerials?.includes(serial) === true)
+    throw denied(`this certificate of ${user.name} was revoked`, `an admin issues another: roost context issue --user ${user.name}`);
+  return { kind: "user", name: user.name, grants: user.grants, endsMs };
+}
+
+/** What a user's certificate contains in addition to his name: the revision at which it was made. For root of a node it is the node's id. */
+export function formatCertificateUnit(made: number | { nodeId: string }): string {
+  return typeof made === "number" ? `revision ${made}` : `root of ${made.nodeId}`;
+}
+
+function parseCertificateUnit(unit: string): { revision: number; nodeId: string | null } {
+  const [, revision = "0"] = /^revision (\d{1,16})$/.exec(unit) ?? [];
+  return { revision: Number(revision), nodeId: /^root of ([0-9a-f-]{36})$/.exec(unit)?.[1] ?? null };
+}
+
+function remoteRootIdentity(view: View, nodeId: string, endsMs: number): UserIdentity {
+  const node = view.nodes.get(nodeId);
+  if (node === undefined || node.state === "removed" || node.role !== "voter")
+    throw denied(`this certificate or session is of root on ${node?.name ?? nodeId}, which does not vote any more`);
+  return { ...localRootIdentity(view, nodeId), endsMs };
+}
+
+const TOKEN_PATTERN = /^roost_([0-9a-f]{32})_([A-Za-z0-9_-]{43})$/;
+
+/** The text of an API token. `secret`: 32 random bytes as base64url. */
+export function formatApiToken(userId: string, secret: string): string {
+  return `roost_${userId.replaceAll("-", "")}_${secret}`;
+}
+
+/** A plain hash is enough, because the secret has 256 random bits. */
+export function hashTokenSecret(secret: string): string {
+  return createHash("sha256").update(secret).digest("hex");
+}
+
+function authenticateToken(text: string, view: View, at: AuthContext): UserIdentity {
+  const { nodeId, nowMs } = at;
+  const answering = view.nodes.get(nodeId);
+  if (answering?.role !== "voter") {
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${answering?.name ?? nodeId} does not vote, and takes no tokens`, elsewhere: true },
+      "show a token only to nodes that vote: whoever owns another node could keep it",
+    );
+  }
+  if (isSessionToken(text)) return authenticateSession(text, view, at);
+  const [, id = "", secret = ""] = TOKEN_PATTERN.exec(text) ?? [];
+  const userId = id.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  const user: User | undefined = view.users.get(userId);
+  const hash = hashTokenSecret(secret);
+  const token = user !== undefined && isActive(user) ? user.tokens.find((one) => one.secretHash === hash) : undefined;
+  // The same answer for tokens that never existed, were revoked, or have ended.
+  if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)
+    throw denied("this token is not known to the cluster, was revoked, or has ended", "roost user token create makes another");
+  const { name, expiresAtMs: endsMs, only } = token;
+  return { kind: "user", name: user.name, grants: tokenGrants(user, token), endsMs, token: name, ...(only === undefined ? {} : { only }) };
+}
+
+/** How long after a login its session may do what changes who has access (`proof` in src/api/methods.ts). */
+export const RECENT_LOGIN_MS = 15 * 60_000;
+
+function authenticateSession(text: string, view: View, { nowMs, vault }: AuthContext): UserIdentity {
+  const session = decodeSession(text, sessionKey(vault, view));
+  const over = (): RoostError => denied("this session has ended", "roost login begins another");
+  if (session === null || session.endsMs <= nowMs) throw over();
+  const { of, endsMs } = session;
+  const sessionId = identifySession(session);
+  if (view.endedSessions.has(sessionId)) throw over();
+  const shown = { endsMs, sessionId, session: nowMs - sessionStartMs(session) <= RECENT_LOGIN_MS ? "recent" : "old" } as const;
+  if ("rootOf" in of) return { ...remoteRootIdentity(view, of.rootOf, endsMs), ...shown };
+  if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
+  const user = "name" in of ? findUserByName(view, of.name) : view.users.get(of.userId);
+  if (user === undefined || session.revision < Math.max(user.credentialsSince, user.sessionsSince ?? 0)) throw over();
+  // With a link it would be enough to have his certificate for a moment.
+  const hasPassword = "userId" in of && of.byLink !== true && user.passwordHash !== undefined;
+  return { kind: "user", name: user.name, grants: user.grants, ...shown, ...(hasPassword ? { hasPassword } : {}) };
+}

@@ -1,0 +1,143 @@
+/** What callers may do (USR-1, SEC-3). src/api/methods.ts says what each method needs. */
+import { MIGRATION_METHOD } from "../../agent/migration/protocol.ts";
+import { denied, invalid, type RoostError } from "../../base/errors.ts";
+import { findInvisibleChars } from "../../base/text/sanitize.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatDuration } from "../../base/units.ts";
+import { formatGrants, hasRole, type Role, type Scope, formatScope, listVdcsWithRole } from "../../model/access/rbac.ts";
+import { listAdmins, findUserByName } from "../../model/access/user.ts";
+import type { View } from "../../model/view.ts";
+import { type Identity, RECENT_LOGIN_MS, type UserIdentity } from "./authenticate.ts";
+import { findMethodRule } from "../methods.ts";
+
+/** What an agent may call as itself, in addition to the API's own methods. */
+const NODE_PATHS = new Set([MIGRATION_METHOD, "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"]);
+
+/** True for calls that need no certificate and no token. */
+export function isPublicMethod(path: string): boolean {
+  return findMethodRule(path)?.open === true;
+}
+
+/** Throws `denied` with the right that is missing. `path` is the gRPC method, `/roost.v1.VmService/CreateVm`. */
+export function authorize(identity: Identity, path: string, view: View): void {
+  if (isPublicMethod(path)) return;
+  switch (identity.kind) {
+    case "user":
+      return authorizeUser(identity, path, view);
+    case "node":
+      return authorizeNode(identity.nodeId, path, view);
+    case "anonymous":
+      throw denied(`${path} needs a certificate of this cluster, or a token`, STRONG_AUTH_HINT);
+  }
+}
+
+const STRONG_AUTH_HINT = "use the socket on the node as root, or a context made by `roost context issue`";
+
+function authorizeNode(nodeId: string, path: string, view: View): void {
+  const node = view.nodes.get(nodeId);
+  if (node?.state === "removed") throw denied(`node ${nodeId} was removed from the cluster`, "join it again with a new token");
+  const who = NODE_PATHS.has(path) ? "all" : findMethodRule(path)?.nodes;
+  if (who === "all" || (who === "voters" && node?.role === "voter")) return;
+  if (who === "voters") throw denied(`node ${node?.name ?? nodeId} does not vote, and may not call ${path}`, STRONG_AUTH_HINT);
+  throw denied(`a node's certificate may not call ${path}: this needs a user's`, STRONG_AUTH_HINT);
+}
+
+/** Stored tokens may list a method under the name that it had at feature level 4. */
+const FORMER_NAMES: Readonly<Record<string, string>> = {
+  UpdateVm: "ChangeVm",
+  UpdateNode: "EditNode",
+  SetNodeAddress: "MoveNode",
+  DownloadStateBackup: "BackupCluster",
+  CreateRecoveryKey: "NewRecoveryKey",
+  ShutdownCluster: "ShutDownCluster",
+};
+
+function authorizeUser(identity: UserIdentity, path: string, view: View): void {
+  const rule = findMethodRule(path);
+  // Health checks and reflection.
+  if (rule === undefined) return;
+  const method = path.split("/")[2] ?? "";
+  const right = rule.right ?? "admin";
+  const { only, grants, token } = identity;
+  if (right === "self" && token !== undefined) {
+    throw denied(
+      `${method} is not done with a token, and this is token ${token} of ${identity.name}`,
+      "use a context with a certificate, or the socket on a node as root",
+    );
+  }
+  if (rule.proof !== undefined) requireStrongAuth(identity, method, rule.proof);
+  if (right === "user" || right === "self") return;
+  if (only !== undefined && right !== "viewer" && !only.includes(method) && !only.includes(FORMER_NAMES[method] ?? method)) {
+    throw denied(
+      `token ${token} of ${identity.name} may call ${only.join(", ")}, and not ${method}`,
+      "`roost user token create` with another --only makes one that may",
+    );
+  }
+  if (hasRole(grants, right, null)) return;
+  if (rule.inVdc === true && listVdcsWithRole(grants, right).length > 0) return;
+  throw permissionError(identity, view, { right, scope: null, what: method });
+}
+
+/**
+ * @param what for the message
+ * @throws RoostError `denied` if the caller only has a session, and the method wants more (src/api/methods.ts)
+ */
+export function requireStrongAuth({ session, name }: UserIdentity, what: string, proof: "recent" | "certificate"): void {
+  if (session === undefined || (proof === "recent" && session === "recent")) return;
+  if (proof === "certificate")
+    throw denied(
+      `${what} needs a certificate or the socket on a node, and this is a session of ${name}`,
+      "run the command in a terminal on a node that votes, as root",
+    );
+  throw denied(
+    `${what} needs a login that is at most ${formatDuration(RECENT_LOGIN_MS)} old, so that a stolen session is not enough`,
+    "log in again and repeat it; or run the command on a node as root",
+  );
+}
+
+/**
+ * For changes that lead to the cluster's secrets. API tokens are stored in scripts and CI systems, where they leak most easily.
+ * @throws RoostError `denied` if the caller uses an API token
+ */
+export function rejectApiToken(identity: Identity, what: string, alternative = ""): void {
+  if (identity.kind !== "user" || identity.token === undefined) return;
+  throw denied(
+    `an API token cannot ${what}`,
+    `log in with \`roost login\`, use a context with a certificate, or run the command as root on a voter${alternative}`,
+  );
+}
+
+/**
+ * @param needed `what` is what the caller wants to do, for the message
+ * @throws RoostError `denied` unless the caller has the right there
+ */
+export function requireRole(identity: Identity, view: View, needed: { right: Role; scope: Scope; what: string }): void {
+  if (identity.kind === "user" && hasRole(identity.grants, needed.right, needed.scope)) return;
+  throw permissionError(identity, view, needed);
+}
+
+/** The refusal. It says which right is missing, and who can give it. */
+function permissionError(identity: Identity, view: View, { right, scope, what }: { right: Role; scope: Scope; what: string }): RoostError {
+  if (identity.kind !== "user") return denied(`${what} needs a user who is ${right}`);
+  const { name, token, grants } = identity;
+  const place = formatScope(scope);
+  const user = findUserByName(view, name);
+  if (token !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
+    return denied(
+      `${what} needs ${right} in ${place}; token ${token} of ${name} gives ${formatGrants(grants)}`,
+      `${name} has that right: a token made with it, or without --role and --vdc, has it too`,
+    );
+  }
+  const who = formatList(listAdmins(view.users.values(), scope));
+  const flags = scope === null ? `--role ${right}` : `--vdc ${scope}=${right}`;
+  return denied(
+    `${what} needs ${right} in ${place}; ${name} has ${formatGrants(grants)}`,
+    `${who === "" ? "root on a node that votes" : who} can give it: roost user set ${name} ${flags}`,
+  );
+}
+
+/** Control characters would stay in the state forever, and could spoof the output on other users' terminals. */
+export function requirePlainText(request: unknown): void {
+  const field = findInvisibleChars(request);
+  if (field !== null) throw invalid(field, "expected text without control characters and without marks that change the direction of text");
+}

@@ -1,0 +1,46 @@
+/**
+ * Tickets for consoles in a browser (CON-2). Each is for one use by one user. Only the node that made a ticket knows it, so nobody can use it twice.
+ */
+import { denied } from "../../base/errors.ts";
+import type { ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
+
+const TICKET_TTL_MS = 30_000;
+const TICKET_BYTES = 32;
+/** Limit for what callers can make this process remember. */
+const MAX_TICKETS = 1_000;
+
+interface Ticket {
+  /** Who may use it. */
+  actor: string;
+  door: ConsoleTarget__Output;
+  endsMs: number;
+}
+
+/** By its text, the oldest first. */
+const tickets = new Map<string, Ticket>();
+
+interface Effects {
+  nowMs: () => number;
+  newSecret: (bytes: number) => Uint8Array;
+}
+
+export function issueTicket(
+  { nowMs, newSecret }: Effects,
+  actor: string,
+  door: ConsoleTarget__Output,
+): { ticket: string; expiresAtMs: number } {
+  const ticket = Buffer.from(newSecret(TICKET_BYTES)).toString("base64url");
+  const expiresAtMs = nowMs() + TICKET_TTL_MS;
+  tickets.set(ticket, { actor, door, endsMs: expiresAtMs });
+  const [oldest] = tickets.keys();
+  if (tickets.size > MAX_TICKETS && oldest !== undefined) tickets.delete(oldest);
+  return { ticket, expiresAtMs };
+}
+
+/** What the ticket is for. It is used up, whoever shows it. Throws `denied` if it is not good. */
+export function redeemTicket({ nowMs }: Effects, actor: string, text: string): ConsoleTarget__Output {
+  const ticket = tickets.get(text);
+  tickets.delete(text);
+  if (ticket !== undefined && ticket.actor === actor && ticket.endsMs > nowMs()) return ticket.door;
+  throw denied("this ticket was used already, is older than 30 s, or is another user's", "ask the same node for another one");
+}

@@ -1,0 +1,67 @@
+/** Slows down password guessing. After a few failures, callers from the same network wait twice as long before each further attempt. */
+import { RoostError } from "../../base/errors.ts";
+import { formatDuration } from "../../base/units.ts";
+
+/** Failures without a delay: for one user name from one network, and for all names from one network, which may be an office behind NAT. */
+export const FREE_FAILURES = { perName: 5, perNetwork: 20 } as const;
+const MAX_DELAY_MS = 5 * 60_000;
+const FORGET_AFTER_MS = 60 * 60_000;
+/** A network is forgiven one failure in this time, so that the occasional typos of many users never add up. */
+const FORGIVE_EVERY_MS = 10 * 60_000;
+/** Bounds the memory that unauthenticated callers can occupy. */
+const MAX_KEYS = 10_000;
+
+interface Attempt {
+  name: string;
+  network: string;
+}
+
+export class LoginThrottle {
+  readonly #byName = new Failures(FREE_FAILURES.perName, Infinity);
+  readonly #byNetwork = new Failures(FREE_FAILURES.perNetwork, FORGIVE_EVERY_MS);
+
+  /** @throws RoostError `exhausted` if the caller must wait before the next attempt */
+  check({ name, network }: Attempt, nowMs: number): void {
+    const waitMs = Math.max(this.#byName.waitMs(`${name} ${network}`, nowMs), this.#byNetwork.waitMs(network, nowMs));
+    if (waitMs > 0)
+      throw new RoostError({ kind: "exhausted", reason: "too many wrong passwords" }, `try again in ${formatDuration(waitMs)}`);
+  }
+
+  record({ name, network }: Attempt, succeeded: boolean, nowMs: number): void {
+    // A success does not clear the network's count. Otherwise anyone with an account could reset it between guesses.
+    if (succeeded) return this.#byName.clear(`${name} ${network}`);
+    this.#byName.add(`${name} ${network}`, nowMs);
+    this.#byNetwork.add(network, nowMs);
+  }
+}
+
+class Failures {
+  /** The most recent failure is last. */
+  readonly #byKey = new Map<string, { count: number; lastMs: number }>();
+  readonly #free: number;
+  readonly #forgiveEveryMs: number;
+
+  constructor(free: number, forgiveEveryMs: number) {
+    this.#free = free;
+    this.#forgiveEveryMs = forgiveEveryMs;
+  }
+
+  waitMs(key: string, nowMs: number): number {
+    const { count = 0, lastMs = 0 } = this.#byKey.get(key) ?? {};
+    return count < this.#free ? 0 : lastMs + Math.min(MAX_DELAY_MS, 1_000 * 2 ** (count - this.#free)) - nowMs;
+  }
+
+  add(key: string, nowMs: number): void {
+    const { count = 0, lastMs = nowMs } = this.#byKey.get(key) ?? {};
+    this.#byKey.delete(key);
+    this.#byKey.set(key, { count: Math.max(0, count - Math.floor((nowMs - lastMs) / this.#forgiveEveryMs)) + 1, lastMs: nowMs });
+    for (const [oldest, failure] of this.#byKey) {
+      if (this.#byKey.size <= MAX_KEYS && nowMs - failure.lastMs < FORGET_AFTER_MS) break;
+      this.#byKey.delete(oldest);
+    }
+  }
+
+  clear(key: string): void {
+    this.#byKey.delete(key);
+  }
+}

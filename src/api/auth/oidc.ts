@@ -1,0 +1,116 @@
+/** Logging in at an identity provider (OpenID Connect): authorization code with PKCE, state and nonce, by the library openid-client. */
+import { getCACertificates, setDefaultCACertificates } from "node:tls";
+import type { Configuration } from "openid-client";
+import { RoostError } from "../../base/errors.ts";
+import type { OidcClaims, Provider } from "../../model/access/identity-provider.ts";
+
+/** What must be the same at the end of a login as at its beginning. The caller keeps it between `beginOidcLogin` and `exchangeCode`. */
+export interface OidcChecks {
+  state: string;
+  nonce: string;
+  verifier: string;
+  redirectUri: string;
+}
+
+const TIMEOUT_S = 10;
+const DISCOVERY_TTL_MS = 3_600_000;
+/** Strangers can cause calls to the provider. So only this many run at the same time. */
+const MAX_CONCURRENT = 8;
+
+/** The last answer to a discovery. */
+let cachedDiscovery: { of: string; atMs: number; configuration: Promise<Configuration> } | null = null;
+let activeCalls = 0;
+let trustsHost = false;
+
+/** Returns the URL that the user must open in a browser. @param secret of the client; absent: it is a public client */
+export async function beginOidcLogin(
+  provider: Provider,
+  secret: string | undefined,
+  redirectUri: string,
+): Promise<{ url: string; checks: OidcChecks }> {
+  return await callProvider(provider, async () => {
+    const client = await import("openid-client");
+    const configuration = await discover(provider, secret);
+    const checks = { state: client.randomState(), nonce: client.randomNonce(), verifier: client.randomPKCECodeVerifier(), redirectUri };
+    const url = client.buildAuthorizationUrl(configuration, {
+      redirect_uri: redirectUri,
+      scope: provider.scope,
+      state: checks.state,
+      nonce: checks.nonce,
+      code_challenge: await client.calculatePKCECodeChallenge(checks.verifier),
+      code_challenge_method: "S256",
+    });
+    return { url: url.href, checks };
+  });
+}
+
+/**
+ * Exchanges the provider's answer for the claims of the user.
+ * @param answer the whole URL to which the provider sent the browser back
+ * @throws RoostError `denied` if the answer does not belong to these checks
+ */
+export async function exchangeCode(
+  provider: Provider,
+  secret: string | undefined,
+  answer: URL,
+  checks: OidcChecks,
+): Promise<OidcClaims & { sub: string }> {
+  return await callProvider(provider, async () => {
+    const client = await import("openid-client");
+    const configuration = await discover(provider, secret);
+    const tokens = await client.authorizationCodeGrant(configuration, answer, {
+      pkceCodeVerifier: checks.verifier,
+      expectedState: checks.state,
+      expectedNonce: checks.nonce,
+      idTokenExpected: true,
+    });
+    const claims = tokens.claims();
+    if (claims === undefined) throw new Error("there is no ID token");
+    // Some providers return groups only here.
+    const isAsked = configuration.serverMetadata().userinfo_endpoint !== undefined;
+    const more = isAsked ? await client.fetchUserInfo(configuration, tokens.access_token, claims.sub) : {};
+    return { ...more, ...claims };
+  });
+}
+
+async function discover(provider: Provider, secret: string | undefined): Promise<Configuration> {
+  const of = JSON.stringify([provider.issuer, provider.clientId, secret]);
+  if (cachedDiscovery === null || cachedDiscovery.of !== of || Date.now() - cachedDiscovery.atMs > DISCOVERY_TTL_MS) {
+    const client = await import("openid-client");
+    const issuer = new URL(provider.issuer);
+    // Without TLS somebody on the network could pose as the provider. On one machine, for tests, there is no network.
+    const execute = issuer.protocol === "http:" && isLoopbackUrl(issuer) ? [client.allowInsecureRequests] : [];
+    const authentication = secret === undefined ? client.None() : client.ClientSecretPost(secret);
+    const configuration = client.discovery(issuer, provider.clientId, undefined, authentication, { execute, timeout: TIMEOUT_S });
+    const asked = { of, atMs: Date.now(), configuration };
+    cachedDiscovery = asked;
+    configuration.catch(() => {
+      if (cachedDiscovery === asked) cachedDiscovery = null;
+    });
+  }
+  return await cachedDiscovery.configuration;
+}
+
+export function isLoopbackUrl({ hostname }: URL): boolean {
+  return hostname === "127.0.0.1" || hostname === "localhost" || hostname === "[::1]";
+}
+
+async function callProvider<T>(provider: Provider, ask: () => Promise<T>): Promise<T> {
+  if (activeCalls >= MAX_CONCURRENT)
+    throw new RoostError({ kind: "exhausted", reason: "too many people are logging in" }, "try again in a moment");
+  // Many companies have a CA of their own for the provider's certificate. The host knows it, Node does not.
+  if (!trustsHost) setDefaultCACertificates([...getCACertificates("default"), ...getCACertificates("system")]);
+  trustsHost = true;
+  activeCalls += 1;
+  try {
+    return await ask();
+  } catch (thrown) {
+    const { message, cause, error_description: said } = thrown as Error & { error_description?: string };
+    const why = [message, said, cause instanceof Error ? cause.message : undefined].filter((text) => text !== undefined && text !== "");
+    throw new RoostError({ kind: "denied", reason: `the login at ${provider.issuer} failed: ${why.join(": ")}` }, undefined, {
+      cause: thrown,
+    });
+  } finally {
+    activeCalls -= 1;
+  }
+}

@@ -1,0 +1,62 @@
+/** Passwords as argon2id hashes (USR-2), in the usual text form: `$argon2id$v=19$m=…,t=…,p=…$SALT$HASH`. */
+import { argon2, randomBytes, timingSafeEqual } from "node:crypto";
+import { promisify } from "node:util";
+import { RoostError } from "../../base/errors.ts";
+import { SerialQueue } from "../../base/async/serial-queue.ts";
+
+/** The values of OWASP's Password Storage Cheat Sheet: 19 MiB and two passes. This takes 20 to 50 ms. */
+const COST = { memory: 19_456, passes: 2, parallelism: 1 };
+const SALT_BYTES = 16;
+const HASH_BYTES = 32;
+
+/** Strangers can cause hashes to be computed. So only one is computed at a time, and only this many may wait. */
+const MAX_QUEUED = 64;
+
+const derive = promisify(argon2);
+const queue = new SerialQueue();
+let queued = 0;
+
+type Cost = typeof COST;
+
+async function deriveHash(password: string, salt: Buffer, { memory, passes, parallelism }: Cost, tagLength: number): Promise<Buffer> {
+  return await derive("argon2id", { message: password.normalize("NFKC"), nonce: salt, memory, passes, parallelism, tagLength });
+}
+
+/** Does work that computes a hash, after that of all callers before. */
+export async function enqueueHashing<T>(work: () => Promise<T>): Promise<T> {
+  if (queued >= MAX_QUEUED)
+    throw new RoostError({ kind: "exhausted", reason: "too many passwords are being checked" }, "try again in a moment");
+  queued += 1;
+  try {
+    return await queue.run(work);
+  } finally {
+    queued -= 1;
+  }
+}
+
+export async function hashPassword(password: string): Promise<string> {
+  const salt = randomBytes(SALT_BYTES);
+  const hash = await deriveHash(password, salt, COST, HASH_BYTES);
+  const { memory, passes, parallelism } = COST;
+  return `$argon2id$v=19$m=${memory},t=${passes},p=${parallelism}$${unpaddedBase64(salt)}$${unpaddedBase64(hash)}`;
+}
+
+/**
+ * @param known absent: there is no such user, or he has no password. The check then takes just as long, so that nobody can find out which users
+ * exist.
+ */
+export async function verifyPassword(password: string, known: string | undefined): Promise<boolean> {
+  const [, memory, passes, parallelism, salt = "", hash = ""] =
+    /^\$argon2id\$v=19\$m=(\d+),t=(\d+),p=(\d+)\$([A-Za-z0-9+/]+)\$([A-Za-z0-9+/]+)$/.exec(known ?? "") ?? [];
+  if (memory === undefined) {
+    await deriveHash(password, Buffer.alloc(SALT_BYTES), COST, HASH_BYTES);
+    return false;
+  }
+  const wanted = Buffer.from(hash, "base64");
+  const cost = { memory: Number(memory), passes: Number(passes), parallelism: Number(parallelism) };
+  return timingSafeEqual(await deriveHash(password, Buffer.from(salt, "base64"), cost, wanted.length), wanted);
+}
+
+function unpaddedBase64(bytes: Buffer): string {
+  return bytes.toString("base64").replaceAll("=", "");
+}

@@ -1,0 +1,113 @@
+/**
+ * The session of a user after a login (USR-2), or of root on a node that votes. It is a text with the user, its beginning and its end, signed with a key that only voters can have. So
+ * a login writes nothing, and every voter can check the session.
+ */
+import { createHmac, hkdfSync, timingSafeEqual } from "node:crypto";
+import { unavailable } from "../../base/errors.ts";
+import type { Vault } from "../../cluster/secrets/vault.ts";
+import type { View } from "../../model/view.ts";
+
+export interface Session {
+  /**
+   * The id of the user, or of the node whose root it is. It is the name if the cluster had no users when the session began. `byLink`: the user has
+   * shown a certificate or session instead of his password.
+   */
+  of: { userId: string; byLink?: true } | { rootOf: string } | { name: string };
+  /** The revision of the state when the session began. A revocation after it ends the session. */
+  revision: number;
+  /** Wall clock, ms. */
+  endsMs: number;
+}
+
+const HOUR_MS = 3_600_000;
+
+/** How long a session lasts, ms. Without a user, as for root, there is no way to end all sessions at once, so those are short. */
+export function sessionTtlMs(of: Session["of"]): number {
+  return "userId" in of ? 12 * HOUR_MS : 2 * HOUR_MS;
+}
+
+/**
+ * When its user last showed a password or a certificate, wall clock, ms. A session that was cut short, because what he had shown ended earlier, seems to
+ * be older than it is.
+ */
+export function sessionStartMs({ of, endsMs }: Session): number {
+  return endsMs - sessionTtlMs(of);
+}
+
+const PREFIX = "roost-session";
+
+export function isSessionToken(token: string): boolean {
+  return token.startsWith(`${PREFIX}.`);
+}
+
+/** Signs what a caller keeps for the cluster between two calls. It is valid until `endsMs`. */
+export function signValue(value: object, endsMs: number, key: Buffer): string {
+  return appendSignature(`roost-signed.${Buffer.from(JSON.stringify(value)).toString("base64url")}.${endsMs}`, key);
+}
+
+/** Null if no voter has signed the text, or if its time is over. */
+export function verifySigned(text: string, nowMs: number, key: Buffer): unknown {
+  const [, value, endsMs] = /^roost-signed\.([A-Za-z0-9_-]+)\.(\d{1,16})$/.exec(verifiedPayload(text, key)) ?? [];
+  if (value === undefined || Number(endsMs) <= nowMs) return null;
+  return JSON.parse(Buffer.from(value, "base64url").toString("utf8"));
+}
+
+export function encodeSession(session: Session, key: Buffer): string {
+  return appendSignature(`${PREFIX}.${identifySession(session)}`, key);
+}
+
+/** What the signature covers. An ended session is recorded under this id, which gives no access by itself. */
+export function identifySession({ of, revision, endsMs }: Session): string {
+  return `${formatOwner(of)}.${revision}.${endsMs}`;
+}
+
+function formatOwner(of: Session["of"]): string {
+  if ("rootOf" in of) return `root@${of.rootOf}`;
+  if ("name" in of) return `name@${Buffer.from(of.name).toString("base64url")}`;
+  return `${of.byLink === true ? "link@" : ""}${of.userId}`;
+}
+
+/** Null unless a voter of this cluster has made it. Does not check whether the session is still valid. */
+export function decodeSession(token: string, key: Buffer): Session | null {
+  const parts = /^roost-session\.(root@|name@|link@|)([A-Za-z0-9_-]{1,344})\.(\d{1,16})\.(\d{1,16})$/.exec(verifiedPayload(token, key));
+  if (parts === null) return null;
+  const [, kind = "", who = "", revision, endsMs] = parts;
+  return { of: parseOwner(kind, who), revision: Number(revision), endsMs: Number(endsMs) };
+}
+
+function parseOwner(kind: string, who: string): Session["of"] {
+  if (kind === "root@") return { rootOf: who };
+  if (kind === "name@") return { name: Buffer.from(who, "base64url").toString("utf8") };
+  return kind === "link@" ? { userId: who, byLink: true } : { userId: who };
+}
+
+function appendSignature(said: string, key: Buffer): string {
+  return `${said}.${computeSignature(said, key).toString("base64url")}`;
+}
+
+/** What was signed; empty unless this key has signed it. */
+function verifiedPayload(text: string, key: Buffer): string {
+  const [, said = "", signed = ""] = /^(.+)\.([A-Za-z0-9_-]{43})$/.exec(text) ?? [];
+  return said !== "" && timingSafeEqual(Buffer.from(signed, "base64url"), computeSignature(said, key)) ? said : "";
+}
+
+function computeSignature(said: string, key: Buffer): Buffer {
+  return createHmac("sha256", key).update(said).digest();
+}
+
+/** The last key, and the CA key from which it was made. */
+let cachedKey: { caKey: string; key: Buffer } | null = null;
+
+/**
+ * The key is derived from the private key of the cluster's CA. When that one is replaced, all sessions end.
+ * @throws RoostError `precondition` if this node does not vote, and so cannot read the CA's key
+ */
+export function sessionKey(vault: Vault, view: View): Buffer {
+  const { cluster } = view;
+  if (cluster === null) throw unavailable("the cluster's state is not here yet");
+  if (cachedKey?.caKey !== cluster.caKey) {
+    const { keyPem } = vault.ca(view, cluster);
+    cachedKey = { caKey: cluster.caKey, key: Buffer.from(hkdfSync("sha256", keyPem, "", "roost sessions", 32)) };
+  }
+  return cachedKey.key;
+}

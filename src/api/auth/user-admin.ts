@@ -1,0 +1,96 @@
+/** Finds the user that a request means, checks who may change him, and limits how long something that he gets may last. */
+import { denied, invalid, notFound, RoostError } from "../../base/errors.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
+import { formatDuration } from "../../base/units.ts";
+import { hasRole } from "../../model/access/rbac.ts";
+import { isActive, isRoot, isUserName, USER_NAME_RULE, type User } from "../../model/access/user.ts";
+import type { View } from "../../model/view.ts";
+import { requireStrongAuth, requireRole } from "./authorize.ts";
+import type { CallContext } from "../context.ts";
+import { hasUsers, formatCertificateUnit, type UserIdentity } from "./authenticate.ts";
+
+export function requireUserCaller({ identity }: CallContext): UserIdentity {
+  if (identity.kind === "user") return identity;
+  throw denied("only users do this");
+}
+
+/** Finds a user by name or id. With an empty `text` it is the caller himself. */
+export function findUser(view: View, text: string, caller: UserIdentity): User {
+  const wanted = text === "" ? caller.name : text;
+  const user = view.users.get(view.userIdByName.get(wanted) ?? wanted);
+  if (user !== undefined && isActive(user)) return user;
+  const names = [...view.users.values()].filter((one) => isActive(one) && canAdminister(caller, one)).map(({ name }) => name);
+  const hint = text === "" ? "say which user is meant" : "roost user list shows them";
+  throw notFound("user", wanted, `${hint}${didYouMean(wanted, names)}`);
+}
+
+/** True for an admin of the cluster, or of every vdc in which the user has a role. If the user has no role, only an admin of the cluster counts. */
+export function canAdminister({ grants }: UserIdentity, user: User): boolean {
+  if (hasRole(grants, "admin", null)) return true;
+  const vdcs = Object.keys(user.grants.vdcs ?? {});
+  return user.grants.role === undefined && vdcs.length > 0 && vdcs.every((vdc) => hasRole(grants, "admin", vdc));
+}
+
+/** @throws RoostError `denied` unless the user is the caller himself, or the caller administers him */
+export function requireSelfOrAdmin(context: CallContext, view: View, user: User, what: string): void {
+  const caller = requireUserCaller(context);
+  if (caller.name !== user.name && !canAdminister(caller, user)) requireRole(caller, view, { right: "admin", scope: null, what });
+}
+
+/**
+ * When something that the caller issues ends: never later than his own certificate, token or session.
+ * @param askedMs 0: `usualMs`, or less if the caller's own ends before
+ */
+export function computeExpiryMs(context: CallContext, askedMs: number, usualMs: number): number {
+  const { name, endsMs: shownEndsMs, hasPassword = false } = requireUserCaller(context);
+  const endsMs = hasPassword ? Infinity : shownEndsMs;
+  const nowMs = context.nowMs();
+  if (askedMs === 0) return Math.min(nowMs + usualMs, endsMs);
+  if (nowMs + askedMs <= endsMs) return nowMs + askedMs;
+  throw denied(
+    `what ${name} has shown ends in ${formatDuration(endsMs - nowMs)}, and nothing that this user issues lasts longer`,
+    "ask for less time, or an admin whose own context lasts longer",
+  );
+}
+
+const SHORT_LIVED_MS = 86_400_000;
+
+/** True if the caller's certificate or token ends within a day. It was probably lent for one job. */
+export function isShortLived(context: CallContext): boolean {
+  const { session, endsMs } = requireUserCaller(context);
+  return session === undefined && endsMs - context.nowMs() <= SHORT_LIVED_MS;
+}
+
+/** For ways to log in that have no end. Throws `denied` if the caller's own access ends within a day. */
+export function requireLongLived(context: CallContext, what: string): void {
+  if (!isShortLived(context)) return;
+  throw denied(
+    `${what} gives access without an end, and what ${requireUserCaller(context).name} has shown ends within a day`,
+    "ask an admin whose context lasts longer, or run the command on a node as root",
+  );
+}
+
+/** The user for whom a certificate is made, and what it says about him. With an empty `text` it is the caller himself. */
+export function certificateSubject(context: CallContext, view: View, text: string): { kind: "user"; name: string; unit: string } {
+  const caller = requireUserCaller(context);
+  if (text === "" && isRoot(caller.name)) {
+    // With it one can upgrade nodes, which a session must not do (src/api/methods.ts).
+    requireStrongAuth(caller, `a certificate of ${caller.name}`, "certificate");
+    if (view.nodes.get(context.nodeId)?.role !== "voter")
+      throw new RoostError({
+        kind: "precondition",
+        reason: "root on a node that does not vote speaks for that node only",
+        elsewhere: true,
+      });
+    return { kind: "user", name: caller.name, unit: formatCertificateUnit({ nodeId: context.nodeId }) };
+  }
+  const unit = formatCertificateUnit(view.index);
+  if (!hasUsers(view)) {
+    const name = text === "" ? caller.name : text;
+    if (!isUserName(name)) throw invalid("user", `expected ${USER_NAME_RULE}`);
+    return { kind: "user", name, unit };
+  }
+  const user = findUser(view, text, caller);
+  requireSelfOrAdmin(context, view, user, `issuing a certificate for ${user.name}`);
+  return { kind: "user", name: user.name, unit };
+}

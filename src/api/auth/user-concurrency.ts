@@ -1,0 +1,64 @@
+/**
+ * Lets the calls of each user begin a few at a time (SEC-4). Without it the main thread answers all that one user has sent before it reads the next
+ * request of anybody else. Nothing is refused here: caller-memory-quota.ts limits how many calls a user can have waiting.
+ */
+import { unavailable } from "../../base/errors.ts";
+
+/** Calls of one user that are under way at the same time. */
+export const MAX_CALLS_PER_USER = 4;
+/** A call that takes longer waits for a quorum or for another node. That costs the main thread nothing, so the user's next call may begin. */
+const SLOT_TIMEOUT_MS = 10;
+
+interface UserQueue {
+  running: number;
+  /** The oldest first. */
+  waiting: Set<() => void>;
+}
+
+export class UserConcurrencyLimiter {
+  readonly #queues = new Map<string, UserQueue>();
+
+  /** @param call its signal is aborted when the caller is gone; then the work is left out */
+  async run<T>(user: string, call: { readonly signal: AbortSignal }, work: () => Promise<T>): Promise<T> {
+    const line = this.#queues.get(user) ?? { running: 0, waiting: new Set() };
+    this.#queues.set(user, line);
+    if (line.running < MAX_CALLS_PER_USER) line.running += 1;
+    else await waitForSlot(line, call.signal);
+    let isOver = false;
+    const end = (): void => {
+      // Before the next call begins, the main thread reads what others have sent.
+      if (!isOver) setImmediate(() => this.#release(user, line));
+      isOver = true;
+    };
+    const late = setTimeout(end, SLOT_TIMEOUT_MS);
+    try {
+      return await work();
+    } finally {
+      clearTimeout(late);
+      end();
+    }
+  }
+
+  #release(user: string, line: UserQueue): void {
+    const [next] = line.waiting;
+    if (next !== undefined) next();
+    else if (--line.running === 0) this.#queues.delete(user);
+  }
+}
+
+function waitForSlot({ waiting }: UserQueue, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const leave = (): void => {
+      waiting.delete(begin);
+      reject(unavailable("the call ended while it waited behind other calls of the same user"));
+    };
+    const begin = (): void => {
+      waiting.delete(begin);
+      signal.removeEventListener("abort", leave);
+      resolve();
+    };
+    if (signal.aborted) return leave();
+    waiting.add(begin);
+    signal.addEventListener("abort", leave, { once: true });
+  });
+}

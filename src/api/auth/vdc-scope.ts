@@ -1,0 +1,339 @@
+/**
+ * Limits what callers see and change if they have rights only in some vdcs (USR-1). Services need not know about this. They get a store that contains
+ * nothing else, and each change is checked by the vdcs that it concerns.
+ */
+import type { Store } from "../../cluster/store.ts";
+import { hasRole, listVdcsWithRole } from "../../model/access/rbac.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { findNetworkByName } from "../../model/network/network.ts";
+import { isRoot, rootUserName } from "../../model/access/user.ts";
+import { apiNames, listResources, resourceKey, type ResourceKind, type ResourceRow, type ResourceSpec } from "../../model/resource.ts";
+import { findKind, RESOURCE_KINDS, type ResourceTable } from "../../model/resources.ts";
+import { groupImageCopies } from "../../model/storage/image.ts";
+import { isGeneratedFileName, isReservedFileName } from "../../model/storage/volume-names.ts";
+import { parseCaptureSource, volumeReference, type Volume, listVmsWithTrashed } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import type { View } from "../../model/view.ts";
+import { DEFAULT_VDC, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
+import type { Command } from "../../state/commands.ts";
+import type { Event } from "../../state/outcome.ts";
+import { State } from "../../state/state.ts";
+import { requireRole } from "./authorize.ts";
+import type { Identity, UserIdentity } from "./authenticate.ts";
+
+/** Null: the caller sees all vdcs. */
+export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
+  // Methods for nodes and strangers always concern the whole cluster.
+  if (identity.kind !== "user" || hasRole(identity.grants, "viewer", null)) return null;
+  return new Set(listVdcsWithRole(identity.grants, "viewer"));
+}
+
+/**
+ * The store as the caller sees it. `propose` throws `denied` for a change that he may not make.
+ * @param what what the caller does, for the message
+ */
+export function scopeStore(store: Store, identity: Identity, what: string): Store {
+  if (identity.kind !== "user" || hasRole(identity.grants, "operator", null)) return store;
+  const vdcs = visibleVdcs(identity);
+  const seen = (view: View): View => (vdcs === null ? view : scopeView(view, identity, vdcs));
+  return {
+    view: () => seen(store.view()),
+    read: async (limits) => seen(await store.read(limits)),
+    async propose(command, options) {
+      requireInVdcs(identity, store.view(), { command, what });
+      return await store.propose(command, options);
+    },
+    subscribe: (listener) =>
+      store.subscribe(({ events, changedIds, view }) =>
+        listener({
+          events,
+          changedIds,
+          // Most listeners look only at the ids, and there is a change with each write.
+          get view() {
+            return seen(view);
+          },
+        }),
+      ),
+    eventsSince: (revision, limit) => store.eventsSince(revision, limit),
+    leadership: () => store.leadership(),
+  };
+}
+
+/**
+ * The parts of the state that a tenant's calls can read unfiltered. Everything that is not named here or filtered in `scopeView` is empty for them,
+ * so a new table or index is hidden by default. Services use these to place and describe the tenant's own VMs; no method lists them for tenants.
+ */
+const SHARED = [
+  "index",
+  "term",
+  "cluster",
+  "nodes",
+  "nodeIdByName",
+  "poolIdByName",
+  "networkIdByName",
+  "policies",
+  "policyIdByName",
+  "zoneRoles",
+  // Capacity, addresses and task slots are shared between tenants.
+  "usage",
+  "claimsByNode",
+  "leases",
+  "vdcUsage",
+  "slots",
+  "tasksByObject",
+  "tasksByUse",
+  "tasksByNode",
+  "tasksDue",
+  // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isEventVisible`.
+  "users",
+  "userIdByName",
+  "callers",
+  "events",
+] as const satisfies readonly (keyof State)[];
+
+/** Returns the state as a tenant sees it: their VMs, volumes and tasks, the public images, and the resources that each kind's scope allows. */
+function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): View {
+  const only = <T>(rows: ReadonlyMap<string, T>, isShown: (row: T) => boolean): Map<string, T> =>
+    new Map([...rows].filter(([, row]) => isShown(row)));
+  const vms = only(view.vms, ({ definition }) => vdcs.has(getVdcName(definition)));
+  const writers = indexWriters(view);
+  const isShown = (volume: Volume): boolean =>
+    isPublicImage(volume) ? (writers.get(volumeReference(volume))?.some((vdc) => vdcs.has(vdc)) ?? true) : vdcs.has(volume.vdc);
+  const resources = RESOURCE_KINDS.map((kind) => {
+    const table = apiNames(kind).table as ResourceTable;
+    return [table, only<ResourceRow>(view[table], (row) => isVisible(identity, kind, row))];
+  });
+  const shared = SHARED.map((part) => [part, (view as State)[part]]);
+  const filtered = Object.assign(new State(), Object.fromEntries([...resources, ...shared]) as Partial<View>, {
+    vms,
+    vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
+    trash: only(view.trash, ({ vm }) => vdcs.has(getVdcName(vm.definition))),
+    volumes: only(view.volumes, isShown),
+    tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
+  });
+  sources.set(filtered, view);
+  return filtered;
+}
+
+const sources = new WeakMap<View, View>();
+
+/** Returns the whole state behind a tenant's view. Only for dry runs, which must apply commands to all of it and filter what they report. */
+export function unfiltered(view: View): View {
+  return sources.get(view) ?? view;
+}
+
+/** Whether the scope of a resource kind lets the caller see this row. */
+export function isVisible(identity: Identity, { scope }: ResourceKind, row: ResourceSpec): boolean {
+  if (scope === "owner") {
+    // A token that is limited to some methods does not reach other users' resources.
+    const isAdmin = identity.kind === "user" && identity.only === undefined && hasRole(identity.grants, "admin", null);
+    return isAdmin || row.owner === resourceOwner(identity);
+  }
+  const vdcs = visibleVdcs(identity);
+  return vdcs === null || scope === "shared" || (scope !== "cluster" && vdcs.has(scope.vdc(row)));
+}
+
+/** Root is the same owner on every node, so that its scripts can continue on another. */
+export function resourceOwner(identity: Identity): string {
+  if (identity.kind !== "user") return "";
+  return isRoot(identity.name) ? rootUserName("") : identity.name;
+}
+
+export function isEventVisible(identity: Identity, event: Event): boolean {
+  const vdcs = visibleVdcs(identity);
+  return vdcs === null || (event.vdc !== undefined && vdcs.has(event.vdc));
+}
+
+/** The vdcs that a command changes; null: it concerns the whole cluster. */
+function affectedVdcs(view: View, command: Command): readonly (string | null)[] {
+  const ofVm = (id: string): string | null => {
+    const definition = (view.vms.get(id) ?? view.trash.get(id)?.vm)?.definition;
+    return definition === undefined ? null : getVdcName(definition);
+  };
+  switch (command.type) {
+    case "vm.create":
+      return command.vms.map(({ definition }) => getVdcName(definition));
+    case "guest.quiesce":
+    case "task.start":
+    case "vm.change":
+    case "vm.desire":
+    case "vm.move-disks":
+    case "vm.protect":
+    case "vm.replace-disks":
+    case "vm.undelete":
+      return [ofVm(command.vmId)];
+    case "trash.purge":
+      return command.vmIds.map(ofVm);
+    case "volume.import": {
+      const { source, vdc } = command.volume;
+      const from = parseCaptureSource(source);
+      // Any other source may be a file of a host. Images of the vdc `default` are for all.
+      if (from === null) return [null];
+      return [
+        ...findVolumes(view, from.reference).map((volume) => volume.vdc),
+        ...(indexWriters(view).get(from.reference) ?? []),
+        vdc === DEFAULT_VDC ? null : vdc,
+      ];
+    }
+    case "image.delete":
+      return (groupImageCopies(view).get(command.name) ?? []).map((volume) => (isPublicImage(volume) ? null : volume.vdc));
+    case "volume.delete": {
+      const volume = view.volumes.get(command.volumeId);
+      return [volume === undefined || (volume.image !== undefined && isPublicImage(volume)) ? null : volume.vdc];
+    }
+    case "task.cancel":
+      return [view.tasks.get(command.taskId)?.vdc ?? null];
+    case "resource.create":
+    case "resource.update":
+    case "resource.delete":
+      return listResourceVdcs(view, command);
+    // Its service checks the owner.
+    case "subscription.acknowledge":
+      return [];
+    default:
+      return [null];
+  }
+}
+
+/** An update that moves a resource to another vdc needs permission in both. */
+function listResourceVdcs(view: View, command: Command<"resource.create" | "resource.update" | "resource.delete">): (string | null)[] {
+  const kind = findKind(command.kind);
+  const scope = kind?.scope ?? "cluster";
+  // The resource service only ever names the caller's own rows.
+  if (scope === "owner") return [];
+  if (kind === undefined || typeof scope === "string") return [null];
+  const key = "key" in command ? command.key : resourceKey(command.spec);
+  const stored = listResources(kind, view).filter((row) => resourceKey(row) === key);
+  return [...stored, ...("spec" in command ? [command.spec] : [])].map(scope.vdc);
+}
+
+/**
+ * Throws `denied` unless the caller may make this change. The service of the users checks its commands itself, because every user may change some
+ * things about himself.
+ */
+export function requireInVdcs(identity: Identity, view: View, { command, what }: { command: Command; what: string }): void {
+  if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || /^(?:user|session)\./.test(command.type)) return;
+  for (const vdc of new Set(affectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
+  if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
+  const writers = indexWriters(view);
+  for (const definition of requestedDefinitions(view, command)) {
+    requirePriority(identity, view, definition);
+    requireNetworks(identity, view, definition);
+    requireSources(identity, view, definition, writers);
+  }
+}
+
+/** A firewall follows a VM to its new name, and forgets the old one, which may have been meant for another VM. So a rename changes the firewall. */
+function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, definition }: Command<"vm.change">): void {
+  const before = view.vms.get(vmId)?.definition.name ?? definition.name;
+  if (before === definition.name) return;
+  if ([...view.firewalls.values()].some(({ vms }) => vms.includes(before) || vms.includes(definition.name)))
+    requireRole(identity, view, { right: "operator", scope: null, what: "a rename from or to a name that a firewall has" });
+}
+
+/** What VMs would get by the command. */
+function requestedDefinitions(view: View, command: Command): VmDefinition[] {
+  if (command.type === "vm.create") return command.vms.map(({ definition }) => definition);
+  if (command.type === "vm.replace-disks") {
+    // They are copied anew, and the name of their source may be another tenant's by now.
+    const definition = view.vms.get(command.vmId)?.definition;
+    return definition === undefined
+      ? []
+      : [
+          {
+            ...definition,
+            ha: { ...definition.ha, priority: 0 },
+            boot: null,
+            nics: [],
+            disks: definition.disks.filter(({ target }) => command.targets.includes(target)),
+          },
+        ];
+  }
+  return command.type === "vm.change" ? [addedByChange(view, command)] : [];
+}
+
+/** What the change gives to the VM. What it has already was allowed to whoever gave it that. */
+function addedByChange(view: View, { vmId, definition }: Command<"vm.change">): VmDefinition {
+  const vm = view.vms.get(vmId);
+  const present = vm === undefined ? [] : listDefinitions(vm);
+  return {
+    ...definition,
+    ha: present.some(({ ha }) => ha.priority >= definition.ha.priority) ? { ...definition.ha, priority: 0 } : definition.ha,
+    boot: present.some(({ boot }) => isDeepEqual(boot, definition.boot)) ? null : definition.boot,
+    disks: definition.disks.filter((disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk)))),
+    nics: definition.nics.filter((nic) => !present.some(({ nics }) => nics.some((has) => isDeepEqual(has, nic)))),
+  };
+}
+
+/** When a failover cannot restart every VM, the priority decides between the VMs of all tenants. */
+function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinition): void {
+  if (ha.priority > 0) requireRole(identity, view, { right: "operator", scope: null, what: "raising ha.priority" });
+}
+
+/**
+ * On a bridge of the hosts a VM can take any address, also that of a VM of another vdc, and roost filters nothing there (NET-1). Virtual networks let
+ * each VM send by its own addresses only. On a LAN that holds, too, but a VM could ask for the MAC address of any machine there.
+ */
+function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
+  for (const { network, bridge, script } of nics) {
+    if (script !== undefined)
+      requireRole(identity, view, { right: "operator", scope: null, what: "a NIC's script, which runs on the hosts," });
+    if (network !== undefined && findNetworkByName(view, network)?.lan === undefined) continue;
+    const what = network === undefined ? `a NIC on ${bridge}, a bridge of the hosts,` : `a NIC on ${network}, a LAN of the hosts,`;
+    requireRole(identity, view, { right: "operator", scope: null, what });
+  }
+}
+
+/**
+ * A disk that is copied from a volume of another vdc, or uses it in place, would show its data. A guest that writes to an image in place would change
+ * the VMs that others make from it (SEC-4).
+ */
+function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmDefinition, writers: Writers): void {
+  const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];
+  for (const reference of named) {
+    if (reference === null || reference === undefined) continue;
+    const volumes = findVolumes(view, reference);
+    // A file without a row is an image that somebody has put into the pool, unless it has a name that roost gives. Then it is what a VM has left
+    // behind, or what another tenant may make later.
+    const isStray = volumes.every(({ inPlace }) => inPlace === true) && isReservedFileName(reference.slice(reference.lastIndexOf("/") + 1));
+    const owners = [...volumes.filter((volume) => !isPublicImage(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
+    for (const scope of isStray && owners.length === 0 ? [null] : owners)
+      requireRole(identity, view, { right: "operator", scope, what: `a disk from ${reference}` });
+  }
+  for (const disk of disks) {
+    // The applier checks that the volume is in the VM's vdc. Attaching a shared one would take it away from all other tenants.
+    const attached = view.volumes.get(disk.volumeId ?? "");
+    if (attached !== undefined && isPublicImage(attached))
+      requireRole(identity, view, { right: "operator", scope: null, what: `attaching ${volumeReference(attached)}` });
+    if (disk.source === null || isOwnDisk(disk) || disk.readonly) continue;
+    const volumes = findVolumes(view, disk.source);
+    // The first bytes of an image say its format. A guest could make them a qcow2 header that names any file of the host.
+    const scopes =
+      volumes.length === 0 ? [null] : volumes.map((volume) => (isPublicImage(volume) || volume.image !== undefined ? null : volume.vdc));
+    const what = `writing to ${disk.source} itself (clone: false without readonly: true)`;
+    for (const scope of scopes) requireRole(identity, view, { right: "operator", scope, what });
+  }
+}
+
+/** By `POOL/FILE`, the vdcs whose VMs write to a file in place, as adopted VMs do. Such a file has their data, and is no image for all. */
+type Writers = ReadonlyMap<string, readonly string[]>;
+
+function indexWriters(view: View): Writers {
+  const writers = new Map<string, string[]>();
+  for (const vm of listVmsWithTrashed(view))
+    for (const definition of listDefinitions(vm))
+      for (const disk of definition.disks)
+        if (disk.source !== null && !isOwnDisk(disk) && !disk.readonly)
+          writers.set(disk.source, [...(writers.get(disk.source) ?? []), getVdcName(definition)]);
+  return writers;
+}
+
+function findVolumes(view: View, reference: string): Volume[] {
+  return [...view.volumes.values()].filter((volume) => volumeReference(volume) === reference);
+}
+
+/** True for an image that was made neither with a VM nor for a tenant's vdc. */
+function isPublicImage({ vdc, vmId, lastVmId, inPlace, file }: Volume): boolean {
+  return vmId === null && lastVmId === undefined && !isGeneratedFileName(file) && (vdc === DEFAULT_VDC || inPlace === true);
+}

@@ -1,0 +1,305 @@
+/** Turns rows into messages. Only this file and its neighbours know the types of the protocol. */
+import { failoverBudgetMs } from "../../ha/failover-budget.ts";
+import { quiescedUntilMs, listDisplayAddresses } from "../../model/vm/guest-agent.ts";
+import { hasRole } from "../../model/access/rbac.ts";
+import type { JoinToken } from "../../model/cluster/cluster.ts";
+import { diffDefinitions } from "../../model/vm/validate.ts";
+import { redactContext } from "../../model/vm/cloud-init.ts";
+import { type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
+import { nodeUsage } from "../../model/placement/capacity.ts";
+import type { Usage } from "../../model/placement/capacity.ts";
+import { findStaleLock } from "../../model/storage/mount.ts";
+import { findLocalPool } from "../../model/placement/constraints.ts";
+import { listVmPolicies } from "../../model/placement/policy.ts";
+import type { Proof } from "../../model/ha/proof.ts";
+import { ignoredLimits, parseLimitKey } from "../../model/task/limit-settings.ts";
+import { defaultSettings, describeAllowedValues, SETTING_RULES } from "../../model/settings.ts";
+import type { SettingKey, Settings, VdcSettings } from "../../model/settings.ts";
+import { findClaim } from "../../model/ha/claim.ts";
+import type { View } from "../../model/view.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import type { HaDefinition, HistoryEntry, NicDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
+import type { Event } from "../../state/outcome.ts";
+import type { Identity } from "../auth/authenticate.ts";
+import type {
+  Event as EventMessage,
+  Failover as FailoverMessage,
+  Setting as SettingMessage,
+  Token as TokenMessage,
+} from "../../gen/roost/v1/cluster.ts";
+import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
+import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
+
+/** A node's name, or its id if it is no longer known. Empty for null. */
+export function nodeName(view: View, nodeId: string | null): string {
+  return nodeId === null ? "" : (view.nodes.get(nodeId)?.name ?? nodeId);
+}
+
+/** Replaces the ids of nodes in texts of rows: `by node:00000003-…` becomes `by node:n2`. */
+export function resolveNodeNames(view: View, text: string): string {
+  return text.replace(
+    /\b((?:node|leader)[: ])([0-9a-f]{8}-[0-9a-f-]{27})\b/g,
+    (_all, what: string, id: string) => what + nodeName(view, id),
+  );
+}
+
+export function toHistory(view: View, entries: readonly HistoryEntry[]): HistoryEntryMessage[] {
+  return entries.map(({ state, atMs, nodeId, generation, why }) => ({
+    state,
+    atMs,
+    node: nodeName(view, nodeId),
+    generation,
+    reason: resolveNodeNames(view, why),
+  }));
+}
+
+/** The name of the bridge of a virtual network is not shown, because it differs between clusters. */
+function toNic(nic: NicDefinition): NicDefinition {
+  return nic.network === undefined ? nic : { ...nic, bridge: "" };
+}
+
+/** What is left to the cluster's setting is not said. */
+function toHa({ onQuorumLoss, ...ha }: HaDefinition): HaMessage {
+  return { ...ha, onQuorumLoss: onQuorumLoss === "stop" ? "" : onQuorumLoss };
+}
+
+export function toDefinition(definition: VmDefinition, withSecrets: boolean): NonNullable<VmMessage["definition"]> {
+  const { context, ha, nics } = definition;
+  return {
+    ...definition,
+    ...(context === undefined || withSecrets ? {} : { context: redactContext(context) }),
+    ha: toHa(ha),
+    nics: nics.map(toNic),
+    noNics: nics.length === 0,
+  };
+}
+
+/** Without the devices that the VM is about to get or lose. */
+function listRestartPending(view: View, { id, definition, nextDefinition }: Vm): string[] {
+  if (nextDefinition === undefined) return [];
+  const isPlugging = (view.tasksByObject.get(id) ?? []).some((taskId) => view.tasks.get(taskId)?.action === "reconfigure");
+  return diffDefinitions(definition, nextDefinition).filter((field) => !isPlugging || (field !== "disks" && field !== "nics"));
+}
+
+function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnplugs = [] }: Vm): string[] {
+  return [
+    ...detachedDevices.map((device) => `${device} is detached: the guest released it. If this persists, run roost vm restart ${name}`),
+    ...pendingUnplugs.map(
+      (device) =>
+        `unplug of ${device} is pending: the guest can still release it at any time, and the request cannot be withdrawn. To clear it, run roost vm shutdown ${name}, then roost vm start ${name}`,
+    ),
+  ];
+}
+
+/** @param reader sees passwords and files of the guest only if he is an operator where the VM is (SEC-4) */
+export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
+  const { vdc = DEFAULT_VDC } = vm.definition;
+  const isOperator = reader.kind === "user" && hasRole(reader.grants, "operator", vdc);
+  return {
+    id: vm.id,
+    number: vm.number,
+    name: vm.definition.name,
+    state: vm.state,
+    stateSinceMs: vm.stateSinceMs,
+    reason: resolveNodeNames(view, vm.reason ?? ""),
+    definition: toDefinition(vm.definition, isOperator),
+    nextDefinition: vm.nextDefinition === undefined ? null : toDefinition(vm.nextDefinition, isOperator),
+    restartPendingFields: listRestartPending(view, vm),
+    nodeId: vm.claim?.nodeId ?? "",
+    node: nodeName(view, vm.claim?.nodeId ?? null),
+    generation: vm.generation,
+    haEnabled: vm.underHa,
+    machineType: vm.layout?.machineType ?? "",
+    warnings: [...deviceWarnings(vm), ...vm.warnings],
+    pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
+    desired: vm.desired.deleted ? "deleted" : vm.desired.power,
+    createdAtMs: vm.createdAtMs,
+    revision: vm.revision,
+    history: toHistory(view, vm.history),
+    failures: vm.failures,
+    homeNode: nodeName(view, vm.homeNodeId),
+    hold: vm.desired.hold,
+    requestedNode: nodeName(view, vm.desired.nodeId),
+    pinnedCpus: vm.claim?.cpus ?? [],
+    unpinnedReason: vm.claim?.unpinned ?? "",
+    policies: listVmPolicies(view, vm.id).map((policy) => policy.name),
+    tasks: [...(view.tasksByObject.get(vm.id) ?? [])],
+    addresses: listDisplayAddresses(vm.definition.nics, vm.guest),
+    hasGuestAgent: vm.guest?.addresses !== undefined,
+    quiescedBy: vm.guest?.quiesced?.owner ?? "",
+    quiescedUntilMs: quiescedUntilMs(vm.guest),
+  };
+}
+
+/**
+ * @param usage sums over the view
+ * @param leaderId as the answering node knows it
+ * @param whole includes the long lists
+ */
+export function toNode(view: View, node: Node, usage: Usage, leaderId: string | null, whole = false): NodeMessage {
+  const used = nodeUsage(usage, node.id);
+  const info = node.info;
+  const foreign = unmanagedUsage(info);
+  return {
+    id: node.id,
+    peerId: node.peerId,
+    name: node.name,
+    state: node.state,
+    stateSinceMs: node.stateSinceMs,
+    stateReason: resolveNodeNames(view, node.stateWhy),
+    unreachableSinceMs: node.state === "unreachable" ? (node.silence?.sinceMs ?? 0) : 0,
+    role: node.witness === true && node.role === "voter" ? "witness" : node.role,
+    witness: node.witness === true,
+    nonVoter: node.nonVoter === true,
+    ...(node.drain === undefined ? {} : { drain: toDrain(view, node.drain) }),
+    parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
+    removing: node.removing !== undefined && node.state !== "removed",
+    leader: node.id === leaderId,
+    zone: node.zone,
+    labels: node.labels,
+    apiAddress: node.apiAddress,
+    peerAddress: node.peerAddress,
+    joinedAtMs: node.joinedAtMs,
+    version: info?.version ?? "",
+    certificateExpiresAtMs: info?.certificateEndsMs ?? 0,
+    driver: info?.driver ?? "",
+    hypervisor: info?.hypervisor ?? "",
+    hardwareAccelerated: info?.hardwareAccelerated ?? false,
+    arch: info?.arch ?? "",
+    cpus: info?.cpus ?? 0,
+    cpuModel: info?.cpuModel ?? "",
+    memoryMib: info?.memoryMib ?? 0,
+    reserveMib: info?.reserveMib ?? 0,
+    memoryUsedMib: used.memoryMib + foreign.memoryMib,
+    cpusUsed: used.cpus + foreign.cpus,
+    foreign: (info?.foreign ?? []).map(({ isRunning, ...vm }) => ({ ...vm, running: isRunning })),
+    vms: used.vms,
+    guardian: info?.guardian ?? "",
+    pools: (info?.pools ?? []).map((pool) => ({
+      name: view.pools.get(pool.poolId)?.name ?? pool.poolId,
+      available: pool.available,
+      problem: pool.problem,
+      totalBytes: pool.totalBytes,
+      freeBytes: pool.freeBytes,
+    })),
+    bridges: info?.bridges ?? [],
+    partition: node.partition ?? "",
+    cpuTopology: info?.cpuTopology ?? null,
+    firmwares: whole ? (info?.firmwares ?? []) : [],
+    tpm: whole && info?.tpm === true,
+    cpuModels: whole ? (info?.cpuModels ?? []) : [],
+    cpuFeatures: whole ? (info?.cpuFeatures ?? []) : [],
+    values: info?.values ?? {},
+    probeProblems: info?.probeProblems ?? [],
+    // For a node that is not ready its state already says why.
+    problems: [...(info?.notReady === undefined || node.state === "not-ready" ? [] : [info.notReady.why]), ...(info?.problems ?? [])],
+    ...(info?.freeMemoryMib === undefined ? {} : { freeMemoryMib: info.freeMemoryMib }),
+    ...(info?.cpuUsedPercent === undefined ? {} : { cpuUsedPercent: info.cpuUsedPercent }),
+    pinnedCpus: countPinnedCpus(view, node.id),
+  };
+}
+
+function countPinnedCpus(view: View, nodeId: string): number {
+  let sum = 0;
+  for (const vmId of view.claimsByNode.get(nodeId) ?? [])
+    sum += findClaim(view.vms.get(vmId) ?? { claim: null }, nodeId)?.cpus?.length ?? 0;
+  return sum;
+}
+
+export function toToken(token: JoinToken): TokenMessage {
+  const { id, createdAtMs, expiresAtMs, usesLeft, createdBy, scope } = token;
+  return { id, createdAtMs, expiresAtMs, usesLeft, createdBy, zone: scope?.zone ?? "", voter: scope?.voter ?? "yes" };
+}
+
+export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<Record<string, VdcSettings>> = {}): SettingMessage {
+  const own = Object.entries(byVdc).flatMap(([vdc, values]) =>
+    Object.entries(values).flatMap(([name, value]) => (name === key ? [[vdc, value]] : [])),
+  );
+  const rule = SETTING_RULES[key];
+  return {
+    key,
+    value: String(settings[key]),
+    defaultValue: String(rule.initial),
+    expected: describeAllowedValues(key),
+    description: rule.about,
+    vdcs: Object.fromEntries(own),
+  };
+}
+
+/** The limit for one kind of driver. If it is reset, the general limit applies. Null: there is no such key. */
+export function toLimit(view: View, key: string): SettingMessage | null {
+  const known = parseLimitKey(key);
+  if (known === null) return null;
+  const settings = view.cluster?.settings ?? defaultSettings();
+  const platform = toSetting(known.base, settings);
+  const ignored = ignoredLimits(view.cluster, view.nodes.values()).find((one) => one.key === key)?.why ?? "";
+  return {
+    ...platform,
+    key,
+    value: String(view.cluster?.limits?.[key] ?? settings[known.base]),
+    defaultValue: platform.value ?? "",
+    description: `For ${known.kind}: ${platform.description ?? ""}`,
+    ignoredReason: ignored,
+  };
+}
+
+export function toEvent(view: View, event: Event): EventMessage {
+  return {
+    ...event,
+    actor: resolveNodeNames(view, event.actor),
+    message: resolveNodeNames(view, event.message),
+    objectId: event.objectId ?? "",
+  };
+}
+
+export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMessage | null {
+  const failover = vm.failover;
+  if (failover === null) return null;
+  // A node that has released the VM holds no locks of its disks.
+  const locked = failover.proof.kind === "release" ? null : findStaleLock(view, vm.definition, failover.fromNodeId);
+  // Infinity: the disks stay locked until the node is back. No time limit can include that.
+  const lockedMs = locked === null || locked.ms === Infinity ? 0 : locked.ms;
+  return {
+    vmId: vm.id,
+    vmName: vm.definition.name,
+    fromNode: nodeName(view, failover.fromNodeId),
+    toNode: nodeName(view, failover.toNodeId),
+    lastHeartbeatMs: failover.lastHeartbeatMs,
+    suspectMs: failover.suspectMs,
+    proofMs: failover.proofMs,
+    plannedMs: failover.plannedMs ?? 0,
+    startedMs: failover.startedMs ?? 0,
+    runningMs: failover.runningMs ?? 0,
+    proofKind: failover.proof.kind,
+    proof: describeProof(view, failover.proof),
+    budgetMs: failover.proof.kind === "operator" ? 0 : failoverBudgetMs(settings, failover.leaderChanged, lockedMs),
+  };
+}
+
+/** Describes a proof in words, with its numbers. */
+export function describeProof(view: View, proof: Proof): string {
+  const node = nodeName(view, proof.nodeId);
+  switch (proof.kind) {
+    case "release":
+      return `${node} confirmed that the VM is gone (generation ${proof.generation})`;
+    case "expiry":
+      return `${node} was not acknowledged for ${Math.round(proof.sinceAckMs)} ms > granted ${proof.grantedMs} + margin ${proof.marginMs} (term ${proof.term})`;
+    case "fence":
+      return proof.by === "power"
+        ? `${node} was off according to ${proof.device}, asked by ${nodeName(view, proof.observerId)} (attempt ${proof.attempt})`
+        : `${node} was cut off from its disks by ${proof.device}`;
+    case "operator":
+      return `${proof.user} says that ${node} is off`;
+  }
+}
+
+function toDrain(view: View, { beganMs, blocked, ...drain }: NonNullable<Node["drain"]>): NonNullable<NodeMessage["drain"]> {
+  return { ...drain, startedAtMs: beganMs, blocked: blocked.map((block) => toDrainBlock(view, block)) };
+}
+
+function toDrainBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; permanent: boolean } {
+  const vm = view.vms.get(vmId);
+  // The leader's report may be older than a shutdown of the VM.
+  const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && findLocalPool(view, vm.definition) !== null;
+  return { vm: name, reasons, permanent: stays };
+}

@@ -1,0 +1,28 @@
+/** Puts the HA verdict into responses about VMs. */
+import { formatList } from "../../base/text/format-list.ts";
+import type { Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import type { View } from "../../model/view.ts";
+import { createHaEvaluator, findHaRegressions } from "../../placing/ha-verdict.ts";
+import type { CallContext } from "../context.ts";
+import { runPacedOnce } from "../time-slicing.ts";
+import { visibleVdcs } from "../auth/vdc-scope.ts";
+
+export function addHaVerdicts(context: CallContext, view: View, messages: readonly VmMessage[]): Promise<VmMessage[]> {
+  return runPacedOnce(context, () => {
+    const judge = createHaEvaluator(view);
+    return messages.map((message) => {
+      const vm = view.vms.get(message.id ?? "");
+      return vm === undefined ? message : { ...message, ha: judge(vm) };
+    });
+  });
+}
+
+/** Returns a warning for each reason why a change would cost VMs their HA protection. It names only VMs that the caller may see. */
+export function describeHaRegressions({ identity }: CallContext, before: View, after: View): string[] {
+  const vdcs = visibleVdcs(identity);
+  const losses = findHaRegressions(before, after).filter(({ vm }) => vdcs?.has(getVdcName(vm.definition)) ?? true);
+  return [...Map.groupBy(losses, ({ reason }) => reason)].map(
+    ([reason, group]) => `${formatList(group.map(({ vm }) => vm.definition.name))}: no longer HA-protected after this change: ${reason}`,
+  );
+}

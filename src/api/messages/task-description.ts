@@ -1,0 +1,334 @@
+/**
+ * Describes a task's row for people: what happened, what it waits for, what to do (docs/tasks.md). Pure: a view and the time go in, texts come out.
+ */
+import { parseImageName } from "../../model/storage/image-catalog.ts";
+import { sanitize } from "../../base/text/sanitize.ts";
+import { formatDuration } from "../../base/units.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
+import { FINISHED_STATES } from "../../model/task/task.ts";
+import type { Job, JobName, Task, TaskAction } from "../../model/task/task.ts";
+import { JOBS, STEPS } from "../../model/task/definitions.ts";
+import { isStartTask, canStartJob, canUndoJob, findMigrationJob } from "../../model/task/flow.ts";
+import { getJobTarget } from "../../model/task/target.ts";
+import { findBlockingTask } from "../../model/task/conflicts.ts";
+import { VM_JOBS } from "../../model/task/worker-jobs.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import { listSlotPools } from "../../tasks/queue-view.ts";
+import type { PoolView } from "../../tasks/queue-view.ts";
+import { nodeName, resolveNodeNames } from "./convert.ts";
+
+export interface Wait {
+  /** Path of the job; empty: the task as a whole. */
+  path: string;
+  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker";
+  text: string;
+  /** 0: not known. */
+  untilMs: number;
+  pool: string;
+  place: number;
+}
+
+export interface TaskDescription {
+  waits: Wait[];
+  summary: string;
+  advice: string[];
+  followedBy: string;
+}
+
+/** A node that does not answer, so that its work is not known. */
+const UNREACHABLE_STATES: ReadonlySet<Node["state"]> = new Set<Node["state"]>(["unreachable", "fenced", "removed"]);
+
+const ACTION_VERBS: Partial<Record<TaskAction, string>> = {
+  deploy: "start",
+  recover: "start",
+  "import-volume": "import",
+  "delete-volume": "delete",
+};
+
+export function describeTask(view: View, task: Task, nowMs: number): TaskDescription {
+  const waits = FINISHED_STATES.has(task.state) ? [] : listTaskWaits(view, task, nowMs);
+  const followedBy = FINISHED_STATES.has(task.state) ? (findSuccessor(view, task)?.id ?? "") : "";
+  return { waits, summary: summarize(view, task, waits, nowMs), advice: listAdvice(view, task, waits, followedBy), followedBy };
+}
+
+/** What is so when a job is undone. */
+const UNDO_LABELS: Partial<Record<JobName, string>> = {
+  place: "its claim is released",
+  configure: "the disks that it made are deleted",
+  "power-on": "nothing of its domain is left",
+  "copy-image": "the copy is deleted",
+  "copy-disks": "the VM has its old disks",
+  pause: "it runs again",
+  unpause: "it is paused again",
+};
+
+/** The node to which a job would be sent that never was. */
+function targetNodeId(view: View, task: Task, job: Job): string | null {
+  return getJobTarget(findTaskVm(view, task), task, job)?.nodeId ?? null;
+}
+
+function findTaskVm(view: View, task: Task): Vm | undefined {
+  return task.object.kind === "vm" ? view.vms.get(task.object.id) : undefined;
+}
+
+/** The next start of the VM, if this one failed, or if this task was the first half of a restart. */
+function findSuccessor(view: View, task: Task): Task | undefined {
+  const goesOn = task.restarts === true ? task.state === "done" : isStartTask(task) && task.state !== "done";
+  if (!goesOn) return undefined;
+  for (const id of view.tasksByObject.get(task.object.id) ?? []) {
+    const next = view.tasks.get(id);
+    if (next !== undefined && next.number > task.number && isStartTask(next)) return next;
+  }
+  return undefined;
+}
+
+function listTaskWaits(view: View, task: Task, nowMs: number): Wait[] {
+  const before = findBlockingTask(view, task);
+  if (before !== undefined) {
+    const whose = before.object.id === task.object.id ? `the same ${task.object.kind}` : `${before.object.kind} ${before.object.name}`;
+    const text = `${before.id} (${before.action} of ${whose}, ${before.state}) comes first`;
+    return [{ path: "", kind: "turn", text, untilMs: 0, pool: "", place: 0 }];
+  }
+  return task.jobs.flatMap((job) => listJobWaits(view, task, job, nowMs));
+}
+
+function listJobWaits(view: View, task: Task, job: Job, nowMs: number): Wait[] {
+  const wait = (kind: Wait["kind"], text: string, more: Partial<Wait> = {}): Wait[] => [
+    { path: job.path, kind, text, untilMs: 0, pool: "", place: 0, ...more },
+  ];
+  const node = job.nodeId === null ? undefined : view.nodes.get(job.nodeId);
+  const silent = node !== undefined && UNREACHABLE_STATES.has(node.state);
+  switch (job.state) {
+    case "waiting": {
+      if (!canStartJob(task, job)) return [];
+      if (job.name === "place") return placementWaits(findTaskVm(view, task), view, wait, nowMs);
+      if (job.retryAtMs > nowMs)
+        return wait("back-off", `it is tried again${job.error === null ? "" : ` after: ${job.error.message}`}`, { untilMs: job.retryAtMs });
+      return (
+        unreachableTargetWaits(view, task, job, wait, nowMs) ??
+        slotWaits(view, task, job, wait, nowMs) ??
+        wait("worker", "it is about to be sent")
+      );
+    }
+    case "undo-waiting":
+      if (!canUndoJob(task, job)) return [];
+      if (job.retryAtMs > nowMs)
+        return wait("back-off", `its undo failed and is repeated${job.error === null ? "" : `: ${job.error.message}`}`, {
+          untilMs: job.retryAtMs,
+        });
+      if (silent) return unreachableWaits(node, job, wait, nowMs);
+      return slotWaits(view, task, job, wait, nowMs) ?? wait("worker", "its undo is about to be sent");
+    case "sent":
+    case "undo-sent": {
+      if (silent) return unreachableWaits(node, job, wait, nowMs);
+      const limit = JOBS[job.name].limit;
+      const untilMs = limit === null || job.sentAtMs === null ? 0 : job.sentAtMs + Number(getSettings(view)[limit]);
+      if (job.name === "wait-for-power-off") return wait("guest", "the guest was asked to power off and is given time", { untilMs });
+      const forMs = job.sentAtMs === null ? 0 : Math.max(0, nowMs - job.sentAtMs);
+      return wait(
+        "worker",
+        `${nodeName(view, job.nodeId)} works on ${job.state === "sent" ? "it" : "its undo"} since ${formatDuration(forMs)}`,
+      );
+    }
+    default:
+      return [];
+  }
+}
+
+type WaitFactory = (kind: Wait["kind"], text: string, more?: Partial<Wait>) => Wait[];
+
+function placementWaits(vm: Vm | undefined, view: View, wait: WaitFactory, nowMs: number): Wait[] {
+  if (vm === undefined) return [];
+  if (vm.desired.hold) return wait("scheduler", "it is held: the scheduler does not place it");
+  if (vm.retryAtMs > nowMs)
+    return wait("back-off", `it is placed again${vm.reason === null ? "" : ` after: ${vm.reason}`}`, { untilMs: vm.retryAtMs });
+  if (vm.state === "pending" && vm.desired.nodeId === null && getSettings(view)["scheduler.enabled"] === "off")
+    return wait("scheduler", "the scheduler is switched off (scheduler.enabled)");
+  if (vm.pendingReasons.length === 0) return wait("scheduler", "the scheduler will choose a node in a moment");
+  const reasons = vm.pendingReasons.map(({ nodes, code, detail }) => `${nodes} ${nodes === 1 ? "node" : "nodes"}: ${code} (${detail})`);
+  return wait("scheduler", `no node takes it: ${reasons.join("; ")}`);
+}
+
+function slotWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: number): Wait[] | null {
+  if (JOBS[job.name].takes === "none") return null;
+  const same = (one: { taskId: string; path: string }): boolean => one.taskId === task.id && one.path === job.path;
+  for (const pool of getPoolViews(view, nowMs)) {
+    const at = pool.waiting.findIndex(same);
+    if (at < 0) continue;
+    // While a slot is free, the first job waits for no other.
+    if (at === 0 && pool.holders.length < pool.limit) return null;
+    const share = pool.vdc === "" ? "" : `, vdc ${pool.vdc}`;
+    const text = `place ${at + 1} of ${pool.waiting.length} for a slot of ${pool.connection}${share}: ${pool.holders.length} of ${pool.limit} taken`;
+    return wait("slot", text, { pool: pool.key, place: at + 1 });
+  }
+  return null;
+}
+
+/** A job that is not sent because its node does not answer. */
+function unreachableTargetWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: number): Wait[] | null {
+  const target = getJobTarget(findTaskVm(view, task), task, job);
+  const node = target === null ? undefined : view.nodes.get(target.nodeId);
+  if (node === undefined || isResponsive(node)) return null;
+  return wait(
+    "node",
+    `${node.name} is ${node.state} since ${formatDuration(Math.max(0, nowMs - node.stateSinceMs))}: it is sent when ${node.name} answers`,
+  );
+}
+
+/** Computed once for a view, because many tasks are described together. */
+let cachedPools: { view: View; index: number; atMs: number; pools: PoolView[] } | null = null;
+
+function getPoolViews(view: View, atMs: number): PoolView[] {
+  if (cachedPools?.view !== view || cachedPools.index !== view.index || cachedPools.atMs !== atMs)
+    cachedPools = { view, index: view.index, atMs, pools: listSlotPools(view, atMs) };
+  return cachedPools.pools;
+}
+
+function unreachableWaits(node: Node, job: Job, wait: WaitFactory, nowMs: number): Wait[] {
+  const since = formatDuration(Math.max(0, nowMs - node.stateSinceMs));
+  const what = job.state === "undo-waiting" ? "its undo can run there only" : "it is not known what the node did";
+  return wait("node", `${node.name} is ${node.state} since ${since}: ${what}`);
+}
+
+/** `configure on n2`. */
+function jobLabel(view: View, job: Job): string {
+  return `${job.name}${job.nodeId === null ? "" : ` on ${nodeName(view, job.nodeId)}`}`;
+}
+
+function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number): string {
+  const culprit = task.jobs.find((job) => job.error !== null && !isUndoing(job)) ?? task.jobs.find((job) => job.error !== null);
+  const failure = task.error === null ? "" : `${culprit === undefined ? "it" : jobLabel(view, culprit)} failed: ${task.error.message}`;
+  const undone = task.jobs.filter((job) => job.state === "undone");
+  const undoText = undone.toReversed().map((job) => `${job.name} (${UNDO_LABELS[job.name] ?? JOBS[job.name].undo ?? ""})`);
+  const left = task.jobs.filter((job) => job.state === "undo-waiting" || job.state === "undo-sent");
+  const lines: string[] = [];
+  switch (task.state) {
+    case "done":
+      return "";
+    case "waiting":
+    case "running": {
+      const sent = task.jobs.filter((job) => job.state === "sent");
+      if (task.cancel !== null) lines.push(`It is to end: ${resolveNodeNames(view, task.cancel.by)} asked for it.`);
+      if (failure !== "") lines.push(`${capitalize(failure)}; it is repeated until it succeeds, because it cannot be undone.`);
+      for (const job of sent)
+        lines.push(`${capitalize(jobLabel(view, job))} runs since ${formatDuration(Math.max(0, nowMs - (job.sentAtMs ?? nowMs)))}.`);
+      if (sent.length === 0 && waits[0] !== undefined) lines.push(`It waits: ${waits[0].text}.`);
+      return lines.map(sanitize).join("\n");
+    }
+    case "rolling-back": {
+      lines.push(
+        task.cancel !== null
+          ? `Cancelled by ${resolveNodeNames(view, task.cancel.by)}.`
+          : `${capitalize(failure === "" ? "a job failed" : failure)}.`,
+      );
+      if (undone.length > 0) lines.push(`Undone: ${undoText.join(", ")}.`);
+      if (left.length > 0)
+        lines.push(
+          `Still to undo: ${left
+            .toReversed()
+            .map((job) => `${jobLabel(view, job)} (${JOBS[job.name].undo ?? ""})`)
+            .join(", ")}.`,
+        );
+      return lines.map(sanitize).join("\n");
+    }
+    case "failed":
+    case "cancelled": {
+      lines.push(
+        task.state === "cancelled"
+          ? `Cancelled by ${resolveNodeNames(view, task.cancel?.by ?? task.actor)}.`
+          : `${capitalize(failure === "" ? "it failed" : failure)}.`,
+      );
+      lines.push(undone.length > 0 ? `Undone: ${undoText.join(", ")}.` : describeLeftovers(view, task));
+      return lines.map(sanitize).join("\n");
+    }
+    case "unknown":
+      lines.push(
+        `${capitalize(culprit === undefined ? "its job" : jobLabel(view, culprit))} had begun when its worker ended: it is not known whether it happened, and it is never repeated automatically.`,
+      );
+      return lines.map(sanitize).join("\n");
+  }
+}
+
+/** What is left of what has no undo. */
+function describeLeftovers(view: View, task: Task): string {
+  if (task.action === "move-disks") return "The VM has its old disks. Copies that were made are deleted by tasks of their own.";
+  const job = findMigrationJob(task);
+  if (job === undefined) return "There was nothing to undo.";
+  const to = nodeName(view, task.targetNodeId);
+  if (job.steps.some(({ name }) => name === STEPS.handedOver)) return `It had been handed over to ${to} before.`;
+  return `It stayed with ${nodeName(view, job.nodeId)}; what had arrived on ${to} is destroyed there.`;
+}
+
+function isUndoing(job: Job): boolean {
+  return job.state === "undo-waiting" || job.state === "undo-sent";
+}
+
+function capitalize(text: string): string {
+  return text.slice(0, 1).toUpperCase() + text.slice(1);
+}
+
+/** What somebody types, or waits for, to have the same done again. */
+export function retryCommand({ action, targetPool = "", object: { kind, name } }: Task): string {
+  if (action === "copy-image") return "wait a minute; a node that still needs the image then gets it by itself";
+  if (action === "move-disks") return formatDiskMoveCommand(name, targetPool, false);
+  if (action === "reconfigure") return `roost vm restart ${name}`;
+  if (action === "update-devices" || action === "backup") return "repeat the request";
+  if (Object.hasOwn(VM_JOBS, action)) return `roost task start ${action} ${name}`;
+  const verb = ACTION_VERBS[action] ?? action;
+  const image = kind === "volume" ? parseImageName(name) : null;
+  const words = image === null ? `roost ${kind} ${verb} ${name}` : `roost image ${verb} ${image}`;
+  return action === "import-volume" ? `${words} ${image === null ? "FILE" : "SOURCE"}` : words;
+}
+
+function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: string): string[] {
+  const advice: string[] = [];
+  const add = (line: string): void => {
+    if (line !== "" && !advice.includes(line)) advice.push(line);
+  };
+  const { name } = task.object;
+  const again = retryCommand(task);
+  for (const error of [task.error, ...task.jobs.map((job) => job.error)]) {
+    if (error === null || task.state === "done") continue;
+    add(error.hint);
+    if (error.code === "disk-held") add("it continues as soon as the disk is free; the message names the node that holds it");
+    if (error.code === "timeout") {
+      const limit = task.jobs.map((job) => JOBS[job.name].limit).find((key) => key !== null && error.message.includes(key));
+      if (limit !== null && limit !== undefined)
+        add(`if it only needs more time: roost settings set ${limit} DURATION (now ${getSettings(view)[limit]}ms)`);
+    }
+  }
+  for (const wait of waits) {
+    const job = task.jobs.find(({ path }) => path === wait.path);
+    const node = job === undefined ? "" : nodeName(view, job.nodeId ?? targetNodeId(view, task, job));
+    if (wait.kind === "node") add(`start ${node} again; or, if you have made sure that it is off: roost node fence ${node} --confirmed`);
+    if (wait.kind === "node" && task.action === "move-disks")
+      add(`roost task cancel ${task.id} ends it now, and ${name} keeps its old disks`);
+    if (wait.kind === "slot")
+      add(`roost limits explain ${task.id} shows the jobs before it; the setting openSession says how many slots there are`);
+    if (wait.kind === "scheduler") add(`roost explain ${name} --why-not all says what you would have to change`);
+    if (wait.kind === "turn") add(`roost task cancel ${wait.text.split(" ")[0] ?? ""} if it shall not wait for this task`);
+    if (wait.kind === "back-off" && job !== undefined && isUndoing(job))
+      add(`remove the cause on ${node} that the message names; the undo then continues by itself, and other tasks of ${name} wait for it`);
+    if (wait.kind === "guest") add(`roost vm force-shutdown ${name} ends it at once`);
+  }
+  switch (task.state) {
+    case "failed":
+      add(
+        followedBy === ""
+          ? `when you have removed the cause: ${again}`
+          : `the next attempt is task ${followedBy}; roost task cancel ${followedBy} stops it`,
+      );
+      break;
+    case "unknown":
+      add(`look at the guest (roost vm show ${name}); if it is still necessary: ${again}`);
+      break;
+    case "cancelled":
+      if (followedBy === "") add(`to do it after all: ${again}`);
+      break;
+    default:
+  }
+  return advice;
+}

@@ -1,0 +1,70 @@
+/** Rows of tasks as messages. */
+import { getSettings } from "../../model/placement/constraints.ts";
+import type { Job, Task, TaskError } from "../../model/task/task.ts";
+import { JOBS } from "../../model/task/definitions.ts";
+import type { View } from "../../model/view.ts";
+import type { JobProgress, Job as JobMessage, Task as TaskMessage } from "../../gen/roost/v1/task.ts";
+import { nodeName, resolveNodeNames } from "./convert.ts";
+import { describeTask } from "./task-description.ts";
+
+export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
+  const { waits, summary, advice, followedBy } = describeTask(view, task, nowMs);
+  return {
+    id: task.id,
+    number: task.number,
+    action: task.action,
+    objectKind: task.object.kind,
+    objectId: task.object.id,
+    objectName: task.object.name,
+    vdc: task.vdc,
+    state: task.state,
+    actor: resolveNodeNames(view, task.actor),
+    cause: task.cause,
+    createdAtMs: task.createdAtMs,
+    startedAtMs: task.startedAtMs ?? 0,
+    endedAtMs: task.endedAtMs ?? 0,
+    targetNode: nodeName(view, task.targetNodeId),
+    jobs: task.jobs.map((job) => toJob(view, job)),
+    cancelledBy: task.cancel === null ? "" : resolveNodeNames(view, task.cancel.by),
+    cancelledAtMs: task.cancel?.atMs ?? 0,
+    error: toError(task.error),
+    waits: waits.map(({ place, ...wait }) => ({ ...wait, queuePosition: place })),
+    summary,
+    advice,
+    followedBy,
+    uses: (task.uses ?? []).map((use) => ({ ...use })),
+  };
+}
+
+function toJob(view: View, job: Job): JobMessage {
+  const rule = JOBS[job.name];
+  return {
+    path: job.path,
+    name: job.name,
+    state: job.state,
+    attempt: job.attempt,
+    node: nodeName(view, job.nodeId),
+    nodeId: job.nodeId ?? "",
+    generation: job.generation,
+    slot: job.slot ?? "",
+    sentAtMs: job.sentAtMs ?? 0,
+    endedAtMs: job.endedAtMs ?? 0,
+    error: toError(job.error),
+    retryAtMs: job.retryAtMs,
+    steps: job.steps.map((step) => ({ ...step })),
+    progress: job.progress === null ? null : toProgress(job.progress),
+    paramsJson: job.params === undefined ? "" : JSON.stringify(job.params),
+    resultJson: job.result === undefined ? "" : JSON.stringify(job.result),
+    undo: rule.undo ?? "",
+    limitSetting: rule.limit ?? "",
+    limitMs: rule.limit === null ? 0 : Number(getSettings(view)[rule.limit]),
+  };
+}
+
+function toError(error: TaskError | null): TaskError | null {
+  return error === null ? null : { ...error };
+}
+
+function toProgress({ what, done, total, unit }: NonNullable<Task["jobs"][number]["progress"]>): JobProgress {
+  return { description: what, done, total: total ?? 0, unit };
+}

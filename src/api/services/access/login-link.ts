@@ -1,0 +1,73 @@
+/**
+ * Links that log a browser in (WEB-2). Somebody who can call the API from his terminal gets one, and needs no password in the browser. Only the node
+ * that made a link knows it. So a link needs no quorum, and nobody can use it twice.
+ */
+import { denied, invalid } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { findUserByName, isActive, rootUserName } from "../../../model/access/user.ts";
+import type { View } from "../../../model/view.ts";
+import { isShortLived, requireUserCaller } from "../../auth/user-admin.ts";
+import { RECENT_LOGIN_MS } from "../../auth/authenticate.ts";
+import { type CallContext, readState } from "../../context.ts";
+import { type Session, sessionTtlMs } from "../../auth/session.ts";
+import { newSession, requireVoter } from "./login.ts";
+import { joinHostPort, splitListen, webPort } from "../../../base/host-port.ts";
+
+const LINK_TTL_MS = 60_000;
+const CODE_BYTES = 32;
+/** Limit for what callers can make this process remember. */
+const MAX_LINKS = 1_000;
+
+interface Link {
+  name: string;
+  of: Session["of"];
+  /** Of the link, and of the session that it begins; wall clock, ms. */
+  endsMs: number;
+  sessionEndsMs: number;
+  /** Of the state when the link was made. A revocation after it ends the session. */
+  revision: number;
+}
+
+/** By code, the oldest first. */
+const links = new Map<string, Link>();
+
+/** Whose session it will be. */
+function sessionOwner(view: View, name: string): Session["of"] {
+  const user = findUserByName(view, name);
+  if (user !== undefined && isActive(user)) return { userId: user.id, byLink: true };
+  const node = [...view.nodes.values()].find((one) => rootUserName(one.name) === name);
+  // He has called with a certificate, and without a user: the cluster has none yet.
+  return node === undefined ? { name } : { rootOf: node.id };
+}
+
+export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, "CreateLoginLink" | "UseLoginLink"> = {
+  async CreateLoginLink(_request, context) {
+    const { view } = await readState(context, "CONSISTENCY_STALE");
+    requireVoter(context, view);
+    const { name, endsMs: shownEndsMs } = requireUserCaller(context);
+    const endsMs = context.nowMs() + LINK_TTL_MS;
+    const of = sessionOwner(view, name);
+    // A session that is cut short counts as an old one, which gives no lasting access either.
+    const lastsMs = sessionTtlMs(of) - (isShortLived(context) ? 2 * RECENT_LOGIN_MS : 0);
+    // Also for those who have logged in with their password: otherwise an old session could make itself a new one.
+    const sessionEndsMs = Math.min(context.nowMs() + lastsMs, shownEndsMs);
+    const link = { name, of, endsMs, sessionEndsMs, revision: view.index };
+    const code = Buffer.from(context.newSecret(CODE_BYTES)).toString("base64url");
+    links.set(code, link);
+    const [oldest] = links.keys();
+    if (links.size > MAX_LINKS && oldest !== undefined) links.delete(oldest);
+    const { host, port } = splitListen(view.nodes.get(context.nodeId)?.apiAddress ?? "");
+    return { url: `https://${joinHostPort(host, webPort(port))}/login/${code}`, expiresAtMs: endsMs };
+  },
+
+  async UseLoginLink({ code }, context) {
+    if (code === "") throw invalid("code", "expected the code of a link");
+    const { view } = await readState(context, "CONSISTENCY_STALE");
+    requireVoter(context, view);
+    const link = links.get(code);
+    links.delete(code);
+    if (link === undefined || link.endsMs <= context.nowMs())
+      throw denied("this link was used already, or is older than a minute", "roost ui makes another");
+    return newSession(context, view, { ...link, endsMs: link.sessionEndsMs });
+  },
+};

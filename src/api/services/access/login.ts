@@ -1,0 +1,127 @@
+/** Login with a password (USR-2), for the command line and the web page. */
+import { denied, invalid, precondition, RoostError } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { addressNetwork } from "../../../base/rpc/connection-limits.ts";
+import { sealSecret } from "../../../cluster/secrets/vault.ts";
+import { hasRole } from "../../../model/access/rbac.ts";
+import { type User, findUserByName } from "../../../model/access/user.ts";
+import { passwordSecretPath } from "../../../model/cluster/keyring.ts";
+import type { View } from "../../../model/view.ts";
+import { requireUserCaller, findUser, requireSelfOrAdmin, requireLongLived } from "../../auth/user-admin.ts";
+import { requireStrongAuth } from "../../auth/authorize.ts";
+import { auditLogin } from "../../auth/audit-notes.ts";
+import { type CallContext, propose, readState } from "../../context.ts";
+import { LoginThrottle } from "../../auth/login-throttle.ts";
+import { hashPassword, enqueueHashing, verifyPassword } from "../../auth/password.ts";
+import { type Session, sessionKey, sessionTtlMs, encodeSession } from "../../auth/session.ts";
+
+const MIN_PASSWORD_LENGTH = 10;
+const MAX_PASSWORD_LENGTH = 256;
+
+const throttle = new LoginThrottle();
+
+export function requireVoter(context: CallContext, view: View): void {
+  if (view.nodes.get(context.nodeId)?.role === "voter") return;
+  throw new RoostError({ kind: "precondition", reason: "this node does not vote, and lets nobody log in", elsewhere: true });
+}
+
+function getPasswordHash(context: CallContext, view: View, user: User | undefined): string | undefined {
+  const text = user?.passwordHash;
+  return user === undefined || text === undefined ? undefined : context.vault.open(view, { place: passwordSecretPath(user.id), text });
+}
+
+/** True if it is the password of that user. Throws `exhausted` after too many guesses. */
+async function checkPassword(context: CallContext, view: View, { name, password }: { name: string; password: string }): Promise<boolean> {
+  // Such guesses would cost no hash, and many of them would push the counts of real ones out.
+  if (password.length > MAX_PASSWORD_LENGTH || name.length > MAX_PASSWORD_LENGTH) return false;
+  const attempt = { name, network: addressNetwork(context.from) };
+  const known = getPasswordHash(context, view, findUserByName(view, name));
+  // In its turn, so that guesses which come together are counted one after the other.
+  return await enqueueHashing(async () => {
+    throttle.check(attempt, context.nowMs());
+    const isRight = await verifyPassword(password, known);
+    throttle.record(attempt, isRight, context.nowMs());
+    return isRight;
+  });
+}
+
+/** @param who his name is for the logs */
+export function newSession(
+  context: CallContext,
+  view: View,
+  {
+    name,
+    of,
+    endsMs = context.nowMs() + sessionTtlMs(of),
+    revision = view.index,
+  }: { name: string; of: Session["of"]; endsMs?: number; revision?: number },
+): { session: string; expiresAtMs: number } {
+  auditLogin(context, name);
+  context.log.info("login", { user: name, from: context.from });
+  return { session: encodeSession({ of, revision, endsMs }, sessionKey(context.vault, view)), expiresAtMs: endsMs };
+}
+
+export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
+  async Login({ user: name, password }, context) {
+    if (name === "" || password === "") throw invalid("password", "expected a name and a password");
+    // Also without a quorum, when people want to look at what is left.
+    const { view } = await readState(context, "CONSISTENCY_STALE");
+    requireVoter(context, view);
+    const user = findUserByName(view, name);
+    if (!(await checkPassword(context, view, { name, password })) || user === undefined) {
+      context.log.warn("wrong name or password", { from: context.from });
+      throw denied("wrong name or password");
+    }
+    return newSession(context, view, { name, of: { userId: user.id } });
+  },
+
+  async EndSession(_request, context) {
+    const { sessionId: id, endsMs } = requireUserCaller(context);
+    if (id === undefined)
+      throw precondition(
+        "this call was made with a certificate or an API token, so there is no session to end",
+        "to revoke a token, run `roost user token revoke NAME`",
+      );
+    await propose(context, { type: "session.end", id, endsMs }, "");
+    return {};
+  },
+
+  async EndSessions(_request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const { id: userId } = findUser(view, "", requireUserCaller(context));
+    await propose(context, { type: "user.end-sessions", userId }, "");
+    return {};
+  },
+
+  async SetPassword({ user: text, password, oldPassword }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const caller = requireUserCaller(context);
+    const user = findUser(view, text, caller);
+    requireSelfOrAdmin(context, view, user, `setting the password of ${user.name}`);
+    if (password !== "" && (password.length < MIN_PASSWORD_LENGTH || password.length > MAX_PASSWORD_LENGTH))
+      throw invalid("password", `expected ${MIN_PASSWORD_LENGTH} to ${MAX_PASSWORD_LENGTH} characters`);
+    if (user.name !== caller.name || user.passwordHash === undefined)
+      requireStrongAuth(caller, `setting the password of ${user.name}`, "recent");
+    // Somebody who finds an unlocked screen must not be able to take over the account.
+    if (
+      user.name === caller.name &&
+      user.passwordHash !== undefined &&
+      !(await checkPassword(context, view, { name: user.name, password: oldPassword }))
+    )
+      throw denied("the old password is wrong", "an admin, or root on a node, can set another");
+    if (user.subject !== undefined) throw precondition(`user ${user.name} logs in at the identity provider, and has no password here`);
+    if (password !== "" && (user.name !== caller.name || user.passwordHash === undefined)) {
+      requireLongLived(context, "a password");
+      // Otherwise everybody could outlast the certificate that he was given.
+      if (user.name === caller.name && !hasRole(caller.grants, "admin", null))
+        throw denied(
+          `the first password of ${user.name} is set by an admin, because a password has no end`,
+          `an admin types: roost user password ${user.name}; then you can change it`,
+        );
+    }
+    const seal = (text: string): string => sealSecret(view.cluster, { place: passwordSecretPath(user.id), text });
+    const hash = password === "" ? null : seal(await enqueueHashing(() => hashPassword(password)));
+    await propose(context, { type: "user.set-password", userId: user.id, hash }, "");
+    return {};
+  },
+};

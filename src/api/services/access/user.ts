@@ -1,0 +1,279 @@
+/** Users, their roles and their tokens (USR-1). Nobody can give more rights than he has, or for a longer time. */
+import { invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { didYouMean } from "../../../base/text/suggest.ts";
+import { formatDuration } from "../../../base/units.ts";
+import type { Grants as GrantsMessage, Grants__Output, User as UserMessage } from "../../../gen/roost/v1/user.ts";
+import { isValidName, NAME_RULE } from "../../../model/vm/validate.ts";
+import {
+  applyGrantChanges,
+  findExceededScope,
+  type GrantChanges,
+  type Grants,
+  formatGrants,
+  ROLES,
+  listAffectedScopes,
+  formatScope,
+  listVdcsWithRole,
+} from "../../../model/access/rbac.ts";
+import { isActive, isRoot, isUserName, tokenGrants, USER_LIMITS, USER_NAME_RULE, type User } from "../../../model/access/user.ts";
+import type { View } from "../../../model/view.ts";
+import { canAdminister, requireUserCaller, computeExpiryMs, findUser, requireSelfOrAdmin } from "../../auth/user-admin.ts";
+import { requireRole } from "../../auth/authorize.ts";
+import { findCachedResult, type CallContext, propose, readState } from "../../context.ts";
+import { listEndpoints } from "../../lookup.ts";
+import { actorName, hasUsers, hashTokenSecret, formatApiToken, type UserIdentity } from "../../auth/authenticate.ts";
+import { METHODS } from "../../methods.ts";
+import { loginLinkMethods } from "./login-link.ts";
+import { loginMethods } from "./login.ts";
+import { providerMethods } from "./identity-provider.ts";
+import { normalizeSerial } from "../../../base/rpc/peer-certificate.ts";
+
+const DAY_MS = 86_400_000;
+const DEFAULT_TOKEN_MS = 90 * DAY_MS;
+const MAX_TOKEN_MS = 366 * DAY_MS;
+const MIN_TOKEN_MS = 60_000;
+
+/** The methods that change something. A token can be limited to some of them. */
+const MUTATING_METHODS = Object.values(METHODS).flatMap((methods) =>
+  Object.entries(methods).flatMap(([name, { right }]) => (right === "operator" || right === "admin" ? [name] : [])),
+);
+
+function parseGrants(given: Grants__Output | null, withNone: boolean): GrantChanges {
+  const violations: Violation[] = [];
+  const roles: readonly string[] = withNone ? [...ROLES, "none"] : ROLES;
+  const check = (field: string, role: string): void => {
+    if (!roles.includes(role))
+      violations.push({ field, message: `expected one of ${roles.join(", ")}, not ${JSON.stringify(role)}${didYouMean(role, roles)}` });
+  };
+  const { role = "", vdcs = {} } = given ?? {};
+  if (role !== "") check("grants.role", role);
+  for (const [vdc, its] of Object.entries(vdcs)) {
+    if (!isValidName(vdc))
+      violations.push({ field: "grants.vdcs", message: `expected ${NAME_RULE} as a vdc's name, not ${JSON.stringify(vdc)}` });
+    check(`grants.vdcs[${vdc}]`, its);
+  }
+  if (Object.keys(vdcs).length > USER_LIMITS.vdcs)
+    violations.push({ field: "grants.vdcs", message: `expected at most ${USER_LIMITS.vdcs}` });
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  return { ...(role === "" ? {} : { role }), ...(Object.keys(vdcs).length === 0 ? {} : { vdcs }) } as GrantChanges;
+}
+
+function requireCanGrant(context: CallContext, view: View, changes: GrantChanges, name: string): void {
+  for (const scope of listAffectedScopes(changes))
+    requireRole(context.identity, view, { right: "admin", scope, what: `changing the role of ${name} in ${formatScope(scope)}` });
+}
+
+/** When the first user is made, roles begin to count, also for the caller who makes him. */
+function requireNoLockout(caller: UserIdentity, view: View, name: string): void {
+  if (hasUsers(view) || isRoot(caller.name) || name === caller.name) return;
+  throw precondition(
+    `with the first user only users get in, and you are ${caller.name}, who is none yet`,
+    `make yourself first: roost user create ${caller.name} --role admin`,
+  );
+}
+
+function parseDescription(text: string): string {
+  if (text.length > USER_LIMITS.descriptionLength)
+    throw invalid("description", `expected at most ${USER_LIMITS.descriptionLength} characters`);
+  return text;
+}
+
+function toGrants({ role, vdcs = {} }: Grants): GrantsMessage {
+  return { role: role ?? "", vdcs };
+}
+
+function toUser(user: User): UserMessage {
+  const { id, name, description = "", grants, tokens, createdAtMs, createdBy } = user;
+  return {
+    id,
+    name,
+    description,
+    grants: toGrants(grants),
+    tokens: tokens.map((token) => ({
+      name: token.name,
+      grants: toGrants(tokenGrants(user, token)),
+      allowedMethods: token.only ?? [],
+      createdAtMs: token.createdAtMs,
+      expiresAtMs: token.expiresAtMs,
+      createdBy: token.createdBy,
+    })),
+    createdAtMs,
+    createdBy,
+    hasPassword: user.passwordHash !== undefined,
+  };
+}
+
+function latestUser(context: CallContext, id: string): UserMessage | null {
+  const user = context.store.view().users.get(id);
+  return user === undefined ? null : toUser(user);
+}
+
+export const userService: ServiceMethods<"UserService", CallContext> = {
+  ...loginMethods,
+  ...loginLinkMethods,
+  ...providerMethods,
+
+  async GetCaller(_request, context) {
+    const { name, grants, token = "", endsMs } = requireUserCaller(context);
+    const { view } = await readState(context, "CONSISTENCY_STALE");
+    return {
+      name,
+      grants: toGrants(grants),
+      token,
+      expiresAtMs: endsMs === Infinity ? 0 : endsMs,
+      clusterId: view.cluster?.id ?? "",
+      clusterName: view.cluster?.name ?? "",
+      endpoints: listEndpoints(view, context.nodeId),
+      nodeId: context.nodeId,
+      caCertificate: view.cluster?.caCertificate ?? "",
+      hasUsers: hasUsers(view),
+    };
+  },
+
+  async ListUsers(_request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const caller = requireUserCaller(context);
+    const own = listVdcsWithRole(caller.grants, "admin");
+    const isShown = (user: User): boolean => canAdminister(caller, user) || own.some((vdc) => user.grants.vdcs?.[vdc] !== undefined);
+    const users = [...view.users.values()].filter((user) => isActive(user) && isShown(user));
+    return { users: users.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map(toUser) };
+  },
+
+  async GetUser(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const user = findUser(view, request.user, requireUserCaller(context));
+    requireSelfOrAdmin(context, view, user, `looking at user ${user.name}`);
+    return { user: toUser(user) };
+  },
+
+  async CreateUser({ name, description, grants, requestId }, context) {
+    if (!isUserName(name)) throw invalid("name", `expected ${USER_NAME_RULE}; root@… is for root on a node`);
+    const changes = parseGrants(grants, false);
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    if (listAffectedScopes(changes).length === 0)
+      requireRole(context.identity, view, { right: "admin", scope: null, what: "making a user without a role" });
+    requireCanGrant(context, view, changes, name);
+    requireNoLockout(requireUserCaller(context), view, name);
+    const id = context.newId();
+    const command = {
+      type: "user.create",
+      id,
+      name,
+      description: parseDescription(description),
+      grants: applyGrantChanges({}, changes),
+    } as const;
+    const { ids } = await propose(context, command, requestId);
+    return { user: latestUser(context, ids?.[0] ?? id) };
+  },
+
+  async UpdateUser({ user: text, description, grants, requestId }, context) {
+    const changes = parseGrants(grants, true);
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const user = findUser(view, text, requireUserCaller(context));
+    requireCanGrant(context, view, changes, user.name);
+    if (user.subject !== undefined && listAffectedScopes(changes).length > 0) {
+      throw precondition(
+        `the roles of ${user.name} follow from claims of the identity provider`,
+        "change them there, or the rules: roost user provider show",
+      );
+    }
+    if (description !== undefined) requireSelfOrAdmin(context, view, user, `describing user ${user.name}`);
+    const command = {
+      type: "user.update",
+      userId: user.id,
+      grants: changes,
+      ...(description === undefined ? {} : { description: parseDescription(description) }),
+    } as const;
+    await propose(context, command, requestId);
+    return { user: latestUser(context, user.id) };
+  },
+
+  async RevokeUser({ user: text, serial, requestId }, context) {
+    if (serial !== "" && !/^[0-9a-f]{24,32}$/i.test(serial.replaceAll(":", "")))
+      throw invalid(
+        "serial",
+        "expected the 32 hexadecimal digits of a certificate's serial number",
+        "roost audit log shows it where the certificate was issued",
+      );
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const user = findUser(view, text, requireUserCaller(context));
+    requireSelfOrAdmin(context, view, user, `revoking what ${user.name} has`);
+    const userId = user.id;
+    await propose(
+      context,
+      serial === "" ? { type: "user.revoke", userId } : { type: "user.revoke-certificate", userId, serial: normalizeSerial(serial) },
+      requestId,
+    );
+    return {};
+  },
+
+  async DeleteUser({ user: text, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    if (findCachedResult(context, view, requestId) !== null) return {};
+    const user = findUser(view, text, requireUserCaller(context));
+    if (!canAdminister(requireUserCaller(context), user))
+      requireRole(context.identity, view, { right: "admin", scope: null, what: `deleting user ${user.name}` });
+    await propose(context, { type: "user.delete", userId: user.id }, requestId);
+    return {};
+  },
+
+  async CreateUserToken({ user: text, name, grants, allowedMethods: only, ttlMs, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const user = findUser(view, text, requireUserCaller(context));
+    requireSelfOrAdmin(context, view, user, `making a token of ${user.name}`);
+    if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+    const asked = applyGrantChanges({}, parseGrants(grants, false));
+    const more = findExceededScope(asked, user.grants);
+    if (more !== undefined) {
+      throw invalid(
+        "grants",
+        `a token may never do more than its user, and ${user.name} has ${formatGrants(user.grants)}`,
+        "without roles it may do all that its user may",
+      );
+    }
+    const unknown = only.find((method) => !MUTATING_METHODS.includes(method));
+    if (unknown !== undefined)
+      throw invalid(
+        "only",
+        `expected methods that change something, such as RestartVm, not ${JSON.stringify(unknown)}${didYouMean(unknown, MUTATING_METHODS)}`,
+      );
+    if (ttlMs !== 0 && (ttlMs < MIN_TOKEN_MS || ttlMs > MAX_TOKEN_MS))
+      throw invalid("ttl_ms", `expected ${formatDuration(MIN_TOKEN_MS)} to ${formatDuration(MAX_TOKEN_MS)}`);
+    const secret = Buffer.from(context.newSecret(32)).toString("base64url");
+    const token = {
+      name,
+      secretHash: hashTokenSecret(secret),
+      // A token without roles has all roles of its user, also those that he gets later.
+      grants: listAffectedScopes(asked).length === 0 ? { role: "admin" as const } : asked,
+      ...(only.length === 0 ? {} : { only: [...new Set(only)].toSorted() }),
+      createdAtMs: context.nowMs(),
+      expiresAtMs: computeExpiryMs(context, ttlMs, DEFAULT_TOKEN_MS),
+      createdBy: actorName(context.identity),
+    };
+    await propose(context, { type: "user.add-token", userId: user.id, token }, requestId);
+    const after = context.store.view();
+    const info = latestUser(context, user.id)?.tokens?.find((one) => one.name === name) ?? null;
+    if (after.users.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {
+      throw new RoostError(
+        { kind: "conflict", reason: `this request made token ${name} already, and a token's text is shown only once` },
+        `roost user token revoke ${name} --user ${user.name}, then create another`,
+      );
+    }
+    return {
+      token: formatApiToken(user.id, secret),
+      info,
+      caCertificate: after.cluster?.caCertificate ?? "",
+      endpoints: listEndpoints(after, context.nodeId).filter(({ voter: votes }) => votes),
+    };
+  },
+
+  async RevokeUserToken({ user: text, name, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    if (findCachedResult(context, view, requestId) !== null) return {};
+    const user = findUser(view, text, requireUserCaller(context));
+    requireSelfOrAdmin(context, view, user, `revoking a token of ${user.name}`);
+    await propose(context, { type: "user.drop-token", userId: user.id, name }, requestId);
+    return {};
+  },
+};

@@ -1,0 +1,59 @@
+/** Alerts, and who receives them. Secrets of receivers are in no answer. */
+import { testNotification } from "../../../alerts/message.ts";
+import { invalid, notFound } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import type { Alert as AlertMessage } from "../../../gen/roost/v1/alert.ts";
+import type { Alert, Receiver } from "../../../model/health/alert.ts";
+import { receiverSecretPath } from "../../../model/cluster/keyring.ts";
+import { listRemedies } from "../../../model/health/remedy.ts";
+import { RECEIVER } from "../../../model/resources/receiver.ts";
+import type { View } from "../../../model/view.ts";
+import { type CallContext, propose, readState } from "../../context.ts";
+import { toFinding } from "./doctor.ts";
+
+const MAX_PAUSE_MS = 365 * 86_400_000;
+
+export const alertService: ServiceMethods<"AlertService", CallContext> = {
+  async ListAlerts(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => request.all || endedAtMs === undefined);
+    return {
+      alerts: alerts.toSorted((a, b) => b.beganAtMs - a.beganAtMs || (a.id < b.id ? -1 : 1)).map((alert) => toAlert(view, alert)),
+      read: info,
+    };
+  },
+
+  async TestReceiver({ name }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const receiver = requireReceiver(view, name);
+    const secret =
+      receiver.secret === undefined ? null : context.vault.open(view, { place: receiverSecretPath(name), text: receiver.secret });
+    await context.hooks.sendAlert(receiver, secret, testNotification(view.cluster ?? { name: "" }, context.newId()));
+    return {};
+  },
+
+  async PauseReceiver({ name, pauseMs, requestId }, context) {
+    if (pauseMs < 0 || pauseMs > MAX_PAUSE_MS) throw invalid("pause_ms", "expected up to a year");
+    const untilMs = pauseMs === 0 ? null : context.nowMs() + pauseMs;
+    await propose(context, { type: "receiver.pause", name, untilMs }, requestId);
+    return { receiver: RECEIVER.toMessage(requireReceiver(context.store.view(), name), context.store.view()) };
+  },
+};
+
+function requireReceiver(view: View, name: string): Receiver {
+  const receiver = view.receivers.get(name);
+  if (receiver === undefined) throw notFound("receiver", name, "roost receiver list shows them");
+  return receiver;
+}
+
+function toAlert(view: View, alert: Alert): AlertMessage {
+  const { id, beganAtMs, endedAtMs = 0, told } = alert;
+  return {
+    ...toFinding(alert),
+    id,
+    startedAtMs: beganAtMs,
+    endedAtMs,
+    notified: Object.keys(told).toSorted(),
+    remedies: endedAtMs === 0 ? listRemedies(view, alert) : [],
+  };
+}

@@ -1,0 +1,261 @@
+/** Doctor: asks every node what it has, compares this with the state, and says what is wrong. */
+import { asRoostError } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { formatList } from "../../../base/text/format-list.ts";
+import { sleep } from "../../../base/async/sleep.ts";
+import { certificateFindings } from "../../../cluster/certificates/renewal.ts";
+import { secretsFindings } from "../../../cluster/secrets/service.ts";
+import { checkGuarded } from "../../../ha/unguarded-nodes.ts";
+import type { Finding as FindingMessage } from "../../../gen/roost/v1/doctor.ts";
+import { type Problem, problemKey } from "../../../model/health/alert.ts";
+import { clockFindings, medianOffsetMs, type NodeClock } from "../../../model/health/clock-skew.ts";
+import { findingSubject, diagnose, findingKey } from "../../../model/health/doctor.ts";
+import type { Finding, Inspection } from "../../../model/health/doctor.ts";
+import type { Node } from "../../../model/node/node.ts";
+import { listRemedies } from "../../../model/health/remedy.ts";
+import type { View } from "../../../model/view.ts";
+import type { Event } from "../../../state/outcome.ts";
+import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
+import { readState } from "../../context.ts";
+import type { CallContext } from "../../context.ts";
+
+/** Time between two looks. Work that was under way in the first look is finished in the second; otherwise it is a finding. */
+const RECHECK_MS = 1_500;
+const MAX_ROUNDS = 3;
+const NODE_TIMEOUT_MS = 7_000;
+const CLOCK_TIMEOUT_MS = 2_000;
+
+interface ClusterInspection {
+  view: View;
+  inspections: Inspection[];
+  unasked: { node: string; why: string }[];
+  /** The answering node's among them. */
+  clocks: NodeClock[];
+}
+
+export function toFinding({ code, severity, where, subject, what, do: hint, about }: Problem): FindingMessage {
+  return { code, severity, location: where, subject, message: what, hint, object: about };
+}
+
+export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
+  async Diagnose(_request, context) {
+    let look = await inspectCluster(context);
+    const findingsOf = ({ view, inspections, clocks }: ClusterInspection): Finding[] => [
+      // Comes first, because a wrong clock makes other things look wrong.
+      ...clockFindings(clocks),
+      ...diagnose(view, inspections),
+      ...downFindings(view),
+      ...guardianFindings(view),
+      ...failedFindings(view),
+      ...certificateFindings(view, context.nowMs() + medianOffsetMs(clocks)),
+      ...secretsFindings(view),
+      ...commandFindings(context.store.eventsSince(0)),
+    ];
+    let findings = findingsOf(look);
+    // Only what both looks show is wrong, because nodes and state are not read at the same moment.
+    for (let i = 1; i < MAX_ROUNDS && findings.length > 0; i++) {
+      await sleep(RECHECK_MS, context.signal);
+      if (context.signal.aborted) break;
+      look = await inspectCluster(context);
+      const before = new Set(findings.map(findingKey));
+      findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
+    }
+    // The state alone says it, so one look is enough.
+    findings.push(...unprotectedFindings(look.view));
+    // Advice for other findings, such as a restart, could lose these disks.
+    findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
+    const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;
+    const wrong = new Set(findings.filter(({ code }) => code === "clock").map(({ where }) => where));
+    const unasked = look.unasked.map(({ node, why }) =>
+      wrong.has(node) || wrong.has(name(context.nodeId))
+        ? { node, reason: "nodes with different clocks do not accept each other's certificates" }
+        : { node, reason: why },
+    );
+    const asked = look.inspections.map(({ nodeId }) => name(nodeId));
+    return {
+      findings: findings.map((finding) => ({ ...toFinding(finding), remedies: listRemedies(look.view, finding) })),
+      checkedNodes: asked,
+      unreachableNodes: unasked,
+      // A node that was not asked may still have the problem.
+      resolvedAlerts: unasked.length > 0 ? [] : findResolvedAlerts(look.view, findings, asked),
+      revision: look.view.index,
+    };
+  },
+};
+
+/** Alerts with these codes come from src/api/alert-sources.ts, so the doctor cannot tell whether they last. */
+const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup"]);
+
+function findResolvedAlerts(view: View, findings: readonly Finding[], asked: readonly string[]): string[] {
+  const present = new Set(findings.map(findingKey));
+  return [...view.alerts.values()]
+    .filter((alert) => alert.endedAtMs === undefined && !NOT_DIAGNOSED.has(alert.code) && !present.has(problemKey(alert)))
+    .filter(({ where }) => !view.nodeIdByName.has(where) || asked.includes(where))
+    .map(({ id }) => id);
+}
+
+/** One finding for each node and type of command, as long as the event is kept. */
+function commandFindings(events: readonly Event[]): Finding[] {
+  const found = new Map<string, Finding>();
+  for (const { kind, subjectName, message, revision } of events) {
+    if (kind !== "command.failed") continue;
+    const todo = `report it, with the error that the agents' logs have for index ${revision}; if ${subjectName} is not to be trusted, remove it`;
+    found.set(message, {
+      code: "command",
+      severity: "error",
+      where: subjectName,
+      subject: `revision ${revision}`,
+      what: message,
+      do: todo,
+    });
+  }
+  return [...found.values()];
+}
+
+async function inspectCluster(context: CallContext): Promise<ClusterInspection> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const inspections: Inspection[] = [];
+  const unasked: ClusterInspection["unasked"] = [];
+  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
+  const clocks: NodeClock[] = [];
+  await Promise.all(
+    nodes.map(async (node) => {
+      const clock = readNodeClock(context, node);
+      try {
+        inspections.push(await inspect(context, node));
+      } catch (thrown) {
+        unasked.push({ node: node.name, why: asRoostError(thrown).message });
+      }
+      clocks.push(...(await clock));
+    }),
+  );
+  const order = (nodeId: string): number => view.nodes.get(nodeId)?.peerId ?? 0;
+  clocks.sort((a, b) => (a.node < b.node ? -1 : 1));
+  inspections.sort((a, b) => order(a.nodeId) - order(b.nodeId));
+  unasked.sort((a, b) => (a.node < b.node ? -1 : 1));
+  // The nodes looked after the state was read, so read it again.
+  return { view: context.store.view(), inspections, unasked, clocks };
+}
+
+/** Empty if it does not say. */
+async function readNodeClock(context: CallContext, node: Node): Promise<NodeClock[]> {
+  if (node.id === context.nodeId) return [{ node: node.name, aheadMs: 0, boundMs: 0 }];
+  const beganMs = context.nowMs();
+  const saidMs = await context.hooks
+    .readRemoteClock(node.apiAddress, { timeoutMs: CLOCK_TIMEOUT_MS, signal: context.signal })
+    .catch(() => null);
+  const tookMs = context.nowMs() - beganMs;
+  return saidMs === null ? [] : [{ node: node.name, aheadMs: saidMs - beganMs - tookMs / 2, boundMs: tookMs / 2 + 500 }];
+}
+
+/** VMs of silent nodes. The doctor cannot ask these nodes, so it takes the VMs from the state. */
+export function downFindings(view: View): Finding[] {
+  return [...view.nodes.values()].flatMap((node): Finding[] => {
+    if (node.state !== "unreachable" && node.state !== "fenced") return [];
+    const names = [...view.vms.values()]
+      .filter(({ claim, homeNodeId, desired }) => desired.power === "on" && (claim?.nodeId ?? homeNodeId) === node.id)
+      .map(({ definition }) => definition.name);
+    if (names.length === 0) return [];
+    const [subject, verb] = names.length === 1 ? ["vm", "is"] : ["VMs", "are"];
+    const what = `${verb} down or cut off with the node, which is ${node.state}`;
+    const todo = `start ${node.name} again; roost vm list says which of them wait for it`;
+    return [
+      {
+        code: "node-down",
+        severity: "error",
+        where: node.name,
+        subject: `${subject} ${formatList(names)}`,
+        about: { kind: "node", name: node.name },
+        what,
+        do: todo,
+      },
+    ];
+  });
+}
+
+/** If HA could use another node, a node without a guardian keeps its VMs when it dies (HOST-4). */
+export function guardianFindings(view: View): Finding[] {
+  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && node.witness !== true);
+  if (nodes.length < 2) return [];
+  return nodes.flatMap((node): Finding[] => {
+    const found = checkGuarded(view, node);
+    if (found === null || found.todo === "") return [];
+    const what = `are not recovered by themselves if it dies: ${found.why}`;
+    return [
+      {
+        code: "no-guardian",
+        severity: "warning",
+        where: node.name,
+        subject: "its VMs",
+        about: { kind: "node", name: node.name },
+        what,
+        do: found.todo,
+      },
+    ];
+  });
+}
+
+/** VMs that should run and are not tried again. `diagnose` leaves them out: to give up is what the fault matrix expects after some faults. */
+export function failedFindings(view: View): Finding[] {
+  return [...view.vms.values()].flatMap((vm): Finding[] => {
+    if (vm.state !== "failed") return [];
+    const { name } = vm.definition;
+    const todo = `roost vm tasks ${name} shows the attempts; when you have removed the cause: roost vm start ${name}`;
+    return [
+      {
+        code: "vm-failed",
+        severity: "error",
+        where: "cluster",
+        ...findingSubject("vm", name),
+        what: `is off: ${vm.reason ?? "it failed"}`,
+        do: todo,
+      },
+    ];
+  });
+}
+
+/** VMs that are off for as long as their node is, because their disks are only there. One finding for all: what helps is the same. */
+export function unprotectedFindings(view: View): Finding[] {
+  const hosts = [...view.nodes.values()].filter(({ state, witness }) => state !== "removed" && state !== "joining" && witness !== true);
+  // On a single host nothing would help.
+  if (hosts.length < 2) return [];
+  const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
+  if (names.length === 0) return [];
+  const first = [...view.pools.values()].some(({ shared }) => shared) ? "" : "make a shared pool (roost pool create --shared); then ";
+  return [
+    {
+      code: "not-protected",
+      severity: "warning",
+      where: "cluster",
+      subject: formatList(names.toSorted()),
+      what: `not protected: ${names.length === 1 ? "it has disks" : "they have disks"} on one node only, and cannot run elsewhere when that node fails`,
+      do: `${first}shut each down, and move its disks to a shared pool: roost vm move-disks VM --pool POOL; if you accept the risk: roost vm set VM --ha off`,
+    },
+  ];
+}
+
+async function inspect(context: CallContext, node: Node): Promise<Inspection> {
+  if (node.id === context.nodeId) return await context.hooks.inspect();
+  const answer = await context.hooks.inspectRemote(node.apiAddress, { timeoutMs: NODE_TIMEOUT_MS, signal: context.signal });
+  return fromMessage(answer);
+}
+
+function fromMessage(answer: InspectNodeResponse__Output): Inspection {
+  return {
+    nodeId: answer.nodeId,
+    domains: answer.domains.map(({ vmId, generation, name, state }) => ({ vmId, generation, name, state })),
+    hypervisorProblem: answer.hypervisorProblem,
+    registrations: answer.registrations.map(({ vmId, generation, phase }) => ({ vmId, generation, phase })),
+    keeperProblem: answer.keeperProblem,
+    volumes: answer.volumes.map(({ poolId, name, allocatedBytes }) => ({ poolId, name, allocatedBytes })),
+    missingPools: answer.missingPools.map(({ name, available, problem, totalBytes, freeBytes }) => ({
+      poolId: name,
+      available,
+      problem,
+      totalBytes,
+      freeBytes,
+    })),
+    detachedDisks: answer.detachedDisks,
+    sessions: answer.sessions,
+  };
+}

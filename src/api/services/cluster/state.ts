@@ -1,0 +1,135 @@
+/** The replicated state as a whole: compares the replicas, makes backups, and shows what a replica has. */
+import { VERSION } from "../../../base/version.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { encodeStateBackup } from "../../../cluster/persistence/state-backup.ts";
+import { RoostError, unavailable } from "../../../base/errors.ts";
+import { formatList } from "../../../base/text/format-list.ts";
+import { type DigestVerdict, getDigestVerdict } from "../../../model/cluster/digest.ts";
+import { checkElectionTiming, checkWatchdogTiming } from "../../../model/ha/timing.ts";
+import { isResponsive, listExcludedNodes } from "../../../model/node/node.ts";
+import type { View } from "../../../model/view.ts";
+import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../../../state/feature-levels.ts";
+import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
+import { waitForChange } from "../../watch.ts";
+
+/** The part of a call's time that is kept for sending its answer. */
+const REPLY_MARGIN_MS = 200;
+
+/** After this silence of the leader a node says that there is no quorum, ms. Longer than the longest election. */
+export const QUORUM_TIMEOUT_MS = 3_000;
+
+export const stateMethods: Pick<
+  ServiceMethods<"ClusterService", CallContext>,
+  "VerifyCluster" | "DownloadStateBackup" | "InspectReplica"
+> = {
+  async VerifyCluster(request, context) {
+    const untilMs = context.nowMs() + timeLeftMs(context) - REPLY_MARGIN_MS;
+    const { index = 0 } = await propose(context, { type: "digest.ask", why: "verify" }, request.requestId);
+    const found = await waitForChange(context.store, { untilMs, nowMs: context.nowMs, signal: context.signal }, (view) => {
+      const now = getDigestVerdict(view);
+      if (now === null || now.asked.revision !== index) return null;
+      // A node that is known to be silent would use up all of the call's time.
+      return now.missing.some((id) => isResponsive(view.nodes.get(id)!)) ? null : now;
+    });
+    const view = context.store.view();
+    const last = found ?? getDigestVerdict(view);
+    if (last === null || last.asked.revision !== index)
+      throw new RoostError({ kind: "conflict", reason: "another comparison was started meanwhile" }, "try again");
+    return toVerifyResponse(view, last);
+  },
+
+  async *DownloadStateBackup(request, context) {
+    await readState(context, request.consistency);
+    const view = context.store.view();
+    const tables = context.hooks.snapshotTables();
+    const { cluster } = view;
+    if (cluster === null) throw unavailable("the cluster's state is not here yet", "try again in a moment");
+    const head = {
+      clusterId: cluster.id,
+      name: cluster.name,
+      generation: cluster.generation,
+      level: clusterLevel(view),
+      index: view.index,
+      term: view.term,
+      createdAtMs: context.nowMs(),
+      version: VERSION,
+    };
+    for (const data of encodeStateBackup(head, tables)) {
+      if (context.signal.aborted) return;
+      yield { data };
+    }
+  },
+
+  async InspectReplica(_request, context) {
+    const view = context.store.view();
+    const { lastIndex, lastTerm } = await context.hooks.lastEntry();
+    const { leading, leaderNodeId, silentMs } = context.store.leadership();
+    return {
+      nodeId: context.nodeId,
+      clusterId: view.cluster?.id ?? "",
+      generation: view.cluster?.generation ?? 0,
+      lastTerm,
+      lastIndex,
+      appliedIndex: view.index,
+      // A follower names the last leader that it was told about, even if that one has gone.
+      hasQuorum: leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS),
+    };
+  },
+};
+
+function toVerifyResponse(view: View, { asked, tables, agreeing, differing, missing }: DigestVerdict) {
+  const name = (id: string): string => view.nodes.get(id)?.name ?? id;
+  const nodes = [
+    ...agreeing.map((id) => ({ node: name(id), result: "same" as const, differences: [] })),
+    ...[...new Set(differing.map(({ nodeId }) => nodeId))].map((id) => ({
+      node: name(id),
+      result: "differs" as const,
+      differences: differing.filter(({ nodeId }) => nodeId === id).map(({ table, first }) => ({ table, keyPrefix: first })),
+    })),
+    ...missing.map((id) => ({ node: name(id), result: "missing" as const, differences: [] })),
+  ];
+  return {
+    revision: asked.revision,
+    tables: tables.map(({ table, rows, hash }) => ({ table, rows, hash })),
+    nodes: nodes.toSorted((a, b) => (a.node < b.node ? -1 : 1)),
+  };
+}
+
+export interface Alarm {
+  /** The same as long as it is the same alarm. */
+  about: string;
+  text: string;
+}
+
+/** What an operator must know about the state as a whole, in words. */
+export function listAlarms(view: View, leftOut: number | null): Alarm[] {
+  const alarms: Alarm[] = [];
+  const name = (id: string): string => view.nodes.get(id)?.name ?? id;
+  if (leftOut !== null)
+    alarms.push({
+      about: "this node",
+      text: `this node was left out when the cluster was recovered (generation ${leftOut}): roost cluster rejoin`,
+    });
+  const unknown = listExcludedNodes(view).map((node) => node.name);
+  if (unknown.length > 0)
+    alarms.push({
+      about: "nodes that were left out",
+      text: `it is not known what runs on ${formatList(unknown)}, so no VM is placed until each of them has rejoined or is confirmed off (roost node fence)`,
+    });
+  const compared = getDigestVerdict(view);
+  for (const { nodeId, table, otherId } of compared?.differing ?? [])
+    alarms.push({
+      about: `the state on ${name(nodeId)}, table ${table}`,
+      text: `${name(nodeId)} differs from ${name(otherId)} in table ${table} at revision ${compared?.asked.revision ?? 0}: remove it and join it again`,
+    });
+  const elections = view.cluster === null ? null : checkElectionTiming(view, view.cluster.settings);
+  if (elections !== null) alarms.push({ about: "elections", text: `${elections.reason}; ${elections.todo}` });
+  const watchdogs = view.cluster === null ? null : checkWatchdogTiming(view, view.cluster.settings);
+  if (watchdogs !== null) alarms.push({ about: "watchdogs", text: `${watchdogs.reason}; ${watchdogs.todo}` });
+  return alarms;
+}
+
+/** Names of the nodes that prevent the cluster from reaching the level of this program. */
+export function listOutdatedNodes(view: View): string[] {
+  return clusterLevel(view) >= PROGRAM_LEVEL ? [] : listNodesBelowLevel(view, clusterLevel(view) + 1).map(({ name }) => name);
+}

@@ -1,0 +1,38 @@
+/** Reads and advances subscriptions. */
+import { invalid, precondition } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { resourceKey, type ResourceKind } from "../../../model/resource.ts";
+import { SUBSCRIPTION, type Subscription, subscriptionState } from "../../../model/resources/subscription.ts";
+import type { View } from "../../../model/view.ts";
+import { type CallContext, propose, readState } from "../../context.ts";
+import { findVisible } from "../../resources.ts";
+
+export const subscriptionService: ServiceMethods<"SubscriptionService", CallContext> = {
+  async AcknowledgeEvents({ subscription: name, revision }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const subscription = findSubscription(context, view, name);
+    if (revision < 0 || revision > view.index) throw invalid("revision", `expected one that has happened: the newest is ${view.index}`);
+    // Each write is a new revision. A reader that acknowledges those, too, would write for ever.
+    if (revision > subscription.acknowledged && subscriptionState(view, subscription) !== "current")
+      await propose(context, { type: "subscription.acknowledge", key: resourceKey(subscription), revision }, "");
+    return {};
+  },
+};
+
+/**
+ * The first revision that its reader has not dealt with.
+ * @throws RoostError `not-found`; `precondition` if events were dropped that he has not seen
+ */
+export function nextUnackedRevision(context: CallContext, view: View, name: string): number {
+  const subscription = findSubscription(context, view, name);
+  if (subscriptionState(view, subscription) !== "overrun") return subscription.acknowledged + 1;
+  const lost = view.events.from - 1;
+  throw precondition(
+    `subscription ${name} has missed events: revisions ${subscription.acknowledged + 1} to ${lost} are no longer kept`,
+    `go on without them: roost subscription ack ${name} ${view.index}, and list the objects once to know their state; the setting state.eventsKept keeps more`,
+  );
+}
+
+function findSubscription(context: CallContext, view: View, name: string): Subscription {
+  return findVisible(SUBSCRIPTION as unknown as ResourceKind, name, view, context) as Subscription;
+}

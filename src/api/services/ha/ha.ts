@@ -1,0 +1,238 @@
+/** What a failure would do, and what is being done after past ones. Changes nothing. */
+import { invalid, notFound, RoostError } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { failoverBudgetMs, proofMs } from "../../../ha/failover-budget.ts";
+import { checkExpirable } from "../../../model/ha/proof.ts";
+import { checkGuarded } from "../../../ha/unguarded-nodes.ts";
+import { checkFreezable } from "../../../model/ha/quorum-loss.ts";
+import type { Node } from "../../../model/node/node.ts";
+import { getSettings } from "../../../model/placement/constraints.ts";
+import { validateToleranceProof } from "../../../model/placement/tolerance-check.ts";
+import {
+  describeFailure,
+  describeShortfall,
+  getToleranceGoal,
+  isNodeDown,
+  type Shortfall,
+  type ToleranceGoal,
+} from "../../../model/placement/tolerance.ts";
+import { findStaleLock } from "../../../model/storage/mount.ts";
+import type { View } from "../../../model/view.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+import { forecastFailure } from "../../../placing/forecast.ts";
+import type { Forecast } from "../../../placing/forecast.ts";
+import { evaluateClusterHa } from "../../../placing/ha-verdict.ts";
+import { checkTolerance } from "../../../scheduler/tolerance/tolerance.ts";
+import type { HaForecast, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../../gen/roost/v1/ha.ts";
+import { readState } from "../../context.ts";
+import type { CallContext } from "../../context.ts";
+import { nodeName, toFailover } from "../../messages/convert.ts";
+import { findNode } from "../../lookup.ts";
+import { runPacedOnce } from "../../time-slicing.ts";
+import { describeNodeWait, describeVmWait } from "../../messages/wait-reasons.ts";
+
+const MAX_NODES = 3;
+const MAX_LISTED = 1_000;
+
+export const haService: ServiceMethods<"HaService", CallContext> = {
+  async GetHa(request, context) {
+    const { view: now, info } = await readState(context, request.consistency);
+    return await runPacedOnce(context, () => {
+      const settings = getSettings(now);
+      const set = getToleranceGoal(settings);
+      const goal: ToleranceGoal = {
+        nodes: request.nodes ?? (set.nodes === 0 && !set.zones ? 1 : set.nodes),
+        zones: request.zones ?? set.zones,
+      };
+      if (!Number.isInteger(goal.nodes) || goal.nodes < 0 || goal.nodes > MAX_NODES)
+        throw invalid("nodes", `expected 0 to ${MAX_NODES}, not ${goal.nodes}`);
+      const view = withDisabled(
+        now,
+        request.disabled.map((name) => findNode(now, name)),
+      );
+      const tolerance = checkTolerance(view, goal);
+      const proof = { viewIndex: view.index, goal, evidence: tolerance.evidence };
+      const faults = tolerance.verdict === "protected" ? validateToleranceProof(view, proof) : [];
+      // The planner alone never decides that the cluster is safe.
+      if (faults.length > 0) throw new RoostError({ kind: "internal", reason: `the proof of N+k is wrong: ${faults[0]}` });
+      const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
+      const quorum = getQuorumStatus(view);
+      const underHa = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
+      const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
+      const { status, summary, running, unprotected } = evaluateClusterHa(view);
+      const listed = (vms: typeof unprotected): HaVm[] =>
+        vms.slice(0, MAX_LISTED).map(({ vm, code, reason }) => ({
+          vm: vm.definition.name,
+          node: nodeName(view, vm.claim?.nodeId ?? null),
+          code,
+          reason,
+        }));
+      return {
+        verdict: tolerance.verdict,
+        nodes: goal.nodes,
+        zones: goal.zones,
+        tolerate: set.nodes,
+        tolerateZones: set.zones,
+        unsurvivable: tolerance.impossible.map((one) => toShortfall(view, one)),
+        unproven: tolerance.open.map((lost) => describeFailure(view, { lost, zone: null })),
+        unprovenCount: tolerance.openCount,
+        provenByArithmetic: tolerance.evidence.filter(({ kind }) => kind === "room").length,
+        provenByPlacement: tolerance.evidence.filter(({ kind }) => kind === "places").length,
+        checked: tolerance.verdict === "protected",
+        haEnabledVms: underHa.length,
+        protection: { status, summary, running, protected: running - unprotected.length, unprotected: listed(unprotected) },
+        unrecoverable: listed(unprotected.filter(({ code }) => code === "local-disk" || code === "image")),
+        withoutExpiry: nodes
+          .filter((node) => node.witness !== true && node.state !== "joining")
+          .flatMap((node) => {
+            const found = checkGuarded(view, node);
+            return found === null ? [] : [{ node: node.name, reason: found.why, hint: found.todo }];
+          }),
+        voters: quorum.voters,
+        votersUnreachable: quorum.silent,
+        votersMayFail: quorum.mayFail,
+        witnesses: nodes.filter((node) => node.witness === true).map(({ name }) => name),
+        waits: listHaWaits(now, nodes, context.nowMs()).slice(0, MAX_LISTED),
+        failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)),
+        lockedPools: listLockedPools(view, underHa),
+        killedOnQuorumLoss: listUnfreezableVms(view, underHa).slice(0, MAX_LISTED),
+        read: info,
+      };
+    });
+  },
+
+  async ForecastHa(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const named = request.nodes.map((name) => findNode(view, name));
+    if (request.together && named.length === 0) throw invalid("nodes", "expected the names of the nodes that die together");
+    if (request.zone !== "" && named.length > 0) throw invalid("zone", "cannot be combined with nodes: a zone means all of its nodes");
+    const { leaderNodeId: leaderId } = context.store.leadership();
+    const answer = (lost: readonly Node[], zone: string | null): HaForecast =>
+      toForecast(
+        view,
+        forecastFailure(
+          view,
+          lost.map(({ id }) => id),
+          { zone, leaderId, whyNoExpiry: checkExpirable },
+        ),
+      );
+    const forecasts: HaForecast[] = [];
+    for (const { lost, zone } of listScenarios(view, request.zone, named, request.together)) {
+      forecasts.push(await runPacedOnce(context, () => answer(lost, zone)));
+    }
+    return { forecasts, read: info };
+  },
+};
+
+interface FailureScenario {
+  lost: Node[];
+  zone: string | null;
+}
+
+function listScenarios(view: View, zone: string, named: readonly Node[], together: boolean): FailureScenario[] {
+  const living = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && !isNodeDown(node));
+  const nodes = living.toSorted((a, b) => a.peerId - b.peerId);
+  if (zone !== "") {
+    const lost = nodes.filter((node) => node.zone === zone);
+    if (lost.length === 0) throw notFound("zone", zone, "`roost zone list` shows them");
+    return [{ lost, zone }];
+  }
+  if (together) return [{ lost: [...named], zone: null }];
+  const zones = Map.groupBy(nodes, (node) => node.zone);
+  zones.delete("");
+  const each = (named.length > 0 ? named : nodes).map((node): FailureScenario => ({ lost: [node], zone: null }));
+  return named.length > 0 || zones.size < 2
+    ? each
+    : [...each, ...[...zones].map(([name, lost]): FailureScenario => ({ lost, zone: name }))];
+}
+
+/** How many nodes vote, how many of them are silent, and how many more may fail before there is no quorum. */
+export function getQuorumStatus(view: View): { voters: number; silent: number; mayFail: number } {
+  const voters = [...view.nodes.values()].filter((node) => node.role === "voter" && node.state !== "removed");
+  const silent = voters.filter(isNodeDown).length;
+  return { voters: voters.length, silent, mayFail: Math.max(0, voters.length - silent - (Math.floor(voters.length / 2) + 1)) };
+}
+
+function withDisabled(view: View, nodes: readonly Node[]): View {
+  if (nodes.length === 0) return view;
+  const rows = new Map(view.nodes);
+  for (const node of nodes) if (node.state === "ready") rows.set(node.id, { ...node, state: "disabled", stateWhy: "supposed" });
+  return { ...view, nodes: rows };
+}
+
+function listUnfreezableVms(view: View, vms: readonly Vm[]): HaVm[] {
+  return vms.flatMap((vm) => {
+    const why = vm.claim?.deadline === true ? checkFreezable(view, vm, vm.claim.nodeId) : null;
+    return why === null ? [] : [{ vm: vm.definition.name, node: nodeName(view, vm.claim!.nodeId), reason: why }];
+  });
+}
+
+/** Pools that stay locked for longer than the proof of a node's death takes. */
+function listLockedPools(view: View, vms: readonly Vm[]): HaPool[] {
+  const locks = vms.flatMap((vm) => findStaleLock(view, vm.definition, vm.claim!.nodeId) ?? []);
+  const late = locks.filter(({ ms }) => ms > proofMs(getSettings(view), false));
+  return [...Map.groupBy(late, ({ pool }) => pool)].map(([pool, of]) => {
+    const ms = Math.max(...of.map((lock) => lock.ms));
+    return { pool, vms: of.length, lockedMs: ms === Infinity ? 0 : ms };
+  });
+}
+
+function listHaWaits(view: View, nodes: readonly Node[], nowMs: number): HaWait[] {
+  const ofNodes = nodes.map((node) => ({ kind: "node" as const, name: node.name, text: describeNodeWait(view, node, nowMs) }));
+  const vms = [...view.vms.values()].filter(
+    (vm) => vm.underHa && (vm.state === "unknown" || vm.state === "recovering" || isRecovering(vm)),
+  );
+  const ofVms = vms
+    .toSorted((a, b) => a.number - b.number)
+    .map((vm) => ({ kind: "vm" as const, name: vm.definition.name, text: describeVmWait(view, vm, nowMs) }));
+  return [...ofNodes, ...ofVms].filter(({ text }) => text !== "");
+}
+
+/** It is on its new node, but does not run yet. */
+function isRecovering(vm: Vm): boolean {
+  return (vm.state === "prolog" || vm.state === "boot") && vm.failover !== null && vm.failover.runningMs === null;
+}
+
+function toShortfall(view: View, one: Shortfall): HaUnsurvivableFailure {
+  return {
+    failedNodes: one.lost.map((id) => nodeName(view, id)),
+    zone: one.zone ?? "",
+    kind: one.kind,
+    vms: one.vmIds.map((id) => view.vms.get(id)?.definition.name ?? id),
+    resource: one.resource ?? "",
+    needed: one.needed,
+    available: one.available,
+    size: one.size,
+    text: describeShortfall(view, one),
+  };
+}
+
+function toForecast(view: View, { lost, zone, leader, quorum, fates, startMs, bootMs, measured }: Forecast): HaForecast {
+  const settings = getSettings(view);
+  const proved = proofMs(settings, leader);
+  const lockedMs = Math.max(0, ...fates.map((fate) => fate.lockedMs));
+  const count = (fate: string): number => fates.filter((one) => one.fate === fate).length;
+  return {
+    failedNodes: lost.map((id) => nodeName(view, id)),
+    zone: zone ?? "",
+    leader,
+    quorum,
+    vms: fates.map(({ vmId, from, fate, to, why, reasons }) => ({
+      vm: view.vms.get(vmId)?.definition.name ?? vmId,
+      from: nodeName(view, from),
+      outcome: fate,
+      to: nodeName(view, to),
+      reason: why,
+      reasons,
+    })),
+    recoveredCount: count("recovers"),
+    waitingCount: count("waits"),
+    downCount: count("stays-down"),
+    proofMs: proved,
+    budgetMs: failoverBudgetMs(settings, leader, lockedMs),
+    // The measured starts may have waited for other locks, or for none.
+    expectedMs: startMs === null || lockedMs > proved ? 0 : proved + startMs,
+    measured,
+    bootMs: bootMs ?? 0,
+  };
+}

@@ -1,0 +1,34 @@
+/** What the agent and the keeper of any node have written to their logs (HOST-6). */
+import { invalid } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import type { CallContext } from "../../context.ts";
+import { voterRequiredError } from "../../../state/authorization.ts";
+import { findNode } from "../../lookup.ts";
+
+const MAX_LINES = 100_000;
+const DEFAULT_LINES = 200;
+/** Of a stream that is followed: as good as none. */
+const FOLLOW_TIMEOUT_MS = 7 * 86_400_000;
+
+export const logMethods: Pick<ServiceMethods<"NodeService", CallContext>, "WatchLog"> = {
+  async *WatchLog(request, context) {
+    const { follow } = request;
+    if (request.lines < 0 || request.lines > MAX_LINES) throw invalid("lines", `expected at most ${MAX_LINES}`);
+    const lines = request.lines === 0 ? DEFAULT_LINES : request.lines;
+    // Stale on purpose: a log is wanted most when there is no quorum.
+    const view = context.store.view();
+    const node = request.node === "" ? null : findNode(view, request.node);
+    if (node === null || node.id === context.nodeId) {
+      yield* context.hooks.readLog({ lines, follow }, context.signal);
+      return;
+    }
+    if (view.nodes.get(context.nodeId)?.role !== "voter") throw voterRequiredError(view, context.nodeId, "it shows no log but its own");
+    const client = context.hooks.nodeClient(node.id, node.apiAddress);
+    try {
+      const limits = { signal: context.signal, timeoutMs: FOLLOW_TIMEOUT_MS };
+      yield* client.watch("NodeService", "WatchLog", { lines, follow }, limits);
+    } finally {
+      client.close();
+    }
+  },
+};

@@ -1,0 +1,241 @@
+/** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
+import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature-levels.ts";
+import { MAX_PARK_MS, PARK_MS, checkSafeToStop } from "../../../model/node/node.ts";
+import { invalid, precondition } from "../../../base/errors.ts";
+import { formatList } from "../../../base/text/format-list.ts";
+import { withTimeout } from "../../../base/async/timeout.ts";
+import type { Change } from "../../../cluster/store.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { findClaim } from "../../../model/ha/claim.ts";
+import { legacyVmId } from "../../../model/storage/volume-names.ts";
+import type { View } from "../../../model/view.ts";
+import { computeUsage } from "../../../model/placement/capacity.ts";
+import type { Node as NodeMessage } from "../../../gen/roost/v1/node.ts";
+import type { Command } from "../../../state/commands.ts";
+import { rejectApiToken, requireStrongAuth } from "../../auth/authorize.ts";
+import { requireUserCaller } from "../../auth/user-admin.ts";
+import { actorName } from "../../auth/authenticate.ts";
+import { propose, readState } from "../../context.ts";
+import type { CallContext } from "../../context.ts";
+import { toNode } from "../../messages/convert.ts";
+import { findNode, paginate, type Purpose } from "../../lookup.ts";
+import { planDrain } from "../../../placing/drain.ts";
+import { describeNodeWait } from "../../messages/wait-reasons.ts";
+import { watchChanges } from "../../watch.ts";
+import { fencingMethods, toFencing } from "../ha/fencing.ts";
+import { addressMethods } from "./readdress.ts";
+import { logMethods } from "./log.ts";
+import { upgradeMethods } from "./upgrade.ts";
+
+const DEFAULT_DRAIN_PARALLEL = 2;
+/** If another node must become a voter first, Raft needs about a second. */
+const REMOVAL_WAIT_MS = 8_000;
+
+/** Finds the node, proposes the command, and returns the node as it is then. */
+async function changeNode(
+  context: CallContext,
+  { node: name, requestId }: { node: string; requestId: string },
+  command: (nodeId: string) => Command,
+  purpose: Purpose = "use",
+): Promise<{ node: NodeMessage }> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const node = findNode(view, name, purpose);
+  await propose(context, command(node.id), requestId);
+  const after = context.store.view();
+  return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
+}
+
+/** Waits until Raft has removed the node, or until this time is over. Then the answer shows that the removal is still under way. */
+async function waitForRemoval(context: CallContext, nodeId: string): Promise<void> {
+  const { store, isDryRun } = context;
+  if (isDryRun) return;
+  const isOver = (): boolean => store.view().nodes.get(nodeId)?.state === "removed";
+  if (isOver()) return;
+  const { promise: over, resolve } = Promise.withResolvers<void>();
+  const unsubscribe = store.subscribe(() => isOver() && resolve());
+  // This is not an error, because the leader continues with the removal.
+  await withTimeout(over, REMOVAL_WAIT_MS, "Raft to let the node go").catch(() => {});
+  unsubscribe();
+}
+
+/** Names of the VMs that the node's keeper must be able to end in time. */
+function listVmsWithDeadline(view: View, nodeId: string): string[] {
+  return [...(view.claimsByNode.get(nodeId) ?? [])]
+    .flatMap((id) => view.vms.get(id) ?? [])
+    .filter((vm) => findClaim(vm, nodeId)?.deadline === true)
+    .map((vm) => vm.definition.name)
+    .toSorted();
+}
+
+export const nodeService: ServiceMethods<"NodeService", CallContext> = {
+  ...fencingMethods,
+  ...addressMethods,
+  ...logMethods,
+  ...upgradeMethods,
+
+  async ListNodes(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const part = paginate([...view.nodes.values()], (node) => node.peerId, request);
+    const usage = computeUsage(view);
+    const { leaderNodeId } = context.store.leadership();
+    return { nodes: part.rows.map((node) => toNode(view, node, usage, leaderNodeId)), nextPageToken: part.nextPageToken, read: info };
+  },
+
+  async GetNode(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const node = findNode(view, request.node);
+    const message = toNode(view, node, computeUsage(view), context.store.leadership().leaderNodeId, true);
+    return { node: { ...message, waitingFor: describeNodeWait(view, node, context.nowMs()) }, read: info };
+  },
+
+  async *WatchNode(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const { id } = findNode(view, request.node);
+    let last = "";
+    let there = new Set<string>();
+    const concerns = ({ changedIds }: Change): boolean => {
+      if (changedIds.has(id)) return true;
+      const { vms } = context.store.view();
+      return [...changedIds].some((one) => there.has(one) || vms.get(one)?.claim?.nodeId === id);
+    };
+    for await (const now of watchChanges(context.store, concerns, context.signal)) {
+      const node = now.nodes.get(id);
+      if (node === undefined) return;
+      there = new Set([...now.vms.values()].filter((vm) => vm.claim?.nodeId === id).map((vm) => vm.id));
+      const message = toNode(now, node, computeUsage(now), context.store.leadership().leaderNodeId, true);
+      const fencing = now.fencing.get(id);
+      const told = { node: message, fencing: fencing === undefined ? null : toFencing(now, fencing) };
+      const text = JSON.stringify(told);
+      if (text !== last) yield told;
+      last = text;
+      if (node.state === "removed") return;
+    }
+  },
+
+  DisableNode: (request, context) => changeNode(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: false })),
+  EnableNode: (request, context) => changeNode(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
+
+  async UpdateNode(request, context) {
+    const twice = request.removeLabels.find((key) => Object.hasOwn(request.setLabels, key));
+    if (twice !== undefined) throw invalid("remove_labels", `${JSON.stringify(twice)} cannot be set and removed at the same time`);
+    const labels = { ...request.setLabels, ...Object.fromEntries(request.removeLabels.map((key) => [key, null])) };
+    const zone = request.zone ?? null;
+    const partition = request.partition ?? null;
+    const voter = request.voter ?? null;
+    if (Object.keys(labels).length === 0 && zone === null && partition === null && voter === null)
+      throw invalid("set_labels", "expected a label, a zone or a partition to change");
+    const tooEarly = voter === null ? null : checkFeatureLevel(context.store.view(), LEVEL_5, "changing whether a node may vote");
+    if (tooEarly !== null) throw tooEarly;
+    if (voter === true) {
+      rejectApiToken(context.identity, "allow a node to vote");
+      requireStrongAuth(requireUserCaller(context), "allowing a node to vote", "recent");
+    }
+    const edit = { labels, zone, partition, ...(voter === null ? {} : { voter }) };
+    return await changeNode(context, request, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
+  },
+
+  async DrainNode(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const node = findNode(view, request.node);
+    const { limitMs, allowRestart } = request;
+    const steps = planDrain(view, node, { allowRestart }).map(({ vm, action, move, reasons }) => ({
+      vm: vm.definition.name,
+      action,
+      to: move === null ? "" : (view.nodes.get(move.nodeId)?.name ?? move.nodeId),
+      reasons,
+    }));
+    const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
+    const answer = await changeNode(context, request, (nodeId) => ({
+      type: "node.drain",
+      nodeId,
+      limitMs,
+      allowRestart,
+      parallel,
+    }));
+    return { ...answer, steps };
+  },
+  UndrainNode: (request, context) =>
+    changeNode(context, request, (nodeId) => ({
+      type: "node.undrain",
+      nodeId,
+      why: `ended by ${actorName(context.identity)}`,
+    })),
+
+  async FenceNode(request, context) {
+    const user = actorName(context.identity);
+    if (request.confirmed) {
+      const { node } = await changeNode(
+        context,
+        request,
+        (nodeId) => ({ type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user } }),
+        "destroy",
+      );
+      return { node, attempt: 0 };
+    }
+    const { node } = await changeNode(
+      context,
+      request,
+      (nodeId) => ({ type: "fence.begin", nodeId, why: `ordered by ${user}`, auto: false }),
+      "destroy",
+    );
+    return { node, attempt: context.store.view().fencing.get(node.id ?? "")?.attempt?.id ?? 0 };
+  },
+
+  async RemoveNode(request, context) {
+    if (request.confirmed && !request.dead) {
+      throw invalid(
+        "confirmed",
+        "is only allowed together with dead",
+        "a living node reports itself what runs there: remove it without --confirmed",
+      );
+    }
+    const user = actorName(context.identity);
+    const answer = await changeNode(
+      context,
+      request,
+      (nodeId) => ({
+        type: "node.remove",
+        nodeId,
+        dead: request.dead,
+        proof: request.confirmed ? { kind: "operator", nodeId, user } : null,
+      }),
+      "destroy",
+    );
+    const nodeId = answer.node.id ?? "";
+    await waitForRemoval(context, nodeId);
+    const after = context.store.view();
+    const row = after.nodes.get(nodeId);
+    return row === undefined ? answer : { node: toNode(after, row, computeUsage(after), context.store.leadership().leaderNodeId) };
+  },
+
+  async InspectNode({ onlyVmId }, context) {
+    const found = await context.hooks.inspect(onlyVmId);
+    // By id. The node that asked looks up the names.
+    const missingPools = found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool }));
+    const view = context.store.view();
+    // A doctor of feature level 4 would report every other file as an orphan.
+    const volumes =
+      clusterLevel(view) >= LEVEL_5
+        ? found.volumes
+        : found.volumes.map((file) => ({ ...file, vmId: legacyVmId(file.name) ?? "" })).filter(({ vmId }) => vmId !== "");
+    return { ...found, volumes, missingPools, revision: view.index };
+  },
+
+  DescribeForeign: ({ name }, context) => context.hooks.describeUnmanaged(name),
+
+  async StopAgent(request, context) {
+    if (request.parkMs < 0 || request.parkMs > MAX_PARK_MS) throw invalid("park_ms", `expected 0 to ${MAX_PARK_MS}`);
+    if (request.withoutParking && request.parkMs !== 0) throw invalid("park_ms", "cannot be combined with without_parking");
+    const parkMs = request.parkMs === 0 ? PARK_MS : request.parkMs;
+    const parkedMs = request.withoutParking ? 0 : parkMs;
+    const keptVms = listVmsWithDeadline(context.store.view(), context.nodeId);
+    if (request.all && keptVms.length > 0)
+      throw precondition(
+        `the keeper must stay because of the VMs under HA that run here: ${formatList(keptVms)}`,
+        "`roost node drain` moves them away; without --all the keeper stays as long as they need it",
+      );
+    const quorumEnds = checkSafeToStop(context.store.view().nodes.values(), context.nodeId) !== null;
+    await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorName(context.identity) });
+    return { parkedMs, losesQuorum: quorumEnds, haVms: keptVms };
+  },
+};

@@ -1,0 +1,87 @@
+/** Gives a node another address while its VMs run (HOST-7). */
+import { asRoostError, denied, invalid, precondition, unavailable } from "../../../base/errors.ts";
+import { parseAddress } from "../../../base/host-port.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { formatList } from "../../../base/text/format-list.ts";
+import { trustedCas } from "../../../model/cluster/cluster.ts";
+import type { Addresses } from "../../../cluster/joining/addresses.ts";
+import { identifyNode } from "../../../base/rpc/server-certificates.ts";
+import { isResponsive } from "../../../model/node/node.ts";
+import { computeUsage } from "../../../model/placement/capacity.ts";
+import { actorName } from "../../auth/authenticate.ts";
+import { type CallContext, nodeCaller, timeLeftMs } from "../../context.ts";
+import { toNode } from "../../messages/convert.ts";
+
+const DIAL_TIMEOUT_MS = 2_000;
+/** How long another node may take to try all of the addresses. */
+const PROBE_TIMEOUT_MS = 5_000;
+const MAX_ADDRESSES = 4;
+const RETRY_MS = 500;
+
+export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "SetNodeAddress" | "ReachNode"> = {
+  async SetNodeAddress(request, context) {
+    const { nodeId, store } = context;
+    const by = actorName(context.identity);
+    await context.hooks.readdress(request.address, {
+      check: (to) => requireReachable(context, to),
+      commit: ({ apiAddress, peerAddress }) =>
+        retryUntilConnected(context, (timeoutMs) =>
+          store.propose({ type: "node.readdress", nodeId, apiAddress, peerAddress, by }, { actor: `node:${nodeId}`, timeoutMs }),
+        ),
+    });
+    const view = store.view();
+    const node = view.nodes.get(nodeId);
+    if (node === undefined) throw unavailable("this node has no state of its cluster yet");
+    return { node: toNode(view, node, computeUsage(view), store.leadership().leaderNodeId) };
+  },
+
+  async ReachNode({ addresses }, context) {
+    const { identity, store } = context;
+    if (identity.kind !== "node") throw denied("only nodes may ask this");
+    if (addresses.length > MAX_ADDRESSES || addresses.some((address) => parseAddress(address) === null))
+      throw invalid("addresses", `expected up to ${MAX_ADDRESSES}, each as host:port`);
+    const { cluster } = store.view();
+    const ca = cluster === null ? "" : trustedCas(cluster);
+    const there = await Promise.all(addresses.map((address) => identifyNode(address, ca, DIAL_TIMEOUT_MS)));
+    return { unreachable: addresses.filter((_, i) => there[i] !== identity.nodeId) };
+  },
+};
+
+/** If no node reached this one at its earlier address, it has just told the others the new one. They need a moment before they answer. */
+async function retryUntilConnected(context: CallContext, run: (timeoutMs: number) => Promise<unknown>): Promise<void> {
+  for (;;) {
+    try {
+      await run(timeLeftMs(context));
+      return;
+    } catch (thrown) {
+      if (asRoostError(thrown).fault.kind !== "unavailable" || timeLeftMs(context) < RETRY_MS || context.signal.aborted) throw thrown;
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    }
+  }
+}
+
+/**
+ * If the other nodes could not reach the new address, the node would count as dead, and its VMs under HA would end. So the voters are asked, because
+ * they keep the node alive. A voter that does not answer does not count.
+ */
+async function requireReachable({ hooks, nodeId, signal, store }: CallContext, { apiAddress, peerAddress }: Addresses): Promise<void> {
+  const voters = [...store.view().nodes.values()].filter((node) => node.id !== nodeId && node.role === "voter" && isResponsive(node));
+  const asked = voters.map(async (node) => {
+    try {
+      const request = { addresses: [apiAddress, peerAddress] };
+      const { unreachable: missed } = await nodeCaller(hooks, node)("NodeService", "ReachNode", request, {
+        timeoutMs: PROBE_TIMEOUT_MS,
+        signal,
+      });
+      return missed.length === 0 ? [] : [`${node.name} does not reach it at ${missed.join(" and ")}`];
+    } catch {
+      return [];
+    }
+  });
+  const problems = (await Promise.all(asked)).flat();
+  if (problems.length > 0)
+    throw precondition(
+      `the other nodes could not reach this one any more: ${formatList(problems)}`,
+      "nothing was changed; check the address, and firewalls and routes between the nodes",
+    );
+}

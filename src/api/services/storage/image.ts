@@ -1,0 +1,253 @@
+/** Images: import, list and delete them. Each is one or several volumes (src/model/storage/image.ts). */
+import { denied, invalid, notFound, precondition, unavailable } from "../../../base/errors.ts";
+import { KNOWN_IMAGES } from "../../../model/storage/image-catalog.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { didYouMean } from "../../../base/text/suggest.ts";
+import type { Image } from "../../../gen/roost/v1/image.ts";
+import { isValidName, NAME_RULE } from "../../../model/vm/validate.ts";
+import { isResponsive, type Node } from "../../../model/node/node.ts";
+import { imageFileName, groupImageCopies, requireImageNameFree } from "../../../model/storage/image.ts";
+import { preferredPool } from "../../../model/storage/pool.ts";
+import {
+  findAttachedVolume,
+  volumeNodeId,
+  listNodesWithPool,
+  volumeReference,
+  formatSource,
+  parseUploadSource,
+  listVolumeUsers,
+  type Volume,
+} from "../../../model/storage/volume.ts";
+import type { View } from "../../../model/view.ts";
+import { DEFAULT_VDC } from "../../../model/vm/vm.ts";
+import { voterRequiredError } from "../../../state/authorization.ts";
+import type { PublishedImage } from "../../../storage/images/cloud-images.ts";
+import { requireRole } from "../../auth/authorize.ts";
+import { findCachedResult, propose, readState, timeLeftMs } from "../../context.ts";
+import type { CallContext } from "../../context.ts";
+import { nodeName } from "../../messages/convert.ts";
+import { findNode, findVm, findVolume } from "../../lookup.ts";
+import { parseVolumeSource } from "./volume-source.ts";
+
+function toImage(view: View, name: string, copies: readonly Volume[]): Image {
+  const [first] = copies.toSorted((a, b) => a.createdAtMs - b.createdAtMs);
+  const ready = copies.filter(({ state }) => state === "ready");
+  const users = new Set(copies.flatMap((volume) => listVolumeUsers(view, volume).map((vm) => vm.definition.name)));
+  return {
+    name,
+    state: ready.length > 0 ? "ready" : (first?.state ?? ""),
+    sizeBytes: ready[0]?.sizeBytes ?? 0,
+    format: ready[0]?.format ?? "",
+    pool: first?.pool ?? "",
+    nodes: ready.flatMap(({ nodeId }) => (nodeId === null ? [] : [nodeName(view, nodeId)])).toSorted(),
+    usedBy: [...users],
+    source: formatSource(first?.source ?? ""),
+    checksum: ready[0]?.checksum ?? first?.checksum ?? "",
+    vdc: first?.vdc ?? DEFAULT_VDC,
+    createdAtMs: first?.createdAtMs ?? 0,
+  };
+}
+
+/** The name of an image may have a version in it: ubuntu-24.04. */
+function validateImageName(field: string, name: string): void {
+  if (!isValidName(name.replaceAll(/(?<=\d)\.(?=\d)/g, "-")))
+    throw invalid(field, `expected ${NAME_RULE}; a dot may stand between two digits`);
+}
+
+function findImage(view: View, name: string): Volume[] {
+  const images = groupImageCopies(view);
+  const copies = images.get(name);
+  if (copies !== undefined) return copies;
+  const hint = KNOWN_IMAGES.has(name)
+    ? `roost image import ${name} gets it`
+    : `roost image list shows them${didYouMean(name, [...images.keys()])}`;
+  throw notFound("image", name, hint);
+}
+
+/** The pool for an image whose importer names none. */
+function defaultImagePool(view: View): string {
+  const usual = preferredPool(view);
+  if (usual !== null) return usual;
+  const names = [...view.poolIdByName.keys()].toSorted();
+  throw names.length === 0
+    ? invalid("pool", "there is no pool yet", "make one: roost pool create")
+    : invalid("pool", `expected one of ${names.join(", ")}`, "name it with --pool; all nodes can use an image in a shared pool");
+}
+
+/** Nodes that can read this copy. */
+function listCopyLocations(view: View, volume: Volume): { volume: Volume; node: Node }[] {
+  const pool = view.pools.get(view.poolIdByName.get(volume.pool) ?? "");
+  const ids = volume.nodeId !== null ? [volume.nodeId] : pool === undefined ? [] : listNodesWithPool(view.nodes.values(), pool);
+  return ids.flatMap((id) => {
+    const node = view.nodes.get(id);
+    return node === undefined ? [] : [{ volume, node }];
+  });
+}
+
+/** A node that reaches the volume and the image's pool, the answering one if possible. */
+function chooseCopyNode(view: View, from: Volume, pool: string, ownId: string): { pool: string; nodeId: string } {
+  const name = pool === "" ? defaultImagePool(view) : pool;
+  const home = volumeNodeId(view, from);
+  const here = listPoolNodes(view, name);
+  const able = listPoolNodes(view, from.pool).filter((id) => here.includes(id) && (home === null || id === home));
+  const nodeId = able.includes(ownId) ? ownId : able[0];
+  if (nodeId !== undefined) return { pool: name, nodeId };
+  throw precondition(`no node reaches ${volumeReference(from)} and pool ${name} now`, "roost pool list says why; --pool names another");
+}
+
+function listPoolNodes(view: View, pool: string): string[] {
+  const row = view.pools.get(view.poolIdByName.get(pool) ?? "");
+  return row === undefined ? [] : listNodesWithPool(view.nodes.values(), row);
+}
+
+/** The disk from which the VM starts, if it has not been told otherwise. */
+function findBootDisk(view: View, name: string): Volume {
+  const { id, definition } = findVm(view, name);
+  const disk = definition.disks.find((one) => one.device === "disk");
+  const isSource = (volume: Volume): boolean => volumeReference(volume) === disk?.source;
+  const volume = disk && (findAttachedVolume(view, id, disk) ?? [...view.volumes.values()].find(isSource));
+  if (volume !== undefined) return volume;
+  throw precondition(`vm ${definition.name} has no disk`);
+}
+
+/** For people, also when the VM is no more. */
+function describeVolume(view: View, volume: Volume): string {
+  const vm = view.vms.get(volume.vmId ?? "");
+  const disk = vm?.definition.disks.find((one) => findAttachedVolume(view, vm.id, one) === volume);
+  return vm === undefined || disk === undefined ? volumeReference(volume) : `disk ${disk.target} of vm ${vm.definition.name}`;
+}
+
+/** Where an image is to be made. Without a node it is the answering one, if that reaches the pool. */
+function chooseImportTarget(view: View, { pool, node }: { pool: string; node: string }, ownId: string): { pool: string; nodeId: string } {
+  const name = pool === "" ? defaultImagePool(view) : pool;
+  if (node !== "") return { pool: name, nodeId: findNode(view, node).id };
+  const able = listPoolNodes(view, name);
+  return { pool: name, nodeId: able.includes(ownId) ? ownId : (able[0] ?? ownId) };
+}
+
+/** The name of a well-known image becomes its address and checksum. A checksum that the caller knows counts more than that of the list. */
+async function resolveKnownImage(
+  context: CallContext,
+  { source, checksum }: { source: string; checksum: string },
+): Promise<PublishedImage> {
+  const known = KNOWN_IMAGES.get(source);
+  if (known === undefined) return { source, checksum, trust: "" };
+  const found = await context.hooks.findPublished(known, context.arch, { timeoutMs: timeLeftMs(context), signal: context.signal });
+  return checksum === "" ? found : { source: found.source, checksum, trust: "" };
+}
+
+function isWorker({ identity, store }: CallContext): boolean {
+  return identity.kind === "node" && store.view().nodes.get(identity.nodeId)?.role !== "voter";
+}
+
+/** An image may be a tenant's disk. Its bytes are for the operators of its vdc, for voters, and for nodes that are to keep a copy. */
+function requireReader(context: CallContext, view: View, { image = "", vdc }: Volume): void {
+  const { identity } = context;
+  if (identity.kind !== "node") {
+    if (vdc !== DEFAULT_VDC) requireRole(identity, view, { right: "operator", scope: vdc, what: `a download of image ${image}` });
+  } else if (isWorker(context) && !findImage(view, image).some(({ nodeId }) => nodeId === identity.nodeId))
+    throw denied(`node ${nodeName(view, identity.nodeId)} does not vote, and is to keep no copy of image ${image}`);
+}
+
+export const imageService: ServiceMethods<"ImageService", CallContext> = {
+  async ListImages(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const images = [...groupImageCopies(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
+    return { images: images.map(([name, copies]) => toImage(view, name, copies)), read: info };
+  },
+
+  async GetImage(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const copies = findImage(view, request.image);
+    const [upload = ""] = copies.flatMap(({ source }) => parseUploadSource(source)?.name ?? []);
+    return { image: toImage(view, request.image, copies), read: info, upload };
+  },
+
+  async ImportImage({ name, source, checksum, pool, node, requestId }, context) {
+    validateImageName("name", name);
+    const view = context.store.view();
+    const { trust, ...found } = await resolveKnownImage(context, { source, checksum });
+    const from = parseVolumeSource(context, { path: found.source, checksum: found.checksum });
+    const { nodeId, ...place } = chooseImportTarget(view, { pool, node }, context.nodeId);
+    const volume = { id: context.newId(), ...place, file: imageFileName(name), ...from, image: name };
+    const { taskIds } = await propose(context, { type: "volume.import", volume, nodeId }, requestId);
+    const now = context.store.view();
+    const copies = groupImageCopies(now).get(name);
+    return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "", verification: trust };
+  },
+
+  async CaptureImage({ name, vm, volume, pool, allVdcs: forAll, requestId }, context) {
+    validateImageName("name", name);
+    if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a vm or a volume");
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const from = vm === "" ? findVolume(view, volume) : findBootDisk(view, vm);
+    const place = chooseCopyNode(view, from, pool, context.nodeId);
+    const made = {
+      id: context.newId(),
+      pool: place.pool,
+      file: imageFileName(name),
+      image: name,
+      vdc: forAll ? DEFAULT_VDC : from.vdc,
+      source: `volume:${volumeReference(from)} ${describeVolume(view, from)}`,
+    };
+    const { taskIds } = await propose(context, { type: "volume.import", volume: made, nodeId: place.nodeId }, requestId);
+    const now = context.store.view();
+    const copies = groupImageCopies(now).get(name);
+    return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "" };
+  },
+
+  async UploadImage({ upload, image, offset, data, ...asked }, context) {
+    if (parseUploadSource(`upload:${upload}/0`) === null)
+      throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
+    validateImageName("image", image);
+    const view = context.store.view();
+    requireImageNameFree(view, image);
+    const { pool, nodeId } = chooseImportTarget(view, asked, context.nodeId);
+    const node = findNode(view, nodeId);
+    if (nodeId === context.nodeId)
+      return { receivedBytes: await context.hooks.upload({ pool, name: upload, offset, data }), node: node.name, pool };
+    if (view.nodes.get(context.nodeId)?.role !== "voter")
+      throw voterRequiredError(view, context.nodeId, "it takes uploads only for itself");
+    const client = context.hooks.nodeClient(nodeId, node.apiAddress);
+    try {
+      const request = { upload, image, offset, data, pool, node: nodeId };
+      return await client.call("ImageService", "UploadImage", request, { timeoutMs: timeLeftMs(context), signal: context.signal });
+    } finally {
+      client.close();
+    }
+  },
+
+  async *DownloadImage({ volume: id, image, from }, context) {
+    // A node may ask sooner than this one has heard that it is to keep a copy.
+    const { view } = await readState(context, isWorker(context) ? "CONSISTENCY_LINEARIZABLE" : "CONSISTENCY_STALE");
+    const copies = image === "" ? [view.volumes.get(id)] : findImage(view, image);
+    const found = copies.flatMap((volume) =>
+      volume?.image === undefined || volume.state !== "ready" ? [] : listCopyLocations(view, volume),
+    );
+    for (const { volume } of found) requireReader(context, view, volume);
+    const here = found.find(({ node }) => node.id === context.nodeId);
+    if (here !== undefined) return yield* context.hooks.readFile({ pool: here.volume.pool, file: here.volume.file, from }, context.signal);
+    const there = found.find(({ node }) => isResponsive(node));
+    // A node that was asked for its own copy asks no other one.
+    if (image === "") throw notFound("copy of an image on this node", id);
+    if (there === undefined)
+      throw unavailable(`no node that answers has a whole copy of image ${image}`, "roost image list shows where it is");
+    if (view.nodes.get(context.nodeId)?.role !== "voter")
+      throw voterRequiredError(view, context.nodeId, "it sends only images that it has itself");
+    const client = context.hooks.nodeClient(there.node.id, there.node.apiAddress);
+    try {
+      yield* client.watch("ImageService", "DownloadImage", { volume: there.volume.id, from }, { signal: context.signal });
+    } finally {
+      client.close();
+    }
+  },
+
+  async DeleteImage({ image, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const first = findCachedResult(context, view, requestId);
+    if (first !== null) return { taskIds: [...(first.taskIds ?? [])] };
+    findImage(view, image);
+    const { taskIds = [] } = await propose(context, { type: "image.delete", name: image }, requestId);
+    return { taskIds: [...taskIds] };
+  },
+};

@@ -1,0 +1,112 @@
+/** Makes VMs of the cluster of those that a node's hypervisor has already (CLU-6). */
+import { RoostError, type Violation } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import type { UnmanagedDefinition } from "../../../hypervisor/driver.ts";
+import { findHostDependencies } from "../../../hypervisor/libvirt/xml/host-specific.ts";
+import { isValidName, NAME_RULE, splitReference } from "../../../model/vm/validate.ts";
+import { createViewValidator } from "../../../model/vm/validate-in-cluster.ts";
+import type { Node } from "../../../model/node/node.ts";
+import type { View } from "../../../model/view.ts";
+import { type DiskDefinition, VM_LIMITS, type VmDefinition } from "../../../model/vm/vm.ts";
+import { checkMacs } from "../../vm/admission.ts";
+import { findCachedResult, type CallContext, nodeCaller, propose, readState, timeLeftMs } from "../../context.ts";
+import { toVm } from "../../messages/convert.ts";
+import { checkDisksOnNode } from "../../vm/create-dry-run.ts";
+import { findNode } from "../../lookup.ts";
+
+/** Of a definition of libvirt. Real ones have some 10 KB. */
+const MAX_HARDWARE_BYTES = 256 * 1024;
+
+export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "AdoptVm"> = {
+  async AdoptVm({ node: nodeName, domain, name, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const before = findCachedResult(context, view, requestId);
+    if (before !== null) return { vm: getAdoptedVm(context, before.ids?.[0] ?? "") };
+    const node = findNode(view, nodeName);
+    const described = await describeDomain(context, node, domain);
+    // The node may be stolen: other nodes start only what this one knows to be harmless.
+    const bound = described.bound.length > 0 ? described.bound : findHostDependencies(described.hardware);
+    const found = { ...described, bound };
+    const there = view.vms.get(found.id);
+    if (there !== undefined) throw new RoostError({ kind: "exists", what: "vm", name: there.definition.name });
+    const definition = buildDefinition(view, node, found, name === "" ? found.name : name);
+    const faults = [...createViewValidator(view, node)(definition), ...((await checkDisksOnNode(context, node, [definition]))[0] ?? [])];
+    if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED_HINT);
+    const notes = [...checkMacs(view, [{ id: found.id, definition }], UNCHANGED_HINT), ...listImportNotes(found, node)];
+    const vm = { id: found.id, definition, hold: false, nodeId: node.id, power: "off" as const, hardware: found.hardware };
+    await propose(context, { type: "vm.create", vms: [vm] }, requestId);
+    return { vm: getAdoptedVm(context, found.id), notes };
+  },
+};
+
+const UNCHANGED_HINT = "nothing was changed";
+
+function getAdoptedVm({ store, identity }: CallContext, id: string): ReturnType<typeof toVm> | null {
+  const view = store.view();
+  const vm = view.vms.get(id);
+  return vm === undefined ? null : toVm(view, vm, identity);
+}
+
+async function describeDomain(context: CallContext, node: Node, name: string): Promise<UnmanagedDefinition> {
+  if (node.id === context.nodeId) return await context.hooks.describeUnmanaged(name);
+  const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };
+  const answer = await nodeCaller(context.hooks, node)("NodeService", "DescribeForeign", { name }, limits);
+  // The node is of this version or a newer one, and has the words from its own driver.
+  return answer as UnmanagedDefinition;
+}
+
+function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, name: string): VmDefinition {
+  const { cpus, memoryMib, arch, isLocalTime, nics, bound, hardware } = found;
+  const faults: Violation[] = found.faults.map((message) => ({ field: found.name, message }));
+  if (!isValidName(name))
+    faults.push({ field: "name", message: `expected ${NAME_RULE}, not ${JSON.stringify(name)}: choose one with --name` });
+  if (cpus > VM_LIMITS.cpus || memoryMib > VM_LIMITS.memoryMib || hardware.length > MAX_HARDWARE_BYTES)
+    faults.push({ field: found.name, message: "is larger than a VM of roost can be" });
+  const disks = found.disks.flatMap(({ path, ...disk }): DiskDefinition[] => {
+    const source = pathToReference(view, node, path);
+    if (source !== null)
+      return [{ ...disk, pool: source.pool, source: `${source.pool}/${source.file}`, sizeBytes: null, clone: false, cache: "default" }];
+    const folder = path.slice(0, path.lastIndexOf("/"));
+    faults.push({
+      field: disk.target,
+      message: `${path} is in no pool of ${node.name}; to make one there: roost pool create NAME --path ${folder}`,
+    });
+    return [];
+  });
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED_HINT);
+  const isBound = bound.length > 0;
+  return {
+    name,
+    cpus,
+    memoryMib,
+    arch,
+    boot: null,
+    disks,
+    nics,
+    labels: {},
+    restart: "on-failure",
+    // What only this host has cannot be recovered elsewhere.
+    ...(isBound ? { requirements: `name = "${node.name}"` } : {}),
+    ...(isLocalTime ? { clock: "local" as const } : {}),
+    ha: { enabled: isBound ? false : null, priority: 0, onQuorumLoss: "stop" },
+  };
+}
+
+/** The file as its innermost pool on that node names it; null if it is in none. */
+function pathToReference(view: View, node: Node, path: string): { pool: string; file: string } | null {
+  const here = new Set(node.info?.pools.flatMap(({ poolId, available }) => (available ? [poolId] : [])));
+  const pools = [...view.pools.values()].filter((pool) => here.has(pool.id) && pool.path !== undefined && path.startsWith(`${pool.path}/`));
+  const [pool] = pools.toSorted((a, b) => (b.path?.length ?? 0) - (a.path?.length ?? 0));
+  return pool === undefined ? null : splitReference(`${pool.name}/${path.slice((pool.path?.length ?? 0) + 1)}`);
+}
+
+function listImportNotes({ bound, leftOut, nics }: UnmanagedDefinition, node: Node): string[] {
+  return [
+    ...(bound.length === 0 ? [] : [`it stays on ${node.name}, and HA does not recover it: only that host has ${bound.join(", ")}`]),
+    ...leftOut.map((what) => `it will not have ${what} any more`),
+    ...nics.map(
+      ({ mac, bridge }) =>
+        `network card ${mac} stays on ${bridge}, a bridge of the host: roost gives it no address, and only nodes with that bridge take the VM`,
+    ),
+  ];
+}

@@ -1,0 +1,273 @@
+/**
+ * Streams of bytes to and from VMs: serial consoles, screens and ports (CON-1, NET-9). Any node takes the call. For a console it asks the node that has
+ * the VM, and another one when the VM has moved. The right is checked where the user calls; between nodes only voters may ask.
+ */
+import type { Duplex } from "node:stream";
+import { setTimeout } from "node:timers/promises";
+import { asRoostError, invalid, precondition, RoostError, unavailable } from "../../../base/errors.ts";
+import { SharedIterator } from "../../../base/async/handover.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../../gen/roost/v1/console.ts";
+import { listParsedRules } from "../../../model/network/firewall.ts";
+import type { Node } from "../../../model/node/node.ts";
+import { getVdcName } from "../../../model/access/vdc.ts";
+import type { View } from "../../../model/view.ts";
+import type { Claim, Vm, VmState } from "../../../model/vm/vm.ts";
+import { voterRequiredError } from "../../../state/authorization.ts";
+import { auditConnection } from "../../auth/audit-notes.ts";
+import { requireRole } from "../../auth/authorize.ts";
+import { issueTicket, redeemTicket } from "../../auth/console-tickets.ts";
+import { withViewerUpdates } from "../../vm/console-viewers.ts";
+import { type CallContext, readState } from "../../context.ts";
+import { connectToGuest, hasNoLease } from "../../vm/guest-port.ts";
+import { actorName } from "../../auth/authenticate.ts";
+import { findVm } from "../../lookup.ts";
+import { waitForChange } from "../../watch.ts";
+
+type ConsoleOutput = ConnectVmResponse;
+/** What the caller sends, without the first request. */
+type ConsoleInput = SharedIterator<ConnectVmRequest__Output>;
+
+/** A VM in these states gets a node by itself. */
+const STARTING_STATES: ReadonlySet<VmState> = new Set(["pending", "recovering"]);
+/** A node that has the VM and does not answer is asked again after this time, or when another node has the VM. */
+const RETRY_MS = 1_000;
+const STREAM_TIMEOUT_MS = 86_400_000;
+/** By so many of the last bytes a reader's place is found again. */
+const RESUME_MARKER_BYTES = 256;
+
+export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
+  async *ConnectVm(requests, context) {
+    const typed = new SharedIterator(requests);
+    const { identity } = context;
+    const asked = await readFirstRequest(typed, context.signal);
+    const wanted = asked.ticket === "" ? asked : redeemTicket(context, actorName(identity), asked.ticket);
+    const door = identity.kind === "user" ? { ...wanted, watcher: identity.name } : wanted;
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, door.vm);
+    if (identity.kind === "node") return yield* streamLocal(context, vm, { door, typed, signal: context.signal });
+    const { name } = vm.definition;
+    requireLogin(context, view, vm);
+    auditConnection(
+      context,
+      `${name} (${door.kind === "tcp" ? `port ${door.port}` : door.kind === "serial" && door.noFollow ? "last output" : door.kind})`,
+    );
+    switch (door.kind) {
+      case "serial":
+        return yield* streamSerial(context, vm.id, door, typed);
+      case "vnc":
+      case "tcp": {
+        const { claim } = yield* waitForRunning(context, vm, door.waitMs);
+        // This node reaches the guest wherever it is, so the connection stays when it moves. But a firewall keeps out all nodes except its own.
+        const isDirect = door.kind === "tcp" && !hasNoLease(vm) && listParsedRules(view, vm.definition) === null;
+        const from = requireNode(view, isDirect ? context.nodeId : claim.nodeId);
+        return yield* streamFromNode(context, from, vm, { door, typed, signal: context.signal });
+      }
+      default:
+        throw invalid("target.kind", `expected serial, vnc or tcp, not ${JSON.stringify(door.kind)}`);
+    }
+  },
+
+  async CreateConsoleTicket({ vm: name, kind, resumeAfter: after, noFollow: last }, context) {
+    if (kind !== "serial" && kind !== "vnc") throw invalid("kind", `expected serial or vnc, not ${JSON.stringify(kind)}`);
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, name);
+    requireLogin(context, view, vm);
+    return issueTicket(context, actorName(context.identity), {
+      vm: vm.id,
+      kind,
+      // A copy, because a part would keep the whole request in memory.
+      resumeAfter: Buffer.from(after.subarray(-RESUME_MARKER_BYTES)),
+      port: 0,
+      noFollow: last,
+      waitMs: STREAM_TIMEOUT_MS,
+      ticket: "",
+      watcher: "",
+    });
+  },
+};
+
+function requireLogin({ identity }: CallContext, view: View, { definition }: Vm): void {
+  requireRole(identity, view, { right: "operator", scope: getVdcName(definition), what: `a login to ${definition.name}` });
+}
+
+async function readFirstRequest(typed: ConsoleInput, signal: AbortSignal): Promise<ConsoleTarget__Output> {
+  for await (const { target: door } of typed.readUntil(signal)) {
+    if (door !== null) return door;
+    break;
+  }
+  throw invalid("target", "expected in the first request: which VM, and what of it");
+}
+
+interface Connection {
+  door: ConsoleTarget__Output;
+  typed: ConsoleInput;
+  /** Ends the connection. */
+  signal: AbortSignal;
+}
+
+/** The serial console, wherever the VM is, until it is off. */
+async function* streamSerial(
+  context: CallContext,
+  vmId: string,
+  door: ConsoleTarget__Output,
+  typed: ConsoleInput,
+): AsyncGenerator<ConsoleOutput> {
+  const { store, signal } = context;
+  let after = Buffer.from(door.resumeAfter);
+  while (!signal.aborted) {
+    const view = store.view();
+    const vm = view.vms.get(vmId);
+    if (vm === undefined) return yield { status: "the VM was deleted" };
+    const { name } = vm.definition;
+    const nodeId = vm.claim?.nodeId ?? null;
+    const isOver = door.noFollow || (nodeId === null && !STARTING_STATES.has(vm.state));
+    if (nodeId === null && !isOver) yield { status: `${name} is ${vm.state}: waiting until it runs` };
+    const from = nodeId ?? (isOver ? lastNodeId(vm) : null);
+    if (from !== null) {
+      const left = new AbortController();
+      const stop = store.subscribe(({ changedIds }) => {
+        if (!isOver && changedIds.has(vmId) && store.view().vms.get(vmId)?.claim?.nodeId !== from) left.abort();
+      });
+      try {
+        const connection = {
+          door: { ...door, resumeAfter: after, noFollow: isOver },
+          typed,
+          signal: AbortSignal.any([signal, left.signal]),
+        };
+        for await (const sent of streamFromNode(context, requireNode(view, from), vm, connection)) {
+          const { data } = sent;
+          if (data !== undefined && data !== null && data.length > 0)
+            after = Buffer.concat([after, data.slice(-RESUME_MARKER_BYTES)]).subarray(-RESUME_MARKER_BYTES);
+          yield sent;
+        }
+      } catch (thrown) {
+        const error = asRoostError(thrown);
+        if (isOver || error.fault.kind !== "unavailable") throw error;
+        yield { status: `${requireNode(view, from).name} does not answer: waiting for it, or until ${name} runs elsewhere` };
+      } finally {
+        stop();
+      }
+    }
+    if (isOver) return door.noFollow ? undefined : yield { status: `${name} is ${vm.state}` };
+    const untilMs = context.nowMs() + (from === null ? STREAM_TIMEOUT_MS : RETRY_MS);
+    await waitForChange(store, { untilMs, nowMs: context.nowMs, signal }, (now) => (now.vms.get(vmId) === vm ? null : true));
+  }
+}
+
+/** Its log has what the VM has printed last. */
+function lastNodeId(vm: Vm): string | null {
+  return vm.history.findLast(({ nodeId }) => nodeId !== null)?.nodeId ?? null;
+}
+
+function requireNode(view: View, nodeId: string): Node {
+  const node = view.nodes.get(nodeId);
+  if (node === undefined) throw new RoostError({ kind: "internal", reason: `a VM is on a node that does not exist, ${nodeId}` });
+  return node;
+}
+
+/** The console that a node has of a VM. */
+async function* streamFromNode(context: CallContext, node: Node, vm: Vm, connection: Connection): AsyncGenerator<ConsoleOutput> {
+  const { store, nodeId, hooks } = context;
+  if (node.id === nodeId) return yield* streamLocal(context, vm, connection);
+  const view = store.view();
+  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it shows consoles of its own VMs only");
+  const client = hooks.nodeClient(node.id, node.apiAddress);
+  const { door, typed, signal } = connection;
+  try {
+    const requests = { first: { target: { ...door, vm: vm.id } }, more: typed.readUntil(signal) };
+    yield* client.connect("ConsoleService", "ConnectVm", requests, { signal });
+  } finally {
+    client.close();
+  }
+}
+
+async function* streamLocal(context: CallContext, vm: Vm, { door, typed, signal }: Connection): AsyncGenerator<ConsoleOutput> {
+  const { store, nodeId, hooks } = context;
+  const where = `${vm.definition.name} on ${store.view().nodes.get(nodeId)?.name ?? nodeId}`;
+  const watcher = { vmId: vm.id, name: door.watcher, where };
+  if (door.kind === "vnc") return yield* withViewerUpdates(watcher, pipeSocket(await hooks.consoles.screen(vm), typed, signal));
+  if (door.kind === "tcp") {
+    const port = yield* dialGuest(context, vm, door);
+    yield { status: `${vm.definition.name}, port ${door.port}` };
+    return yield* pipeSocket(port, typed, signal);
+  }
+  if (!door.noFollow) return yield* withViewerUpdates(watcher, printed());
+  yield { status: `the last output of ${where}` };
+  yield* printed();
+
+  async function* printed(): AsyncGenerator<ConsoleOutput> {
+    const wish = { follow: !door.noFollow, after: door.resumeAfter };
+    for await (const data of hooks.consoles.serial(vm, wish, inputChunks(typed, signal), signal)) yield { data };
+  }
+}
+
+async function* inputChunks(typed: ConsoleInput, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  for await (const { data } of typed.readUntil(signal)) yield data;
+}
+
+/** Both directions of a connection. Neither side can send more than the other one takes. */
+async function* pipeSocket(socket: Duplex, typed: ConsoleInput, signal: AbortSignal): AsyncGenerator<ConsoleOutput> {
+  const end = (): void => void socket.destroy();
+  signal.addEventListener("abort", end, { once: true });
+  const send = async (): Promise<void> => {
+    for await (const data of inputChunks(typed, signal)) {
+      if (!socket.write(data)) await new Promise((resolve) => void socket.once("drain", resolve).once("close", resolve));
+      if (socket.destroyed) return;
+    }
+    socket.end();
+  };
+  try {
+    send().catch((thrown: unknown) => socket.destroy(asRoostError(thrown)));
+    for await (const data of socket) yield { data: data as Buffer };
+  } catch (thrown) {
+    // The caller has sent something wrong.
+    if (thrown instanceof RoostError) throw thrown;
+    // The guest's side has reset the connection, as a program does that was ended.
+    if (!signal.aborted) throw unavailable(`the VM ended the connection: ${(thrown as Error).message}`);
+  } finally {
+    signal.removeEventListener("abort", end);
+    end();
+  }
+}
+
+/** The VM when it runs; waits for that as long as the caller likes. */
+async function* waitForRunning(context: CallContext, vm: Vm, waitMs: number): AsyncGenerator<ConsoleOutput, Vm & { claim: Claim }> {
+  const withClaim = (view: View): (Vm & { claim: Claim }) | null => {
+    const now = view.vms.get(vm.id);
+    return now === undefined || now.claim === null ? null : { ...now, claim: now.claim };
+  };
+  const { store, nowMs, signal } = context;
+  const found = withClaim(store.view());
+  if (found !== null) return found;
+  if (waitMs <= 0 || !STARTING_STATES.has(vm.state)) throw notRunningError(vm);
+  yield { status: `${vm.definition.name} is ${vm.state}: waiting` };
+  const later = await waitForChange(store, { untilMs: nowMs() + waitMs, nowMs, signal }, withClaim);
+  if (later === null) throw notRunningError(store.view().vms.get(vm.id) ?? vm);
+  return later;
+}
+
+/** A connection to the guest's port. While the guest boots, it is tried again as long as the caller likes. */
+async function* dialGuest(
+  { store, nodeId, nowMs, signal }: CallContext,
+  vm: Vm,
+  door: ConsoleTarget__Output,
+): AsyncGenerator<ConsoleOutput, Duplex> {
+  const untilMs = nowMs() + door.waitMs;
+  for (let told = ""; ;) {
+    try {
+      const view = store.view();
+      return await connectToGuest(view, nodeId, view.vms.get(vm.id) ?? vm, door.port);
+    } catch (thrown) {
+      if (signal.aborted || nowMs() >= untilMs || !store.view().vms.get(vm.id)?.claim) throw thrown;
+      const why = hasNoLease(vm) ? asRoostError(thrown).message : `${vm.definition.name} takes no connections at port ${door.port} yet`;
+      if (why !== told) yield { status: `${why}: waiting` };
+      told = why;
+      await setTimeout(RETRY_MS, undefined, { signal }).catch(() => {});
+    }
+  }
+}
+
+function notRunningError({ definition: { name }, state }: Vm): RoostError {
+  return precondition(`${name} is ${state}`, `roost vm start ${name}`);
+}

@@ -1,0 +1,131 @@
+/** Calls for the guest agent of a VM (NET-11). The node that the user calls checks his right, and repeats the call at the node that has the VM. */
+import { findDriver } from "../../../hypervisor/drivers.ts";
+import type { Guest } from "../../../agent/guest-agents/guest.ts";
+import { invalid, precondition, RoostError } from "../../../base/errors.ts";
+import { isPrintable } from "../../../base/text/sanitize.ts";
+import type { RpcClient } from "../../../base/rpc/client.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { QUIESCE_MS, quiescedUntilMs } from "../../../model/vm/guest-agent.ts";
+import { validateSshKeys } from "../../../model/vm/cloud-init.ts";
+import type { Node } from "../../../model/node/node.ts";
+import { getVdcName } from "../../../model/access/vdc.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+import { voterRequiredError } from "../../../state/authorization.ts";
+import { auditOutcome } from "../../auth/audit-notes.ts";
+import { requireRole } from "../../auth/authorize.ts";
+import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
+import { actorName } from "../../auth/authenticate.ts";
+import { findVm } from "../../lookup.ts";
+
+/** Of Linux or Windows. The guest gives `USER:PASSWORD` to chpasswd, where a colon or a new line would begin something else. */
+const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
+const MAX_PASSWORD_LENGTH = 256;
+
+export const guestService: ServiceMethods<"GuestService", CallContext> = {
+  async SetGuestPassword({ vm: name, user, password }, context) {
+    const place = await locateGuest(context, name);
+    requireAccount(place.vm, user);
+    if (password === "" || password.length > MAX_PASSWORD_LENGTH || !isPrintable(password))
+      throw invalid("password", `expected 1 to ${MAX_PASSWORD_LENGTH} characters in one line`);
+    const done = callGuest(context, place, {
+      local: (guest) => guest.setPassword(user, password),
+      remote: (client, vm, limits) => client.call("GuestService", "SetGuestPassword", { vm, user, password }, limits),
+    });
+    await auditOutcome(context, { action: "SetGuestPassword", subject: `${place.vm.definition.name} (${user})` }, done);
+    return {};
+  },
+
+  async ChangeGuestKeys({ vm: name, user, sshKeys, remove }, context) {
+    const place = await locateGuest(context, name);
+    requireAccount(place.vm, user);
+    const keys = sshKeys.map((key) => key.trim());
+    const violations = keys.length === 0 ? [{ field: "ssh-keys", message: "expected at least one key" }] : validateSshKeys(keys);
+    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    const done = callGuest(context, place, {
+      local: (guest) => guest.changeKeys(user, { keys, remove }),
+      remote: (client, vm, limits) => client.call("GuestService", "ChangeGuestKeys", { vm, user, sshKeys, remove }, limits),
+    });
+    const subject = `${place.vm.definition.name} (${remove ? "removed from" : "added to"} ${user})`;
+    await auditOutcome(context, { action: "ChangeGuestKeys", subject }, done);
+    return {};
+  },
+
+  async QuiesceVm({ vm: name, durationMs: forMs, requestId }, context) {
+    const place = await locateGuest(context, name);
+    const vmId = place.vm.id;
+    if (context.identity.kind !== "node")
+      await propose(context, { type: "guest.quiesce", vmId, forMs: forMs === 0 ? QUIESCE_MS.usual : forMs }, requestId);
+    const untilMs = quiescedUntilMs(context.store.view().vms.get(vmId)?.guest);
+    await callGuest(context, place, {
+      local: (guest) => guest.quiesce(),
+      remote: (client, vm, limits) => client.call("GuestService", "QuiesceVm", { vm }, limits),
+    });
+    return { untilMs };
+  },
+
+  async UnquiesceVm({ vm: asked }, context) {
+    const place = await locateGuest(context, asked);
+    const { name } = place.vm.definition;
+    const owner = place.vm.guest?.quiesced?.owner;
+    if (context.identity.kind !== "node" && owner !== undefined && owner !== actorName(context.identity))
+      throw precondition(
+        `${name} was quiesced by ${owner}, who may be copying its disks`,
+        `it goes on by itself; roost vm show ${name} says when`,
+      );
+    const done = callGuest(context, place, {
+      local: (guest) => guest.unquiesce(),
+      remote: (client, vm, limits) => client.call("GuestService", "UnquiesceVm", { vm }, limits),
+    });
+    await auditOutcome(context, { action: "UnquiesceVm", subject: name }, done);
+    return {};
+  },
+};
+
+interface GuestLocation {
+  vm: Vm;
+  node: Node;
+}
+
+/** Throws unless the VM runs, and the caller may operate it. */
+async function locateGuest(context: CallContext, asked: string): Promise<GuestLocation> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const vm = findVm(view, asked);
+  const { name } = vm.definition;
+  const what = `the guest agent of ${name}`;
+  if (context.identity.kind !== "node") requireRole(context.identity, view, { right: "operator", scope: getVdcName(vm.definition), what });
+  const node = view.nodes.get(vm.claim?.nodeId ?? "");
+  if (node === undefined || !["running", "migrating", "shutdown"].includes(vm.state))
+    throw precondition(`${name} is ${vm.state}`, "its guest agent answers only while it runs");
+  if (findDriver(node.info?.driver ?? "")?.hasGuestAgents === false) throw noGuestAgentError(node);
+  return { vm, node };
+}
+
+function requireAccount({ definition: { name }, guest }: Vm, user: string): void {
+  if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected the name of an account in the guest, such as debian or Administrator");
+  if (guest?.quiesced !== undefined) throw precondition(`${name} is quiesced, and writes nothing`, `roost vm show ${name} says until when`);
+}
+
+interface GuestCall {
+  local: (guest: Guest) => Promise<void>;
+  remote: (client: RpcClient, vmId: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<unknown>;
+}
+
+async function callGuest(context: CallContext, { vm, node }: GuestLocation, { local, remote }: GuestCall): Promise<void> {
+  const { hooks, nodeId, identity, store, signal } = context;
+  if (node.id === nodeId || identity.kind === "node") {
+    if (hooks.guests === null) throw noGuestAgentError(node);
+    return await local(hooks.guests.get(vm));
+  }
+  const view = store.view();
+  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it reaches the guests of its own VMs only");
+  const client = hooks.nodeClient(node.id, node.apiAddress);
+  try {
+    await remote(client, vm.id, { timeoutMs: timeLeftMs(context), signal });
+  } finally {
+    client.close();
+  }
+}
+
+function noGuestAgentError({ name }: Node): RoostError {
+  return precondition(`the hypervisor of ${name} has no guest agents`);
+}

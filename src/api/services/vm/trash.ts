@@ -1,0 +1,69 @@
+/** The trash: deleted VMs that can be brought back (VM-20). */
+import { invalid, notFound } from "../../../base/errors.ts";
+import { MIN_DESTRUCTIVE_PREFIX } from "../../../base/ids.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import type { TrashedVm as TrashedVmMessage } from "../../../gen/roost/v1/vm.ts";
+import { isValidName, NAME_RULE } from "../../../model/vm/validate.ts";
+import { getSettings } from "../../../model/placement/constraints.ts";
+import type { TrashedVm } from "../../../model/storage/trash.ts";
+import { volumeReference } from "../../../model/storage/volume.ts";
+import { getVdcName } from "../../../model/access/vdc.ts";
+import type { View } from "../../../model/view.ts";
+import { findCachedResult, propose, readState } from "../../context.ts";
+import type { CallContext } from "../../context.ts";
+import { toVm, resolveNodeNames } from "../../messages/convert.ts";
+
+/** Finds the deleted VM. If several had the same name, the user must say which. */
+function findTrashed(view: View, text: string): TrashedVm {
+  const all = [...view.trash.values()];
+  const named = all.filter(({ vm }) => vm.definition.name === text || vm.id === text);
+  const found = named.length > 0 || text.length < MIN_DESTRUCTIVE_PREFIX ? named : all.filter(({ vm }) => vm.id.startsWith(text));
+  const [first] = found;
+  if (first === undefined) throw notFound("deleted vm", text, "roost trash list shows those that can be brought back");
+  if (found.length === 1) return first;
+  const which = found.toSorted((a, b) => b.atMs - a.atMs).map(({ vm, atMs }) => `${vm.id} (deleted ${new Date(atMs).toISOString()})`);
+  throw invalid("vm", `${found.length} deleted VMs were called ${text}`, `give the id: ${which.join(", ")}`);
+}
+
+function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {
+  const volumes = [...view.volumes.values()].filter(({ vmId }) => vmId === vm.id);
+  return {
+    id: vm.id,
+    name: vm.definition.name,
+    vdc: getVdcName(vm.definition),
+    deletedAtMs: atMs,
+    deletedBy: resolveNodeNames(view, by),
+    expiresAtMs: atMs + getSettings(view)["trash.keepMs"],
+    volumes: volumes.map(volumeReference),
+    sizeBytes: volumes.reduce((sum, { sizeBytes }) => sum + (sizeBytes ?? 0), 0),
+  };
+}
+
+export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "UndeleteVm" | "ListTrash" | "EmptyTrash"> = {
+  async UndeleteVm({ vm, name, requestId }, context) {
+    if (name !== "" && !isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const first = findCachedResult(context, view, requestId);
+    const id = first?.ids?.[0] ?? findTrashed(view, vm).vm.id;
+    if (first === null) await propose(context, { type: "vm.undelete", vmId: id, name: name === "" ? null : name }, requestId);
+    const after = context.store.view();
+    const row = after.vms.get(id);
+    return { vm: row === undefined ? null : toVm(after, row, context.identity) };
+  },
+
+  async ListTrash(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const rows = [...view.trash.values()].toSorted((a, b) => a.atMs - b.atMs);
+    return { vms: rows.map((row) => toTrashed(view, row)), read: info };
+  },
+
+  async EmptyTrash({ vms, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const first = findCachedResult(context, view, requestId);
+    if (first !== null) return { tasks: first.taskIds ?? [] };
+    const vmIds = vms.length === 0 ? [...view.trash.keys()] : vms.map((text) => findTrashed(view, text).vm.id);
+    if (vmIds.length === 0) return { tasks: [] };
+    const { taskIds } = await propose(context, { type: "trash.purge", vmIds: [...new Set(vmIds)], expired: false }, requestId);
+    return { tasks: taskIds ?? [] };
+  },
+};

@@ -1,0 +1,183 @@
+/** UpdateVm: gives a VM another definition (VM-19). */
+import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";
+import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
+import type { UpdateVmRequest__Output, UpdateVmResponse } from "../../../gen/roost/v1/vm.ts";
+import { validateDefinition, isImageCopy } from "../../../model/vm/validate.ts";
+import { createViewValidator } from "../../../model/vm/validate-in-cluster.ts";
+import { diffFirstBootFields } from "../../../model/vm/cloud-init.ts";
+import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
+import { imageSources } from "../../../model/storage/image.ts";
+import { preferredPool } from "../../../model/storage/pool.ts";
+import { inheritVolumeIds, type Volume } from "../../../model/storage/volume.ts";
+import { isOwnDisk, listRemovedDisks } from "../../../model/storage/written-disks.ts";
+import type { View } from "../../../model/view.ts";
+import { listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../../../model/vm/vm.ts";
+import { definitionObstacle } from "../../../placing/forecast.ts";
+import type { Command } from "../../../state/commands.ts";
+import { checkMacs, requireDisksInPlace, requireLevels, warnUnknownBridges } from "../../vm/admission.ts";
+import { validateCloudConfig } from "../../vm/cloud-config.ts";
+import { findCachedResult, type CallContext, propose, readState } from "../../context.ts";
+import { toVm } from "../../messages/convert.ts";
+import { precheckDisks } from "../../vm/create-dry-run.ts";
+import { describeHaRegressions } from "../../messages/ha-verdicts.ts";
+import { findVm, tryFindVolume, asState } from "../../lookup.ts";
+import { requireInVdcs } from "../../auth/vdc-scope.ts";
+
+const UNCHANGED_HINT = "nothing was changed";
+
+export async function changeVm(request: UpdateVmRequest__Output, context: CallContext): Promise<UpdateVmResponse> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const vm = findVm(view, request.vm);
+  const before = findCachedResult(context, view, request.requestId);
+  if (before !== null) return { vm: toVm(view, vm, context.identity), task: before.taskIds?.[0] ?? "" };
+  if (request.definition === null) throw invalid("definition", "expected the whole definition that the VM shall have");
+
+  const candidate = { id: vm.id, definition: withReruns(vm, validateChange(view, vm, request.definition)) };
+  const warnings = [
+    ...checkMacs(view, [candidate], UNCHANGED_HINT),
+    ...warnUnknownBridges(view, [candidate]),
+    ...rerunWarnings(vm, candidate.definition),
+  ];
+  requireLevels(view, [candidate]);
+  const seen = request.revision === 0 ? {} : { revision: request.revision };
+  const command: Command<"vm.change"> = { type: "vm.change", vmId: vm.id, definition: candidate.definition, ...seen };
+  const faults = await validateNewDisks(context, view, vm, candidate.definition);
+  // Who may not use a file must not learn whether it exists.
+  if (faults.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED_HINT);
+  const removed = vm.definition.disks
+    .map(({ target }) => target)
+    .filter((target) => !candidate.definition.disks.some((disk) => disk.target === target));
+  if (!request.force) await requireDisksInPlace(context, view, vm, removed);
+  const obstacleBefore = definitionObstacle(view, vm);
+  const { taskIds } = await propose(context, command, request.requestId);
+  const after = context.store.view();
+  // Only a dry run has both states, and so can also name the other VMs that would lose HA protection.
+  if (context.isDryRun) warnings.push(...describeHaRegressions(context, view, asState(after)));
+  const obstacle = obstacleBefore === null && !context.isDryRun ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
+  if (obstacle !== null) warnings.push(`${candidate.definition.name}: no longer HA-protected after this change: ${obstacle.why}`);
+  return { vm: toVm(after, after.vms.get(vm.id) ?? vm, context.identity), warnings, task: taskIds?.[0] ?? "" };
+}
+
+const rerunCount = (definition?: VmDefinition): number => definition?.context?.reruns ?? 0;
+
+/** Files that people keep do not have the number, or an old one. That must not let cloud-init run again. */
+function withReruns(vm: Vm, wanted: VmDefinition): VmDefinition {
+  const { context } = wanted;
+  const reruns = Math.max(rerunCount(wanted), rerunCount(vm.nextDefinition), rerunCount(vm.definition));
+  return context === undefined || reruns === 0 ? wanted : { ...wanted, context: { ...context, reruns } };
+}
+
+/** A warning, if a restart is not enough for the change. */
+function rerunWarnings(vm: Vm, wanted: VmDefinition): string[] {
+  const before = (vm.nextDefinition ?? vm.definition).context;
+  const hasBooted = vm.history.some(({ state }) => state === "running");
+  if (!hasBooted || before === undefined || wanted.context === undefined || rerunCount(wanted) > rerunCount(vm.definition)) return [];
+  const fields = diffFirstBootFields(before, wanted.context).join(", ");
+  const { name } = wanted;
+  return fields === "" ? [] : [`${name}: cloud-init takes ${fields} at the first boot only; to repeat that: roost vm set ${name} --rerun`];
+}
+
+/** A disk that cannot be made would keep the VM from starting again. */
+async function validateNewDisks(context: CallContext, view: View, vm: Vm, definition: VmDefinition): Promise<Violation[]> {
+  const present = listDefinitions(vm).flatMap(({ disks }) => disks);
+  const isNew = ({ target, source }: DiskDefinition): boolean => !present.some((disk) => disk.target === target && disk.source === source);
+  const disks = definition.disks.filter(isNew);
+  if (disks.length === 0) return [];
+  const node = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "") ?? null;
+  const [faults = []] = await precheckDisks(context, view, [{ ...definition, boot: null, disks }], node);
+  // They were counted among the new disks only.
+  const place = (_all: string, index: string): string => `disks[${definition.disks.indexOf(disks[Number(index)]!)}]`;
+  return faults.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));
+}
+
+/** Finds all faults at once, as for a new VM (VM-5). */
+function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
+  const present = vm.nextDefinition ?? vm.definition;
+  const network = defaultNetwork(view);
+  const images = imageSources(
+    view,
+    present.disks.map(({ source }) => source),
+  );
+  // At feature level 4 a removed disk keeps the row that a new disk with its target would need.
+  const keptTargets = [...view.volumes.values()]
+    .flatMap(({ id, vmId }) => (vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : []))
+    .filter((kept) => !present.disks.some(({ target }) => target === kept));
+  const asked = inheritPools(inheritAddresses(said, present, network), present);
+  const findVolume = (text: string): Volume | undefined => tryFindVolume(view, text);
+  const checked = validateDefinition(asked, {
+    vmId: vm.id,
+    arch: present.arch,
+    network,
+    images,
+    existingTargets: keptTargets,
+    pool: preferredPool(view),
+    findVolume,
+  });
+  const own = checked.ok ? validateDiskIdentity(said, present, checked.definition) : checked.violations;
+  const userData = checked.ok ? checked.definition.context?.userData : undefined;
+  // User data that the VM already has must not block an unrelated change.
+  if (userData !== present.context?.userData) own.push(...validateCloudConfig(userData));
+  if (vm.hardware !== undefined)
+    for (const field of ["firmware", "tpm"] as const)
+      if (said[field] !== "" && said[field] !== false)
+        own.push({ field, message: "cannot be given to an adopted VM, which keeps the machine that it had" });
+  if (vm.hardware !== undefined && said.bootOrder.length > 0)
+    own.push({ field: "boot-order", message: "cannot be given to an adopted VM, which keeps the order that it had" });
+  const fields = new Set(own.map(({ field }) => field));
+  const others = createViewValidator(
+    view,
+    null,
+  )(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
+  if (!checked.ok || own.length + others.length > 0)
+    throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, UNCHANGED_HINT);
+  return withBridges(
+    view,
+    inheritVolumeIds(
+      checked.definition,
+      listDefinitions(vm).flatMap(({ disks }) => disks),
+    ),
+  );
+}
+
+/**
+ * A disk without a target is known by its place in the list. If the first of two such disks is taken out of a file, the second takes its place, and the
+ * VM would lose the wrong one.
+ */
+function validateDiskIdentity(said: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
+  const lost = listRemovedDisks(present.disks, wanted.disks);
+  return wanted.disks.flatMap((disk, i) => {
+    const other = lost.find(({ source }) => isOwnDisk(disk) && disk.volumeId === undefined && source === disk.source);
+    if (other === undefined || said.disks[i]?.target !== "") return [];
+    const message = `expected which disk this is: as ${disk.target} it would take ${other.target} away from the VM (roost vm export shows the targets)`;
+    return [{ field: `disks[${i}].target`, message }];
+  });
+}
+
+/** A disk that names no pool stays in its own. */
+function inheritPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
+  const disks = said.disks.map((disk, i) => {
+    if (disk.pool !== "" || disk.volumeId !== "" || (disk.image !== "" && !isImageCopy(disk))) return disk;
+    const has = disk.target === "" ? present.disks[i] : present.disks.find(({ target }) => target === disk.target);
+    // The copy of a file may have moved away from that file's pool.
+    if (disk.source !== "" && (has?.source !== disk.source || !has.clone || disk.clone === false)) return disk;
+    return { ...disk, pool: has?.pool ?? "" };
+  });
+  return { ...said, disks };
+}
+
+/** Files that people keep do not name the addresses that roost has chosen. So a NIC that names none has those of the NIC in its place, unless another one names them. */
+function inheritAddresses(said: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
+  // As for a new VM, who says nothing about NICs gets one on the standard network.
+  const isUnsaid = said.nics.length === 0 && !said.noNics && standard !== null;
+  const all = isUnsaid ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "" }] : said.nics;
+  const named = new Set(all.flatMap(({ ip, mac }) => [ip, mac.toLowerCase()]));
+  const nics = all.map((nic, i) => {
+    const has = present.nics[i];
+    if (has === undefined || nic.ip !== "" || nic.mac !== "" || named.has(has.mac) || named.has(has.ip ?? has.mac)) return nic;
+    const network = nic.network === "" && nic.bridge === "" ? standard : nic.network;
+    const isSame = has.network === undefined ? has.bridge === nic.bridge : has.network === network;
+    return isSame ? { ...nic, ip: has.ip ?? "", mac: has.mac } : nic;
+  });
+  return { ...said, nics };
+}

@@ -1,0 +1,449 @@
+/** Virtual machines. Definitions are checked completely before anything is proposed. */
+import { invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { validateDefinition } from "../../../model/vm/validate.ts";
+import { createViewValidator } from "../../../model/vm/validate-in-cluster.ts";
+import type { Node } from "../../../model/node/node.ts";
+import type { View } from "../../../model/view.ts";
+import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
+import { newVm } from "../../../model/vm/new-vm.ts";
+import { planMigrations } from "../../../placing/migration-plan.ts";
+import { listUnmetPreferences, listHardRejections } from "../../../scheduler/manual.ts";
+import type { CreateVmRequest__Output, CreateVmResponse, MigrateVmRequest__Output, Vm as VmMessage } from "../../../gen/roost/v1/vm.ts";
+import type { CommandResult } from "../../../state/outcome.ts";
+import { actorName } from "../../auth/authenticate.ts";
+import { findCachedResult, propose, readState } from "../../context.ts";
+import { validateCloudConfig } from "../../vm/cloud-config.ts";
+import type { CallContext } from "../../context.ts";
+import { nodeName, toDefinition, toHistory, toVm } from "../../messages/convert.ts";
+import { precheckDisks, planCreate } from "../../vm/create-dry-run.ts";
+import { findDeletion, findNode, findVm, tryFindVolume, paginate, asState } from "../../lookup.ts";
+import { trashMethods } from "./trash.ts";
+import { adoptMethods } from "./adopt.ts";
+import { changeVm } from "./update.ts";
+import { checkMacs, requireDisksInPlace, requireLevels, type VmCandidate, warnUnknownBridges } from "../../vm/admission.ts";
+import { describeVmWait } from "../../messages/wait-reasons.ts";
+import { requireInVdcs } from "../../auth/vdc-scope.ts";
+import { watchChanges } from "../../watch.ts";
+import { isStoppedBySignal, type VmAction } from "../../../model/vm/lifecycle.ts";
+import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
+import { findLocalPool } from "../../../model/placement/constraints.ts";
+import { localPoolHint } from "../../../model/storage/disk-move.ts";
+import { imageSources } from "../../../model/storage/image.ts";
+import { preferredPool } from "../../../model/storage/pool.ts";
+import { createHaEvaluator } from "../../../placing/ha-verdict.ts";
+import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature-levels.ts";
+import type { Command } from "../../../state/commands.ts";
+import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts.ts";
+
+/** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
+export const MAX_BATCH = 500;
+
+/**
+ * Checks all definitions, and returns all their faults (VM-5). Each names the field of the definition. With several definitions `definitions[i].`
+ * comes before it.
+ */
+function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
+  const { definitions } = request;
+  if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
+  if (definitions.length > MAX_BATCH)
+    throw invalid("definitions", `expected at most ${MAX_BATCH} definitions at once, not ${definitions.length}`);
+  const faults: Violation[] = [];
+  const candidates: VmCandidate[] = [];
+  const firstWithName = new Map<string, number>();
+  const faultsHere = createViewValidator(view, only);
+  const images = imageSources(view);
+  const pool = preferredPool(view);
+  definitions.forEach((input, i) => {
+    const add = (violation: Violation): void => {
+      faults.push({
+        field: definitions.length === 1 ? violation.field : `definitions[${i}].${violation.field}`,
+        message: violation.message,
+      });
+    };
+    const other = firstWithName.get(input.name);
+    if (other !== undefined && input.name !== "")
+      add({ field: "name", message: `${JSON.stringify(input.name)} is the name of definition ${other + 1} of this request already` });
+    else firstWithName.set(input.name, i);
+    const id = context.newId();
+    const checked = validateDefinition(input, {
+      vmId: id,
+      arch: only?.info?.arch ?? context.arch,
+      network: defaultNetwork(view),
+      images,
+      pool,
+      findVolume: (text) => tryFindVolume(view, text),
+    });
+    if (!checked.ok) {
+      const said = new Set(checked.violations.map((violation) => violation.field));
+      checked.violations.forEach(add);
+      for (const violation of faultsHere(checked.partial)) if (!said.has(violation.field)) add(violation);
+      return;
+    }
+    faultsHere(checked.definition).forEach(add);
+    validateCloudConfig(checked.definition.context?.userData).forEach(add);
+    candidates.push({ id, definition: withBridges(view, checked.definition) });
+  });
+  // If a name is taken, this is refused when the command is applied, because a repeated request has the same names. It is reported here only together
+  // with other faults, and in a dry run.
+  if (faults.length > 0 || context.isDryRun) {
+    definitions.forEach((input, i) => {
+      if (!view.vmIdByName.has(input.name)) return;
+      const field = definitions.length === 1 ? "name" : `definitions[${i}].name`;
+      faults.push({ field, message: `a VM named ${JSON.stringify(input.name)} exists already` });
+    });
+  }
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was created");
+  return candidates;
+}
+
+/** If only a preference speaks against the node, the user must say --force (SCH-16). */
+function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boolean): void {
+  const reasons = node === null || force ? [] : listUnmetPreferences(view, vm, node.id);
+  if (reasons.length === 0 || node === null) return;
+  throw precondition(
+    `${node.name} is not a node that vm ${vm.definition.name} prefers: ${reasons.join("; ")}`,
+    "--force uses the node nevertheless; a must policy always applies",
+  );
+}
+
+/** If the node cannot take the VM, the user must learn this at once (SCH-16). */
+function requirePlaceable(view: View, vm: Vm, node: Node | null, force: boolean): void {
+  const { name } = vm.definition;
+  const reasons = node === null ? [] : listHardRejections(view, vm, node);
+  const isTied = vm.homeNodeId !== null && vm.homeNodeId !== node?.id && findLocalPool(view, vm.definition) !== null;
+  if (node !== null && reasons.length > 0)
+    throw precondition(
+      `${node.name} cannot take vm ${name} now: ${reasons.join("; ")}`,
+      isTied
+        ? localPoolHint(view, vm.definition, vm.desired.power === "on")
+        : "remove the reason, name another node, or leave out --node; --force does not help here",
+    );
+  requirePreferencesMet(view, vm, node, force);
+}
+
+/** A view that contains the VM, as if it had just been created. */
+function viewWithVm(view: View, vm: Vm): View {
+  return { ...view, vms: new Map([...view.vms, [vm.id, vm]]) };
+}
+
+/** Each VM is checked alone. If it does not fit together with the others of the request, it waits and says so. */
+function requireNewPlaceable(view: View, candidates: readonly VmCandidate[], node: Node | null, request: CreateVmRequest__Output): void {
+  const { cluster } = view;
+  if (node === null || cluster === null) return;
+  const starts = !request.hold && !request.stopped;
+  for (const { id, definition } of candidates) {
+    // The request is a repeat, or the name is taken. The applier finds out which.
+    if (view.vmIdByName.has(definition.name)) continue;
+    const by = { cluster, atMs: 0, index: view.index, actor: "" };
+    const vm = newVm({ id, number: 0, definition, hold: false, nodeId: node.id, power: "on" }, [], by);
+    // Only policies look up this VM in the view.
+    const there = view.policies.size === 0 ? view : viewWithVm(view, vm);
+    if (starts) requirePlaceable(there, vm, node, request.force);
+    else requirePreferencesMet(there, vm, node, request.force);
+  }
+}
+
+async function migrate(request: MigrateVmRequest__Output, context: CallContext): Promise<{ vm: VmMessage; task: string }> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const first = findCachedResult(context, view, request.requestId);
+  if (first !== null) return cachedResponse(context, view, { name: request.vm, first });
+  const vm = findVm(view, request.vm);
+  const { mode } = request;
+  if (mode !== "" && mode !== "live" && mode !== "cold") throw invalid("mode", `expected live or cold, not ${JSON.stringify(mode)}`);
+  if (mode === "live" || (mode === "" && vm.claim !== null)) return await migrateLive(request, vm, view, context);
+  if (vm.claim !== null) {
+    throw precondition(
+      `vm ${vm.definition.name} is ${vm.state}: only a stopped VM can be moved with --cold`,
+      `without --cold it moves while it runs; or shut it down first: roost vm shutdown ${vm.definition.name} --wait`,
+    );
+  }
+  if (request.node === "") throw invalid("node", "expected the node to which the stopped VM shall move");
+  const node = findNode(view, request.node);
+  requirePreferencesMet(view, vm, node, request.force);
+  await propose(context, { type: "vm.rehome", vmId: vm.id, nodeId: node.id }, request.requestId);
+  return { vm: currentVm(context, vm), task: "" };
+}
+
+async function migrateLive(
+  request: MigrateVmRequest__Output,
+  vm: Vm,
+  view: View,
+  context: CallContext,
+): Promise<{ vm: VmMessage; task: string }> {
+  const node = request.node === "" ? null : findNode(view, request.node);
+  // If the command has nothing left to do, this is found out when it is applied.
+  const isThere = node !== null && (vm.claim?.nodeId === node.id || vm.migration?.claim.nodeId === node.id);
+  if (!isThere) requirePreferencesMet(view, vm, node, request.force);
+  const { moves, blocked } = isThere ? { moves: [], blocked: [] } : planMigrations(view, [vm.id], { seed: vm.id, only: node?.id ?? null });
+  const [move] = moves;
+  const why = blocked[0]?.reasons.join("; ") ?? "";
+  if (!isThere && move === undefined)
+    throw precondition(
+      `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}`,
+      findLocalPool(view, vm.definition) === null ? undefined : localPoolHint(view, vm.definition, vm.desired.power === "on"),
+    );
+  if (!isThere && !request.force) await requireDisksInPlace(context, view, vm);
+  const force = request.force && clusterLevel(view) >= LEVEL_5 ? { force: true as const } : {};
+  const chosen = move ?? { nodeId: node?.id ?? "", generation: vm.claim?.generation ?? 0 };
+  const { taskIds } = await propose(context, { type: "vm.migrate", vmId: vm.id, ...chosen, ...force, why: "" }, request.requestId);
+  return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
+}
+
+/** The guest loses its memory, or the whole VM is deleted. */
+const DESTRUCTIVE_ACTIONS: ReadonlySet<string> = new Set<VmAction>(["delete", "force-shutdown", "force-restart"]);
+
+async function requestAction(
+  context: CallContext,
+  name: string,
+  action: VmAction | "auto-start",
+  requestId: string,
+  {
+    node: only = "",
+    force = false,
+    revision = 0,
+    keepDisks = false,
+    keepVolumes = false,
+  }: { node?: string; force?: boolean; revision?: number; keepDisks?: boolean; keepVolumes?: boolean } = {},
+): Promise<{ vm: VmMessage; task: string }> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const first = findCachedResult(context, view, requestId);
+  if (first !== null) return cachedResponse(context, view, { name, first });
+  const vm = findVm(view, name, DESTRUCTIVE_ACTIONS.has(action) ? "destroy" : "use");
+  const node = only === "" ? null : findNode(view, only);
+  const nodeId = node?.id ?? null;
+  if (vm.claim === null) requirePlaceable(view, vm, node, force);
+  else if (node !== null) requireOnNode(view, vm, vm.claim.nodeId, node);
+  if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
+  if (action === "unpause" && isStoppedBySignal(vm))
+    throw precondition(`vm ${vm.definition.name}: ${vm.reason ?? ""}`, "roost doctor shows the command");
+  // A held VM is `pending` already. The start releases it to the scheduler (SCH-16). A VM that waits for a node can be started again, to name another
+  // node or to remove the wish for one.
+  const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
+  const resolved = action === "auto-start" ? (asksAnew ? "deploy" : "start") : action;
+  const notYet = keepVolumes ? checkFeatureLevel(view, LEVEL_5, "--keep-volumes") : null;
+  if (notYet !== null) throw notYet;
+  const wish = { ...(revision === 0 ? {} : { revision }), ...(keepDisks ? { keepDisks } : {}), ...(keepVolumes ? { keepVolumes } : {}) };
+  const command = { type: "vm.desire", vmId: vm.id, action: resolved, nodeId, ...wish } as const;
+  const { taskIds } = await propose(context, command, requestId);
+  return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
+}
+
+/** A start does not move a VM. If the user names another node than that of the VM, the answer says how to move it. */
+function requireOnNode(view: View, vm: Vm, hereId: string, wanted: Node): void {
+  if (hereId === wanted.id) return;
+  const { name } = vm.definition;
+  throw precondition(
+    `vm ${name} is on ${view.nodes.get(hereId)?.name ?? hereId} already`,
+    `roost vm migrate ${name} --node ${wanted.name} moves it`,
+  );
+}
+
+/** The answer to a repeated request, with the VM as it is now. */
+function cachedResponse(
+  { identity }: CallContext,
+  view: View,
+  { name, first: { ids = [], taskIds = [] } }: { name: string; first: CommandResult },
+): { vm: VmMessage; task: string } {
+  const [id = ""] = ids;
+  const vm = view.vms.get(id);
+  return { vm: vm === undefined ? { id, name, state: "deleted" } : toVm(view, vm, identity), task: taskIds[0] ?? "" };
+}
+
+/** The VM as it is after a command. */
+function currentVm({ store, identity }: CallContext, vm: Vm): VmMessage {
+  const view = store.view();
+  return toVm(view, view.vms.get(vm.id) ?? asDeleted(vm), identity);
+}
+
+/** A VM that was deleted at once has no row any more. */
+function asDeleted(vm: Vm): Vm {
+  return { ...vm, state: "deleted", claim: null, desired: { ...vm.desired, deleted: true } };
+}
+
+/** A VM that was deleted before is left out, together with its task. */
+function toCreateResponse({ identity }: CallContext, view: View, { ids = [], taskIds = [] }: CommandResult): CreateVmResponse {
+  const made = ids.flatMap((id, i) => {
+    const vm = view.vms.get(id);
+    return vm === undefined ? [] : [{ vm: toVm(view, vm, identity), task: taskIds[i] ?? "" }];
+  });
+  return { vms: made.map(({ vm }) => vm), tasks: made.map(({ task }) => task), revision: view.index };
+}
+
+/** @param faults of each definition of the request */
+function throwIfInvalid(faults: readonly Violation[][]): void {
+  const violations = faults.flatMap((own, i) =>
+    own.map(({ field, message }) => ({ field: faults.length === 1 ? field : `definitions[${i}].${field}`, message })),
+  );
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was created");
+}
+
+/** What a create would do. Faults that only the nodes can see are refused like all others. */
+async function dryRunCreate(
+  context: CallContext,
+  view: View,
+  command: Command<"vm.create">,
+  request: CreateVmRequest__Output,
+): Promise<CreateVmResponse> {
+  const { vms, state, faults, unknown } = await planCreate(context, asState(context.store.view()), command);
+  throwIfInvalid(faults);
+  const judge = createHaEvaluator(state);
+  // The real request gets other ids for its new volumes.
+  const withoutPlannedId = ({ volumeId, ...disk }: DiskDefinition): DiskDefinition =>
+    volumeId !== undefined && view.volumes.has(volumeId) ? { ...disk, volumeId } : disk;
+  const planned = vms.map((vm): VmMessage => ({
+    name: vm.definition.name,
+    state: request.stopped ? "stopped" : "pending",
+    definition: toDefinition({ ...vm.definition, disks: vm.definition.disks.map(withoutPlannedId) }, true),
+    desired: request.stopped ? "off" : "on",
+    hold: request.hold,
+    requestedNode: request.node,
+    node: nodeName(view, vm.claim?.nodeId ?? null),
+    pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
+    warnings: vm.warnings,
+    ha: judge(vm),
+  }));
+  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: describeHaRegressions(context, view, state) };
+}
+
+function parseLabels(texts: string[]): [string, string][] {
+  return texts.map((text, i) => {
+    const at = text.indexOf("=");
+    if (at < 1) throw invalid(`labels[${i}]`, `expected key=value, not ${JSON.stringify(text)}`);
+    return [text.slice(0, at), text.slice(at + 1)];
+  });
+}
+
+export const vmService: ServiceMethods<"VmService", CallContext> = {
+  async CreateVm(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const first = findCachedResult(context, view, request.requestId);
+    if (first !== null) return toCreateResponse(context, view, first);
+    const only = request.node === "" ? null : findNode(view, request.node);
+    if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
+    const candidates = validateAll(request, view, only, context);
+    const warnings = [...checkMacs(view, candidates, "nothing was created"), ...warnUnknownBridges(view, candidates)];
+    requireLevels(view, candidates);
+    requireNewPlaceable(view, candidates, only, request);
+    const power = request.stopped ? "off" : "on";
+    const command: Command<"vm.create"> = {
+      type: "vm.create",
+      vms: candidates.map(({ id, definition }) => ({ id, definition, hold: request.hold, nodeId: only?.id ?? null, power })),
+    };
+    if (context.isDryRun) {
+      await propose(context, command, "");
+      const planned = await dryRunCreate(context, view, command, request);
+      return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
+    }
+    // Who creates VMs that are not to start may still bring their disks.
+    if (power === "on" && !request.hold) {
+      const definitions = candidates.map(({ definition }) => definition);
+      const faults = await precheckDisks(context, view, definitions, only);
+      // Who may not use a file must not learn whether it exists.
+      if (faults.some((own) => own.length > 0)) requireInVdcs(context.identity, view, { command, what: "CreateVm" });
+      throwIfInvalid(faults);
+    }
+    const result = await propose(context, command, request.requestId);
+    return { ...toCreateResponse(context, context.store.view(), result), warnings };
+  },
+
+  async CheckDisks({ definitions }, context) {
+    const vms = definitions.map((input) => {
+      // These definitions were checked when they were sent. Nothing has to be chosen for them any more.
+      const checked = validateDefinition(input, { vmId: "", arch: context.arch });
+      if (!checked.ok) throw new RoostError({ kind: "invalid", violations: checked.violations });
+      return checked.definition;
+    });
+    const faults = await context.hooks.checkDisks(vms, context.signal);
+    return { vms: faults.map((own) => ({ violations: own })) };
+  },
+
+  async ListVms(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const wanted = parseLabels(request.labels);
+    const nodeId = request.node === "" ? null : findNode(view, request.node).id;
+    const all = request.ids.length === 0 ? [...view.vms.values()] : [...new Set(request.ids)].flatMap((id) => view.vms.get(id) ?? []);
+    let rows = all.filter((vm) => vm.state !== "deleted");
+    if (nodeId !== null) rows = rows.filter((vm) => vm.claim?.nodeId === nodeId);
+    if (wanted.length > 0) rows = rows.filter((vm) => wanted.every(([key, value]) => vm.definition.labels[key] === value));
+    const part = paginate(rows, (vm) => vm.number, request);
+    const vms = part.rows.map((vm) => toVm(view, vm, context.identity));
+    return { vms: request.withHa === true ? await addHaVerdicts(context, view, vms) : vms, nextPageToken: part.nextPageToken, read: info };
+  },
+
+  async GetVm(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const vm = findVm(view, request.vm);
+    const message = { ...toVm(view, vm, context.identity), waitingFor: describeVmWait(view, vm, context.nowMs()) };
+    return { vm: request.withHa === true ? (await addHaVerdicts(context, view, [message]))[0]! : message, read: info };
+  },
+
+  async GetVmHistory(request, context) {
+    const { view, info } = await readState(context, request.consistency);
+    const isThere = view.vmIdByName.has(request.vm) || view.vms.has(request.vm);
+    const deletion = isThere ? undefined : findDeletion(view, request.vm);
+    if (deletion !== undefined)
+      return { vmId: deletion.object.id, deleted: true, history: toHistory(view, deletion.vmHistory), read: info };
+    const vm = findVm(view, request.vm);
+    return { vmId: vm.id, deleted: false, history: toHistory(view, vm.history), read: info };
+  },
+
+  UpdateVm: changeVm,
+  StartVm: (request, context) =>
+    requestAction(context, request.vm, "auto-start", request.requestId, { node: request.node, force: request.force }),
+  MigrateVm: migrate,
+  async AbortMigration(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, request.vm);
+    await propose(context, { type: "vm.migrate-abort", vmId: vm.id, why: `by ${actorName(context.identity)}` }, request.requestId);
+    return { vm: currentVm(context, vm) };
+  },
+  ShutdownVm: (request, context) => requestAction(context, request.vm, request.force ? "force-shutdown" : "shutdown", request.requestId),
+  DeleteVm: ({ vm, requestId, revision, now, force, keepVolumes }, context) =>
+    requestAction(context, vm, "delete", requestId, { revision, force, keepDisks: !now && !keepVolumes, keepVolumes }),
+
+  ...trashMethods,
+  ...adoptMethods,
+  async ProtectVm(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, request.vm);
+    await propose(context, { type: "vm.protect", vmId: vm.id, protected: request.protected }, request.requestId);
+    return { vm: currentVm(context, vm) };
+  },
+  PauseVm: (request, context) => requestAction(context, request.vm, "pause", request.requestId),
+  UnpauseVm: (request, context) => requestAction(context, request.vm, "unpause", request.requestId),
+  RestartVm: (request, context) => requestAction(context, request.vm, request.force ? "force-restart" : "restart", request.requestId),
+
+  async ReplaceDisks(request, context) {
+    if (request.disks.length === 0) throw invalid("disks", "expected at least one disk", "vda, as `roost vm show` names it");
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, request.vm);
+    await propose(context, { type: "vm.replace-disks", vmId: vm.id, targets: request.disks }, request.requestId);
+    return { vm: currentVm(context, vm) };
+  },
+
+  async MoveDisks({ vm: name, pool, requestId }, context) {
+    if (pool === "") throw invalid("pool", "expected the pool to which the disks shall move", "roost pool list shows them");
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, name);
+    const { taskIds } = await propose(context, { type: "vm.move-disks", vmId: vm.id, pool }, requestId);
+    return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
+  },
+
+  async *WatchVm(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const { id } = findVm(view, request.vm);
+    context.log.debug("watch begins", { vm: id, actor: actorName(context.identity) });
+    let last: Vm | null = null;
+    for await (const now of watchChanges(context.store, [id], context.signal)) {
+      const vm = now.vms.get(id);
+      if (vm === undefined || vm.state === "deleted") {
+        yield { vm: last === null ? null : toVm(now, asDeleted(vm ?? last), context.identity), deleted: true };
+        return;
+      }
+      if (vm === last) continue;
+      last = vm;
+      yield { vm: toVm(now, vm, context.identity), deleted: false };
+    }
+  },
+};

@@ -1,0 +1,81 @@
+/** Checks of definitions that VMs are to get, beside what the definitions alone show (src/model/vm/validate.ts). */
+import { RoostError, type Violation } from "../../base/errors.ts";
+import { groupNicsByMac } from "../../model/network/mac.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import { requireNoDetached } from "../../model/storage/detached-disks.ts";
+import type { View } from "../../model/view.ts";
+import { listGatedFields } from "../../model/vm/validate.ts";
+import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
+import { checkFeatureLevel } from "../../state/feature-levels.ts";
+import type { CallContext } from "../context.ts";
+
+/** A VM that is to be created, or changed. */
+export interface VmCandidate {
+  id: string;
+  definition: VmDefinition;
+}
+
+/** Refuses fields that some node's program does not know yet. */
+export function requireLevels(view: View, candidates: readonly VmCandidate[]): void {
+  for (const { definition } of candidates)
+    for (const { key, level } of listGatedFields(definition)) {
+      const notYet = checkFeatureLevel(view, level, key);
+      if (notYet !== null) throw notYet;
+    }
+}
+
+/**
+ * Two VMs in the same network cannot have the same MAC address. If the VMs cannot reach each other, it is allowed, with a warning.
+ * @param done what has become of the request if they have
+ * @returns warnings
+ */
+export function checkMacs(view: View, candidates: readonly VmCandidate[], done: string): string[] {
+  const faults: Violation[] = [];
+  const warnings: string[] = [];
+  const ids = new Set(candidates.map(({ id }) => id));
+  const present = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !ids.has(vm.id)).map((vm) => vm.definition);
+  const cards = groupNicsByMac([...present, ...candidates.map(({ definition }) => definition)]);
+  candidates.forEach(({ definition }, i) => {
+    definition.nics.forEach(({ mac, bridge }, index) => {
+      const others = (cards.get(mac) ?? []).filter((card) => card.vm !== definition.name);
+      const rival = others.find((card) => card.bridge === bridge);
+      const field = `${candidates.length === 1 ? "" : `definitions[${i}].`}nics[${index}].mac`;
+      if (rival !== undefined)
+        faults.push({ field, message: `${mac} is the address of vm ${rival.vm} already; leave out mac to get another one` });
+      else if (others[0] !== undefined)
+        warnings.push(`${definition.name}: ${mac} is the address of vm ${others[0].vm}, too, on bridge ${others[0].bridge}`);
+    });
+  });
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, done);
+  return warnings;
+}
+
+/** If the name of a bridge is wrong, the VM waits for ever. If the bridge is made later, it does not. So this is a warning. */
+export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[]): string[] {
+  const known = new Set([...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.bridges ?? []))));
+  const there = known.size === 0 ? "no node has any" : `there are ${[...known].toSorted().join(", ")}`;
+  return candidates.flatMap(({ definition: { name, nics } }) =>
+    [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))]
+      .filter((bridge) => !known.has(bridge))
+      .map((bridge) => `${name}: no node has a bridge ${bridge}, so the VM waits until one has; ${there}`),
+  );
+}
+
+// Refuses requests that would close the only current copy of a disk.
+
+const TIMEOUT_MS = 5_000;
+
+/**
+ * Passes if the VM's node does not answer, so that such a VM can still be stopped. The node checks again before a migration or a shutdown.
+ * @param targets the disks that the request closes; default: all
+ */
+export async function requireDisksInPlace(context: CallContext, view: View, vm: Vm, targets?: readonly string[]): Promise<void> {
+  const node = view.nodes.get(vm.claim?.nodeId ?? "");
+  if (node === undefined || !isResponsive(node) || targets?.length === 0) return;
+  const { hooks, signal } = context;
+  const asked =
+    node.id === context.nodeId ? hooks.inspect(vm.id) : hooks.inspectRemote(node.apiAddress, { timeoutMs: TIMEOUT_MS, signal }, vm.id);
+  const found = await asked.catch(() => null);
+  const disks = (found?.detachedDisks ?? []).filter(({ vmId, target }) => vmId === vm.id && (targets?.includes(target) ?? true));
+  requireNoDetached(vm.definition.name, disks);
+}

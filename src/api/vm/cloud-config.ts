@@ -1,0 +1,43 @@
+/** Validates `#cloud-config` user data. cloud-init ignores a document that it cannot parse, so the guest would boot without its users and keys. */
+import { isMap, isScalar, LineCounter, parseDocument, visit, type YAMLError } from "yaml";
+import type { Violation } from "../../base/errors.ts";
+
+/** Parsing blocks the main thread, so longer documents are left to cloud-init. */
+const MAX_CHECKED_CHARACTERS = 128 * 1024;
+
+/** Returns the first syntax error with its position. Scripts, MIME archives and Jinja templates are not YAML, and are not checked. */
+export function validateCloudConfig(userData: string | undefined): Violation[] {
+  if (userData === undefined || userData.length > MAX_CHECKED_CHARACTERS || !/^#cloud-config(?!-)/i.test(userData)) return [];
+  const lineCounter = new LineCounter();
+  const refuse = (offset: number, reason: string): Violation[] => {
+    const { line, col } = lineCounter.linePos(offset);
+    return [{ field: "context.user-data", message: `invalid #cloud-config at line ${line}, column ${col}: ${reason}` }];
+  };
+  // cloud-init uses PyYAML, which reads YAML 1.1 and lets the last of two equal keys win.
+  const document = parseDocument(userData, { version: "1.1", uniqueKeys: false, prettyErrors: false, lineCounter });
+  const [error] = document.errors;
+  if (error !== undefined) return mayParseInPyYaml(error, userData) ? [] : refuse(error.pos[0], error.message);
+  const { contents } = document;
+  if (contents !== null && !isMap(contents) && !(isScalar(contents) && contents.value === null))
+    return refuse(contents.range[0], "expected keys and values, such as `packages: [nginx]`");
+  const anchors = new Set<string | undefined>();
+  let violations: Violation[] = [];
+  visit(document, {
+    Value: (_key, node) => void anchors.add(node.anchor),
+    Alias(_key, { source, range }) {
+      if (violations.length === 0 && !anchors.has(source))
+        violations = refuse(range?.[0] ?? 0, "this alias has no anchor; put a value that starts with * in quotes");
+    },
+  });
+  return violations;
+}
+
+/**
+ * PyYAML is laxer than the specification: quoted strings and flow collections may continue at any indentation, and a comment needs no space before it.
+ * Our parser loses its place there, so its later errors mean nothing and the document gets the benefit of the doubt.
+ */
+function mayParseInPyYaml({ message, pos }: YAMLError, text: string): boolean {
+  if (message.startsWith("Comments must be separated")) return true;
+  const closer = /^Missing closing (["'])quote|sufficiently indented and end with a ([\]}])/.exec(message);
+  return closer !== null && text.includes(closer[1] ?? closer[2] ?? "", pos[0]);
+}

@@ -1,0 +1,52 @@
+/** Who looks at the consoles of this node's VMs, so that people who type into the same one know of each other (CON-3). */
+import type { ConnectVmResponse } from "../../gen/roost/v1/console.ts";
+
+interface Viewer {
+  name: string;
+  /** Given when somebody has come or gone. */
+  news: PromiseWithResolvers<null>;
+}
+
+/** By VM. */
+const viewersByVm = new Map<string, Set<Viewer>>();
+
+/**
+ * What is `sent` of a VM's console to somebody called `name`, and between that where the VM is and who else looks at it: first, and whenever that changes.
+ * @param where `web1 on n2`
+ */
+export async function* withViewerUpdates(
+  { vmId, name, where }: { vmId: string; name: string; where: string },
+  sent: AsyncGenerator<ConnectVmResponse>,
+): AsyncGenerator<ConnectVmResponse> {
+  const all = viewersByVm.get(vmId) ?? new Set<Viewer>();
+  viewersByVm.set(vmId, all);
+  const self: Viewer = { name, news: Promise.withResolvers() };
+  const tell = (): void => all.forEach(({ news }) => news.resolve(null));
+  all.add(self);
+  tell();
+  let told = "";
+  let next = sent.next();
+  try {
+    for (;;) {
+      const got = await Promise.race([self.news.promise, next]);
+      if (got?.done === true) return;
+      if (got !== null) {
+        yield got.value;
+        next = sent.next();
+        continue;
+      }
+      self.news = Promise.withResolvers();
+      const others = new Set([...all].filter((one) => one !== self).map((one) => one.name));
+      const status =
+        others.size === 0 ? where : `${where}, ${[...others].toSorted().join(" and ")} ${others.size > 1 ? "watch" : "watches"}, too`;
+      if (status !== told) yield { status };
+      told = status;
+    }
+  } finally {
+    all.delete(self);
+    if (all.size === 0) viewersByVm.delete(vmId);
+    tell();
+    // It ends with the caller's signal, so nobody waits for it here.
+    void sent.return(undefined);
+  }
+}

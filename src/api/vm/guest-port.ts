@@ -1,0 +1,81 @@
+/** Connections from this node to a port of a guest (NET-9). */
+import { connect, type Socket } from "node:net";
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
+import { findNetworkByName } from "../../model/network/network.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import { checkNeighbor } from "../../network/neighbor.ts";
+
+const DIAL_TIMEOUT_MS = 5_000;
+
+/** True if only the guest knows its address. Then only the VM's own node can check it. */
+export function hasNoLease({ definition: { nics } }: Vm): boolean {
+  return nics.length > 0 && nics.every(({ ip }) => ip === undefined);
+}
+
+/** Throws `precondition` with the reason if this node does not reach the guest's port. */
+export async function connectToGuest(view: View, nodeId: string, vm: Vm, port: number): Promise<Socket> {
+  return await (hasNoLease(vm) ? dialReportedAddress(vm, port) : dial(vm, getGuestAddress(view, nodeId, vm), port));
+}
+
+/** A guest could name the address of a node, or of any other machine. So an address counts only if it leads to the VM's own network card. */
+async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
+  const { name, nics } = vm.definition;
+  let reason = `${name} is on a bridge of its host, and no guest agent has told its address`;
+  for (const { ip, mac } of vm.guest?.addresses ?? []) {
+    const nic = nics.find((one) => one.mac === mac);
+    if (nic === undefined) continue;
+    const before = await checkNeighbor(ip, nic);
+    reason = `${name} says that it has ${ip}, but ${before ?? "another machine has it"}`;
+    if (before !== null) continue;
+    const socket = await dial(vm, ip, port);
+    // What the kernel knew may have been old.
+    if ((await checkNeighbor(ip, nic).catch(String)) === null) return socket;
+    socket.destroy();
+  }
+  throw precondition(reason, `docs/guests.md says what this needs; or use: roost vm console ${name}`);
+}
+
+/** The guest's address, if this node can reach it. Throws `precondition` with the reason if not. */
+function getGuestAddress(view: View, nodeId: string, { definition: { name, nics } }: Vm): string {
+  const nic = nics.find(({ ip }) => ip !== undefined);
+  const network = nic?.network === undefined ? null : findNetworkByName(view, nic.network);
+  if (nic?.ip === undefined || network === null) {
+    throw precondition(
+      `${name} has no address that roost knows`,
+      `put it on a virtual network (roost network list), or use its serial console: roost vm console ${name}`,
+    );
+  }
+  const node = view.nodes.get(nodeId);
+  const status = node?.info?.networks?.find(({ networkId }) => networkId === network.id);
+  if (status?.mode === "bridged") return nic.ip;
+  const why = status?.mode === "outgoing" ? "its VMs reach the world, and nobody reaches them" : (status?.problem ?? "it is not made yet");
+  throw new RoostError({
+    kind: "precondition",
+    reason: `${node?.name ?? nodeId} has no way into network ${network.name}: ${why}`,
+    elsewhere: true,
+  });
+}
+
+/** Throws `precondition` if the guest does not take the connection. */
+function dial({ definition: { name } }: Vm, host: string, port: number): Promise<Socket> {
+  if (port < 1 || port > 65_535) throw invalid("door.port", `expected 1 to 65535, not ${port}`);
+  return new Promise((resolve, reject) => {
+    const socket = connect({ host, port, noDelay: true, timeout: DIAL_TIMEOUT_MS });
+    const fail = (why: string): void => {
+      socket.destroy();
+      reject(
+        precondition(
+          `${name} takes no connections at ${host}, port ${port}: ${why}`,
+          `has it booted, and does a program listen there? \`roost vm console ${name}\` shows what it prints`,
+        ),
+      );
+    };
+    socket.once("timeout", () => fail("no answer"));
+    socket.once("error", (error) => fail(error.message));
+    socket.once("connect", () => {
+      socket.setTimeout(0);
+      resolve(socket);
+    });
+  });
+}

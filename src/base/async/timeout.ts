@@ -1,0 +1,29 @@
+/** Limits every wait on something outside. */
+import { type Clock, systemClock } from "../clock.ts";
+import { RoostError } from "../errors.ts";
+
+/** Returns the work's outcome, or throws a `timeout` fault that names it. The work itself goes on after that. To stop it, pass it a signal. */
+export async function withTimeout<T>(work: Promise<T>, afterMs: number, what: string, clock: Clock = systemClock): Promise<T> {
+  let cancel = (): void => {};
+  const limit = new Promise<never>((_, reject) => {
+    cancel = clock.after(afterMs, () => reject(new RoostError({ kind: "timeout", what, afterMs })));
+  });
+  try {
+    return await Promise.race([work, limit]);
+  } finally {
+    cancel();
+  }
+}
+
+/** Returns the work's outcome, or throws the signal's reason as soon as it is aborted. The work itself goes on after that. */
+export async function abortable<T>(work: Promise<T>, signal: AbortSignal): Promise<T> {
+  const aborted = Promise.withResolvers<never>();
+  const onAbort = (): void => aborted.reject(signal.reason);
+  if (signal.aborted) onAbort();
+  else signal.addEventListener("abort", onAbort, { once: true });
+  try {
+    return await Promise.race([aborted.promise, work]);
+  } finally {
+    signal.removeEventListener("abort", onAbort);
+  }
+}

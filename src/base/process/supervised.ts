@@ -1,0 +1,124 @@
+/** Runs a program for as long as the agent runs, such as a DHCP server. */
+import { type ChildProcess, spawn } from "node:child_process";
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { dirname } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Clock } from "../clock.ts";
+import type { Logger } from "../log.ts";
+import { cleanEnvironment, killProcessGroup, lastOutputLine } from "./run.ts";
+import { readStartTicks } from "./start-time.ts";
+
+export interface SupervisedOptions {
+  /** For the log and for people: `the DHCP server of network default`. */
+  what: string;
+  program: string;
+  /** Must keep the program in the foreground. */
+  args: readonly string[];
+  /** Names the process, so that the next agent ends what a killed agent has left running. Another file for each program. */
+  pidPath: string;
+}
+
+/** Between an end and the next start, ms; doubled after each end that comes soon after a start. */
+const RESTART_DELAY_MS = { first: 1_000, most: 60_000 };
+/** After SIGTERM the program gets SIGKILL. */
+const GRACE_MS = 3_000;
+const POLL_MS = 20;
+const MAX_STDERR_LENGTH = 2_000;
+
+/** Starts the program again whenever it ends, until `stop`. */
+export class SupervisedProcess {
+  readonly #options: SupervisedOptions;
+  readonly #effects: { clock: Clock; log: Logger };
+  #child: ChildProcess | null = null;
+  #exited: Promise<void> = Promise.resolve();
+  #problem: string | null = null;
+  #restartDelayMs = RESTART_DELAY_MS.first;
+  #cancel = (): void => {};
+  #shouldRun = false;
+
+  constructor(options: SupervisedOptions, effects: { clock: Clock; log: Logger }) {
+    this.#options = options;
+    this.#effects = effects;
+  }
+
+  /** How it ended last, with its last words, for people; null while it runs. */
+  get problem(): string | null {
+    return this.#problem;
+  }
+
+  /** Resolves when the program was started for the first time. Whether it can do its work shows later, in `problem`. */
+  async start(): Promise<void> {
+    this.#shouldRun = true;
+    await killStaleProcess(this.#options.pidPath);
+    if (this.#shouldRun) await this.#start();
+  }
+
+  /** Sends SIGHUP, at which many programs read their files again. One that is not running reads them when it starts. */
+  reload(): void {
+    this.#child?.kill("SIGHUP");
+  }
+
+  /** Resolves when nothing of it runs any more. */
+  async stop(): Promise<void> {
+    this.#shouldRun = false;
+    this.#cancel();
+    const pid = this.#child?.pid;
+    killProcessGroup(pid, "SIGTERM");
+    const cancel = this.#effects.clock.after(GRACE_MS, () => killProcessGroup(pid, "SIGKILL"));
+    await this.#exited;
+    cancel();
+    await rm(this.#options.pidPath, { force: true });
+  }
+
+  async #start(): Promise<void> {
+    const { program, args, pidPath } = this.#options;
+    const { clock } = this.#effects;
+    const startedMs = clock.monotonicMs();
+    const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: ["ignore", "pipe", "pipe"] });
+    this.#child = child;
+    this.#problem = null;
+    let said = "";
+    const listen = (chunk: Buffer): void => void (said = (said + chunk.toString("utf8")).slice(-MAX_STDERR_LENGTH));
+    child.stdout.on("data", listen);
+    child.stderr.on("data", listen);
+    this.#exited = new Promise((resolve) => {
+      const end = (how: string): void => {
+        this.#child = null;
+        // What it started must not keep its ports and files.
+        killProcessGroup(child.pid, "SIGKILL");
+        if (this.#shouldRun) this.#scheduleRestart(how, lastOutputLine(said), clock.monotonicMs() - startedMs);
+        resolve();
+      };
+      child.once("error", (error) =>
+        end("code" in error && error.code === "ENOENT" ? `cannot be run: ${program} is not installed` : `cannot be run: ${error.message}`),
+      );
+      child.once("exit", (code, signal) => end(code === null ? `was ended by ${String(signal)}` : `ended with exit code ${code}`));
+    });
+    if (child.pid === undefined) return;
+    await mkdir(dirname(pidPath), { recursive: true, mode: 0o700 });
+    await writeFile(pidPath, `${child.pid} ${readStartTicks(child.pid) ?? ""}\n`);
+  }
+
+  #scheduleRestart(how: string, words: string, ranMs: number): void {
+    const { clock, log } = this.#effects;
+    if (ranMs > RESTART_DELAY_MS.most) this.#restartDelayMs = RESTART_DELAY_MS.first;
+    const againMs = this.#restartDelayMs;
+    this.#restartDelayMs = Math.min(RESTART_DELAY_MS.most, againMs * 2);
+    this.#problem = `${this.#options.what} ${how}${words === "" ? "" : `: ${words}`}`;
+    log.warn("a program ended, and is started again", { reason: this.#problem, afterMs: againMs });
+    this.#cancel = clock.after(againMs, () => {
+      this.#start().catch((thrown: unknown) => log.warn("a program's process could not be noted", { reason: String(thrown) }));
+    });
+  }
+}
+
+/** Ends the process that the file names, with all it started. Its pid may belong to another process by now, which is left alone. */
+export async function killStaleProcess(pidPath: string): Promise<void> {
+  const text = await readFile(pidPath, "utf8").catch(() => "");
+  const [, pidText, ticks] = /^(\d+) (\d+)\n$/.exec(text) ?? [];
+  const pid = Number(pidText);
+  const runs = (): boolean => ticks !== undefined && readStartTicks(pid) === ticks;
+  if (!runs()) return;
+  killProcessGroup(pid, "SIGKILL");
+  for (let waitedMs = 0; runs() && waitedMs < GRACE_MS; waitedMs += POLL_MS) await sleep(POLL_MS);
+}

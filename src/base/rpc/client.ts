@@ -1,0 +1,341 @@
+/** The gRPC client: tries several endpoints, sets a deadline for every call, and turns faults back into RoostErrors. */
+import { checkServerIdentity, type PeerCertificate } from "node:tls";
+import grpc from "@grpc/grpc-js";
+import { asRoostError, canTryOtherNode, RoostError } from "../errors.ts";
+import { fromServiceError } from "./error-details.ts";
+import { MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES } from "./grpc-call.ts";
+import { KEEPALIVE, SERVER_NAME, serviceDefinition } from "./rpc.ts";
+import type { DuplexMethod, MethodName, Request, ResponseOut, ServiceName, StreamMethod, UnaryMethod } from "./rpc.ts";
+
+export interface ClientOptions {
+  /** `host:port`, or for a unix socket a path that begins with `/` or `.`. They are tried in order. */
+  endpoints: string[];
+  /** Certificate of the cluster's CA, and certificate and key of the caller if it has them. Not needed for unix sockets. */
+  tls?: { ca: string; cert?: string; key?: string } | undefined;
+  /** An API token, sent with each call. */
+  token?: string;
+  /** The name that the server's certificate must carry. By default any node will do; with a node's id only that node. */
+  serverName?: string;
+  /** Ids of the nodes that may answer; any by default. A node that was removed still has its certificate. */
+  nodes?: readonly string[];
+  /** Time to connect to one endpoint before the next one is tried, ms. */
+  connectMs?: number;
+}
+
+export interface CallLimits {
+  /** Deadline of the whole call with all endpoints, ms. */
+  timeoutMs: number;
+  signal?: AbortSignal;
+}
+
+export interface RpcClient {
+  /**
+   * Tries the endpoints in order until one answers something else than UNAVAILABLE.
+   * Begins with the one that worked last, and does not wait long for a silent one.
+   */
+  call<S extends ServiceName, M extends UnaryMethod<S>>(
+    service: S,
+    method: M,
+    request: Request<S, M>,
+    limits: CallLimits,
+  ): Promise<ResponseOut<S, M>>;
+  /** Opens a stream from one endpoint. It ends when the server ends it, when the signal aborts, or when the caller leaves the loop. */
+  watch<S extends ServiceName, M extends StreamMethod<S>>(
+    service: S,
+    method: M,
+    request: Request<S, M>,
+    limits: { signal?: AbortSignal; timeoutMs?: number },
+  ): AsyncIterable<ResponseOut<S, M>>;
+  /**
+   * Opens a stream in both directions to one endpoint. `more` is read once the first answer is here: an endpoint that refuses `first` gets nothing else.
+   * When `more` ends, the server learns it and may still answer.
+   */
+  connect<S extends ServiceName, M extends DuplexMethod<S>>(
+    service: S,
+    method: M,
+    requests: { first: Request<S, M>; more: AsyncIterable<Request<S, M>> },
+    limits: { signal?: AbortSignal },
+  ): AsyncIterable<ResponseOut<S, M>>;
+  close(): void;
+}
+
+const CONNECT_TIMEOUT_MS = 3_000;
+/** If an endpoint is silent for this long, the next one is tried at the same time. To connect takes some ms, and 200 ms across an ocean. */
+const HEDGE_DELAY_MS = 250;
+
+export function isSocketPath(endpoint: string): boolean {
+  return endpoint.startsWith("/") || endpoint.startsWith(".");
+}
+
+/** @param refused called with the reason if the node that answers is not accepted */
+function openChannel(endpoint: string, options: ClientOptions, refused: (why: string) => void): grpc.Client {
+  const channelOptions: grpc.ChannelOptions = {
+    ...KEEPALIVE,
+    "grpc.max_receive_message_length": MAX_RESPONSE_BYTES,
+    "grpc.max_send_message_length": MAX_REQUEST_BYTES,
+    // Do not use a proxy from the environment: it must not see calls to the cluster.
+    "grpc.enable_http_proxy": 0,
+    "grpc.service_config_disable_resolution": 1,
+    "grpc.initial_reconnect_backoff_ms": 200,
+    "grpc.max_reconnect_backoff_ms": 2_000,
+    "grpc.use_local_subchannel_pool": 1,
+  };
+  if (isSocketPath(endpoint)) return new grpc.Client(`unix:${endpoint}`, grpc.credentials.createInsecure(), channelOptions);
+  if (options.tls === undefined) throw new RoostError({ kind: "denied", reason: `${endpoint} needs the cluster's CA certificate` });
+  const { ca, cert, key } = options.tls;
+  const credentials = grpc.credentials.createSsl(
+    Buffer.from(ca),
+    key === undefined ? null : Buffer.from(key),
+    cert === undefined ? null : Buffer.from(cert),
+    {
+      checkServerIdentity: (name, certificate) => {
+        const error = checkServerIdentity(name, certificate) ?? checkServerNode(options.nodes, certificate);
+        if (error !== undefined) refused(error.message);
+        return error;
+      },
+    },
+  );
+  return new grpc.Client(endpoint, credentials, { ...channelOptions, "grpc.ssl_target_name_override": options.serverName ?? SERVER_NAME });
+}
+
+function checkServerNode(nodes: readonly string[] | undefined, { subject }: PeerCertificate): Error | undefined {
+  return nodes === undefined || nodes.some((id) => subject.CN === `node:${id}`)
+    ? undefined
+    : new Error(`the node that answers there, ${String(subject.CN)}, is not a known node of the cluster`);
+}
+
+/** What is sent with each call. */
+function buildMetadata({ token }: ClientOptions): grpc.Metadata {
+  const metadata = new grpc.Metadata();
+  if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
+  return metadata;
+}
+
+export function createClient(options: ClientOptions): RpcClient {
+  if (options.endpoints.length === 0) throw new RoostError({ kind: "unavailable", reason: "no endpoint to call" });
+  const clients = new Map<string, grpc.Client>();
+  /** Endpoint → why the server that answers there is not accepted. */
+  const refusals = new Map<string, string>();
+  let first = 0;
+  const clientOf = (endpoint: string): grpc.Client => {
+    let client = clients.get(endpoint);
+    if (client === undefined) clients.set(endpoint, (client = openChannel(endpoint, options, (why) => refusals.set(endpoint, why))));
+    return client;
+  };
+  const order = (): string[] => [...options.endpoints.slice(first), ...options.endpoints.slice(0, first)];
+
+  /**
+   * Finds the first endpoint that accepts a connection. Null if none does; the reasons are then in `failures`. The next endpoint is tried when one
+   * fails or is silent for a moment, because a dead machine does not refuse connections.
+   */
+  const connected = (endpoints: readonly string[], deadlineMs: number, failures: Map<string, RoostError>): Promise<string | null> =>
+    new Promise((resolve) => {
+      let next = 0;
+      let over = false;
+      let timer: NodeJS.Timeout | undefined;
+      const finish = (endpoint: string | null): void => {
+        over = true;
+        clearTimeout(timer);
+        resolve(endpoint);
+      };
+      const begin = (): void => {
+        clearTimeout(timer);
+        const endpoint = endpoints[next++];
+        if (over || endpoint === undefined) return;
+        timer = setTimeout(begin, HEDGE_DELAY_MS);
+        const untilMs = Math.min(deadlineMs, Date.now() + (options.connectMs ?? CONNECT_TIMEOUT_MS));
+        // grpc-js throws for an endpoint that it cannot parse, and this may run in a timer.
+        const dial = async (): Promise<void> => await waitForReady(clientOf(endpoint), endpoint, untilMs, () => refusals.get(endpoint));
+        dial().then(
+          () => finish(endpoint),
+          (error: unknown) => {
+            failures.set(endpoint, asRoostError(error));
+            if (endpoints.every((one) => failures.has(one))) finish(null);
+            else if (Date.now() < deadlineMs) begin();
+            else if (!over) finish(null);
+          },
+        );
+      };
+      begin();
+    });
+
+  /** Calls `attempt` at one endpoint after the other, until one neither fails to connect nor leaves the call to other nodes. */
+  const tryEach = async <T>(deadlineMs: number, attempt: (client: grpc.Client, endpoint: string) => Promise<T>): Promise<T> => {
+    const failures = new Map<string, RoostError>();
+    const all = order();
+    while (failures.size < all.length) {
+      const endpoint = await connected(
+        all.filter((one) => !failures.has(one)),
+        deadlineMs,
+        failures,
+      );
+      if (endpoint === null) break;
+      try {
+        const answer = await attempt(clientOf(endpoint), endpoint);
+        first = options.endpoints.indexOf(endpoint);
+        return answer;
+      } catch (error) {
+        if (!(error instanceof RoostError) || !canTryOtherNode(error.fault)) throw error;
+        failures.set(endpoint, error);
+        if (Date.now() >= deadlineMs) break;
+      }
+    }
+    const errors = all.flatMap((endpoint) => failures.get(endpoint) ?? []);
+    const last = errors.at(-1);
+    if (errors.length === 1 && last !== undefined) throw last;
+    const reasons = errors.map((error) => (error.fault.kind === "unavailable" ? error.fault.reason : error.message));
+    const reason = reasons.join("; ");
+    // All nodes refused for good, for example because they were removed. Report `precondition`, so that no caller goes on waiting for them.
+    const isFinal = errors.length > 0 && errors.every((error) => error.fault.kind === "precondition");
+    throw new RoostError(isFinal ? { kind: "precondition", reason, elsewhere: true } : { kind: "unavailable", reason }, last?.hint);
+  };
+
+  /** Only the first message shows whether an endpoint can serve the stream. `begun` is called with it. */
+  async function* streamOf<T>(
+    deadlineMs: number,
+    open: (client: grpc.Client, endpoint: string) => { call: grpc.ClientReadableStream<T>; begun?: () => void },
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<T, void> {
+    const { stream, head, begun } = await tryEach(Math.min(deadlineMs, Date.now() + 60_000), async (client, endpoint) => {
+      const opened = open(client, endpoint);
+      const answers = readResponses(opened.call, endpoint, signal);
+      return { stream: answers, head: await answers.next(), begun: opened.begun };
+    });
+    if (head.done === true) return;
+    begun?.();
+    try {
+      yield head.value;
+      yield* stream;
+    } finally {
+      await stream.return(undefined);
+    }
+  }
+
+  return {
+    call(service, method, request, limits) {
+      const deadlineMs = Date.now() + limits.timeoutMs;
+      return tryEach(deadlineMs, (client, endpoint) =>
+        unary(client, endpoint, service, method, request, { ...limits, deadlineMs, metadata: buildMetadata(options) }),
+      );
+    },
+    watch(service, method, request, { signal, timeoutMs }) {
+      const deadline = timeoutMs === undefined ? Infinity : Date.now() + timeoutMs;
+      const { path, requestSerialize, responseDeserialize } = getMethodCodec(service, method);
+      const open = (client: grpc.Client): { call: grpc.ClientReadableStream<object> } => ({
+        call: client.makeServerStreamRequest(path, requestSerialize, responseDeserialize, request as object, buildMetadata(options), {
+          deadline,
+        }),
+      });
+      return streamOf(deadline, open, signal) as AsyncIterable<never>;
+    },
+    connect(service, method, { first: greeting, more }, { signal }) {
+      const { path, requestSerialize, responseDeserialize } = getMethodCodec(service, method);
+      const open = (client: grpc.Client): { call: grpc.ClientReadableStream<object>; begun: () => void } => {
+        const call = client.makeBidiStreamRequest<object, object>(path, requestSerialize, responseDeserialize, buildMetadata(options));
+        call.write(greeting as object);
+        return { call, begun: () => void sendAll(more as AsyncIterable<object>, call).catch(() => call.cancel()) };
+      };
+      return streamOf(Infinity, open, signal) as AsyncIterable<never>;
+    },
+    close() {
+      for (const client of clients.values()) client.close();
+      clients.clear();
+    },
+  };
+}
+
+/** Hint for the error that nothing answers on this host's socket. */
+export const NO_AGENT_HINT = "is the roost agent of this machine running (roost up)? is --socket or ROOST_SOCKET right?";
+
+function waitForReady(client: grpc.Client, endpoint: string, untilMs: number, refusal: () => string | undefined): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const channel = client.getChannel();
+    const fail = (reason: string): void =>
+      reject(new RoostError({ kind: "unavailable", reason: `${endpoint}: ${reason}` }, isSocketPath(endpoint) ? NO_AGENT_HINT : undefined));
+    // Fail as soon as a connection is refused. Waiting for the deadline would delay every change to another endpoint.
+    const step = (): void => {
+      const state = channel.getConnectivityState(true);
+      if (state === grpc.connectivityState.READY) return resolve();
+      if (state === grpc.connectivityState.TRANSIENT_FAILURE) return fail(refusal() ?? "cannot connect");
+      if (state === grpc.connectivityState.SHUTDOWN) return fail("the client is closed");
+      channel.watchConnectivityState(state, untilMs, (error?: Error) => (error === undefined ? step() : fail("no connection in time")));
+    };
+    step();
+  });
+}
+
+interface MethodCodec {
+  path: string;
+  requestSerialize: (value: object) => Buffer;
+  responseDeserialize: (bytes: Buffer) => object;
+}
+
+/** Leaves the types, here only: grpc-js needs codecs, and the mapped types above have checked that they match. */
+function getMethodCodec<S extends ServiceName>(service: S, method: MethodName<S>): MethodCodec {
+  const definition = serviceDefinition(`roost.v1.${service}`) as unknown as Record<string, MethodCodec | undefined>;
+  const found = definition[method];
+  if (found === undefined) throw new RoostError({ kind: "internal", reason: `${service} has no method ${method}` });
+  return found;
+}
+
+function unary<S extends ServiceName, M extends UnaryMethod<S>>(
+  client: grpc.Client,
+  endpoint: string,
+  service: S,
+  method: M,
+  request: Request<S, M>,
+  limits: CallLimits & { deadlineMs: number; metadata: grpc.Metadata },
+): Promise<ResponseOut<S, M>> {
+  const { path, requestSerialize, responseDeserialize } = getMethodCodec(service, method);
+  return new Promise((resolve, reject) => {
+    const call = client.makeUnaryRequest<object, object>(
+      path,
+      requestSerialize,
+      responseDeserialize,
+      request as object,
+      limits.metadata,
+      { deadline: limits.deadlineMs },
+      (error, answer) => {
+        limits.signal?.removeEventListener("abort", cancel);
+        if (error !== null) reject(fromServiceError(error, { endpoint, timeoutMs: limits.timeoutMs }));
+        else resolve(answer as ResponseOut<S, M>);
+      },
+    );
+    const cancel = (): void => call.cancel();
+    limits.signal?.addEventListener("abort", cancel, { once: true });
+    if (limits.signal?.aborted === true) cancel();
+  });
+}
+
+/** The messages of a stream. Its call is cancelled by the signal, and when the caller leaves the loop. */
+async function* readResponses<T>(
+  call: grpc.ClientReadableStream<T>,
+  endpoint: string,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<T, void> {
+  const startedMs = Date.now();
+  const cancel = (): void => call.cancel();
+  signal?.addEventListener("abort", cancel, { once: true });
+  if (signal?.aborted === true) cancel();
+  try {
+    for await (const message of call) yield message as T;
+  } catch (error) {
+    const failed = error as grpc.ServiceError;
+    if (failed.code === grpc.status.CANCELLED && signal?.aborted === true) return;
+    throw fromServiceError(failed, { endpoint, timeoutMs: Date.now() - startedMs });
+  } finally {
+    signal?.removeEventListener("abort", cancel);
+    call.cancel();
+  }
+}
+
+/** Sends no more than the server takes. */
+async function sendAll(requests: AsyncIterable<object>, call: grpc.ClientDuplexStream<object, object>): Promise<void> {
+  let isOver = false;
+  const over = new Promise<void>((resolve) => call.once("close", resolve)).then(() => void (isOver = true));
+  for await (const request of requests) {
+    if (isOver) return;
+    if (!call.write(request)) await Promise.race([new Promise((resolve) => call.once("drain", resolve)), over]);
+  }
+  call.end();
+}

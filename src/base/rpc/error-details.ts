@@ -1,0 +1,162 @@
+/** How faults travel: as ErrorDetail and google.rpc.Status in trailers. The caller turns them back into the same RoostError. */
+import grpc from "@grpc/grpc-js";
+import protobuf from "protobufjs";
+import type { ErrorDetail, ErrorDetail__Output } from "../../gen/roost/v1/common.ts";
+import { canTryOtherNode, describeError, type ErrorInfo, isRetryable, RoostError } from "../errors.ts";
+import { messageType } from "./message-types.ts";
+
+export const ERROR_TRAILER = "roost-error-bin";
+/** Read by generic gRPC tools: https://cloud.google.com/apis/design/errors */
+export const STATUS_TRAILER = "grpc-status-details-bin";
+
+const REASONS: Record<ErrorInfo["kind"], ErrorDetail__Output["reason"]> = {
+  invalid: "INVALID",
+  "not-found": "NOT_FOUND",
+  exists: "EXISTS",
+  precondition: "PRECONDITION",
+  exhausted: "EXHAUSTED",
+  unavailable: "UNAVAILABLE",
+  timeout: "TIMEOUT",
+  conflict: "CONFLICT",
+  denied: "DENIED",
+  unsupported: "UNSUPPORTED",
+  expired: "EXPIRED",
+  damaged: "DAMAGED",
+  internal: "INTERNAL",
+};
+
+/** Only the three messages of google.rpc that are sent, with their field numbers. */
+const GOOGLE_RPC = {
+  nested: {
+    Any: { fields: { typeUrl: { type: "string", id: 1 }, value: { type: "bytes", id: 2 } } },
+    Status: {
+      fields: {
+        code: { type: "int32", id: 1 },
+        message: { type: "string", id: 2 },
+        details: { rule: "repeated", type: "Any", id: 3 },
+      },
+    },
+    FieldViolation: { fields: { field: { type: "string", id: 1 }, description: { type: "string", id: 2 } } },
+    BadRequest: { fields: { fieldViolations: { rule: "repeated", type: "FieldViolation", id: 1 } } },
+    ErrorInfo: { fields: { reason: { type: "string", id: 1 }, domain: { type: "string", id: 2 } } },
+  },
+};
+
+const google = protobuf.Root.fromJSON(GOOGLE_RPC);
+const detailType = messageType("roost.v1.ErrorDetail");
+
+export function toDetail(fault: ErrorInfo, hint?: string): ErrorDetail {
+  return {
+    reason: REASONS[fault.kind],
+    message: detailMessage(fault),
+    hint: hint ?? "",
+    violations: fault.kind === "invalid" ? fault.violations : [],
+    retryable: isRetryable(fault),
+    retryElsewhere: canTryOtherNode(fault),
+    allowedActions: fault.kind === "precondition" ? (fault.legal ?? []) : [],
+    objectKind: "what" in fault ? fault.what : "",
+    name: "name" in fault ? fault.name : "",
+    afterMs: fault.kind === "timeout" ? fault.afterMs : 0,
+    setting: fault.kind === "timeout" ? (fault.setting ?? "") : "",
+  };
+}
+
+function detailMessage(fault: ErrorInfo): string {
+  if (fault.kind === "precondition") return fault.reason;
+  // The faults themselves are in `violations`. Trailers are too small to repeat them.
+  return fault.kind === "invalid" && fault.violations.length > 1 ? `${fault.violations.length} faults` : describeError(fault);
+}
+
+function fromDetail(detail: ErrorDetail__Output): RoostError {
+  return new RoostError(toErrorInfo(detail), detail.hint === "" ? undefined : detail.hint);
+}
+
+function toErrorInfo(detail: ErrorDetail__Output): ErrorInfo {
+  const reason = detail.message;
+  switch (detail.reason) {
+    case "INVALID":
+      return { kind: "invalid", violations: detail.violations.map(({ field, message }) => ({ field, message })) };
+    case "NOT_FOUND":
+      return { kind: "not-found", what: detail.objectKind, name: detail.name };
+    case "EXISTS":
+      return { kind: "exists", what: detail.objectKind, name: detail.name };
+    case "PRECONDITION":
+      return {
+        kind: "precondition",
+        reason,
+        ...(detail.allowedActions.length > 0 ? { legal: detail.allowedActions } : {}),
+        ...(detail.retryElsewhere ? { elsewhere: true } : {}),
+      };
+    case "TIMEOUT":
+      return {
+        kind: "timeout",
+        what: detail.objectKind,
+        afterMs: detail.afterMs,
+        ...(detail.setting === "" ? {} : { setting: detail.setting }),
+      };
+    case "UNSUPPORTED":
+      return { kind: "unsupported", what: detail.objectKind };
+    case "EXPIRED":
+      return { kind: "expired", what: detail.objectKind };
+    case "DAMAGED":
+      return { kind: "damaged", what: detail.objectKind };
+    case "EXHAUSTED":
+      return { kind: "exhausted", reason };
+    case "UNAVAILABLE":
+      return { kind: "unavailable", reason };
+    case "CONFLICT":
+      return { kind: "conflict", reason };
+    case "DENIED":
+      return { kind: "denied", reason };
+    default:
+      return { kind: "internal", reason };
+  }
+}
+
+/**
+ * Makes trailers with the fault in roost's own form and in google.rpc's.
+ * @param code the gRPC status that was chosen for the fault
+ */
+export function errorTrailers(fault: ErrorInfo, hint: string | undefined, code: number): grpc.Metadata {
+  const detail = toDetail(fault, hint);
+  const bytes = detailType.encode(detailType.fromObject(detail)).finish();
+  const trailers = new grpc.Metadata();
+  trailers.set(ERROR_TRAILER, Buffer.from(bytes));
+  const pack = (name: string, value: object): { typeUrl: string; value: Uint8Array } => {
+    const type = google.lookupType(name);
+    return { typeUrl: `type.googleapis.com/google.rpc.${name}`, value: type.encode(type.fromObject(value)).finish() };
+  };
+  const details = [pack("ErrorInfo", { reason: detail.reason, domain: "roost" })];
+  if (fault.kind === "invalid") {
+    details.push(pack("BadRequest", { fieldViolations: fault.violations.map(({ field, message }) => ({ field, description: message })) }));
+  }
+  const status = google.lookupType("Status");
+  const packed = status.encode(status.fromObject({ code, message: describeError(fault).slice(0, 1_024), details })).finish();
+  trailers.set(STATUS_TRAILER, Buffer.from(packed));
+  return trailers;
+}
+
+/** The fault that the server sent, or else the fault that is nearest to the gRPC status. */
+export function fromServiceError(error: grpc.ServiceError, context: { endpoint: string; timeoutMs: number }): RoostError {
+  const raw = error.metadata?.get(ERROR_TRAILER)[0];
+  if (raw instanceof Buffer) {
+    const detail = detailType.toObject(detailType.decode(raw), { defaults: true, longs: Number }) as ErrorDetail__Output;
+    return fromDetail(detail);
+  }
+  const options = { cause: error };
+  switch (error.code) {
+    case grpc.status.DEADLINE_EXCEEDED:
+      return new RoostError({ kind: "timeout", what: `the call to ${context.endpoint}`, afterMs: context.timeoutMs }, undefined, options);
+    case grpc.status.UNAVAILABLE:
+      return new RoostError({ kind: "unavailable", reason: `${context.endpoint}: ${error.details}` }, undefined, options);
+    case grpc.status.UNAUTHENTICATED:
+    case grpc.status.PERMISSION_DENIED:
+      return new RoostError({ kind: "denied", reason: error.details }, undefined, options);
+    case grpc.status.UNIMPLEMENTED:
+      return new RoostError({ kind: "unsupported", what: error.details }, "the node may run an older version of roost", options);
+    case grpc.status.RESOURCE_EXHAUSTED:
+      return new RoostError({ kind: "exhausted", reason: error.details }, undefined, options);
+    default:
+      return new RoostError({ kind: "internal", reason: `${context.endpoint}: ${error.details}` }, undefined, options);
+  }
+}

@@ -1,0 +1,59 @@
+/** Reads the certificates that a server shows at an address, whoever it is. */
+import { X509Certificate } from "node:crypto";
+import { connect as connectTls } from "node:tls";
+import type { DetailedPeerCertificate } from "node:tls";
+import { certificateNodeId } from "./peer-certificate.ts";
+import { parseAddress } from "../host-port.ts";
+import { SERVER_NAME } from "./rpc.ts";
+
+/**
+ * Returns the chain in DER, the server's own certificate first. Nothing is verified, except that the server has the key of its own
+ * certificate. No data is sent over the connection.
+ */
+export function fetchServerChain(address: string, timeoutMs: number): Promise<Uint8Array[]> {
+  const { host, port } = parseAddress(address) ?? { host: "", port: 0 };
+  return new Promise((resolve, reject) => {
+    const socket = connectTls({ host, port, rejectUnauthorized: false, ALPNProtocols: ["h2"] });
+    const fail = (error: Error): void => {
+      socket.destroy();
+      reject(error);
+    };
+    socket.setTimeout(timeoutMs, () => fail(new Error(`no answer within ${timeoutMs} ms`)));
+    socket.once("error", fail);
+    socket.once("secureConnect", () => {
+      const shown: Uint8Array[] = [];
+      let at: DetailedPeerCertificate | undefined = socket.getPeerCertificate(true);
+      while (at?.raw !== undefined && shown.length < 8) {
+        shown.push(new Uint8Array(at.raw));
+        // A self-signed certificate is its own issuer.
+        at = at.issuerCertificate === at ? undefined : at.issuerCertificate;
+      }
+      socket.destroy();
+      resolve(shown);
+    });
+  });
+}
+
+/** Returns the id of the node that listens there, even if its certificate has ended; null if there is none of this CA. */
+export async function identifyNode(address: string, caPem: string, timeoutMs: number): Promise<string | null> {
+  const [own] = await fetchServerChain(address, timeoutMs).catch(() => []);
+  return own === undefined ? null : certificateNodeId(new X509Certificate(own), caPem);
+}
+
+/** What is wrong with a certificate of the right CA that has ended, or for a client whose clock is wrong. */
+const VALIDITY_ERRORS: ReadonlySet<string> = new Set(["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"]);
+
+/** Whether somebody answers there with a certificate that these CAs did not sign. False if nobody answers in time. */
+export function hasCaMismatch(address: string, caPem: string, timeoutMs: number): Promise<boolean> {
+  const { host, port } = parseAddress(address) ?? { host: "", port: 0 };
+  return new Promise((resolve) => {
+    const socket = connectTls({ host, port, ca: caPem, servername: SERVER_NAME, rejectUnauthorized: false, ALPNProtocols: ["h2"] });
+    const end = (answer: boolean): void => {
+      socket.destroy();
+      resolve(answer);
+    };
+    socket.setTimeout(timeoutMs, () => end(false));
+    socket.once("error", () => end(false));
+    socket.once("secureConnect", () => end(!socket.authorized && !VALIDITY_ERRORS.has(String(socket.authorizationError))));
+  });
+}

@@ -1,0 +1,103 @@
+/** Listening sockets: TCP addresses that can change at run time, and a Unix socket that only its owner can open. */
+import { once } from "node:events";
+import { chmod, mkdtemp, rename, rm, rmdir } from "node:fs/promises";
+import { connect, createServer, type Server, type Socket } from "node:net";
+import { dirname, join } from "node:path";
+import { precondition, type RoostError } from "../errors.ts";
+import { splitListen } from "../host-port.ts";
+
+/** After this idle time the kernel checks whether the client is still there. */
+const KEEPALIVE_MS = 60_000;
+
+export class TcpListeners {
+  readonly #byAddress = new Map<string, Server>();
+  readonly #accept: (socket: Socket) => void;
+
+  /** @param accept receives each connection paused, so that nothing is read before it is admitted */
+  constructor(accept: (socket: Socket) => void) {
+    this.#accept = accept;
+  }
+
+  /**
+   * Listens at these addresses (`host:port`) and no others. Open connections continue. Returns the port of the first address.
+   * @throws RoostError `precondition` if an address cannot be used; then nothing has changed
+   */
+  async listenAt(addresses: readonly string[]): Promise<number> {
+    const before = [...this.#byAddress.keys()];
+    for (const address of addresses) {
+      if (this.#byAddress.has(address)) continue;
+      const server = createServer(
+        { pauseOnConnect: true, noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEPALIVE_MS },
+        this.#accept,
+      );
+      try {
+        await once(server.listen(splitListen(address)), "listening");
+      } catch (thrown) {
+        this.#keepOnly(before);
+        throw listenError(address, thrown as Error);
+      }
+      // A failed accept, for lack of file descriptors for example, must not end the process.
+      this.#byAddress.set(
+        address,
+        server.on("error", () => {}),
+      );
+    }
+    this.#keepOnly(addresses);
+    const bound = this.#byAddress.get(addresses[0] ?? "")?.address();
+    return typeof bound === "object" && bound !== null ? bound.port : 0;
+  }
+
+  close(): void {
+    this.#keepOnly([]);
+  }
+
+  #keepOnly(addresses: readonly string[]): void {
+    for (const [address, server] of this.#byAddress) {
+      if (addresses.includes(address)) continue;
+      server.close();
+      this.#byAddress.delete(address);
+    }
+  }
+}
+
+export function listenError(address: string, error: Error & { code?: string }): RoostError {
+  return precondition(
+    `cannot listen on ${address}: ${error.message}`,
+    error.code === "EADDRNOTAVAIL"
+      ? "this host does not have that address (see: ip address); if the node has a new one: roost node readdress NODE=ADDRESS"
+      : "stop the program that listens there (see: ss -ltnp), or give a new node another address with --listen",
+  );
+}
+
+/**
+ * Lets the server listen at `path`. The socket is made in a private folder and then moved to its place with mode 0600. So there is no moment at
+ * which others could connect. Returns a function that removes it.
+ */
+export async function listenUnix(listener: Server, path: string): Promise<() => Promise<void>> {
+  if (await isListening(path)) {
+    throw precondition(`another roost agent uses ${path}`, "stop it first (roost down), or use another --data folder");
+  }
+  const folder = await mkdtemp(join(dirname(path), ".socket-"));
+  const born = join(folder, "s");
+  await once(listener.listen(born), "listening").catch((error: Error) => {
+    throw precondition(`cannot listen on ${path}: ${error.message}`, "a socket's path may have at most 107 bytes");
+  });
+  await chmod(born, 0o600);
+  await rename(born, path);
+  await rmdir(folder);
+  return async () => await rm(path, { force: true });
+}
+
+/** True if a process accepts connections there. A socket that a dead process left behind refuses them. */
+function isListening(path: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect(path);
+    const done = (answer: boolean): void => {
+      socket.destroy();
+      resolve(answer);
+    };
+    socket.setTimeout(1_000, () => done(true));
+    socket.once("connect", () => done(true));
+    socket.once("error", () => done(false));
+  });
+}

@@ -1,0 +1,188 @@
+/**
+ * Reads what people write (YAML or JSON, read into plain objects) into the shape that the API takes, and writes it again. Only the shape is checked:
+ * known keys, types and units. Each fault names its field. What the values mean is checked elsewhere.
+ */
+import type { Violation } from "../errors.ts";
+import { didYouMean } from "./suggest.ts";
+import { formatBytesExact, formatMib, type ParsedQuantity, parseBytes, parseMib } from "../units.ts";
+
+/** How people write one kind of value. */
+export interface FieldCodec {
+  /** The value for the API; undefined after a fault. */
+  read: (written: unknown, field: string, faults: Violation[]) => unknown;
+  /** As people write it; undefined if it says nothing and may be left out. */
+  write: (value: unknown) => unknown;
+}
+
+/** The fields of an API message and how each is written. */
+export type Fields = Readonly<Record<string, FieldCodec>>;
+
+export const text: FieldCodec = {
+  read(value, field, faults) {
+    if (typeof value === "string") return value;
+    // YAML reads `name: 42` as a number, but people mean the text. A number that
+    // would be printed differently arrives here as text already (base/text/yaml.ts).
+    if (typeof value === "number" || typeof value === "boolean") return String(value);
+    const empty = value === null ? '; "" is an empty one' : "";
+    faults.push({ field, message: `expected a text, not ${describeType(value)}${empty}` });
+    return undefined;
+  },
+  write: (value) => (value === "" ? undefined : value),
+};
+
+export const integer: FieldCodec = {
+  read(value, field, faults) {
+    if (typeof value === "number" && Number.isSafeInteger(value)) return value;
+    faults.push({ field, message: `expected a whole number, not ${describeType(value)}` });
+    return undefined;
+  },
+  write: (value) => value,
+};
+
+export const boolean: FieldCodec = {
+  read(value, field, faults) {
+    if (typeof value === "boolean") return value;
+    // YAML's other spellings, which arrive as they were written.
+    if (value === "True" || value === "TRUE") return true;
+    if (value === "False" || value === "FALSE") return false;
+    faults.push({ field, message: `expected true or false, not ${describeType(value)}` });
+    return undefined;
+  },
+  write: (value) => value,
+};
+
+function size(parse: (text: string) => ParsedQuantity, format: (size: number) => string): FieldCodec {
+  return {
+    read(value, field, faults) {
+      const parsed = parse(typeof value === "number" ? String(value) : typeof value === "string" ? value : "");
+      if (parsed.ok) return parsed.value;
+      faults.push({ field, message: `expected ${parsed.expected}, not ${describeType(value)}` });
+      return undefined;
+    },
+    write: (value) => (value === 0 ? undefined : format(Number(value))),
+  };
+}
+
+export const mib = size(parseMib, formatMib);
+export const bytes = size(parseBytes, formatBytesExact);
+
+/** Texts by name, such as labels. */
+export const stringMap: FieldCodec = {
+  read(value, field, faults) {
+    if (!isObject(value)) {
+      faults.push({ field, message: `expected key: value pairs, not ${describeType(value)}` });
+      return undefined;
+    }
+    return Object.fromEntries(Object.entries(value).map(([key, entry]) => [key, text.read(entry, `${field}.${key}`, faults) ?? ""]));
+  },
+  write: (value) => (Object.keys(value as object).length === 0 ? undefined : value),
+};
+
+/** A list of texts. A single text counts as a list of one. */
+export const stringList: FieldCodec = {
+  read(value, field, faults) {
+    if (typeof value === "string" || typeof value === "number") return [String(value)];
+    if (Array.isArray(value)) return value.map((entry, i) => text.read(entry, `${field}[${i}]`, faults) ?? "");
+    faults.push({ field, message: `expected a list of texts, not ${describeType(value)}` });
+    return undefined;
+  },
+  write: (value) => ((value as unknown[]).length === 0 ? undefined : value),
+};
+
+export function list(form: FieldCodec): FieldCodec {
+  return {
+    read(value, field, faults) {
+      if (Array.isArray(value)) return value.map((entry, i) => form.read(entry, `${field}[${i}]`, faults) ?? {});
+      faults.push({ field, message: `expected a list, not ${describeType(value)}` });
+      return undefined;
+    },
+    write: (value) => ((value as unknown[]).length === 0 ? undefined : (value as unknown[]).map(form.write)),
+  };
+}
+
+/** An object with these fields. One that is empty is written too, because its presence may mean something. */
+export function object(fields: Fields): FieldCodec {
+  return {
+    read: (value, field, faults) => readObject(value, fields, field, faults),
+    write: (value) => writeObject(value as object, fields),
+  };
+}
+
+/** Ends the API's name of a field that is a size. People write the unit with the value instead. */
+export const SIZE_UNIT = /(?:Mib|Bytes)$/;
+
+/** The key that people write for a field of the API: `cpu-pinning` for `cpuPinning`, `memory` for `memoryMib`. */
+export function toYamlKey(field: string): string {
+  return splitCamelCase(field.replace(SIZE_UNIT, ""), "-");
+}
+
+function splitCamelCase(field: string, mark: "-" | "_"): string {
+  return field.replaceAll(/[A-Z]/g, (letter) => mark + letter.toLowerCase());
+}
+
+export function readObject(value: unknown, fields: Fields, field: string, faults: Violation[]): Record<string, unknown> | undefined {
+  const keys = Object.keys(fields).map(toYamlKey);
+  if (!isObject(value)) {
+    faults.push({ field, message: `expected ${keys.slice(0, 3).join(", ")}, … as key: value pairs, not ${describeType(value)}` });
+    return undefined;
+  }
+  const out: Record<string, unknown> = {};
+  for (const [written, entry] of Object.entries(value)) {
+    const at = field === "" ? written : `${field}.${written}`;
+    const found = findField(fields, written);
+    if (found === null) {
+      faults.push({ field: at, message: `unknown key${didYouMean(written, keys)}; known: ${keys.join(", ")}` });
+      continue;
+    }
+    // An empty value in YAML is null. It means the same as a missing key.
+    if (entry === null || entry === undefined) continue;
+    if (Object.hasOwn(out, found.name)) {
+      faults.push({ field: at, message: `${found.key} is given twice, in two spellings` });
+      continue;
+    }
+    const result = found.form.read(entry, at, faults);
+    if (result !== undefined) out[found.name] = result;
+  }
+  return out;
+}
+
+export function writeObject(value: object, fields: Fields): Record<string, unknown> {
+  const said = value as Record<string, unknown>;
+  return Object.fromEntries(
+    Object.entries(fields).flatMap(([name, form]) => {
+      const written = said[name] === undefined || said[name] === null ? undefined : form.write(said[name]);
+      return written === undefined ? [] : [[toYamlKey(name), written]];
+    }),
+  );
+}
+
+/** Finds the field that a key means. The API's own names, `memoryMib` and `memory_mib`, are accepted too, with a number in that unit. */
+function findField(fields: Fields, written: string): { name: string; key: string; form: FieldCodec } | null {
+  for (const [name, form] of Object.entries(fields)) {
+    const key = toYamlKey(name);
+    if (written === key) return { name, key, form };
+    if (written === name || written === splitCamelCase(name, "_")) return { name, key, form: SIZE_UNIT.test(name) ? integer : form };
+  }
+  return null;
+}
+
+export function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Returns the fields of a JSON object, or no fields if the text is anything else. */
+export function parseJsonFields(json: string): Record<string, unknown> {
+  try {
+    const value: unknown = JSON.parse(json);
+    return isObject(value) ? value : {};
+  } catch {
+    return {};
+  }
+}
+
+function describeType(value: unknown): string {
+  if (value === null || value === undefined) return "nothing";
+  if (Array.isArray(value)) return "a list";
+  if (typeof value === "object") return "key: value pairs";
+  return JSON.stringify(value).slice(0, 60);
+}

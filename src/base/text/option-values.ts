@@ -1,0 +1,23 @@
+/** Parses the values of options, such as `--label tier=front` or `--cpus 2`. */
+import { invalid } from "../errors.ts";
+
+/** @throws RoostError `invalid` */
+export function parseKeyValue(option: string, text: string): [key: string, value: string] {
+  const at = text.indexOf("=");
+  if (at < 1) throw invalid(option, `expected KEY=VALUE, not ${JSON.stringify(text)}`);
+  return [text.slice(0, at), text.slice(at + 1)];
+}
+
+export function formatPairs(pairs: Readonly<Record<string, string | number>>, separator = ","): string {
+  return Object.entries(pairs)
+    .map(([key, value]) => `${key}=${value}`)
+    .join(separator);
+}
+
+/** @throws RoostError `invalid` for anything but a whole number within the bounds. */
+export function parseIntOption(option: string, text: string, min: number, max: number): number {
+  const value = Number(text);
+  if (text.trim() === "" || !Number.isSafeInteger(value) || value < min || value > max)
+    throw invalid(option, `expected a whole number from ${min} to ${max}, not ${JSON.stringify(text)}`);
+  return value;
+}

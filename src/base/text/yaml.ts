@@ -1,0 +1,42 @@
+/** Reads YAML so that texts stay as people wrote them. */
+import { parseDocument, visit } from "yaml";
+import type { Document } from "yaml";
+import { invalid, RoostError } from "../errors.ts";
+
+/**
+ * YAML reads `007` as 7, `1e3` as 1000 and `1.10` as 1.1. As a VM's name or a label's value that would be wrong. So a value stays the written text
+ * if it would be printed differently. Code that expects a number or a boolean has to check that text.
+ */
+export function keepAsWritten(document: Document): void {
+  visit(document, {
+    Scalar(_key, node) {
+      const { value, source } = node;
+      const isWord = typeof value === "number" || typeof value === "boolean";
+      if (isWord && source !== undefined && String(value) !== source) node.value = source;
+    },
+  });
+}
+
+/**
+ * The plain data of a file with one document; null for an empty one.
+ * @throws `invalid` with each fault of the YAML and its line
+ */
+export function readYaml(path: string, text: string, hint: string): unknown {
+  const document = parseDocument(text, { prettyErrors: true });
+  const violations = document.errors.map(({ linePos, message }) => ({
+    field: linePos === undefined ? path : `${path}:${linePos[0].line}:${linePos[0].col}`,
+    // Take only the first line, and drop the position from it, which `field` has already.
+    message: (message.split("\n")[0] ?? "").replace(/ at line \d+, column \d+:?$/, ""),
+  }));
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hint);
+  keepAsWritten(document);
+  return document.toJS({ maxAliasCount: 100 }) as unknown;
+}
+
+/** Reads a node's config file as keys and values. An empty file has none. */
+export function readConfigFile(path: string, text: string): Record<string, unknown> {
+  const hint = "a config file is YAML with the keys of `roost config explain`";
+  const file = readYaml(path, text, hint) ?? {};
+  if (typeof file !== "object" || Array.isArray(file)) throw invalid(path, "expected keys and values", hint);
+  return file as Record<string, unknown>;
+}

@@ -1,0 +1,174 @@
+/**
+ * Encodes values as bytes: as JSON, with byte arrays attached as they are
+ * (docs/design/002-json-and-bytes.md). A value without byte arrays is plain JSON text. A value with some is
+ *
+ *     0x01 · u32 length of the text · text · the arrays, one after another
+ *
+ * The text is the JSON list `[value, place, …]`. In the value, null stands in place of each array. Each place is the
+ * path to one array, with its length at the end, such as `["command", "value", 1024]`. Paths are used instead of marks
+ * inside the value, so that no ordinary value can be mistaken for an array.
+ */
+
+/** The first byte of a value with arrays. No JSON text begins with it. */
+const ATTACHMENTS_TAG = 1;
+const LENGTH_BYTES = 4;
+/** Most bytes of UTF-8 that one unit of UTF-16 can take. */
+const MAX_UTF8_PER_UNIT = 3;
+/** Encoded values share blocks of this size, because many small allocations burden the garbage collector most. */
+const SLAB_BYTES = 64 * 1024;
+/** A value that may be longer than this gets memory of its own. */
+const MAX_POOLED_BYTES = SLAB_BYTES / 2;
+/** Decoded arrays up to this size share a block. Longer ones do not. */
+const SMALL_BYTES = 256;
+const SMALL_SLAB_BYTES = 4 * 1024;
+const EMPTY_BYTES = new Uint8Array(0);
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { fatal: true });
+
+/** The unused rest of the present block. */
+let slab = new Uint8Array(0);
+/** The same for small copies. */
+let smallSlab = new Uint8Array(0);
+
+/** The path from the outermost object inwards, then the array's length. */
+type AttachmentPath = (string | number)[];
+
+/**
+ * Encodes a value. Equal values with their fields in the same order give equal bytes.
+ * @param value anything that JSON can say, with Uint8Arrays at any depth
+ * @param room bytes to leave free at the beginning, for the caller's use
+ * @returns often a view of memory that it shares with other values. Copy it to keep it for long or to transfer it.
+ */
+export function encodeValue(value: unknown, room = 0): Uint8Array {
+  const arrays: Uint8Array[] = [];
+  const places: AttachmentPath[] = [];
+  const plain = detachArrays(value, [], arrays, places);
+  const text = JSON.stringify(arrays.length === 0 ? plain : [plain, ...places]);
+  const head = room + (arrays.length === 0 ? 0 : 1 + LENGTH_BYTES);
+  let rest = 0;
+  for (const array of arrays) rest += array.length;
+
+  const most = head + text.length * MAX_UTF8_PER_UNIT + rest;
+  const alone = most > MAX_POOLED_BYTES;
+  const bytes = alone ? new Uint8Array(most) : reserveSlab(most);
+  const { written } = encoder.encodeInto(text, bytes.subarray(head));
+  if (head > room) {
+    bytes[room] = ATTACHMENTS_TAG;
+    for (let i = 0; i < LENGTH_BYTES; i++) bytes[room + 1 + i] = written >>> (24 - 8 * i);
+  }
+  let at = head + written;
+  for (const array of arrays) {
+    bytes.set(array, at);
+    at += array.length;
+  }
+  if (alone) return bytes.slice(0, at);
+  slab = slab.subarray(at);
+  return bytes.subarray(0, at);
+}
+
+/** The rest of the present block if it has so many bytes, or else a new block. */
+function reserveSlab(bytes: number): Uint8Array {
+  if (slab.length < bytes) slab = new Uint8Array(SLAB_BYTES);
+  return slab;
+}
+
+/**
+ * Decodes a value. Its arrays are copies, not views of `bytes`. Arrays of up to 256 bytes share blocks of 4 KiB, so to keep many of them for long,
+ * store them in another form (src/base/text/latin1.ts). Longer arrays have memory of their own.
+ * @throws Error for bytes that `encodeValue` cannot have made
+ */
+export function decodeValue(bytes: Uint8Array): unknown {
+  if (bytes[0] !== ATTACHMENTS_TAG) return JSON.parse(decoder.decode(bytes));
+  const textLength = readJsonLength(bytes);
+  const begin = 1 + LENGTH_BYTES;
+  let at = begin + textLength;
+  if (at > bytes.length) throw new Error(`a text of ${textLength} bytes in ${bytes.length}`);
+  const root = JSON.parse(decoder.decode(bytes.subarray(begin, at))) as unknown;
+  if (!Array.isArray(root) || root.length < 2) throw new Error("no value with places");
+  for (let i = 1; i < root.length; i++) {
+    const place = root[i] as unknown;
+    const length: unknown = Array.isArray(place) ? place.at(-1) : null;
+    if (!Array.isArray(place) || !Number.isSafeInteger(length) || (length as number) < 0) throw new Error(`place ${i} is none`);
+    const end = at + (length as number);
+    if (end > bytes.length) throw new Error(`place ${i} ends at ${end} of ${bytes.length} bytes`);
+    attach(root, place as AttachmentPath, copyBytes(bytes, at, end));
+    at = end;
+  }
+  if (at !== bytes.length) throw new Error(`${bytes.length - at} bytes belong to no place`);
+  return root[0] as unknown;
+}
+
+/**
+ * True if lists and objects are nested deeper than `limit`. JSON can be read at any depth. But code
+ * that later walks through the value needs a stack, and so does encoding it.
+ */
+export function exceedsDepth(value: unknown, limit: number): boolean {
+  if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
+  if (limit === 0) return true;
+  if (Array.isArray(value)) return value.some((item) => exceedsDepth(item, limit - 1));
+  // Do not make an array of the fields: every node calls this for each command.
+  for (const name in value) if (exceedsDepth((value as Record<string, unknown>)[name], limit - 1)) return true;
+  return false;
+}
+
+function readJsonLength(bytes: Uint8Array): number {
+  let length = 0;
+  for (let i = 0; i < LENGTH_BYTES; i++) length = length * 256 + (bytes[1 + i] ?? 0);
+  return length;
+}
+
+/** The value with null in place of its arrays. Returns the same object if it has none. */
+function detachArrays(value: unknown, way: AttachmentPath, arrays: Uint8Array[], places: AttachmentPath[]): unknown {
+  if (typeof value !== "object" || value === null) return value;
+  if (value instanceof Uint8Array) {
+    arrays.push(value);
+    places.push([...way, value.length]);
+    return null;
+  }
+  let copy: Record<string | number, unknown> | null = null;
+  const fields = value as Record<string | number, unknown>;
+  const names = Array.isArray(value) ? null : Object.keys(value);
+  const count = names?.length ?? (value as unknown[]).length;
+  // Use an index: this runs for each row and command, and an iterator for each list would be most of the cost.
+  for (let i = 0; i < count; i++) {
+    const name = names === null ? i : (names[i] as string);
+    const field = fields[name];
+    if (typeof field !== "object" || field === null) continue;
+    way.push(name);
+    const plain = detachArrays(field, way, arrays, places);
+    way.pop();
+    if (plain === field) continue;
+    copy ??= (Array.isArray(value) ? [...(value as unknown[])] : { ...value }) as Record<string | number, unknown>;
+    copy[name] = plain;
+  }
+  return copy ?? value;
+}
+
+/** Puts an array in its place, but only where the value has null. A path that leads elsewhere is damage, and must never reach a prototype. */
+function attach(root: unknown[], place: AttachmentPath, array: Uint8Array): void {
+  let holder: unknown = root;
+  let step: string | number = 0;
+  for (let i = 0; i < place.length; i++) {
+    if (typeof holder !== "object" || holder === null || holder instanceof Uint8Array || !Object.hasOwn(holder, step))
+      throw new Error(`nothing is at ${JSON.stringify(place)}`);
+    if (i === place.length - 1) break;
+    holder = (holder as Record<string | number, unknown>)[step];
+    step = place[i] as string | number;
+  }
+  if ((holder as Record<string | number, unknown>)[step] !== null) throw new Error(`something else is at ${JSON.stringify(place)}`);
+  (holder as Record<string | number, unknown>)[step] = array;
+}
+
+function copyBytes(bytes: Uint8Array, begin: number, end: number): Uint8Array {
+  const length = end - begin;
+  if (length === 0) return EMPTY_BYTES;
+  // Do not use `slice`: for a Buffer it returns a view.
+  const part = bytes.subarray(begin, end);
+  if (length > SMALL_BYTES) return new Uint8Array(part);
+  if (smallSlab.length < length) smallSlab = new Uint8Array(SMALL_SLAB_BYTES);
+  const copy = smallSlab.subarray(0, length);
+  smallSlab = smallSlab.subarray(length);
+  copy.set(part);
+  return copy;
+}

@@ -1,0 +1,93 @@
+/**
+ * Finds out which nodes a context may trust. A removed node keeps its certificate, and its address may still be in the context. So the nodes
+ * themselves are asked now and then, and what more than half of them say counts. No node can vouch for itself.
+ */
+import type { RpcClient } from "../../base/rpc/client.ts";
+import type { ContextFile } from "./context.ts";
+
+/** After this time a context is out of date. */
+const REFRESH_INTERVAL_MS = 3_600_000;
+/** Nodes that take longer to answer are not asked. */
+const QUERY_TIMEOUT_MS = 1_000;
+/** Enough for a majority, without asking too many. */
+const MAX_QUERIED = 5;
+const MAX_ENDPOINTS = 16;
+
+export interface Member {
+  id: string;
+  address: string;
+  votes: boolean;
+}
+
+export function isFresh({ seenMs = 0 }: ContextFile, nowMs: number): boolean {
+  return nowMs - seenMs < REFRESH_INTERVAL_MS;
+}
+
+/**
+ * Returns the updated context, or the old one if too few nodes answer.
+ * @param open makes a client of one endpoint, as the context's user
+ */
+export async function refreshContext(context: ContextFile, nowMs: number, open: (endpoint: string) => RpcClient): Promise<ContextFile> {
+  const asked = context.endpoints.slice(0, MAX_QUERIED);
+  const answers = await Promise.all(
+    asked.map(async (endpoint) => {
+      const client = open(endpoint);
+      try {
+        return await queryMembers(client);
+      } catch {
+        return null;
+      } finally {
+        client.close();
+      }
+    }),
+  );
+  const members = majorityMembers(answers.map((answer) => answer?.members ?? null));
+  if (members.length === 0) return { ...context, seenMs: nowMs };
+  // Addresses that somebody has chosen, as behind a router, are kept as long as a node answers there.
+  const working = asked.filter((_, i) => members.some(({ id }) => id === answers[i]?.nodeId));
+  const endpoints = [...new Set([...working, ...members.map(({ address }) => address)])].slice(0, MAX_ENDPOINTS);
+  const voters = members.filter(({ votes }) => votes).map(({ id }) => id);
+  return { ...context, endpoints, nodes: members.map(({ id }) => id), voters, seenMs: nowMs };
+}
+
+/**
+ * While the cluster replaces its CA, a context gets a certificate of the new one, as long as its present one is still worth something. A copy of the
+ * file on another machine does the same for itself.
+ * @param client calls nodes that vote, as the context's user
+ */
+export async function renewForCurrentCa(context: ContextFile, client: RpcClient): Promise<ContextFile> {
+  const { ca, cert } = context;
+  if (cert === undefined) return context;
+  const limits = { timeoutMs: QUERY_TIMEOUT_MS };
+  const { caCertificate, name: user } = await client.call("UserService", "GetCaller", {}, limits);
+  const [{ X509Certificate }, { splitPem, isSignedBy }] = await Promise.all([
+    import("node:crypto"),
+    import("../../base/rpc/peer-certificate.ts"),
+  ]);
+  // The CA of before is trusted until the change is finished, and not for ever.
+  if (splitPem(ca).length === 1 && isSignedBy(new X509Certificate(cert), caCertificate)) return context;
+  const { createKeyAndRequest } = await import("../../base/crypto/certificate-request.ts");
+  const { keyPem: key, requestPem: certificateRequest } = await createKeyAndRequest();
+  const request = { user, certificateRequest };
+  const answer = await client.call("ClusterService", "IssueCertificate", request, limits);
+  return { ...context, ca: answer.caCertificate, cert: answer.certificate, key };
+}
+
+/** The nodes that more than half of the answers name. Null: no answer. Empty if less than half of the nodes answered. */
+export function majorityMembers(asked: readonly (readonly Member[] | null)[]): Member[] {
+  const answers = asked.filter((answer) => answer !== null);
+  if (2 * answers.length < asked.length) return [];
+  const isMost = (some: readonly Member[]): boolean => 2 * some.length > answers.length;
+  // Each answer counts once for a node, however often it names it.
+  const said = answers.flatMap((answer) => [...new Map(answer.map((member) => [member.id, member])).values()]);
+  return [...Map.groupBy(said, ({ id }) => id).values()].filter(isMost).map((all) => {
+    const usual = all.find(({ address }) => isMost(all.filter((other) => other.address === address))) ?? all[0]!;
+    return { ...usual, votes: isMost(all.filter(({ votes }) => votes)) };
+  });
+}
+
+/** The node that answers, and the nodes that it knows. Nodes that vote come first, because they accept every call. */
+async function queryMembers(client: RpcClient): Promise<{ nodeId: string; members: Member[] }> {
+  const { endpoints, nodeId } = await client.call("UserService", "GetCaller", {}, { timeoutMs: QUERY_TIMEOUT_MS });
+  return { nodeId, members: endpoints.map(({ nodeId: id, address, voter: votes }) => ({ id, address, votes })) };
+}

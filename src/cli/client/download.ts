@@ -1,0 +1,47 @@
+/** Gets an image from the cluster. After a break it goes on, at whichever node answers: all copies have the same bytes. */
+import { createHash } from "node:crypto";
+import { asRoostError, isRetryable, RoostError, unavailable } from "../../base/errors.ts";
+import { sleep } from "../../base/async/sleep.ts";
+import type { Image__Output } from "../../gen/roost/v1/image.ts";
+import { EXIT, Exit } from "../exit.ts";
+import type { Session } from "./session.ts";
+import { TRANSFER_RETRY_MS, TRANSFER_TIMEOUT_MS, TransferProgress } from "../output/transfer-progress.ts";
+
+/** @throws RoostError `damaged` if the bytes do not have the image's checksum. They have been written by then. */
+export async function downloadImage(
+  { client, io }: Session,
+  { name, checksum }: Image__Output,
+  write: (bytes: Uint8Array) => Promise<void>,
+): Promise<void> {
+  const hash = createHash(checksum.length === 128 ? "sha512" : "sha256");
+  const text = new TransferProgress(io, name, "received");
+  let received = 0;
+  let total = Infinity;
+  for (let heardMs = io.nowMs(); received < total;) {
+    try {
+      for await (const { data, totalBytes } of client.watch(
+        "ImageService",
+        "DownloadImage",
+        { image: name, from: received },
+        { signal: io.signal },
+      )) {
+        await write(data);
+        hash.update(data);
+        received += data.length;
+        total = totalBytes;
+        heardMs = io.nowMs();
+        text.report(received, total);
+      }
+      if (received < total) throw unavailable("the image ended too early");
+    } catch (thrown) {
+      if (io.signal.aborted) throw new Exit(EXIT.interrupted);
+      if (received === 0 || !isRetryable(asRoostError(thrown).fault) || io.nowMs() - heardMs > TRANSFER_TIMEOUT_MS) throw thrown;
+      await sleep(TRANSFER_RETRY_MS, io.signal);
+    }
+  }
+  if (checksum !== "" && hash.digest("hex") !== checksum)
+    throw new RoostError(
+      { kind: "damaged", what: `image ${name}` },
+      "a node's disk may have changed it: delete the image and import it again",
+    );
+}

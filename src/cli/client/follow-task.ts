@@ -1,0 +1,69 @@
+/** `--wait`: follows a task to its end, job by job. If the task fails and another one continues, it follows that one. */
+import { RoostError } from "../../base/errors.ts";
+import { TransferRate } from "../../base/async/transfer-rate.ts";
+import { formatDuration } from "../../base/units.ts";
+import type { Task__Output } from "../../gen/roost/v1/task.ts";
+import { EXIT, Exit } from "../exit.ts";
+import { isDryRun, colorize } from "../io.ts";
+import type { Session } from "./session.ts";
+import { formatSpeed, formatTaskLine } from "../output/task.ts";
+import { watchWithRetry } from "./watch.ts";
+
+export interface FollowOptions {
+  /** If another task continues this one (the next attempt of a start, the start of a restart), this is not the end. */
+  onward: boolean;
+  /** The state that counts as success; default `done`. */
+  goal?: "done" | "cancelled";
+}
+
+/** Resolves when the task is done. Throws Exit with code `goal` if it ended otherwise, and `timeout` if it took too long. */
+export async function followTask(session: Session, task: { id: string; name: string }, options: FollowOptions): Promise<void> {
+  const { io } = session;
+  if (isDryRun(io)) return;
+  const startMs = io.nowMs();
+  const deadlineMs = startMs + session.waitMs;
+  const goal = options.goal ?? "done";
+  let { id } = task;
+  let told = "";
+  const speed = new TransferRate();
+  for (;;) {
+    let ended: Task__Output | null = null;
+    const follow = { task: id };
+    for await (const { task: now } of watchWithRetry(session, deadlineMs, (limits) =>
+      session.client.watch("TaskService", "WatchTask", follow, limits),
+    )) {
+      if (now === null) continue;
+      const doing = formatTaskLine(io, now);
+      const line = `${now.id} ${now.action}: ${doing}`;
+      const bytes =
+        now.endedAtMs === 0 ? now.jobs.find(({ state, progress }) => state === "sent" && progress?.unit === "bytes")?.progress : null;
+      const pace = formatSpeed(bytes === null || bytes === undefined ? null : speed.estimate(bytes, io.nowMs()));
+      const isBetweenJobs = told !== "" && now.endedAtMs === 0 && doing === now.state;
+      if (line !== told && !isBetweenJobs) {
+        told = line;
+        const at = colorize(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err");
+        io.err(`${at} ${task.name}: ${line}${pace}\n`);
+      }
+      if (now.endedAtMs === 0) continue;
+      ended = now;
+      break;
+    }
+    if (ended === null) break;
+    if (options.onward && ended.followedBy !== "") {
+      id = ended.followedBy;
+      continue;
+    }
+    if (ended.state === goal) return;
+    const how = ended.state === "failed" ? "failed" : `is ${ended.state}`;
+    io.err(
+      `${colorize(io, "red", "error:", "err")} ${ended.action} of ${task.name} ${how}${ended.error === null ? "" : `: ${ended.error.message}`}\n`,
+    );
+    const todo = ended.error === null || ended.error.hint === "" ? "" : `${ended.error.hint}; `;
+    io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}roost task show ${ended.id}\n`);
+    throw new Exit(EXIT.goal);
+  }
+  throw new RoostError(
+    { kind: "timeout", what: `waiting for task ${id} of ${task.name}`, afterMs: session.waitMs },
+    `the task continues: follow it with roost task watch ${id}, or wait longer than ${formatDuration(session.waitMs)} with --timeout`,
+  );
+}

@@ -1,0 +1,57 @@
+/** A port of this machine that leads to a VM, for programs that can only connect to an address. */
+import { createServer, type Socket } from "node:net";
+import { asRoostError, precondition, type RoostError } from "../../base/errors.ts";
+import type { RpcClient } from "../../base/rpc/client.ts";
+import type { ConsoleTarget } from "../../gen/roost/v1/console.ts";
+
+export interface LocalPort {
+  port: number;
+  close(): void;
+}
+
+/**
+ * Each connection becomes one of its own to the VM.
+ * @param listen `port` 0: a free one
+ * @param failed is told why a connection could not be made, or was lost
+ */
+export async function openLocalPort(
+  client: RpcClient,
+  door: Partial<ConsoleTarget>,
+  { port, signal, failed }: { port: number; signal: AbortSignal; failed: (error: RoostError) => void },
+): Promise<LocalPort> {
+  const sockets = new Set<Socket>();
+  const server = createServer({ noDelay: true }, (socket) => {
+    sockets.add(socket);
+    socket.on("error", () => {}); // it closes, too
+    socket.once("close", () => sockets.delete(socket));
+    relay(client, door, socket, signal).catch((thrown: unknown) => failed(asRoostError(thrown)));
+  });
+  await new Promise<void>((resolve, reject) => {
+    server.once("error", (error) => reject(precondition(`port ${port}: ${error.message}`)));
+    // No other machine may come this way, because nobody asks who it is.
+    server.listen(port, "127.0.0.1", resolve);
+  });
+  return {
+    port: (server.address() as { port: number }).port,
+    close() {
+      server.close();
+      for (const socket of sockets) socket.destroy();
+    },
+  };
+}
+
+async function relay(client: RpcClient, door: Partial<ConsoleTarget>, socket: Socket, signal: AbortSignal): Promise<void> {
+  const gone = new AbortController();
+  socket.once("close", () => gone.abort());
+  const more = async function* (): AsyncGenerator<{ data: Uint8Array }> {
+    for await (const data of socket.iterator({ destroyOnReturn: false })) yield { data: data as Buffer };
+  };
+  try {
+    const limits = { signal: AbortSignal.any([signal, gone.signal]) };
+    for await (const { data } of client.connect("ConsoleService", "ConnectVm", { first: { target: door }, more: more() }, limits)) {
+      if (data.length > 0 && !socket.write(data)) await new Promise((resolve) => void socket.once("drain", resolve).once("close", resolve));
+    }
+  } finally {
+    socket.end();
+  }
+}

@@ -1,0 +1,32 @@
+/** Makes text that others wrote, in names, paths and messages, safe for a terminal (SEC-11). Only this file does so. */
+import { sanitize, sanitizeLines } from "../../base/text/sanitize.ts";
+import type { RpcClient } from "../../base/rpc/client.ts";
+import { type Format, isHumanFormat } from "../output/format.ts";
+
+/** Fields with several lines of text, which roost itself has written. */
+const MULTILINE_FIELDS: ReadonlySet<string> = new Set(["summary", "certificate", "caCertificate"]);
+/** Texts of a VM's definition whose lines and tabs must stay, because `vm set`, `edit` and `export` pass them on. No table shows them as they are. */
+const VERBATIM_FIELDS = /\.(?:definition|nextDefinition)\.(?:description$|context\.userData$|context\.files\.)/;
+
+/** Programs get each text as it is. For people every text in an answer is on one line, with its special characters visible. */
+export function sanitizingClient(format: Format, client: RpcClient): RpcClient {
+  if (!isHumanFormat(format)) return client;
+  return {
+    call: async (service, method, request, limits) => sanitizeValue(await client.call(service, method, request, limits)),
+    async *watch(service, method, request, limits) {
+      for await (const message of client.watch(service, method, request, limits)) yield sanitizeValue(message);
+    },
+    async *connect(service, method, requests, limits) {
+      for await (const message of client.connect(service, method, requests, limits)) yield sanitizeValue(message);
+    },
+    close: () => client.close(),
+  };
+}
+
+function sanitizeValue<T>(value: T, field = "", path = ""): T {
+  if (typeof value === "string" && VERBATIM_FIELDS.test(path)) return value.replaceAll(/[^\t\r\n]+/g, sanitize) as T;
+  if (typeof value === "string") return (MULTILINE_FIELDS.has(field) ? sanitizeLines(value) : sanitize(value)) as T;
+  if (typeof value !== "object" || value === null || value instanceof Uint8Array) return value;
+  if (Array.isArray(value)) return value.map((one) => sanitizeValue(one)) as T;
+  return Object.fromEntries(Object.entries(value).map(([key, one]) => [sanitize(key), sanitizeValue(one, key, `${path}.${key}`)])) as T;
+}

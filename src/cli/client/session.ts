@@ -1,0 +1,183 @@
+/** What every client command needs: its options, a client that is closed afterwards, and a result for each of several items. */
+import type { Command } from "commander";
+import { invalid } from "../../base/errors.ts";
+import { rejectShortPrefix } from "../../base/ids.ts";
+import type { jsonEncoder } from "../../base/rpc/json.ts";
+import type { RpcClient } from "../../base/rpc/client.ts";
+import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";
+import { parseDuration } from "../../base/units.ts";
+import type { Consistency } from "../../gen/roost/v1/common.ts";
+import { connect, refreshIfStale, resolveTarget } from "./context.ts";
+import { EXIT, Exit, printError } from "../exit.ts";
+import { guardDryRun, type Io, isDryRun } from "../io.ts";
+import { isHumanFormat, parseFormat, printList, printValue } from "../output/format.ts";
+import type { Column, Format } from "../output/format.ts";
+import { sanitizingClient } from "./sanitizing-client.ts";
+
+export interface GlobalOptions {
+  output: string;
+  timeout?: string;
+  context?: string;
+  socket?: string;
+  /** The data folder of the agent on this host that is called. */
+  data?: string;
+  stale?: boolean;
+  /** File with an API token. */
+  tokenFile?: string;
+}
+
+export interface Session {
+  io: Io;
+  client: RpcClient;
+  /** `client.call` with the session's limits. */
+  call: <S extends ServiceName, M extends UnaryMethod<S>>(service: S, method: M, request: Request<S, M>) => Promise<ResponseOut<S, M>>;
+  format: Format;
+  /** Whether the format is JSON or YAML. */
+  isStructured: boolean;
+  /** Prints a value as JSON, or as YAML if that is the format. */
+  print: (value: unknown) => Promise<void>;
+  /** Prints API messages of one type, such as `Vm`: a table, or an array for programs. */
+  printList: <T extends object>(type: Parameters<typeof jsonEncoder>[0], rows: T[], columns: Column<T>[]) => Promise<void>;
+  /** The encoder for `-o json` and `-o yaml` of an API message, such as `Vm`. */
+  json: typeof jsonEncoder;
+  consistency: Consistency;
+  /** Limits of one call. */
+  limits: { timeoutMs: number; signal: AbortSignal };
+  /** How long --wait follows, ms. */
+  waitMs: number;
+}
+
+const CALL_TIMEOUT_MS = 15_000;
+const WAIT_TIMEOUT_MS = 300_000;
+
+/**
+ * Runs a client command, and closes the connection in any case.
+ * @param votersOnly for requests that contain a secret, which the owner of another node could keep
+ */
+export async function withSession(
+  io: Io,
+  command: Command,
+  run: (session: Session) => Promise<void>,
+  { votersOnly = false } = {},
+): Promise<void> {
+  const options = command.optsWithGlobals<GlobalOptions>();
+  const format = parseFormat(options.output);
+  let timeoutMs: number | null = null;
+  if (options.timeout !== undefined) {
+    const parsed = parseDuration(options.timeout);
+    if (!parsed.ok || parsed.value === 0)
+      throw invalid("--timeout", `expected a duration such as 30s or 5m, not ${JSON.stringify(options.timeout)}`);
+    timeoutMs = parsed.value;
+  }
+  const target = await resolveTarget(io, options);
+  const voters = votersOnly ? target.file?.context.voters : undefined;
+  const client = await connect(voters === undefined ? target : { ...target, nodes: voters });
+  const guarded = sanitizingClient(format, guardDryRun(io, client));
+  const limits = { timeoutMs: Math.min(timeoutMs ?? CALL_TIMEOUT_MS, CALL_TIMEOUT_MS), signal: io.signal };
+  try {
+    const json = (await import("../../base/rpc/json.ts")).jsonEncoder;
+    await run({
+      io,
+      client: guarded,
+      call: (service, method, request) => guarded.call(service, method, request, limits),
+      format,
+      isStructured: !isHumanFormat(format),
+      print: (value) => printValue(io, format === "yaml" ? "yaml" : "json", value),
+      printList: (type, rows, columns) => printList(io, format, rows, columns, json(type)),
+      json,
+      consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",
+      limits,
+      waitMs: timeoutMs ?? WAIT_TIMEOUT_MS,
+    });
+    if (!isDryRun(io)) await refreshIfStale(io, target);
+  } finally {
+    client.close();
+  }
+}
+
+const CONCURRENCY = 16;
+
+/**
+ * Shows all named objects, in the order of the names. Missing ones are reported and set the exit code, and the others are still printed. Programs get
+ * one object for one name, and an array for several.
+ */
+export async function showEach<T>(
+  { io, format }: Session,
+  names: string[],
+  { find, json, text }: { find: (name: string) => Promise<T>; json: (row: T) => object; text: (row: T) => string },
+): Promise<void> {
+  const found = new Map<string, T>();
+  try {
+    await forEachItem(io, names, async (name) => void found.set(name, await find(name)));
+  } finally {
+    const rows = [...new Set(names)].flatMap((name) => found.get(name) ?? []);
+    const [only] = rows;
+    if (format !== "json" && format !== "yaml") io.out(rows.map(text).join("\n"));
+    else if (names.length > 1) await printValue(io, format, rows.map(json));
+    else if (only !== undefined) await printValue(io, format, json(only));
+  }
+}
+
+/** Whether the command destroys objects. Then the first few characters of an id are not enough (base/ids.ts). */
+export interface NameCheck<T> {
+  what: string;
+  find: (name: string) => Promise<T>;
+  destroys?: boolean;
+}
+
+/**
+ * Finds all named objects before anything is done to the first. So a list with a wrong name changes nothing (VM-20). Returns each object once, in the
+ * order of the names. Commands then use the ids, because the names may belong to other objects by then.
+ */
+export async function findAll<T extends { id: string; name: string }>(
+  io: Io,
+  names: string[],
+  { what, find, destroys = false }: NameCheck<T>,
+): Promise<T[]> {
+  const found = new Map<string, T>();
+  try {
+    await forEachItem(io, names, async (name) => {
+      const row = await find(name);
+      if (destroys) rejectShortPrefix(what, name, row);
+      found.set(name, row);
+    });
+  } catch (thrown) {
+    if (thrown instanceof Exit && names.length > 1) io.err("nothing was done\n");
+    throw thrown;
+  }
+  const rows = names.flatMap((name) => found.get(name) ?? []);
+  return [...new Map(rows.map((row) => [row.id, row])).values()];
+}
+
+/**
+ * Does something for each item, several at a time. A failure is printed with its item, and the others continue. The exit code is that of the first
+ * failure.
+ */
+export async function forEachItem(io: Io, items: string[], act: (item: string) => Promise<void>): Promise<void> {
+  const unique = [...new Set(items)];
+  const codes: number[] = unique.map(() => EXIT.ok);
+  let next = 0;
+  const worker = async (): Promise<void> => {
+    for (let i = next++; i < unique.length; i = next++) {
+      const item = unique[i] ?? "";
+      try {
+        await act(item);
+      } catch (error) {
+        if (io.signal.aborted) codes[i] = EXIT.interrupted;
+        else codes[i] = error instanceof Exit ? error.code : printError(io, error, unique.length > 1 ? item : undefined);
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, unique.length) }, worker));
+  const failed = codes.find((code) => code !== EXIT.ok);
+  if (failed !== undefined) throw new Exit(failed);
+}
+
+/** The same as forEachItem, for the objects that findAll has found. */
+export async function forEachRow<T extends { name: string }>(io: Io, rows: readonly T[], act: (row: T) => Promise<void>): Promise<void> {
+  const byName = new Map(rows.map((row) => [row.name, row]));
+  await forEachItem(io, [...byName.keys()], async (name) => {
+    const row = byName.get(name);
+    if (row !== undefined) await act(row);
+  });
+}

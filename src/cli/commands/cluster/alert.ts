@@ -1,0 +1,73 @@
+/** roost alert list, and the verbs of receivers beyond the standard ones. */
+import { invalid } from "../../../base/errors.ts";
+import { parseDuration } from "../../../base/units.ts";
+import type { Alert__Output } from "../../../gen/roost/v1/alert.ts";
+import type { RoostCommand } from "../../command.ts";
+import { type Io, colorize } from "../../io.ts";
+import { formatTime } from "../../output/time.ts";
+import type { Column } from "../../output/format.ts";
+import { forEachItem, type Session } from "../../client/session.ts";
+
+function alertColumns(io: Io): Column<Alert__Output>[] {
+  return [
+    { header: "SINCE", cell: ({ startedAtMs: beganAtMs }) => formatTime(beganAtMs) },
+    { header: "UNTIL", cell: ({ endedAtMs }) => (endedAtMs === 0 ? "-" : formatTime(endedAtMs)) },
+    { header: "SEVERITY", cell: ({ severity }) => colorize(io, severity === "error" ? "red" : "yellow", severity) },
+    { header: "WHERE", cell: ({ location: where }) => where },
+    { header: "SUBJECT", cell: ({ subject }) => subject },
+    { header: "WHAT", cell: ({ message: what }) => what },
+    { header: "TO DO", cell: (alert) => alert.hint, wide: true },
+    { header: "TOLD", cell: ({ notified: told }) => told.join(",") },
+  ];
+}
+
+function parseDurationFlag(flag: string, text: string): number {
+  const parsed = parseDuration(text);
+  if (!parsed.ok) throw invalid(flag, `expected ${parsed.expected}, not ${JSON.stringify(text)}`);
+  return parsed.value;
+}
+
+export function addAlertCommands(program: RoostCommand, io: Io): void {
+  const alert = program.command("alert").description("list alerts; `roost receiver` sets who is notified of them");
+
+  alert
+    .command("list", { isDefault: true })
+    .description("problems that last, the newest first")
+    .option("--all", "also those that are over")
+    .sessionAction(async ({ call, consistency, printList }, options: { all?: boolean }) => {
+      const { alerts } = await call("AlertService", "ListAlerts", { all: options.all === true, consistency });
+      const columns = alertColumns(io).filter(({ header }) => header !== "UNTIL" || options.all === true);
+      await printList("Alert", alerts, columns);
+    });
+}
+
+export function addReceiverVerbs(group: RoostCommand, io: Io): void {
+  group
+    .command("test <receiver...>")
+    .description("send a test message now, and say whether it was accepted")
+    .sessionAction(({ call }, names: string[]) =>
+      forEachItem(io, names, async (name) => {
+        await call("AlertService", "TestReceiver", { name });
+        io.out(`${name}: the test message was accepted\n`);
+      }),
+    );
+
+  const pause = async ({ call }: Session, names: string[], pauseMs: number): Promise<void> =>
+    await forEachItem(io, names, async (name) => {
+      const { receiver } = await call("AlertService", "PauseReceiver", { name, pauseMs, requestId: io.newId() });
+      io.out(pauseMs === 0 ? `${name} gets alerts again\n` : `${name} gets no alerts until ${formatTime(receiver?.pausedUntilMs ?? 0)}\n`);
+    });
+  group
+    .command("pause <receiver...>")
+    .description("send nothing for a while; alerts that still last then are sent afterwards")
+    .requiredOption("--for <duration>", "how long, such as 2h")
+    .sessionAction((session, names: string[], options: { for: string }) => {
+      const pauseMs = parseDurationFlag("--for", options.for);
+      if (pauseMs === 0) throw invalid("--for", "expected more than 0", "roost receiver resume ends a pause");
+      return pause(session, names, pauseMs);
+    });
+  group
+    .command("resume <receiver...>")
+    .description("end a pause")
+    .sessionAction((session, names: string[]) => pause(session, names, 0));
+}

@@ -1,0 +1,77 @@
+/** roost doctor: asks every node what it has, and says what is wrong or missing, and what to do. */
+import type { Finding__Output } from "../../../gen/roost/v1/doctor.ts";
+import { asRoostError } from "../../../base/errors.ts";
+import type { RoostCommand } from "../../command.ts";
+import { resolveTarget } from "../../client/context.ts";
+import { EXIT, Exit } from "../../exit.ts";
+import type { Handlers } from "../../handlers.ts";
+import { colorize } from "../../io.ts";
+import type { Io } from "../../io.ts";
+import { printValue } from "../../output/format.ts";
+import { type GlobalOptions, withSession } from "../../client/session.ts";
+
+/** Looking at every node twice takes longer than other calls. */
+const DOCTOR_TIMEOUT_MS = 30_000;
+
+export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
+  program
+    .command("doctor")
+    .description(
+      "look for problems on all nodes, such as domains and volumes without a VM, or jobs that fail again and again; exit code 1 if there are any",
+    )
+    .option(
+      "--host",
+      "check only this host: hypervisor, KVM, clock, name and address, disk space, watchdog, firewall; also works before the host has a node",
+    )
+    .option("--data <dir>", "with --host: data folder of the node, as for `roost up`")
+    .action((options: { host?: boolean; data?: string }, command: RoostCommand) => {
+      if (options.host === true) return checkHost(io, handlers, options.data, command);
+      return withSession(io, command, async (session) => {
+        const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_TIMEOUT_MS });
+        const { findings, checkedNodes: asked, unreachableNodes: unasked } = answer;
+        if (session.isStructured) {
+          await session.print(session.json("DiagnoseResponse")(answer));
+        } else {
+          for (const finding of findings) io.out(formatFinding(io, finding));
+          for (const { node, reason: why } of unasked) io.err(`${colorize(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);
+          const count = findings.length === 0 ? "nothing found" : `${findings.length} found`;
+          io.out(`${count} on ${asked.length === 0 ? "no node" : asked.join(", ")}\n`);
+        }
+        if (findings.length > 0 || unasked.length > 0) throw new Exit(EXIT.failed);
+      }).catch(async (thrown: unknown) => {
+        if (!(await isAgentDown(io, command, thrown))) throw thrown;
+        io.err("no agent runs here (roost up): checking only this host\n");
+        await checkHost(io, handlers, options.data, command);
+      });
+    });
+}
+
+/** The local socket was called, and no agent answers there. */
+async function isAgentDown(io: Io, command: RoostCommand, thrown: unknown): Promise<boolean> {
+  if (thrown instanceof Exit || asRoostError(thrown).fault.kind !== "unavailable") return false;
+  const { tls, endpoints } = await resolveTarget(io, command.optsWithGlobals<GlobalOptions>());
+  return tls === undefined && asRoostError(thrown).message.startsWith(`${endpoints[0]}: `);
+}
+
+async function checkHost(io: Io, handlers: Handlers, data: string | undefined, command: RoostCommand): Promise<void> {
+  const findings = await handlers.checkHost(data === undefined ? {} : { data });
+  const format = command.outputFormat();
+  if (format === "json" || format === "yaml")
+    await printValue(io, format, { findings: findings.map(({ what, do: hint, ...rest }) => ({ ...rest, message: what, hint })) });
+  else {
+    for (const { severity, code, what, do: todo } of findings)
+      io.out(`${severityLabel(io, severity)} ${code}: ${what}
+  ${todo}
+`);
+    io.out(findings.length === 0 ? "no problems found on this host\n" : `${findings.length} found on this host\n`);
+  }
+  if (findings.length > 0) throw new Exit(EXIT.failed);
+}
+
+function formatFinding(io: Io, finding: Finding__Output): string {
+  return `${severityLabel(io, finding.severity)} ${finding.location}: ${finding.subject}: ${finding.message}\n  ${finding.code}; ${finding.hint}\n`;
+}
+
+function severityLabel(io: Io, severity: string): string {
+  return severity === "error" ? colorize(io, "red", "✗") : colorize(io, "yellow", "!");
+}

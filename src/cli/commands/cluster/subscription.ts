@@ -1,0 +1,12 @@
+/** roost subscription ack. The standard verbs come from src/cli/resource.ts. */
+import type { RoostCommand } from "../../command.ts";
+import { parseRevision } from "./events.ts";
+
+export function addSubscriptionVerbs(group: RoostCommand): void {
+  group
+    .command("ack <subscription> <revision>")
+    .description("acknowledge all events up to this revision; `roost events --subscription NAME` reads the rest")
+    .sessionAction(async ({ call }, subscription: string, text: string) => {
+      await call("SubscriptionService", "AcknowledgeEvents", { subscription, revision: parseRevision("revision", text) });
+    });
+}

@@ -1,0 +1,43 @@
+/** roost log: what a node's agent and keeper say of their work, from any node. */
+import { invalid } from "../../../base/errors.ts";
+import { sanitize } from "../../../base/text/sanitize.ts";
+import type { RoostCommand } from "../../command.ts";
+import type { Io } from "../../io.ts";
+import { colorize } from "../../io.ts";
+import { formatTime } from "../../output/time.ts";
+import { printLine } from "../../output/format.ts";
+import type { GlobalOptions } from "../../client/session.ts";
+
+export function addLogCommand(program: RoostCommand, io: Io): void {
+  program
+    .command("log")
+    .description("show the log of a node's agent and keeper, oldest line first")
+    .option("--node <node>", "the node whose log is shown (default: the node that answers)")
+    .option("-n, --lines <n>", "how many of the last lines are shown (default 200)")
+    .option("-f, --follow", "print new lines until you interrupt it")
+    .addHelpText("after", "\nExample:\n  roost log --node n3 -f\n")
+    .sessionAction(async (session, options: { node?: string; lines?: string; follow?: boolean }, command: RoostCommand) => {
+      const lines = Number(options.lines ?? 0);
+      if (!Number.isInteger(lines) || lines < 0) throw invalid("--lines", `expected a number, not ${JSON.stringify(options.lines)}`);
+      const follow = options.follow === true;
+      const timeoutMs = follow || command.optsWithGlobals<GlobalOptions>().timeout === undefined ? {} : session.limits;
+      const stream = session.client.watch(
+        "NodeService",
+        "WatchLog",
+        { node: options.node ?? "", lines, follow },
+        { signal: io.signal, ...timeoutMs },
+      );
+      for await (const { timeMs, level, text } of stream) {
+        if (session.format === "json") printLine(io, { timeMs, level, text });
+        else
+          io.out(
+            `${timeMs === 0 ? "-".padEnd(formatTime(io.nowMs()).length) : formatTime(timeMs)}  ${colorLevel(io, level)}  ${sanitize(text)}\n`,
+          );
+      }
+    });
+}
+
+function colorLevel(io: Io, level: string): string {
+  const word = level.padEnd(5);
+  return level === "error" ? colorize(io, "red", word) : level === "warn" ? colorize(io, "yellow", word) : word;
+}

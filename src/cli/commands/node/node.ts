@@ -1,0 +1,309 @@
+/** roost node … */
+import { invalid } from "../../../base/errors.ts";
+import { rejectShortPrefix } from "../../../base/ids.ts";
+import { fetchAllPages } from "../../../base/pagination.ts";
+import { formatExpiry, formatBytes, formatDuration, formatMib } from "../../../base/units.ts";
+import type { Node__Output, PoolStatus__Output } from "../../../gen/roost/v1/node.ts";
+import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
+import type { RoostCommand } from "../../command.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import type { Handlers } from "../../handlers.ts";
+import { colorize, statePainter } from "../../io.ts";
+import type { Io } from "../../io.ts";
+import { formatTime } from "../../output/time.ts";
+import type { Column } from "../../output/format.ts";
+import { forEachRow, findAll, showEach } from "../../client/session.ts";
+import type { GlobalOptions, Session } from "../../client/session.ts";
+import { formatFields } from "../../output/table.ts";
+import { fetchUsage, formatUsage } from "../../output/usage.ts";
+import { addDrainCommands, formatDrain, getNode } from "./drain.ts";
+import { addFencingCommands } from "../ha/fencing.ts";
+import { addReaddress, readdressNode } from "./readdress.ts";
+import { formatPairs } from "../../../base/text/option-values.ts";
+
+const colorNodeState = statePainter({
+  ready: "green",
+  "not-ready": "red",
+  unreachable: "red",
+  fenced: "red",
+  removed: "red",
+  disabled: "yellow",
+  draining: "yellow",
+  joining: "yellow",
+});
+
+function isParked(io: Io, node: Node__Output): boolean {
+  return node.parkedUntilMs > io.nowMs();
+}
+
+/** More would tear the table apart. */
+const MAX_PROBLEM_LENGTH = 60;
+
+function summarizeProblems({ name, problems }: Node__Output): string {
+  const text = problems.join(", ");
+  return text.length <= MAX_PROBLEM_LENGTH ? text : `${text.split(/[:;]/)[0]} … (roost node show ${name})`;
+}
+
+function columns(io: Io): Column<Node__Output>[] {
+  return [
+    { header: "NAME", cell: (node) => node.name },
+    {
+      header: "STATE",
+      cell: (node) =>
+        [
+          node.state === "not-ready" ? colorize(io, "red", `not ready: ${node.stateReason}`) : colorNodeState(io, node.state),
+          ...(isParked(io, node) ? [colorize(io, "yellow", `parked until ${formatTime(node.parkedUntilMs)}`)] : []),
+          ...(node.problems.length === 0 ? [] : [colorize(io, "red", summarizeProblems(node))]),
+        ].join(", "),
+    },
+    { header: "ROLE", cell: (node) => (node.leader ? "leader" : node.role) },
+    { header: "VMS", cell: (node) => String(node.vms), right: true },
+    { header: "CPUS", cell: (node) => `${node.cpusUsed}/${node.cpus}`, right: true },
+    { header: "MEMORY", cell: (node) => `${node.memoryUsedMib}/${Math.max(0, node.memoryMib - node.reserveMib)}MiB`, right: true },
+    { header: "ZONE", cell: (node) => node.zone },
+    { header: "DRIVER", cell: (node) => node.driver },
+    { header: "GUARDIAN", cell: (node) => node.guardian, wide: true },
+    { header: "ADDRESS", cell: (node) => node.apiAddress, wide: true },
+    { header: "VERSION", cell: (node) => node.version, wide: true },
+    { header: "ID", cell: (node) => node.id, wide: true },
+    { header: "SINCE", cell: (node) => formatDuration(io.nowMs() - node.stateSinceMs), right: true },
+  ];
+}
+
+export async function listNodes({ call, consistency }: Session): Promise<Node__Output[]> {
+  return await fetchAllPages(
+    (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
+    (answer) => answer.nodes,
+  );
+}
+
+function formatTopology(node: Node__Output): string {
+  const topology = node.cpuTopology;
+  if (topology === null) return "";
+  const { sockets, coresPerSocket, threadsPerCore, numa } = topology;
+  const shape = `${sockets} × ${coresPerSocket} cores × ${threadsPerCore} threads`;
+  const pinned = node.pinnedCpus === 0 ? "" : `; ${node.pinnedCpus} CPUs pinned`;
+  const nodes = numa.map(({ id, cpus, memoryMib }) => `${id} (${cpus.length} CPUs, ${formatMib(memoryMib)})`).join(", ");
+  return `${shape}; NUMA ${nodes}${pinned}`;
+}
+
+function formatLoad(node: Node__Output): string {
+  const { freeMemoryMib, cpuUsedPercent } = node;
+  const parts = [
+    ...(cpuUsedPercent === undefined ? [] : [`CPUs ${cpuUsedPercent} % busy`]),
+    ...(freeMemoryMib === undefined ? [] : [`${formatMib(freeMemoryMib)} of memory unused`]),
+  ];
+  return parts.join(", ");
+}
+
+/** With what it uses, if it could be asked. */
+type NodeWithUsage = Node__Output & { usage: Usage__Output | null };
+
+function formatNode(io: Io, node: NodeWithUsage): string {
+  const accelerated = node.hardwareAccelerated ? "hardware acceleration" : "no hardware acceleration";
+  const size = (pool: PoolStatus__Output): string =>
+    pool.available ? `${formatBytes(pool.freeBytes)} free of ${formatBytes(pool.totalBytes)}` : `not available: ${pool.problem}`;
+  return [
+    formatFields([
+      ["Name", node.name],
+      ["Id", `${node.id}, peer ${node.peerId}`],
+      [
+        "State",
+        `${colorNodeState(io, node.state)} since ${formatTime(node.stateSinceMs)}${node.stateReason === "" ? "" : `: ${node.stateReason}`}`,
+      ],
+      [
+        "Parked",
+        isParked(io, node)
+          ? `until ${formatTime(node.parkedUntilMs)}: a planned restart; its VMs are not recovered elsewhere before that`
+          : "",
+      ],
+      ["Waiting", node.waitingFor],
+      ["Role", node.leader ? "leader" : node.role],
+      ["May vote", node.nonVoter ? `no; to allow it: roost node set ${node.name} --voter` : ""],
+      ["Zone", node.zone],
+      ["Partition", node.partition],
+      ["Labels", formatPairs(node.labels)],
+      ["API", node.apiAddress],
+      ["Peers", node.peerAddress],
+      ["Joined", formatTime(node.joinedAtMs)],
+      ["Version", node.version],
+      ["Certificate", node.certificateExpiresAtMs === 0 ? "" : `ends ${formatExpiry(node.certificateExpiresAtMs, io.nowMs())}`],
+      ["Driver", node.driver === "" ? "" : `${node.driver}, ${node.hypervisor}, ${accelerated}`],
+      ["CPUs", node.cpus === 0 ? "" : `${node.cpus} × ${node.cpuModel} (${node.arch}), ${node.cpusUsed} vCPUs placed`],
+      ["Topology", formatTopology(node)],
+      ["Load", formatUsage(node.usage) || formatLoad(node)],
+      ["Values", formatPairs(node.values, ", ")],
+      [
+        "Memory",
+        node.memoryMib === 0
+          ? ""
+          : `${formatMib(node.memoryMib)}, ${formatMib(node.reserveMib)} kept for the node, ${formatMib(node.memoryUsedMib)} reserved for VMs`,
+      ],
+      ["VMs", String(node.vms)],
+      ["Drain", node.drain === null ? "" : formatDrain(node.drain, io.nowMs())],
+      [
+        "Guardian",
+        node.guardian === ""
+          ? "none: the VMs of this node are recovered only after a release, a fence or an operator's word"
+          : node.guardian,
+      ],
+      ["Bridges", node.bridges.join(", ")],
+    ]),
+    ...node.problems.map((problem) => `${colorize(io, "red", `Problem: ${problem}`)}\n`),
+    ...node.probeProblems.map((problem) => `${colorize(io, "yellow", `Probe ${problem}`)}\n`),
+    ...node.pools.map((pool) => `Pool ${pool.name}: ${size(pool)}\n`),
+  ].join("");
+}
+
+/** Disabling or removing nodes is never refused, but then there may be too little room for HA (HA-16). */
+async function warnAboutTolerance(session: Session): Promise<void> {
+  const { call, consistency, io } = session;
+  const { verdict, tolerate, tolerateZones, unsurvivable: impossible } = await call("HaService", "GetHa", { consistency });
+  if (verdict === "protected" || (tolerate === 0 && !tolerateZones)) return;
+  io.err(`HA is ${verdict} now${impossible[0] === undefined ? "" : `: ${impossible[0].text}`}; \`roost ha show\` says more\n`);
+}
+
+/** `rack=r1` sets, `rack-` takes away. */
+function parseLabelEdits(texts: readonly string[]): { setLabels: Record<string, string>; removeLabels: string[] } {
+  const setLabels: Record<string, string> = {};
+  const removeLabels: string[] = [];
+  for (const text of texts) {
+    const at = text.indexOf("=");
+    if (at > 0) setLabels[text.slice(0, at)] = text.slice(at + 1);
+    else if (text.length > 1 && text.endsWith("-")) removeLabels.push(text.slice(0, -1));
+    else throw invalid("--label", `expected key=value, or key- to take it away, not ${JSON.stringify(text)}`);
+  }
+  return { setLabels, removeLabels };
+}
+
+export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
+  const node = program.command("node").description("the machines of the cluster");
+
+  node
+    .command("list")
+    .alias("ls")
+    .description("all nodes, and how much runs on them")
+    .option("--removed", "also show nodes that were removed")
+    .sessionAction(async (session, options: { removed?: boolean }) => {
+      const nodes = (await listNodes(session)).filter((row) => options.removed === true || row.state !== "removed");
+      await session.printList("Node", nodes, columns(io));
+    });
+
+  node
+    .command("show <node...>")
+    .alias("info")
+    .description("all about nodes")
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, {
+        find: async (name): Promise<NodeWithUsage> => {
+          const found = await getNode(session, name);
+          const { nodes } = await fetchUsage(session, [found.id]);
+          return { ...found, usage: nodes[0]?.usage ?? null };
+        },
+        json: session.json("Node"),
+        text: (found) => formatNode(io, found),
+      }),
+    );
+
+  const change = async (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>): Promise<void> => {
+    const found = await findAll(io, names, { what: "node", find: (name) => getNode(session, name) });
+    const done: Node__Output[] = [];
+    await forEachRow(io, found, async ({ id }) => {
+      const answer = await call(id);
+      if (answer.node === null) return;
+      done.push(answer.node);
+      if (!session.isStructured) io.out(`${answer.node.name}: ${answer.node.state}\n`);
+    });
+    if (session.isStructured) await session.print(done.map(session.json("Node")));
+  };
+
+  node
+    .command("disable <node...>")
+    .description("place no new VMs on nodes; VMs that run there go on")
+    .sessionAction(async (session, names: string[]) => {
+      await change(session, names, (id) => session.call("NodeService", "DisableNode", { node: id, requestId: io.newId() }));
+      await warnAboutTolerance(session);
+    });
+  node
+    .command("enable <node...>")
+    .description("place VMs on nodes again")
+    .sessionAction((session, names: string[]) =>
+      change(session, names, (id) => session.call("NodeService", "EnableNode", { node: id, requestId: io.newId() })),
+    );
+  addDrainCommands(node, io, change);
+  interface Edit {
+    setLabels?: Record<string, string>;
+    removeLabels?: string[];
+    zone?: string;
+    partition?: string;
+    voter?: boolean;
+  }
+  const edit = (session: Session, names: string[], wish: Edit): Promise<void> =>
+    change(session, names, (id) => session.call("NodeService", "UpdateNode", { node: id, ...wish, requestId: io.newId() }));
+
+  node
+    .command("set <node...>")
+    .description("change labels, zone, partition, voting or address; VMs that run there stay")
+    .option("-l, --label <key=value...>", "set labels; key- removes a label")
+    .option("--zone <zone>", 'availability zone; "" for none')
+    .option("--partition <name>", 'only VMs of the same partition run there; "" for none')
+    .option("--voter", "allow the node to become a voter")
+    .option("--no-voter", "never promote the node; if it is a voter, another node replaces it")
+    .option("--address <ip[:port]>", "new address for other nodes and clients; the host must have it already")
+    .sessionAction(
+      async (
+        session,
+        names: string[],
+        options: { label?: string[]; zone?: string; partition?: string; voter?: boolean; address?: string },
+        command: RoostCommand,
+      ) => {
+        const { zone, partition, voter, address } = options;
+        if (address !== undefined && names.length > 1) throw invalid("--address", "can be given for one node only");
+        const wish = {
+          ...parseLabelEdits(options.label ?? []),
+          ...(zone === undefined ? {} : { zone }),
+          ...(partition === undefined ? {} : { partition }),
+          ...(voter === undefined ? {} : { voter }),
+        };
+        const isEdit = options.label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
+        if (address === undefined || isEdit) await edit(session, names, wish);
+        if (address === undefined) return;
+        await readdressNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
+      },
+    );
+  addReaddress(node, io, handlers);
+  node
+    .command("label <node> <labels...>")
+    .description("set labels with key=value, remove them with key-")
+    .sessionAction((session, name: string, labels: string[]) => edit(session, [name], parseLabelEdits(labels)));
+  for (const what of ["zone", "partition"] as const) {
+    node
+      .command(`${what} <node> <name>`)
+      .description(`put a node into a ${what}; "" takes it out`)
+      .sessionAction((session, name: string, value: string) => edit(session, [name], { [what]: value }));
+  }
+  node
+    .command("remove <node>")
+    .description("remove a node for good: its certificate is refused from then on")
+    .option("--dead", "the node does not answer, and never will again")
+    .option("--confirmed", "with --dead: you have made sure that the machine is off, so its VMs start elsewhere at once")
+    .option(...YES)
+    .sessionAction(async (session, text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean }) => {
+      const found = await getNode(session, text);
+      rejectShortPrefix("node", text, found);
+      const { name } = found;
+      const { dead = false, confirmed = false, yes = false } = options;
+      // An operator who has checked the machine need not confirm again.
+      const loss = `node ${name} (${found.state}, ${found.role}) is removed for good: the host can only join again as a new node, with a token`;
+      await confirm(io, [loss], "Remove it?", yes || confirmed);
+      await change(session, [found.id], async (id) => {
+        const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, requestId: io.newId() });
+        if (answer.node?.removing === true)
+          io.err(
+            `${name} is being removed: Raft first needs another voter, or a majority; \`roost node show ${name}\` says how far it is\n`,
+          );
+        return answer;
+      });
+    });
+  addFencingCommands(node, io);
+}

@@ -1,0 +1,91 @@
+/** The verbs of policies beyond the standard ones, and roost zone. */
+import { invalid } from "../../../base/errors.ts";
+import type { LintPoliciesResponse__Output } from "../../../gen/roost/v1/policy.ts";
+import type { ResourceKind } from "../../../model/resource.ts";
+import type { RoostCommand } from "../../command.ts";
+import { EXIT, Exit } from "../../exit.ts";
+import { type Io, colorize } from "../../io.ts";
+import { isHumanFormat, printValue } from "../../output/format.ts";
+import { getResource, save } from "../../resource.ts";
+import { forEachRow, findAll, type Session } from "../../client/session.ts";
+import { parseManifest } from "../apply.ts";
+import { locateViolations, readInput, getViolations } from "../vm/create.ts";
+
+export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind): void {
+  for (const verb of ["enable", "disable"]) {
+    group
+      .command(`${verb} <policy...>`)
+      .description(`${verb} policies; running VMs are not migrated`)
+      .sessionAction(async (session, names: string[]) => {
+        const find = async (name: string) => ({ id: name, ...(await getResource(session, kind, name)) });
+        await forEachRow(io, await findAll(io, names, { what: "policy", find }), ({ id }) =>
+          save(session, kind, "Update", { name: id, enabled: verb === "enable" }, `${verb}d`),
+        );
+      });
+  }
+  group
+    .command("lint [policy...]")
+    .description("check policies, also against the failure of any one node or zone; by default all enabled ones")
+    .option("-f, --file <file>", "check the policies in a manifest as if they were applied and enabled")
+    .sessionAction(async (session, names: string[], { file }: { file?: string }) => {
+      const report = file === undefined ? await lint(session, names, []) : await lintFile(session, names, file, kind);
+      await printReport(session, report);
+      if (report.findings.some(({ severity }) => severity === "error")) throw new Exit(EXIT.failed);
+    });
+}
+
+function lint({ call }: Session, policies: string[], drafts: object[]): Promise<LintPoliciesResponse__Output> {
+  return call("PolicyService", "LintPolicies", { policies, drafts });
+}
+
+async function lintFile(session: Session, names: string[], path: string, kind: ResourceKind): Promise<LintPoliciesResponse__Output> {
+  const { name, text } = await readInput(session, path);
+  const file = await parseManifest(name, text, kind.name);
+  const hint = "roost help manifest shows whole policies";
+  if (file.faults.length > 0) throw locateViolations(file, name, [], hint);
+  const drafts = file.definitions.map(({ input }) => input);
+  if (file.definitions.some((document) => document.kind !== kind)) throw invalid(name, "expected only policies");
+  return await lint(session, names, drafts).catch((error: unknown) => {
+    const violations = getViolations(error);
+    throw violations === null ? error : locateViolations(file, name, violations, hint);
+  });
+}
+
+async function printReport({ io, format, json }: Session, report: LintPoliciesResponse__Output): Promise<void> {
+  if (!isHumanFormat(format)) return await printValue(io, format, json("LintPoliciesResponse")(report));
+  const { findings, violations, complete } = report;
+  for (const { severity, code, message, policies, vms } of findings) {
+    io.out(`${colorize(io, severity === "error" ? "red" : "yellow", `${severity} ${code}`)}: ${message}\n`);
+    io.out(
+      `  ${policies.length === 1 ? "policy" : "policies"} ${policies.join(", ")}${vms.length === 0 ? "" : `; VMs ${vms.join(", ")}`}\n`,
+    );
+  }
+  if (violations.length > 0) io.out("Running VMs that violate a policy (none was migrated):\n");
+  for (const { vm, node, wish, policy } of violations) io.out(`  ${vm} on ${node}: ${wish} (${policy})\n`);
+  if (findings.length === 0 && violations.length === 0) io.out("no problems found\n");
+  if (!complete) io.err("there are too many nodes and policies to try every failure; only the most likely ones were tried\n");
+}
+
+export function addZoneCommands(program: RoostCommand, io: Io): void {
+  const zone = program.command("zone").description("availability zones, and which is primary in an active-active pair");
+  zone
+    .command("list")
+    .alias("ls")
+    .description("zones with their roles and nodes")
+    .sessionAction(async (session) => {
+      const { zones } = await session.call("PolicyService", "ListZones", { consistency: session.consistency });
+      await session.printList("Zone", zones, [
+        { header: "NAME", cell: (row) => row.name },
+        { header: "ROLE", cell: (row) => row.role },
+        { header: "NODES", cell: (row) => row.nodes.join(",") },
+      ]);
+    });
+  zone
+    .command("set <zone> <role>")
+    .description("give a zone the role primary, secondary or none; VMs go to primary zones as long as there is room")
+    .sessionAction(async (session, name: string, role: string) => {
+      const answer = await session.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() });
+      if (!isHumanFormat(session.format)) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));
+      io.out(`${name}: ${answer.zone === null || answer.zone.role === "" ? "no role" : answer.zone.role}\n`);
+    });
+}

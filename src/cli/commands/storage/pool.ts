@@ -1,0 +1,31 @@
+/** roost pool drivers and take-over. The standard verbs come from src/cli/resource.ts. */
+import { listPoolProblems } from "../../../model/resources/pool.ts";
+import type { RoostCommand } from "../../command.ts";
+import type { Io } from "../../io.ts";
+import { isHumanFormat, printValue } from "../../output/format.ts";
+
+export function addPoolVerbs(group: RoostCommand, io: Io): void {
+  group
+    .command("drivers")
+    .description("list the storage drivers and their settings")
+    .sessionAction(async ({ call, format, json }) => {
+      const { drivers } = await call("PoolService", "ListPoolDrivers", {});
+      if (!isHumanFormat(format)) return printValue(io, format, drivers.map(json("PoolDriver")));
+      for (const driver of drivers) {
+        io.out(`${driver.name}: ${driver.about}\n`);
+        for (const { name, about, optional, secret } of driver.settings) {
+          const option = name === "path" ? "--path PATH" : secret ? `${name}=… in --secrets-file` : `--set ${name}=…`;
+          io.out(`  ${option}  ${about}${optional ? " (optional)" : ""}\n`);
+        }
+      }
+    });
+  group
+    .command("take-over <pool>")
+    .description("let a node use the pool's directory as it is: a new disk, or one from a removed node or a deleted pool")
+    .option("--node <node>", "the node with the directory; not needed for a shared pool")
+    .sessionAction(async ({ call }, name: string, { node = "" }: { node?: string }) => {
+      const { pool } = await call("PoolService", "TakeOverPool", { name, node, requestId: io.newId() });
+      const missing = pool === null ? "" : listPoolProblems(pool).join("; ");
+      io.out(`${name}: ${missing === "" ? "all nodes have it" : `still missing on ${missing}`}\n`);
+    });
+}

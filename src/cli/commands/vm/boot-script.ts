@@ -1,0 +1,44 @@
+/**
+ * A script for guests that have neither cloud-init nor a DHCP client (NET-4). The MAC address of a VM tells its IP address, so one script serves all
+ * VMs of a network. It can be part of an image.
+ */
+import type { Network__Output } from "../../../gen/roost/v1/network.ts";
+
+type NetworkInfo = Pick<Network__Output, "name" | "subnet" | "gateway" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed">;
+
+/** For a POSIX shell and the `ip` of iproute2 or BusyBox. */
+export function bootScript(network: NetworkInfo): string {
+  const { name, subnet, gateway, mtu, domain, fixed } = network;
+  const [first = "", prefix = ""] = subnet.split("/");
+  const listed = fixed
+    .map((address) => address.split("="))
+    .flatMap(([ip, mac]) => (mac === undefined ? [] : [`    ${mac}) ip=${ip} ;;\n`]));
+  const resolver = [...listNameServers(network).map((server) => `nameserver ${server}`), ...(domain === "" ? [] : [`search ${domain}`])];
+  const more = [
+    // The first network of a VM is its way out.
+    ...(gateway === "" ? [] : [`ip route | grep -q '^default' || ip route add default via ${gateway} dev "$nic"`]),
+    ...(resolver.length === 0 ? [] : [`printf '%s\\n' ${resolver.map((line) => `'${line}'`).join(" ")} > /etc/resolv.conf`]),
+  ];
+  return `#!/bin/sh
+# Gives this guest its address in the roost network ${name}, ${subnet}. Run it as root at each boot.
+number() { IFS=. read -r a b c d; echo $(((a << 24 | b << 16 | c << 8 | d) >> (32 - ${prefix}))); }
+for path in /sys/class/net/*; do
+  nic=\${path##*/}
+  read -r mac < "$path/address" || continue
+  case $mac in
+${listed.join("")}    # 02:00:0a:c8:00:01 has the address 10.200.0.1.
+    02:00:*) ip=$(printf '%d.%d.%d.%d' $(echo "\${mac#02:00}" | sed 's/:/ 0x/g')) ;;
+    *) continue ;;
+  esac
+  [ "$(echo "$ip" | number)" = "$(echo ${first} | number)" ] || continue
+  ip link set dev "$nic" mtu ${mtu} up
+  ip address show dev "$nic" | grep -q "inet $ip/" || ip address add "$ip/${prefix}" dev "$nic"
+${more.map((line) => `  ${line}\n`).join("")}done
+`;
+}
+
+/** On a LAN the VMs ask the network's servers themselves. Elsewhere the gateway does it for them. */
+function listNameServers({ hostBridge, gateway, dns }: NetworkInfo): readonly string[] {
+  if (hostBridge !== "" && dns.length > 0) return dns;
+  return gateway === "" ? [] : [gateway];
+}

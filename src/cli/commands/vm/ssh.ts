@@ -1,0 +1,166 @@
+/** roost vm ssh and roost vm tunnel: connections to a guest's ports, through the cluster's API (NET-9). */
+import { setTimeout } from "node:timers/promises";
+import { invalid, RoostError } from "../../../base/errors.ts";
+import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import type { RoostCommand } from "../../command.ts";
+import { contextsDir } from "../../client/context.ts";
+import { EXIT, Exit } from "../../exit.ts";
+import { type GuestLogin, isCloudInitRunning, parseRerunLogin, parseGuestLogin, readKnownHost, updateKnownHosts } from "./ssh-host-keys.ts";
+import type { Io } from "../../io.ts";
+import type { GlobalOptions, Session } from "../../client/session.ts";
+import { getVm } from "./lifecycle.ts";
+
+const SSH_PORT = 22;
+const RETRY_MS = 1_000;
+
+interface SshOptions {
+  login?: string;
+  identity?: string;
+  now?: true;
+}
+
+export function addSshCommands(vm: RoostCommand): void {
+  vm.command("ssh <vm> [command...]")
+    .description("log in to a VM, or run a command there: roost vm ssh web -- uptime; waits while it boots")
+    .option("-l, --login <user>", "account in the guest (default: the one that has your key)")
+    .option("-i, --identity <file>", "private key (default: as ssh does)")
+    .option("--now", "do not wait until cloud-init has finished")
+    .sessionAction(async (session, target: string, words: string[], given: SshOptions, command: RoostCommand) => {
+      const [, login = given.login, name = target] = /^(.+)@(.+)$/.exec(target) ?? [];
+      const options = login === undefined ? given : { ...given, login };
+      const code = await ssh(session, command.optsWithGlobals<GlobalOptions>(), { name, words, options });
+      if (code !== 0) throw new Exit(code);
+    });
+
+  vm.command("tunnel <vm> <port>")
+    .description("connect standard input and output to a port of a VM, for ssh, rsync and others")
+    .sessionAction((session, name: string, port: string) => tunnel(session, name, port));
+}
+
+async function tunnel({ io, client, waitMs }: Session, vm: string, port: string): Promise<void> {
+  if (!/^\d{1,5}$/.test(port)) throw invalid("port", `expected a number such as 22, not ${JSON.stringify(port)}`);
+  const more = async function* (): AsyncGenerator<{ data: Uint8Array }> {
+    for await (const data of io.raw.input()) yield { data };
+  };
+  const first = { target: { vm, kind: "tcp", port: Number(port), waitMs } };
+  for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", { first, more: more() }, { signal: io.signal })) {
+    if (isWaiting(status)) io.err(`${status}\n`);
+    if (data.length > 0) await io.raw.write(data);
+  }
+}
+
+const isWaiting = (status: string): boolean => status.endsWith("waiting");
+
+/** Resolves when the guest takes connections at that port. */
+async function waitForPort({ io, client, waitMs }: Session, vm: string, port: number): Promise<void> {
+  const requests = { first: { target: { vm, kind: "tcp", port, waitMs } }, more: emptyInput() };
+  for await (const { status } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
+    if (!isWaiting(status)) return;
+    io.err(`${status}\n`);
+  }
+}
+
+async function ssh(
+  session: Session,
+  flags: GlobalOptions,
+  { name, words, options }: { name: string; words: string[]; options: SshOptions },
+): Promise<number> {
+  const { io } = session;
+  const vm = await getVm(session, name);
+  const { id, definition } = vm;
+  // The node that answers may be stolen, and ssh would read a dash as one of its options.
+  if (![id, definition?.name ?? name].every((word) => /^\w[\w-]*$/.test(word)))
+    throw new RoostError({ kind: "damaged", what: `what the node says of vm ${name}` });
+  await waitForPort(session, id, SSH_PORT);
+  if (io.signal.aborted) throw new Exit(EXIT.interrupted);
+  const knownHosts = knownHostsPath(io);
+  const { keys, user } = await learnHostKeys(
+    io,
+    vm,
+    await (options.now === true ? readSerialOutput(session, id) : waitForCloudInit(session, id, name)),
+  );
+  const login = options.login ?? (definition?.context?.user || user);
+  const again = [...io.ownProgram, "vm", "tunnel", id, String(SSH_PORT), ...targetFlags(flags)];
+  const settings = {
+    // ssh replaces what follows a percent sign.
+    ProxyCommand: again.map(shellQuote).join(" ").replaceAll("%", "%%"),
+    HostKeyAlias: hostKeyAlias(vm),
+    UserKnownHostsFile: `"${knownHosts}"`,
+    GlobalKnownHostsFile: "none",
+    HashKnownHosts: "no",
+    // Without keys that the guest has printed, the first login decides which ones are right.
+    StrictHostKeyChecking: keys.length > 0 ? "yes" : "accept-new",
+    CheckHostIP: "no",
+  };
+  return await io.run([
+    "ssh",
+    ...Object.entries(settings).flatMap(([key, value]) => ["-o", `${key}=${value}`]),
+    ...(login ? ["-l", login] : []),
+    ...(options.identity === undefined ? [] : ["-i", options.identity]),
+    definition?.name ?? name,
+    ...(words.length === 0 ? [] : ["--", ...words]),
+  ]);
+}
+
+/** The account that `roost vm ssh` logs in to; null: not known. */
+export async function defaultAccount(session: Session, name: string): Promise<string | null> {
+  const vm = await getVm(session, name);
+  const { id, definition } = vm;
+  return definition?.context?.user || (await learnHostKeys(session.io, vm, await readSerialOutput(session, id))).user;
+}
+
+/** The name under which its host keys are kept. Each rerun makes new ones. */
+function hostKeyAlias({ id, definition }: Vm__Output): string {
+  const reruns = definition?.context?.reruns ?? 0;
+  return reruns === 0 ? id : `${id}-${reruns}`;
+}
+
+const knownHostsPath = (io: Io): string => `${contextsDir(io)}/known_hosts`;
+
+/** Of the serial console. */
+async function readSerialOutput({ io, client }: Session, vm: string): Promise<string> {
+  const parts: Buffer[] = [];
+  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: emptyInput() };
+  for await (const { data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) parts.push(data);
+  return Buffer.concat(parts).toString();
+}
+
+/** The output when cloud-init has finished, or the time is over. */
+async function waitForCloudInit(session: Session, vm: string, name: string): Promise<string> {
+  const { io, waitMs } = session;
+  for (let waitedMs = 0; ; waitedMs += RETRY_MS) {
+    const output = await readSerialOutput(session, vm);
+    if (!isCloudInitRunning(output) || waitedMs >= waitMs) return output;
+    if (waitedMs === 0) io.err(`cloud-init is setting ${name} up: waiting (--now does not)\n`);
+    await setTimeout(RETRY_MS);
+    if (io.signal.aborted) throw new Exit(EXIT.interrupted);
+  }
+}
+
+/** What the guest has printed counts; otherwise what is known from before. */
+async function learnHostKeys(io: Io, vm: Vm__Output, output: string): Promise<GuestLogin> {
+  const knownHosts = knownHostsPath(io);
+  const alias = hostKeyAlias(vm);
+  const printed = alias === vm.id ? parseGuestLogin(output) : parseRerunLogin(output);
+  const before = await io.readFile(knownHosts).catch(() => null);
+  const file = before ?? "";
+  const known = readKnownHost(file, alias);
+  const login = printed.keys.length === 0 ? { ...known, user: printed.user ?? known.user } : printed;
+  const after = printed.keys.length === 0 ? file : updateKnownHosts(file, alias, login);
+  // ssh adds to the file, but makes no folder for it.
+  if (after !== before) await io.writeFile(knownHosts, after);
+  return login;
+}
+
+async function* emptyInput(): AsyncGenerator<never> {}
+
+/** How the other process finds the same cluster. It inherits the environment. */
+function targetFlags({ context, socket, data, tokenFile, timeout }: GlobalOptions): string[] {
+  const flags = { "--context": context, "--socket": socket, "--data": data, "--token-file": tokenFile, "--timeout": timeout };
+  return Object.entries(flags).flatMap(([flag, value]) => (value === undefined ? [] : [flag, value]));
+}
+
+/** For a shell, which takes everything between single quotes as it is. */
+function shellQuote(word: string): string {
+  return `'${word.replaceAll("'", "'\\''")}'`;
+}

@@ -1,0 +1,25 @@
+/** Asks before something is destroyed (VM-20). */
+import { invalid } from "../../base/errors.ts";
+import { EXIT, Exit } from "../exit.ts";
+import { type Io, isDryRun } from "../io.ts";
+
+export const YES = ["-y, --yes", "do not ask for a confirmation; needed in scripts"] as const;
+
+/**
+ * Returns if the command may continue: a person has answered y on the terminal, or `--yes` was given.
+ * @param losses a line for each thing that would be lost; if there is none, nothing is asked
+ */
+export async function confirm(io: Io, losses: readonly string[], question: string, yes: boolean): Promise<void> {
+  if (yes || isDryRun(io) || losses.length === 0) return;
+  for (const line of losses) io.err(`${line}\n`);
+  if (io.ask === null)
+    throw invalid(
+      "--yes",
+      "is needed, because there is no terminal to ask on",
+      "nothing was done; use --yes to do it without a confirmation",
+    );
+  const answer = (await io.ask(`${question} [y/N] `)).toLowerCase();
+  if (answer === "y" || answer === "yes") return;
+  io.err("nothing was done\n");
+  throw new Exit(io.signal.aborted ? EXIT.interrupted : EXIT.failed);
+}

@@ -1,0 +1,21 @@
+/** Texts that people change in their editor. */
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { runInteractiveWith } from "../../base/process/interactive.ts";
+import type { Draft } from "../io.ts";
+
+/** Makes a file that only this user can read. It stays until it is discarded, so that nothing is lost if something goes wrong. */
+export async function openDraft(name: string, text: string): Promise<Draft> {
+  const folder = await mkdtemp(join(tmpdir(), "roost-edit-"));
+  const path = join(folder, name);
+  await writeFile(path, text, { mode: 0o600 });
+  return {
+    path,
+    async edit() {
+      await runInteractiveWith(process.env["VISUAL"] || process.env["EDITOR"] || "vi", path);
+      return await readFile(path, "utf8");
+    },
+    discard: () => rm(folder, { recursive: true, force: true }),
+  };
+}

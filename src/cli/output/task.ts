@@ -1,0 +1,133 @@
+/** Describes a task for people: what happened, what was undone, what it waits for, and what to do. */
+import type { TransferRate } from "../../base/async/transfer-rate.ts";
+import { formatBytes, formatDuration } from "../../base/units.ts";
+import type { Job__Output, Task__Output } from "../../gen/roost/v1/task.ts";
+import { colorize, statePainter } from "../io.ts";
+import type { Io } from "../io.ts";
+import { formatTime } from "./time.ts";
+import { formatFields, formatTable } from "./table.ts";
+
+export const colorTaskState = statePainter({
+  done: "green",
+  failed: "red",
+  unknown: "red",
+  "rolling-back": "yellow",
+  cancelled: "yellow",
+  "undo-waiting": "yellow",
+  "undo-sent": "yellow",
+  undone: "yellow",
+});
+
+/** Duration in ms; until now if it is still going on, null if it has not begun. */
+export function elapsedMs(io: Io, beganMs: number, endedMs: number): number | null {
+  return beganMs === 0 ? null : (endedMs === 0 ? io.nowMs() : endedMs) - beganMs;
+}
+
+/** `850ms`, `12.4s`, and from a minute on like other durations. */
+export function formatElapsed(ms: number): string {
+  if (ms < 1_000) return `${Math.max(0, Math.round(ms))}ms`;
+  return ms < 60_000 ? `${(ms / 1_000).toFixed(1)}s` : formatDuration(ms);
+}
+
+export function formatProgress({ progress }: Pick<Job__Output, "progress">): string {
+  if (progress === null) return "";
+  const amount = (value: number): string => (progress.unit === "bytes" ? formatBytes(value) : `${value} %`);
+  const share = progress.total > 0 && progress.unit === "bytes" ? `, ${Math.floor((progress.done / progress.total) * 100)} %` : "";
+  return `${progress.description}: ${amount(progress.done)}${progress.total > 0 && progress.unit === "bytes" ? ` of ${amount(progress.total)}` : ""}${share}`;
+}
+
+/** `, 12.5MiB/s, 1m20s left`; empty if it is not known. */
+export function formatSpeed(speed: ReturnType<TransferRate["estimate"]>): string {
+  if (speed === null) return "";
+  const left = speed.leftMs === 0 ? "" : `, ${formatDuration(Math.max(1_000, speed.leftMs))} left`;
+  return `, ${formatBytes(speed.bytesPerSecond)}/s${left}`;
+}
+
+function jobNote(job: Job__Output): string {
+  const progress = job.state === "sent" || job.state === "undo-sent" ? formatProgress(job) : "";
+  if (progress !== "") return progress;
+  if (job.error !== null) return job.error.message;
+  return job.state === "undone" ? job.undo : "";
+}
+
+/** The name of a job, indented by its depth in the tree. */
+function indentedName({ path, name }: Job__Output): string {
+  return `${"  ".repeat(path.split(".").length - 1)}${name}`;
+}
+
+function jobTable(io: Io, task: Task__Output): string {
+  const beginMs = task.createdAtMs;
+  return formatTable(
+    ["JOB", "STATE", "NODE", "TRY", "BEGAN", "TOOK", "NOTE"],
+    task.jobs.map((job) => {
+      const took = elapsedMs(io, job.sentAtMs, job.endedAtMs);
+      return [
+        indentedName(job),
+        colorTaskState(io, job.state),
+        job.node,
+        job.attempt === 0 ? "" : String(job.attempt),
+        job.sentAtMs === 0 ? "" : `+${formatElapsed(job.sentAtMs - beginMs)}`,
+        took === null ? "" : formatElapsed(took),
+        jobNote(job),
+      ];
+    }),
+    ["TRY", "BEGAN", "TOOK"],
+  );
+}
+
+export function formatTask(io: Io, task: Task__Output): string {
+  const took = elapsedMs(io, task.startedAtMs, task.endedAtMs);
+  const waited = task.startedAtMs === 0 ? elapsedMs(io, task.createdAtMs, task.endedAtMs) : task.startedAtMs - task.createdAtMs;
+  const head = `${colorize(io, "bold", task.id)}  ${task.action} of ${task.objectKind} ${task.objectName}: ${colorTaskState(io, task.state)}\n`;
+  let text = head;
+  text += formatFields([
+    ["Asked by", `${task.actor}${task.cause === "" || task.cause === "asked" ? "" : `: ${task.cause}`}`],
+    ["VDC", task.vdc],
+    ["Created", formatTime(task.createdAtMs)],
+    ["Waited", waited === null || waited < 1_000 ? "" : formatElapsed(waited)],
+    [task.endedAtMs === 0 ? "Runs for" : "Took", took === null ? "" : formatElapsed(took)],
+    ["Cancelled", task.cancelledBy === "" ? "" : `by ${task.cancelledBy}, ${formatTime(task.cancelledAtMs)}`],
+    ["To node", task.targetNode],
+  ]);
+  if (task.summary !== "") text += `\n${task.summary}\n`;
+  text += `\n${jobTable(io, task)}`;
+  for (const { name, resultJson } of task.jobs) if (resultJson !== "") text += `\nResult of ${name}: ${resultJson}\n`;
+  const steps = task.jobs.flatMap((job) => job.steps.map((step) => ({ job, step }))).toSorted((a, b) => a.step.atMs - b.step.atMs);
+  if (steps.length > 0) {
+    text += "\nSteps:\n";
+    for (const { job, step } of steps) {
+      const at = `+${formatElapsed(step.atMs - task.createdAtMs)}`.padStart(8);
+      text += `  ${at}  ${job.name}: ${step.name}${step.detail === "" ? "" : `, ${step.detail}`}\n`;
+    }
+  }
+  if (task.waits.length > 0) {
+    text += "\nWaits:\n";
+    for (const wait of task.waits) text += `  ${formatWait(io, task, wait)}\n`;
+  }
+  if (task.advice.length > 0) text += `\nWhat to do:\n${task.advice.map((line) => `  ${line}\n`).join("")}`;
+  return text;
+}
+
+export function formatWait(io: Io, task: Task__Output, wait: Task__Output["waits"][number]): string {
+  const name = task.jobs.find((job) => job.path === wait.path)?.name;
+  const left = wait.untilMs - io.nowMs();
+  const until = wait.untilMs > 0 && left > 0 ? `, for ${formatElapsed(left)} yet` : "";
+  return `${name === undefined ? "" : `${name}: `}${wait.text}${until}`;
+}
+
+/** How far the task is, in one line: for lists, and for `--wait`. */
+export function formatTaskLine(io: Io, task: Task__Output): string {
+  const open = task.jobs.filter((job) => job.state === "sent" || job.state === "undo-sent");
+  if (task.endedAtMs !== 0) return task.summary === "" ? task.state : `${task.state}: ${firstSentence(task.summary)}`;
+  const doing = open.map((job) => {
+    const progress = formatProgress(job);
+    const verb = job.state === "undo-sent" ? `undoing ${job.name}` : job.name;
+    return `${verb}${job.node === "" ? "" : ` on ${job.node}`}${progress === "" ? "" : ` (${progress})`}`;
+  });
+  const waits = task.waits.filter((wait) => wait.kind !== "worker").map((wait) => formatWait(io, task, wait));
+  return `${task.state}${[...doing, ...waits].length === 0 ? "" : `: ${[...doing, ...waits].join("; ")}`}`;
+}
+
+function firstSentence(text: string): string {
+  return text.split("\n")[0] ?? "";
+}

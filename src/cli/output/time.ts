@@ -1,0 +1,37 @@
+/**
+ * Times, by the same rule everywhere. People read and write the local time of their machine, with its offset from UTC. Programs get milliseconds
+ * since 1970.
+ */
+import { invalid } from "../../base/errors.ts";
+import { parseDuration } from "../../base/units.ts";
+
+const pad2 = (count: number): string => String(count).padStart(2, "0");
+
+/** `2026-11-20 14:03:05+01:00`, or `…Z` if local time is UTC; empty for 0, which means never. `--from` and `--to` can read it. */
+export function formatTime(ms: number, precision: "seconds" | "milliseconds" = "seconds"): string {
+  if (ms === 0) return "";
+  const aheadMinutes = -new Date(ms).getTimezoneOffset();
+  const local = new Date(ms + aheadMinutes * 60_000).toISOString().replace("T", " ");
+  const away = Math.abs(aheadMinutes);
+  const zone = away === 0 ? "Z" : `${aheadMinutes < 0 ? "-" : "+"}${pad2(Math.floor(away / 60))}:${pad2(away % 60)}`;
+  return `${local.slice(0, precision === "seconds" ? 19 : 23)}${zone}`;
+}
+
+const TIMESTAMP_PATTERN = /^\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,3})?)?(?:Z|[+-]\d\d:?\d\d)?)?$/;
+
+/**
+ * Reads a time as tables print it, RFC 3339, a local time or day without a zone, or how long ago, `2h`.
+ * @returns ms since 1970
+ */
+export function parseTime(option: string, text: string, nowMs: number): number {
+  const ago = parseDuration(text);
+  if (ago.ok) return nowMs - ago.value;
+  // Otherwise a day without a time would be read as UTC.
+  const ms = TIMESTAMP_PATTERN.test(text) ? Date.parse(text.length === 10 ? `${text}T00:00` : text.replace(" ", "T")) : Number.NaN;
+  if (Number.isFinite(ms)) return ms;
+  const example = formatTime(nowMs);
+  throw invalid(
+    option,
+    `expected a time such as "${example}" or ${example.slice(0, 10)}, or how long ago, 2h, not ${JSON.stringify(text)}`,
+  );
+}

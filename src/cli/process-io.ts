@@ -1,0 +1,55 @@
+/** Standard streams as bytes, and files that are written completely or not at all. */
+import { open, rename, rm } from "node:fs/promises";
+import { dirname } from "node:path";
+import { RoostError } from "../base/errors.ts";
+import type { NewFile, RawIo } from "./io.ts";
+
+// Standard input and output as bytes, for what a guest prints and for programs that use roost as a connection.
+
+export const rawIo: RawIo = {
+  input: () => process.stdin,
+  write: (bytes) => new Promise((resolve) => void process.stdout.write(bytes, () => resolve())),
+  enterRawMode() {
+    const { stdin } = process;
+    if (!stdin.isTTY) return null;
+    stdin.setRawMode(true);
+    return () => void stdin.setRawMode(false);
+  },
+};
+
+// Writes files completely or not at all.
+
+export async function createFile(path: string): Promise<NewFile> {
+  const partial = `${path}.partial`;
+  const refused = (thrown: unknown): never => {
+    throw new RoostError({ kind: "precondition", reason: `cannot write ${path}: ${(thrown as Error).message}` }, "choose another place", {
+      cause: thrown,
+    });
+  };
+  const taken = await open(path, "r").catch(() => null);
+  await taken?.close();
+  if (taken !== null) throw new RoostError({ kind: "exists", what: "file", name: path }, "choose another name");
+  // Delete what an earlier attempt has left, because other users may be able to read it.
+  await rm(partial, { force: true }).catch(refused);
+  const file = await open(partial, "wx", 0o600).catch(refused);
+  return {
+    async write(bytes) {
+      await file.writeFile(bytes).catch(refused);
+    },
+    async commit() {
+      await file.sync();
+      await file.close();
+      await rename(partial, path);
+      const folder = await open(dirname(path), "r");
+      try {
+        await folder.sync();
+      } finally {
+        await folder.close();
+      }
+    },
+    async discard() {
+      await file.close();
+      await rm(partial, { force: true });
+    },
+  };
+}

@@ -1,0 +1,209 @@
+/**
+ * Each node renews its own certificate in time (CLU-4, docs/design/017-certificates.md). A voter signs it itself with the CA's key, so it needs no
+ * other node, only its own disk. Any other node asks a voter.
+ */
+import { X509Certificate } from "node:crypto";
+import { isIP } from "node:net";
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { certificateNodeId } from "../../base/rpc/peer-certificate.ts";
+import type { TlsIdentity } from "../../base/rpc/rpc.ts";
+import { parseAddress } from "../../base/host-port.ts";
+import { formatExpiry, formatDuration } from "../../base/units.ts";
+import type { Cluster } from "../../model/cluster/cluster.ts";
+import type { Finding } from "../../model/health/doctor.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import type { View } from "../../model/view.ts";
+import { expiresAtMs } from "./ca.ts";
+import { newIdentity, nodeCertificateTtlMs } from "./signing.ts";
+import type { Vault } from "../secrets/vault.ts";
+import type { Store } from "../store.ts";
+
+export interface RenewalDeps {
+  nodeId: string;
+  store: Pick<Store, "view" | "subscribe">;
+  vault: Vault;
+  /** The present one. */
+  identity: () => TlsIdentity;
+  /** Stores the new key and certificate together, then hands them to all parts that use them. */
+  install: (identity: TlsIdentity, cluster: Cluster) => Promise<void>;
+  newSecret: (bytes: number) => Uint8Array;
+  clock: Clock;
+  log: Logger;
+}
+
+/**
+ * The share of a certificate's life that is left when it is renewed. Each node has its own share between these two, so that not all renew
+ * at once.
+ */
+const RENEW_RATIO = { least: 0.25, most: 0.4 } as const;
+/** Longest time between two looks. The wall clock may be set at any time, and no timer notices that. */
+const CHECK_INTERVAL_MS = 3_600_000;
+const RETRY_MS = 1_000;
+
+/** When to renew a certificate, wall clock, ms. */
+export function renewAtMs(nodeId: string, endsMs: number, lifeMs: number): number {
+  // The last digits of a UUID are random.
+  const spread = Number.parseInt(nodeId.slice(-4), 16) / 0xffff || 0;
+  return endsMs - lifeMs * (RENEW_RATIO.least + (RENEW_RATIO.most - RENEW_RATIO.least) * spread);
+}
+
+export class CertificateRenewer {
+  readonly #deps: RenewalDeps;
+  #stopTimer = (): void => {};
+  #unsubscribe = (): void => {};
+  #running = false;
+  #busy = false;
+  /** Something changed since the last look began. */
+  #dirty = false;
+  #retryMs = RETRY_MS;
+  /**
+   * The address for which a certificate was made out of turn. This is done once for each address, even if the certificate still does not
+   * match it.
+   */
+  #reissuedFor = "";
+  /** A certificate and the CA that signed it, as it was found last. */
+  #matching = "";
+
+  constructor(deps: RenewalDeps) {
+    this.#deps = deps;
+  }
+
+  start(): void {
+    const { nodeId, store } = this.#deps;
+    this.#running = true;
+    // Look again when the node's row changes, because it may have been let in again, and when there is another CA.
+    let ca = store.view().cluster?.caCertificate;
+    this.#unsubscribe = store.subscribe(({ view, changedIds }) => {
+      if (!changedIds.has(nodeId) && view.cluster?.caCertificate === ca) return;
+      ca = view.cluster?.caCertificate;
+      this.#check();
+    });
+    this.#check();
+  }
+
+  stop(): void {
+    this.#running = false;
+    this.#unsubscribe();
+    this.#stopTimer();
+  }
+
+  #check(): void {
+    this.#dirty = true;
+    if (!this.#busy) void this.#checkLoop();
+  }
+
+  async #checkLoop(): Promise<void> {
+    const { clock, log } = this.#deps;
+    let nextMs = CHECK_INTERVAL_MS;
+    this.#busy = true;
+    while (this.#dirty && this.#running) {
+      this.#dirty = false;
+      try {
+        nextMs = await this.#renewIfDue();
+        this.#retryMs = RETRY_MS;
+      } catch (thrown) {
+        log.warn("the node's certificate could not be renewed; trying again", { reason: asRoostError(thrown).message });
+        nextMs = this.#retryMs = Math.min(CHECK_INTERVAL_MS, this.#retryMs * 2);
+      }
+    }
+    this.#busy = false;
+    this.#stopTimer();
+    if (this.#running) this.#stopTimer = clock.after(Math.min(CHECK_INTERVAL_MS, Math.max(RETRY_MS, nextMs)), () => this.#check());
+  }
+
+  /** False after the CA was replaced. */
+  #isIssuedBy(certificate: string, ca: string): boolean {
+    const pair = certificate + ca;
+    if (this.#matching !== pair && certificateNodeId(new X509Certificate(certificate), ca) !== null) this.#matching = pair;
+    return this.#matching === pair;
+  }
+
+  /** Returns when to look again, in ms. */
+  async #renewIfDue(): Promise<number> {
+    const { nodeId, store, vault, identity, install, newSecret, clock, log } = this.#deps;
+    const view = store.view();
+    const { cluster, nodes } = view;
+    const me = nodes.get(nodeId);
+    if (cluster === null || me === undefined || me.state === "removed" || me.lapsed !== undefined) return CHECK_INTERVAL_MS;
+    const nowMs = clock.wallMs();
+    const endsMs = expiresAtMs(identity().cert);
+    const lifeMs = nodeCertificateTtlMs(cluster);
+    // Renew the certificate if it lacks the node's present address. Other nodes need only the id in it, but operators' tools check the
+    // address.
+    const host = parseAddress(me.apiAddress)?.host ?? "";
+    const isMisnamed = host !== "" && host !== this.#reissuedFor && !matchesHost(identity().cert, host);
+    const isOfFormerCa = !this.#isIssuedBy(identity().cert, cluster.caCertificate);
+    const leftMs = isMisnamed || isOfFormerCa ? 0 : renewAtMs(nodeId, endsMs, lifeMs) - nowMs;
+    // No certificate outlives the CA, so renewing one that ends with it gains nothing.
+    if (leftMs > 0 || (endsMs >= expiresAtMs(cluster.caCertificate) && !isOfFormerCa)) return leftMs > 0 ? leftMs : CHECK_INTERVAL_MS;
+    const renewed = await newIdentity({ view, cluster, vault, own: identity() }, me, { nowMs, serial: newSecret(16) });
+    await install(renewed, cluster);
+    this.#reissuedFor = host;
+    const renewedMs = expiresAtMs(renewed.cert);
+    log.info("certificate renewed", { endedMs: endsMs, endsMs: renewedMs });
+    return renewAtMs(nodeId, renewedMs, lifeMs) - nowMs;
+  }
+}
+
+/** Whether a server with this certificate can be reached under that host name or IP address. */
+function matchesHost(certificatePem: string, host: string): boolean {
+  const certificate = new X509Certificate(certificatePem);
+  return (isIP(host) === 0 ? certificate.checkHost(host) : certificate.checkIP(host)) !== undefined;
+}
+
+/** When less than this share of a certificate's life is left, its renewal is overdue and reported. */
+const OVERDUE_RATIO = 0.2;
+const CA_WARNING_MS = 2 * 365 * 86_400_000;
+
+/** Findings about certificates that an operator must act on. There are none as long as all renew themselves. */
+export function certificateFindings(view: View, nowMs: number): Finding[] {
+  const { cluster, nodes } = view;
+  if (cluster === null) return [];
+  const found: Finding[] = [];
+  const add = (severity: Finding["severity"], where: string, subject: string, what: string, todo: string): void =>
+    void found.push({
+      code: "certificate",
+      severity,
+      where,
+      subject,
+      what,
+      do: todo,
+      ...(where === "cluster" ? {} : { about: { kind: "node", name: where } }),
+    });
+  const caLeftMs = expiresAtMs(cluster.caCertificate) - nowMs;
+  if (caLeftMs < CA_WARNING_MS) {
+    const todo = "`roost cluster rotate-ca` replaces it while everything runs";
+    add("warning", "cluster", "its CA", `ends in ${formatDuration(caLeftMs)}, and all certificates with it`, todo);
+  }
+  for (const { name, state, lapsed, info } of [...nodes.values()].toSorted((a, b) => a.peerId - b.peerId)) {
+    const endsMs = info?.certificateEndsMs;
+    if (state === "removed" || endsMs === undefined) continue;
+    const leftMs = endsMs - nowMs;
+    const when = `${leftMs > 0 ? "ends" : "ended"} ${formatExpiry(endsMs, nowMs)}`;
+    if (lapsed !== undefined)
+      add(
+        "error",
+        name,
+        "its certificate",
+        `${when}, while the node was away`,
+        `on ${name}: roost join, with a token of roost token create`,
+      );
+    else if (leftMs < nodeCertificateTtlMs(cluster) * OVERDUE_RATIO && endsMs < nowMs + caLeftMs)
+      add(
+        leftMs > 0 ? "warning" : "error",
+        name,
+        "its certificate",
+        `${when} and was not renewed`,
+        overdueAdvice(name, isResponsive({ state })),
+      );
+  }
+  return found;
+}
+
+function overdueAdvice(name: string, answers: boolean): string {
+  return answers
+    ? `check the clock of ${name} and its agent's log; its VMs are safe`
+    : `start ${name} before it ends, or it needs a token to come back (roost token create)`;
+}

@@ -1,0 +1,111 @@
+/**
+ * Certificates for nodes that are in the cluster already (docs/design/017-certificates.md). Whoever can read the CA's key signs for itself. Any other
+ * node asks a voter, and shows who it is by the key of its present certificate. So an ended certificate can be renewed as well.
+ */
+import { createSign, createVerify, X509Certificate } from "node:crypto";
+import { invalid, denied } from "../../base/errors.ts";
+import { certificateNodeId } from "../../base/rpc/peer-certificate.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import { parseAddress } from "../../base/host-port.ts";
+import type { TlsIdentity } from "../../base/rpc/rpc.ts";
+import { type Cluster, trustedCas } from "../../model/cluster/cluster.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
+import type { Settings } from "../../model/settings.ts";
+import type { View } from "../../model/view.ts";
+import type { Vault } from "../secrets/vault.ts";
+import { buildChain, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "./ca.ts";
+
+const REQUEST_TIMEOUT_MS = 10_000;
+
+/** What a signer needs besides the state: wall clock, ms, and at least 8 random bytes. */
+export interface SigningParams {
+  nowMs: number;
+  serial: Uint8Array;
+}
+
+interface SignedCertificate {
+  certificate: string;
+  caCertificate: string;
+}
+
+/** How long a node's new certificate is valid, ms. An old state may lack the setting. */
+export function nodeCertificateTtlMs({ settings }: { settings: Partial<Settings> }): number {
+  return settings["node.certificateMs"] ?? NODE_TTL_MS;
+}
+
+/** Names and addresses that people may use for a node, beside its id. */
+export function subjectAltNames({ name, apiAddress, peerAddress }: Pick<Node, "name" | "apiAddress" | "peerAddress">): string[] {
+  return [parseAddress(apiAddress)?.host ?? "", parseAddress(peerAddress)?.host ?? "", name];
+}
+
+/** Makes a new key for the node that asks, and gets a certificate for it. */
+export async function newIdentity(
+  { view, cluster, vault, own }: { view: View; cluster: Cluster; vault: Vault; own: TlsIdentity },
+  me: Node,
+  stamp: SigningParams,
+): Promise<TlsIdentity> {
+  const { keyPem, requestPem } = await createKeyAndRequest();
+  const { certificate, caCertificate } = vault.canRead(view)
+    ? await signNodeCertificate(me, requestPem, { view, cluster, vault }, stamp)
+    : await requestFromVoter(view, own, requestPem);
+  return { ca: caCertificate, cert: buildChain(certificate, caCertificate), key: keyPem };
+}
+
+/** Signs for a node that is known to be who it says. */
+export async function signNodeCertificate(
+  node: Node,
+  requestPem: string,
+  { view, cluster, vault }: { view: View; cluster: Cluster; vault: Vault },
+  { nowMs, serial }: SigningParams,
+): Promise<SignedCertificate> {
+  const certificate = await issueCertificate(vault.ca(view, cluster), requestPem, {
+    subject: { kind: "node", nodeId: node.id },
+    names: subjectAltNames(node),
+    nowMs,
+    ttlMs: nodeCertificateTtlMs(cluster),
+    serial,
+  });
+  return { certificate, caCertificate: trustedCas(cluster) };
+}
+
+async function requestFromVoter(view: View, own: TlsIdentity, certificateRequest: string): Promise<SignedCertificate> {
+  const voters = [...view.nodes.values()].filter(({ role }) => role === "voter").toSorted((a, b) => a.peerId - b.peerId);
+  // Without its certificate: if that has ended, the connection would be refused.
+  const client = createClient({
+    endpoints: voters.map(({ apiAddress }) => apiAddress),
+    tls: { ca: own.ca },
+    nodes: voters.map(({ id }) => id),
+  });
+  try {
+    const signature = createSign("sha256").update(certificateRequest).sign(own.key);
+    const request = { certificateRequest, certificate: own.cert, signature };
+    return await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: REQUEST_TIMEOUT_MS });
+  } finally {
+    client.close();
+  }
+}
+
+/**
+ * Signs for another node, which asked by `requestFromVoter`.
+ * @throws RoostError `denied` unless it is a node of this cluster that is heard of
+ */
+export async function handleSigningRequest(
+  { certificateRequest, certificate, signature }: { certificateRequest: string; certificate: string; signature: Uint8Array },
+  state: { view: View; cluster: Cluster; vault: Vault },
+  stamp: SigningParams,
+): Promise<SignedCertificate> {
+  let shown: X509Certificate;
+  try {
+    shown = new X509Certificate(certificate);
+  } catch {
+    throw invalid("certificate", "expected a certificate in PEM");
+  }
+  const nodeId = certificateNodeId(shown, trustedCas(state.cluster));
+  const isItsKey = createVerify("sha256").update(certificateRequest).verify(shown.publicKey, signature);
+  const node = nodeId === null || !isItsKey ? undefined : state.view.nodes.get(nodeId);
+  if (node === undefined) throw denied("this is not asked by a node of the cluster");
+  // One that was away past the end of its certificate has to show a token first. Until it was heard, nobody can tell.
+  if (!isResponsive(node) || node.lapsed !== undefined)
+    throw denied(`node ${node.name} is ${node.lapsed === undefined ? node.state : "lapsed"}: no certificate for it`);
+  return await signNodeCertificate(node, certificateRequest, state, stamp);
+}

@@ -1,0 +1,33 @@
+/** Checks what a node may send (SEC-3). A node speaks for itself only, whatever its messages claim. */
+import type { Entry, Message } from "../../raft/core/types.ts";
+import type { Peer } from "../../raft/transport/links.ts";
+import { MAX_COMMAND_BYTES, decodeEnvelope } from "../../state/codec.ts";
+import { validateCommand, COMMANDS } from "../../state/commands.ts";
+import { isKnownCommand } from "../../state/feature-levels.ts";
+import { isOtherNodesRequest } from "../../state/requests/deduplication.ts";
+
+/**
+ * Returns why the message must be dropped, in words for the log; null if it is all right.
+ * @throws RoostError `damaged` if a proposal in it cannot be decoded.
+ */
+export function checkSender(from: Peer, message: Message): string | null {
+  if (message.from !== from.peerId) return "dropped a message under another's name";
+  // Every node may ask, peer or not. But a question with a term would raise everybody's term, and one without an entry crashes its reader.
+  if (isLeaderQuery(message) && (message.term !== 0 || message.entries.length === 0)) return "dropped a question that no honest node asks";
+  if (message.type === "propose" && !message.entries.every((entry) => canPropose(from, entry)))
+    return "dropped a proposal that is not the peer's to make";
+  return null;
+}
+
+/** Whether this is a question to the leader, which any node may send. */
+export function isLeaderQuery({ type }: Message): boolean {
+  return type === "propose" || type === "read-index";
+}
+
+/** A node may propose valid commands in its own name, except those that only the leader decides. */
+function canPropose(from: Peer, entry: Entry): boolean {
+  if (entry.kind !== "normal" || entry.data.length > MAX_COMMAND_BYTES) return false;
+  const { origin, requestId, command } = decodeEnvelope(entry.data);
+  if (origin !== from.nodeId || isOtherNodesRequest(requestId, origin)) return false;
+  return isKnownCommand(command.type) && !COMMANDS[command.type].byLeader && validateCommand(command) === null;
+}

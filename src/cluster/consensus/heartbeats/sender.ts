@@ -1,0 +1,81 @@
+/** This node's own heartbeats, by which it renews its claims: passes them from the keeper to the leader, and the acknowledgements back. */
+import { asRoostError } from "../../../base/errors.ts";
+import type { Logger } from "../../../base/log.ts";
+import type { Acknowledgement, Heartbeat } from "../../../model/ha/heartbeat.ts";
+import { NONE } from "../../../raft/core/types.ts";
+import type { KeeperLink, TimerGroup } from "../thread/effects.ts";
+
+/**
+ * Delay of the first heartbeat to a new leader. The leader needs about this long to apply its term's first entry, and acknowledges nothing
+ * before.
+ */
+const FIRST_BEAT_MS = 50;
+
+export interface HeartbeatEffects {
+  log: Logger;
+  lifetime: TimerGroup;
+  sendToLeader: (beat: Heartbeat) => void;
+}
+
+export class HeartbeatSender {
+  readonly #keeper: KeeperLink | null;
+  readonly #effects: HeartbeatEffects;
+  #lead = NONE;
+  /** Number of the newest heartbeat that was sent. */
+  #sentSeq = 0;
+  /** An extra heartbeat was sent since the last regular one. */
+  #sentExtra = false;
+  periodMs = 500;
+
+  /** @param keeper null on a node that holds no claims: it sends no heartbeats. */
+  constructor(keeper: KeeperLink | null, effects: HeartbeatEffects) {
+    this.#keeper = keeper;
+    this.#effects = effects;
+  }
+
+  start(): void {
+    if (this.#keeper === null) return;
+    this.#effects.lifetime.every(
+      () => this.periodMs,
+      () => {
+        this.#sentExtra = false;
+        void this.#beat();
+      },
+    );
+    void this.#beat();
+  }
+
+  /** To be called when the leader changes. The node's claims have been running out without a leader, so a new one gets a heartbeat at once. */
+  setLeader(lead: number): void {
+    const isNew = lead !== NONE && lead !== this.#lead;
+    this.#lead = lead;
+    if (isNew && this.#keeper !== null) this.#effects.lifetime.after(FIRST_BEAT_MS, () => void this.#beat());
+  }
+
+  async onAck(ack: Acknowledgement): Promise<void> {
+    try {
+      await this.#keeper?.ack(ack);
+    } catch (thrown) {
+      this.#effects.log.debug("acknowledgement not taken", { error: asRoostError(thrown).message });
+    }
+    // Send an extra heartbeat if the newest one left before this acknowledgement came, and so cannot confirm it. Otherwise, on a slow link
+    // or after a pause of this process, claims would be renewed one heartbeat later. Do the same after an answer that grants nothing: a
+    // restarted keeper inherits the deadline of the one before, and its first heartbeat cannot say which answers that one missed.
+    const isTold = ack.seq >= this.#sentSeq && ack.grantedMs > 0;
+    if (isTold || this.#sentExtra) return;
+    this.#sentExtra = true;
+    await this.#beat();
+  }
+
+  async #beat(): Promise<void> {
+    const { lifetime, log, sendToLeader } = this.#effects;
+    if (lifetime.stopped || this.#keeper === null) return;
+    try {
+      const beat = await this.#keeper.beat();
+      this.#sentSeq = beat.seq;
+      sendToLeader(beat);
+    } catch (thrown) {
+      log.debug("no heartbeat", { error: asRoostError(thrown).message });
+    }
+  }
+}

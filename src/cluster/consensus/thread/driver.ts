@@ -1,0 +1,544 @@
+/**
+ * The consensus thread: receives the main thread's messages and other nodes' frames, and hands each to the part that owns it. This node's
+ * role in Raft, peer or follower, follows from the committed membership.
+ * All effects are passed in (daemon/consensus-thread.ts).
+ */
+import { asRoostError, assert, RoostError } from "../../../base/errors.ts";
+import type { Acknowledgement, Heartbeat } from "../../../model/ha/heartbeat.ts";
+import { isPeer } from "../../../model/cluster/membership.ts";
+import { NONE } from "../../../raft/core/types.ts";
+import type { CheckpointRequest, Lane, LinkAddresses, Peer, PeerLinks, WireChunk } from "../../../raft/transport/links.ts";
+import { AckTracker } from "../heartbeats/acks.ts";
+import { AddressBook } from "../address-book.ts";
+import { ApplyPipeline } from "../log/applier.ts";
+import { CheckpointSource } from "../checkpoints/source.ts";
+import { type DriverEffects, TimerGroup } from "./effects.ts";
+import { CheckpointReceiver } from "../checkpoints/receiver.ts";
+import { decodeFrame, encodeFrame, type PeerFrame } from "../frames.ts";
+import { HeartbeatSender } from "../heartbeats/sender.ts";
+import { type LeaderHint, isAddress, type LeaderInfo } from "../followers/messages.ts";
+import { Follower } from "../followers/follower.ts";
+import { alignLog, resetLog } from "../log/open.ts";
+import { RaftPeer } from "../peer.ts";
+import type { ConsensusConfig, ToConsensus } from "./protocol.ts";
+import { StatusPublisher } from "./status.ts";
+import { VoterTrust } from "../voter-trust.ts";
+
+/** While this node leads, it reports the nodes' heartbeats to the main thread this often. */
+const BEAT_REPORT_MS = 100;
+/** A node is reachable if it said something within this many election times. Peers without a leader send questions at least that often. */
+const REACHABLE_ELECTIONS = 3;
+/** Limit of `#met`: a cluster has few voters, so honest nodes name few. */
+const MAX_DISCOVERED = 64;
+
+export class ConsensusDriver {
+  readonly #config: ConsensusConfig;
+  readonly #effects: DriverEffects;
+  readonly #lifetime: TimerGroup;
+  readonly #applying: ApplyPipeline;
+  readonly #status: StatusPublisher;
+  readonly #trust: VoterTrust;
+  /** The CAs that this node trusts, as PEM. */
+  #cas: string;
+  #proofRequestedMs = -Infinity;
+  readonly #heartbeats: HeartbeatSender;
+  readonly #acks: AckTracker;
+  readonly #source: CheckpointSource;
+  readonly #checkpointReceiver: CheckpointReceiver;
+  /** This node's present role: Raft peer, or follower. */
+  #role: RaftPeer | Follower;
+  /** Set while this follower is to become a peer, which waits until its state is durable up to this index. null: it stays a follower. */
+  #promotedAt: number | null = null;
+  readonly #peersByNodeId = new Map<string, Peer>();
+  /** Nodes that others named and that the replicated state does not have yet. */
+  readonly #discovered = new Map<string, Peer>();
+  #removed: ReadonlySet<string> = new Set();
+  /**
+   * The cluster went on without this node (recover or restore). The node has no links to its own cluster generation, so its heartbeats are
+   * not acknowledged and it starts no VM.
+   */
+  #excluded: boolean;
+  /** When each peer last said something, monotonic ms. */
+  readonly #lastContactMs = new Map<number, number>();
+  readonly #addressBook: AddressBook;
+  /** host:port under which others reach this node. */
+  #address: string;
+  #zone = "";
+  #checkpointMbps: number | null = null;
+  #links: PeerLinks | null = null;
+
+  constructor(config: ConsensusConfig, effects: DriverEffects) {
+    const { clock, keeper, log } = effects;
+    const post: DriverEffects["post"] = (message) => effects.post(message);
+    this.#config = config;
+    this.#excluded = config.leftOut !== undefined;
+    this.#address = config.place.address;
+    this.#addressBook = new AddressBook(config.moved);
+    this.#effects = effects;
+    this.#lifetime = new TimerGroup(clock);
+    this.#applying = new ApplyPipeline(config.position, post);
+    this.#status = new StatusPublisher({ clock, post, leadsAloneMs: 2 * this.#electionMs });
+    this.#cas = config.identity.ca;
+    this.#trust = new VoterTrust({
+      log,
+      clock,
+      generation: config.generation,
+      applying: this.#applying,
+      isSignedByCa: (text, signature) => effects.isSignedByCa(text, signature, this.#cas),
+      addDiscovered: (peers) => this.#addDiscovered(peers),
+    });
+    this.#heartbeats = new HeartbeatSender(keeper, { log, lifetime: this.#lifetime, sendToLeader: (beat) => this.#sendToLeader(beat) });
+    this.#source = new CheckpointSource({ clock, lifetime: this.#lifetime, post });
+    this.#checkpointReceiver = new CheckpointReceiver({
+      log,
+      lifetime: this.#lifetime,
+      inbox: effects.inbox,
+      fetch: (peerId, request, signal) => this.#requireLinks().fetchCheckpoint(peerId, request, signal),
+    });
+    this.#role = isPeer(config.position.membership, config.peerId) ? this.#newPeer() : this.#newFollower(0);
+    this.#acks = new AckTracker({
+      nowMs: () => clock.monotonicMs(),
+      canAcknowledge: () => this.#peer?.canAcknowledge() === true,
+      term: () => this.#peer?.leadingTerm ?? 0,
+      afterQuorumRound: (end) => this.#afterQuorumRound(end),
+      send: (nodeId, ack) => this.#sendAck(nodeId, ack),
+    });
+  }
+
+  async start(): Promise<void> {
+    this.#links = await this.#effects.openLinks({
+      onFrame: (from, payload) => this.#onFrame(from, payload),
+      outdated: (generation) => this.#effects.post({ kind: "left-out", generation }),
+      onBroken: (peer) => {
+        if (this.#lifetime.stopped) return;
+        this.#role.unreachable(peer.peerId);
+        if (this.#addressBook.markUnreachable(peer.nodeId)) this.#setLinks();
+      },
+      onGone: (peer) => {
+        if (!this.#lifetime.stopped) this.#peer?.onPeerGone(peer.peerId);
+      },
+      onAddress: (nodeId, address) => this.#onAddress(nodeId, address),
+      onRemoved: (peer) => this.#onRemoved(peer),
+      onCheckpointRequest: (nodeId, request) => this.#serve(nodeId, request),
+    });
+    this.#setPeers(this.#config.peers);
+    this.#lifetime.every(BEAT_REPORT_MS, () => {
+      this.#postBeats();
+      // On followers too: this node may have made the checkpoint while it was a peer.
+      this.#source.tick();
+    });
+    this.#heartbeats.start();
+    this.#effects.post({ kind: "started", electionMs: this.#electionMs, leaderHeard: this.#status.freshness });
+    if (this.#config.leftOut !== undefined) this.#effects.post({ kind: "left-out", generation: this.#config.leftOut });
+    if (!this.#excluded) this.#role.start();
+  }
+
+  async stop(): Promise<void> {
+    if (this.#lifetime.stopped) return;
+    this.#lifetime.stop();
+    this.#role.stop();
+    await this.#checkpointReceiver.stop();
+    await this.#links?.close();
+    await this.#effects.raftLog.close();
+    this.#effects.post({ kind: "stopped" });
+  }
+
+  // ---- This node's role -------------------------------------------------------------------------------------------
+
+  get #electionMs(): number {
+    return this.#config.electionTicks * this.#config.tickMs;
+  }
+
+  get #peer(): RaftPeer | null {
+    return this.#role instanceof RaftPeer ? this.#role : null;
+  }
+
+  #newPeer(): RaftPeer {
+    const { clock, log, raftLog, logLimits } = this.#effects;
+    return new RaftPeer(this.#config, this.#applying.position, {
+      log,
+      clock,
+      raftLog,
+      ...(logLimits === undefined ? {} : { logLimits }),
+      applying: this.#applying,
+      source: this.#source,
+      checkpointReceiver: this.#checkpointReceiver,
+      status: this.#status,
+      rhythmMs: this.#lifetime.rhythmMs,
+      random: (limit) => this.#effects.random(limit),
+      post: (message) => this.#effects.post(message),
+      soon: (run) => this.#effects.soon(run),
+      onLeaderLost: () => this.#effects.onLeaderLost?.(),
+      send: (to, lane, frame) => this.#send(to, lane, frame),
+      onLeaderChange: (lead) => this.#heartbeats.setLeader(lead),
+      peers: () => this.#knownPeers(),
+      trust: this.#trust,
+      leaderInfo: () => this.#leaderInfo(),
+      onRemoved: (index) => void this.#becomeFollower(index),
+      fatal: (error) => this.#effects.fatal(error),
+    });
+  }
+
+  #newFollower(outAt: number): Follower {
+    const { clock, log } = this.#effects;
+    return new Follower(this.#config, outAt, {
+      log,
+      clock,
+      applying: this.#applying,
+      checkpointReceiver: this.#checkpointReceiver,
+      status: this.#status,
+      rhythmMs: this.#lifetime.rhythmMs,
+      random: (limit) => this.#effects.random(limit),
+      send: (to, lane, frame) => this.#send(to, lane, frame),
+      peers: () => this.#knownPeers(),
+      trust: this.#trust,
+      zone: () => this.#zone,
+      addDiscovered: (peers) => this.#addDiscovered(peers),
+      onLeaderChange: (lead) => this.#heartbeats.setLeader(lead),
+      onPromoted: () => {
+        this.#promotedAt = this.#applying.handed.index;
+        this.#effects.post({ kind: "need-durable" });
+      },
+      fatal: (error) => this.#effects.fatal(error),
+    });
+  }
+
+  /** Turns this peer into a follower. Its log stays on disk, in case it becomes a peer again. */
+  async #becomeFollower(outAt: number): Promise<void> {
+    this.#effects.log.info("no Raft peer any more: following", { from: outAt });
+    this.#role.stop();
+    await this.#applying.waitForInstall();
+    if (this.#lifetime.stopped) return;
+    this.#setRole(this.#newFollower(outAt));
+  }
+
+  /** Changes to the new role. Reads and heartbeats that wait for a quorum round wait for one of the new role. */
+  #setRole(seat: RaftPeer | Follower): void {
+    const waiting = this.#role.takeRounds();
+    this.#role = seat;
+    seat.start();
+    for (const end of waiting) seat.round(end);
+  }
+
+  /** Turns this follower into a peer, just as a restart on this state would. */
+  async #becomePeer(durableIndex: number): Promise<void> {
+    const { log, raftLog } = this.#effects;
+    if (durableIndex < this.#applying.handed.index) return this.#effects.post({ kind: "need-durable" });
+    this.#promotedAt = null;
+    await alignLog(raftLog, this.#applying.position);
+    if (this.#lifetime.stopped) return;
+    log.info("a Raft peer from here on", { index: this.#applying.handed.index });
+    const peer = this.#newPeer();
+    if (this.#checkpointMbps !== null) peer.checkpointMbps = this.#checkpointMbps;
+    this.#setRole(peer);
+  }
+
+  // ---- From the main thread --------------------------------------------------------------------------------------
+
+  onMessage(message: ToConsensus): void {
+    switch (message.kind) {
+      case "propose":
+        if (message.applied !== 0) this.#applying.onApplied(message.applied);
+        this.#role.propose(message.data);
+        break;
+      case "read":
+        this.#read(message.id);
+        break;
+      case "applied":
+        this.#applying.onApplied(message.batch);
+        break;
+      case "installed":
+        this.#applying.onInstalled(message.index);
+        break;
+      case "change-membership":
+        this.#peer?.changeMembership(message.changes);
+        break;
+      case "inspect":
+        this.#effects.post({ kind: "inspected", id: message.id, ...this.#lastEntry() });
+        break;
+      case "purge":
+        void this.#purge(message).catch((thrown: unknown) => this.#lifetime.stopped || this.#effects.fatal(thrown));
+        return;
+      case "place":
+        void this.#readdress(message.id, message.place);
+        return;
+      case "identity":
+        this.#cas = message.identity.ca;
+        this.#requireLinks().updateIdentity(message.identity);
+        return;
+      case "generation-proof":
+        this.#requireLinks().prove(message.proof);
+        return;
+      case "voter-proof":
+        this.#trust.addProof(message.proof);
+        // A new voter cannot sign until it has received the cluster's secrets, and the old voters may fail before that.
+        for (const { peerId } of message.proof.voters) this.#send(peerId, "beat", { kind: "hint", hint: this.#buildHint(null) });
+        return;
+      case "transfer-leadership":
+        this.#peer?.transferLeadership(message.among);
+        break;
+      case "peers":
+        this.#removed = new Set(message.removed);
+        this.#setPeers(message.peers);
+        break;
+      case "stay-out":
+        this.#excluded = true;
+        this.#setLinks();
+        // A single voter is a majority by itself: closing its links does not stop it.
+        if (this.#applying.membership.voters.length === 1) this.#role.stop();
+        break;
+      case "claims":
+        this.#acks.updateClaims(message.sets, message.settings);
+        this.#heartbeats.periodMs = message.settings.heartbeatMs;
+        this.#checkpointMbps = message.settings.checkpointMbps;
+        if (this.#peer !== null) this.#peer.checkpointMbps = this.#checkpointMbps;
+        break;
+      case "stop-acking":
+        this.#effects.post({ kind: "acking-stopped", id: message.id, stopped: this.#acks.stop(message.nodeId, message.term) });
+        break;
+      case "resume-acking":
+        this.#acks.resume(message.nodeId);
+        break;
+      case "checkpoint":
+        this.#source.onCreated(message);
+        break;
+      case "checkpoint-chunk":
+        this.#source.onChunk(message);
+        break;
+      case "durable":
+        if (this.#promotedAt === null) this.#peer?.onDurable(message);
+        else void this.#becomePeer(message.index).catch((thrown: unknown) => this.#effects.fatal(thrown));
+        break;
+      case "tidy":
+        this.#effects.collectGarbage?.();
+        return;
+      case "stop":
+        void this.stop();
+        return;
+    }
+    this.#role.pump();
+  }
+
+  /** The last entry of the log. A follower writes no log: there it is the last applied entry. */
+  #lastEntry(): { lastIndex: number; lastTerm: number } {
+    return this.#peer?.lastEntry ?? { lastIndex: this.#applying.appliedIndex, lastTerm: this.#applying.appliedTerm };
+  }
+
+  async #purge({ id, before, position }: Extract<ToConsensus, { kind: "purge" }>): Promise<void> {
+    const { raftLog } = this.#effects;
+    // A follower needs none of what it has from its time as a peer.
+    const done = this.#peer === null ? await resetLog(raftLog, position).then(() => true) : await this.#peer.purgeLog(position, before);
+    if (done) await raftLog.purge();
+    this.#effects.post({ kind: "purged", id, done });
+  }
+
+  #read(id: number): void {
+    try {
+      this.#role.round((index) => this.#effects.post({ kind: "read-ready", id, index }));
+    } catch (thrown) {
+      // Too many reads wait. This one's callers have a time limit of their own.
+      this.#effects.log.debug("a read is not taken", { error: asRoostError(thrown).message });
+    }
+  }
+
+  /**
+   * Sends the chunks of this node's checkpoint.
+   * @throws RoostError `denied` if the asking node is unknown or removed, `not-found` if this node is no peer and so has no checkpoint.
+   */
+  #serve(nodeId: string, request: CheckpointRequest): AsyncIterable<WireChunk> {
+    const peer = this.#peer;
+    if (!this.#knownPeers().some((known) => known.nodeId === nodeId) || this.#removed.has(nodeId))
+      throw new RoostError({ kind: "denied", reason: `node ${nodeId} is not of this cluster` });
+    if (peer === null) throw new RoostError({ kind: "not-found", what: "checkpoint", name: request.id }, "ask a voter");
+    return peer.serve(this.#peersByNodeId.get(nodeId)?.peerId ?? NONE, request);
+  }
+
+  async #readdress(id: number, place: LinkAddresses): Promise<void> {
+    const problem = await this.#requireLinks()
+      .place(place)
+      .then(() => null)
+      .catch((thrown: unknown) => asRoostError(thrown).message);
+    if (problem === null) this.#address = place.address;
+    this.#effects.post({ kind: "placed", id, problem });
+  }
+
+  #requireLinks(): PeerLinks {
+    assert(this.#links !== null, "the links are open before anything comes over them");
+    return this.#links;
+  }
+
+  // ---- From other nodes ------------------------------------------------------------------------------------------
+
+  #onFrame(from: Peer, payload: Uint8Array): void {
+    if (this.#lifetime.stopped || this.#removed.has(from.nodeId)) return;
+    this.#lastContactMs.set(from.peerId, this.#effects.clock.monotonicMs());
+    try {
+      const frame = decodeFrame(payload);
+      switch (frame.kind) {
+        case "raft":
+          this.#role.step(from, frame.message);
+          break;
+        case "beat":
+          this.#acks.beat(from.nodeId, frame.beat);
+          break;
+        case "ack":
+          if (from.peerId === this.#role.lead || this.#trust.isVoter(from.peerId)) void this.#heartbeats.onAck(frame.ack);
+          break;
+        case "follow": {
+          const refusal = this.#peer === null ? "not-a-voter" : this.#peer.follow(from, frame.follow);
+          if (refusal === null) break;
+          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#buildHint(refusal) });
+          // A node without a state needs no proof: it was given the voters when it joined.
+          if (frame.follow.cursor.index > 0) this.#requestProof();
+          break;
+        }
+        case "feed":
+          if (this.#role instanceof Follower) this.#role.onFeed(from, frame.feed);
+          break;
+        case "ask":
+          this.#send(from.peerId, "beat", { kind: "hint", hint: this.#buildHint(null) });
+          this.#requestProof();
+          break;
+        case "hint":
+          this.#trust.onHint(from, frame.hint);
+          this.#role.onHint(from, frame.hint);
+          break;
+      }
+    } catch (thrown) {
+      const error = asRoostError(thrown);
+      // A damaged frame is dropped. Any other error is a broken invariant of our own, and ends the process.
+      if (error.fault.kind !== "damaged") return this.#effects.fatal(thrown);
+      this.#effects.log.warn("dropped a frame", { from: from.nodeId, error: error.message });
+    }
+    this.#role.pump();
+  }
+
+  #setPeers(peers: readonly Peer[]): void {
+    this.#peersByNodeId.clear();
+    for (const peer of peers) {
+      if (peer.peerId === this.#config.peerId) this.#zone = peer.zone ?? "";
+      else this.#peersByNodeId.set(peer.nodeId, peer);
+    }
+    const known = new Set(peers.flatMap(({ nodeId, peerId }) => [nodeId, peerId]));
+    for (const { nodeId, peerId } of this.#discovered.values())
+      if (known.has(nodeId) || known.has(peerId) || this.#removed.has(nodeId)) this.#discovered.delete(nodeId);
+    this.#setLinks();
+  }
+
+  #addDiscovered(peers: readonly Peer[]): void {
+    const before = this.#discovered.size;
+    for (const peer of peers) {
+      const { nodeId, peerId } = peer;
+      // A node that was only named by others must not take the place of one that we know.
+      const isKnown =
+        peerId === this.#config.peerId || this.#knownPeers().some((known) => known.nodeId === nodeId || known.peerId === peerId);
+      if (!isKnown && !this.#removed.has(nodeId) && this.#discovered.size < MAX_DISCOVERED) this.#discovered.set(nodeId, peer);
+    }
+    if (this.#discovered.size > before) this.#setLinks();
+  }
+
+  #onAddress(nodeId: string, address: string): void {
+    const peer = this.#peersByNodeId.get(nodeId) ?? this.#discovered.get(nodeId);
+    if (peer === undefined || !isAddress(address)) return;
+    const before = this.#addressBook.find(peer).address;
+    this.#addressBook.learn(peer, address);
+    if (this.#addressBook.find(peer).address !== before) this.#setLinks();
+  }
+
+  /**
+   * The agent of a removed node ends its VMs and itself. So only a voter is believed: otherwise one stolen worker could end every node that calls it
+   * (SEC-3). A node without a state knows no voters yet, and has nothing to lose.
+   */
+  #onRemoved({ nodeId, peerId }: Peer): void {
+    if (this.#trust.isVoter(peerId)) return this.#effects.post({ kind: "removed", by: nodeId });
+    this.#effects.log.warn("a node that does not vote says that this node was removed: not believed", { node: nodeId });
+  }
+
+  #setLinks(): void {
+    this.#links?.setPeers(this.#excluded ? [] : this.#knownPeers(), this.#removed);
+  }
+
+  #send(to: number, lane: Lane, frame: PeerFrame): boolean {
+    return this.#links?.send(to, lane, encodeFrame(frame)) ?? false;
+  }
+
+  #leaderInfo(): LeaderInfo {
+    const { lead, term } = this.#role;
+    const heardMs = this.#status.leaderHeardMs;
+    if (lead === this.#config.peerId) {
+      const { nodeId, peerId } = this.#config;
+      return { leader: { nodeId, peerId, address: this.#address, zone: this.#zone }, term, heardAgoMs: 0 };
+    }
+    const leader = this.#knownPeers().find((peer) => peer.peerId === lead) ?? null;
+    return { leader, term, heardAgoMs: heardMs === null ? null : this.#effects.clock.monotonicMs() - heardMs };
+  }
+
+  /** A node that asks may know none of the current voters. Followers cannot sign, so fetch a proof to relay when it asks again. */
+  #requestProof(): void {
+    const { lead } = this.#role;
+    const nowMs = this.#effects.clock.monotonicMs();
+    if (this.#peer !== null || lead === NONE || this.#trust.hasCurrentProof || nowMs - this.#proofRequestedMs < this.#electionMs) return;
+    this.#proofRequestedMs = nowMs;
+    this.#send(lead, "beat", { kind: "ask" });
+  }
+
+  #buildHint(refusal: LeaderHint["refusal"]): LeaderHint {
+    const { handed, membershipIndex, membership } = this.#applying;
+    const voters = this.#knownPeers().filter((peer) => membership.voters.includes(peer.peerId));
+    const { proof } = this.#trust;
+    return {
+      ...this.#leaderInfo(),
+      refusal,
+      committed: handed,
+      changedAt: membershipIndex,
+      membership,
+      voters,
+      ...(proof === undefined ? {} : { proof }),
+    };
+  }
+
+  #knownPeers(): Peer[] {
+    return [...this.#peersByNodeId.values(), ...this.#discovered.values()].map((peer) => this.#addressBook.find(peer));
+  }
+
+  // ---- Heartbeats ------------------------------------------------------------------------------------------------
+
+  #sendToLeader(beat: Heartbeat): void {
+    const { lead } = this.#role;
+    if (lead === this.#config.peerId) this.#acks.beat(this.#config.nodeId, beat);
+    else if (lead !== NONE) this.#send(lead, "beat", { kind: "beat", beat });
+    this.#role.pump();
+  }
+
+  #afterQuorumRound(end: () => void): void {
+    try {
+      this.#role.round(() => end());
+    } catch (thrown) {
+      // Too many wait for a round. The node's next heartbeat may find room; if none does, its claims run out, which is safe.
+      this.#effects.log.warn("a heartbeat is not acknowledged", { error: asRoostError(thrown).message });
+      return;
+    }
+    this.#role.pump();
+  }
+
+  #sendAck(nodeId: string, ack: Acknowledgement): void {
+    if (nodeId === this.#config.nodeId) return void this.#heartbeats.onAck(ack);
+    const peer = this.#peersByNodeId.get(nodeId);
+    if (peer !== undefined) this.#send(peer.peerId, "beat", { kind: "ack", ack });
+  }
+
+  #postBeats(): void {
+    const peer = this.#peer;
+    const peers = peer?.peerContact() ?? null;
+    const sinceMs = this.#effects.clock.monotonicMs() - REACHABLE_ELECTIONS * this.#electionMs;
+    this.#status.setReachable([...this.#lastContactMs].filter(([, atMs]) => atMs > sinceMs).map(([peerId]) => peerId));
+    if (peer === null || peers === null) return;
+    this.#effects.post({
+      kind: "beats",
+      term: peer.leadingTerm,
+      grantingMs: this.#acks.grantingMs,
+      beats: this.#acks.beats(),
+      peers,
+    });
+  }
+}

@@ -1,0 +1,129 @@
+/** Puts backups off this host: into a folder that is mounted there, or by a command of the host's administrator. */
+import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { syncDir } from "../../base/files/atomic-write.ts";
+import { RoostError } from "../../base/errors.ts";
+import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
+import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
+import type { TableSnapshot } from "./digest.ts";
+
+/**
+ * Which of a cluster's backups stay in a folder: the newest ones, then the last one of each of the newest days, and of each of the newest months. Days
+ * without a backup do not count. So nothing is deleted as long as no new backups come. `period`: how much of `2026-12-23T…` names it.
+ */
+const RETENTION = [
+  { count: 24, period: Infinity },
+  { count: 30, period: "2026-12-23".length },
+  { count: 12, period: "2026-12".length },
+] as const;
+/** A part of a file that no node can still be writing. */
+const ABANDONED_MS = 24 * 3_600_000;
+const COMMAND_TIMEOUT_MS = 15 * 60_000;
+
+export interface StateBackupTarget {
+  /** For people. A command may contain a password, so it is not shown. */
+  name: string;
+  /** Resolves with the backup's size in bytes when it is there. */
+  put: (head: StateBackupHeader, tables: readonly TableSnapshot[]) => Promise<number>;
+}
+
+/** What is on its way to a command. If the agent ends meanwhile, the next one deletes it (`deleteStagedBackup`). */
+const stagingPath = (data: string): string => join(data, "outgoing-backup");
+
+/** Deletes a copy of the state that an agent has left here when it was killed. */
+export async function deleteStagedBackup(data: string): Promise<void> {
+  await rm(stagingPath(data), { recursive: true, force: true });
+}
+
+/**
+ * @param to an absolute path, or `|` and a command for the shell. The command finds the backup's path in ROOST_BACKUP
+ * @param data the node's data folder
+ */
+export function openStateBackupTarget(to: string, data: string): StateBackupTarget {
+  if (!to.startsWith("|")) return { name: to, put: (head, tables) => writeToDir(to, data, head, tables) };
+  return {
+    name: "a command",
+    async put(head, tables) {
+      await deleteStagedBackup(data);
+      await mkdir(stagingPath(data), { mode: 0o700 });
+      try {
+        const path = join(stagingPath(data), backupFileName(head));
+        const bytes = await writeBackupFile(path, head, tables);
+        const env = { ...cleanEnvironment(), ROOST_BACKUP: path };
+        await runProgram("/bin/sh", ["-c", to.slice(1)], { what: "the command for backups", env, timeoutMs: COMMAND_TIMEOUT_MS });
+        return bytes;
+      } finally {
+        await deleteStagedBackup(data);
+      }
+    },
+  };
+}
+
+async function writeToDir(folder: string, data: string, head: StateBackupHeader, tables: readonly TableSnapshot[]): Promise<number> {
+  await requireMount(folder, data);
+  const name = backupFileName(head);
+  const bytes = await writeBackupFile(join(folder, `${name}.partial`), head, tables);
+  await rename(join(folder, `${name}.partial`), join(folder, name));
+  await syncDir(folder);
+  const own = (await readdir(folder)).filter((file) => file.startsWith(backupFilePrefix(head)));
+  const times = own.filter((file) => file.endsWith(".backup")).map((file) => file.slice(backupFilePrefix(head).length));
+  for (const old of listExpiredBackups(times)) await rm(join(folder, backupFilePrefix(head) + old), { force: true });
+  for (const part of own.filter((file) => file.endsWith(".partial"))) {
+    const path = join(folder, part);
+    const { mtimeMs } = await stat(path).catch(() => ({ mtimeMs: Infinity }));
+    if (head.createdAtMs - mtimeMs > ABANDONED_MS) await rm(path, { force: true });
+  }
+  return bytes;
+}
+
+/** Those that no rule keeps. @param times texts that begin with an ISO time */
+export function listExpiredBackups(times: readonly string[]): string[] {
+  const newestFirst = times.toSorted().toReversed();
+  const kept = new Set<string>();
+  for (const { count, period } of RETENTION) {
+    const seen = new Set<string>();
+    for (const time of newestFirst) {
+      const part = time.slice(0, period);
+      if (seen.size < count && !seen.has(part)) kept.add(time);
+      seen.add(part);
+    }
+  }
+  return newestFirst.filter((time) => !kept.has(time));
+}
+
+/** If the share is not mounted, its folder is there nevertheless, on the disk that a backup is to survive. */
+async function requireMount(folder: string, data: string): Promise<void> {
+  const [place, ...here] = await Promise.all([folder, "/", data].map((path) => stat(path))).catch((thrown: Error) => {
+    throw new RoostError({ kind: "precondition", reason: thrown.message });
+  });
+  if (here.some(({ dev }) => dev === place?.dev))
+    throw new RoostError(
+      { kind: "precondition", reason: `${folder} is on a disk of this host: nothing is mounted there` },
+      "mount the share; or use a command, which may write to wherever it wants",
+    );
+}
+
+async function writeBackupFile(path: string, head: StateBackupHeader, tables: readonly TableSnapshot[]): Promise<number> {
+  await rm(path, { force: true });
+  const file = await open(path, "wx", 0o600);
+  let bytes = 0;
+  try {
+    for (const part of encodeStateBackup(head, tables)) {
+      await file.writeFile(part);
+      bytes += part.length;
+    }
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+  return bytes;
+}
+
+/** Names in the order of their times. */
+function backupFileName(head: StateBackupHeader): string {
+  return `${backupFilePrefix(head)}${new Date(head.createdAtMs).toISOString().slice(0, 19).replaceAll(":", "")}Z-${head.index}.backup`;
+}
+
+function backupFilePrefix({ name, clusterId }: StateBackupHeader): string {
+  return `roost-${name}-${clusterId.slice(0, 8)}-`;
+}

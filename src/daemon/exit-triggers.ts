@@ -1,0 +1,105 @@
+/**
+ * What ends the agent in addition to a call: the cluster is shut down, the node was removed, or a signal (HOST-2). Service managers send SIGTERM to
+ * restart the agent, to stop it, and when the host shuts down, without saying which. Later they send SIGKILL, with systemd's defaults after 90 s.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Agent } from "../agent/agent.ts";
+import type { Clock } from "../base/clock.ts";
+import { asRoostError } from "../base/errors.ts";
+import type { Logger } from "../base/log.ts";
+import { withTimeout } from "../base/async/timeout.ts";
+import { updateIdentity } from "../cluster/joining/identity.ts";
+import type { Store } from "../cluster/store.ts";
+import { PARK_MS } from "../model/node/node.ts";
+import { shouldStopWithCluster } from "../model/cluster/shutdown.ts";
+import { evacuateHost, type HostShutdownDeps } from "./host/shutdown.ts";
+import type { PartContext } from "./parts/context.ts";
+import { isService } from "./service/systemd.ts";
+
+/**
+ * Time between the committed park and the stop. The answer must still be sent. If all agents stop together, the others need this one to commit their
+ * parks. Without a quorum the last one would be refused, and its VMs would be ended.
+ */
+export const LINGER_MS = 1_000;
+const LEADER_LINGER_MS = 3_000;
+
+/**
+ * How long VMs under HA wait for another agent if the keeper may have got the signal, too. The keeper must end them before a service manager kills
+ * it, because without a keeper the guardian resets the host. If the keeper has a unit of its own, `PARK_MS` is used.
+ */
+export const RESTART_PARK_MS = 60_000;
+/** Without a quorum the park cannot be recorded. */
+const PARK_TIMEOUT_MS = 5_000;
+
+/**
+ * Stops the agent when the whole cluster is switched off (HOST-8). The leader stays for a moment, so that the others hear of it.
+ * @param run names this run of the agent
+ */
+export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, store: Store, run: string): void {
+  const unwatch = store.subscribe(({ view }) => {
+    if (stopping.isStopping || !shouldStopWithCluster(view, { nodeId: identity.nodeId, run })) return;
+    unwatch();
+    log.info("the cluster is shut down: this agent ends");
+    void stopping.stopAfter(store.leadership().leading ? LEADER_LINGER_MS : LINGER_MS);
+  });
+  stopping.onStop(unwatch);
+}
+
+/** When the cluster has removed this node, its agent ends. So nothing on this host can touch a VM any more. */
+export async function stopOnRemoval({ config, stopping }: PartContext, removed: Promise<void>, agent: Agent): Promise<void> {
+  await removed;
+  await updateIdentity(config.data, { removed: true });
+  await agent.retire();
+  await stopping.stop();
+}
+
+/** Sees to the node's VMs, then stops the agent. */
+export async function handleStopSignal({ config, identity, stopping, clock, log }: PartContext, store: Store, agent: Agent): Promise<void> {
+  const park = async (durationMs: number): Promise<void> => {
+    await agent.park(durationMs);
+    await sleep(LINGER_MS);
+  };
+  const parkMs = isService(config) ? PARK_MS : RESTART_PARK_MS;
+  await prepareShutdown({
+    nodeId: identity.nodeId,
+    parkMs,
+    store,
+    park,
+    checkHostShutdown: () => agent.checkHostShutdown(),
+    endVms: (how) => agent.stopGuestsForShutdown(how),
+    clock,
+    log,
+  });
+  await stopping.stop();
+}
+
+export interface ShutdownDeps {
+  nodeId: string;
+  /** `PARK_MS` or `RESTART_PARK_MS`. */
+  parkMs: number;
+  store: Pick<Store, "view" | "subscribe">;
+  park: (durationMs: number) => Promise<void>;
+  /** The host shuts down. */
+  checkHostShutdown: () => Promise<boolean>;
+  endVms: HostShutdownDeps["stopVms"];
+  clock: Clock;
+  log: Logger;
+}
+
+/** To be awaited before the daemon stops after a signal. Does what is possible so that no VM suffers. Never throws. */
+export async function prepareShutdown({ nodeId, parkMs, store, park, checkHostShutdown, endVms, clock, log }: ShutdownDeps): Promise<void> {
+  const held = (): string[] => [...(store.view().claimsByNode.get(nodeId) ?? [])];
+  if (held().length === 0) return;
+  if (await checkHostShutdown()) {
+    return await evacuateHost({ nodeId, store, stopVms: endVms, clock, log });
+  }
+  if (!held().some((vmId) => store.view().vms.get(vmId)?.claim?.deadline === true)) return;
+  try {
+    await withTimeout(park(parkMs), PARK_TIMEOUT_MS, "recording that this agent will be back", clock);
+    log.info("VMs under HA wait here for another agent", { forMs: parkMs });
+  } catch (thrown) {
+    log.warn("the cluster could not record that this agent will be back: its VMs under HA end with their claims", {
+      reason: asRoostError(thrown).message,
+    });
+  }
+}

@@ -1,0 +1,57 @@
+/**
+ * Stores the result of the test for hardware virtualisation, for an agent that restarts soon. Where KVM does not work, this test takes long, and the
+ * deadlines of the node's VMs run meanwhile.
+ */
+import { mkdir, readFile, rename, stat, writeFile } from "node:fs/promises";
+import { dirname } from "node:path";
+import { openBootClock } from "../../agent/keeper/boot-clock.ts";
+import { probeAcceleration, type ProbeResult } from "../../hypervisor/libvirt/kvm-probe.ts";
+import type { Logger } from "../../base/log.ts";
+
+export interface ProbeCacheOptions {
+  /** File of the answer. */
+  path: string;
+  emulatorPath: string;
+  arch: string;
+}
+
+interface CachedProbe {
+  key: string;
+  result: ProbeResult;
+}
+
+/** Long enough for a restart. Short enough that a wrong result from a busy host does not stay. */
+const CACHE_TTL_MS = 10 * 60_000;
+const PROBE_TIMEOUT_MS = 10_000;
+
+/**
+ * Returns the stored result if it is recent, and of this boot and this QEMU. Otherwise makes a new one and stores it. Throws what the test throws.
+ */
+export async function probeAccelerationCached(
+  options: ProbeCacheOptions,
+  effects: { nowMs: () => number; log: Logger; probe?: typeof probeAcceleration },
+): Promise<ProbeResult> {
+  const { path, emulatorPath, arch } = options;
+  const emulator = await stat(emulatorPath).catch(() => null);
+  const key = `${openBootClock().bootId} ${emulatorPath} ${emulator?.ino ?? 0} ${emulator?.mtimeMs ?? 0}`;
+  const kept = await readCache(path, effects.nowMs());
+  if (kept?.key === key) return kept.result;
+  const result = await (effects.probe ?? probeAcceleration)({ emulatorPath, arch, timeoutMs: PROBE_TIMEOUT_MS, log: effects.log });
+  await mkdir(dirname(path), { recursive: true });
+  await writeFile(`${path}.new`, JSON.stringify({ key, result } satisfies CachedProbe));
+  await rename(`${path}.new`, path);
+  return result;
+}
+
+/** Null if there is none, or it is too old or cannot be read. Then the test is repeated. */
+async function readCache(path: string, nowMs: number): Promise<CachedProbe | null> {
+  try {
+    const ageMs = nowMs - (await stat(path)).mtimeMs;
+    if (ageMs < 0 || ageMs > CACHE_TTL_MS) return null;
+    const kept = JSON.parse(await readFile(path, "utf8")) as Partial<CachedProbe> | null;
+    const { key, result } = kept ?? {};
+    return typeof key === "string" && typeof result?.kvm === "boolean" && typeof result.reason === "string" ? { key, result } : null;
+  } catch {
+    return null;
+  }
+}

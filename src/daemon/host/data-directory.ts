@@ -1,0 +1,118 @@
+/**
+ * The host stores, outside of the data folder, which node the folder has. An empty folder may mean that its disk is not mounted, or that somebody has
+ * moved the data. A service manager that then starts `roost up` would make a second cluster there (HOST-10).
+ */
+import { chmod, mkdir, readdir, readFile, realpath, stat } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { asRoostError, precondition, RoostError } from "../../base/errors.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Identity } from "../../cluster/joining/identity.ts";
+import { POOL_DIRS } from "../../storage/dir/allowed-paths.ts";
+import { errorCode } from "../../storage/dir/errors.ts";
+
+interface HostMark {
+  data: string;
+  /** The mount point of the folder's file system. */
+  mountPoint: string;
+  node: string;
+  clusterId: string;
+}
+
+type Environment = Readonly<Record<string, string | undefined>>;
+
+/** `ROOST_ETC`: another folder than /etc/roost, for users who cannot write there. */
+function markPath(data: string, env: Environment): string {
+  return join(env["ROOST_ETC"] ?? "/etc/roost", "nodes", `${encodeURIComponent(data)}.json`);
+}
+
+/** If it cannot be written, the node runs nevertheless. */
+export async function markHost(data: string, { name, clusterId }: Identity, env: Environment, log: Logger): Promise<void> {
+  const path = markPath(data, env);
+  try {
+    const mountPoint = findMountPoint(await realpath(data), await listMountPoints());
+    const text = `${JSON.stringify({ data, mountPoint, node: name, clusterId } satisfies HostMark)}\n`;
+    if ((await readFile(path, "utf8").catch(() => "")) === text) return;
+    await mkdir(dirname(path), { recursive: true });
+    await writeDurably(path, text);
+  } catch (thrown) {
+    const reason = asRoostError(thrown).message;
+    log.warn("the host cannot store which node it is: if the data folder's disk is missing later, it will look like a new host", {
+      path,
+      reason,
+    });
+  }
+}
+
+/**
+ * Called before an empty folder gets a new node.
+ * @param anew the user clearly wants a new node, so only a missing disk is a reason to refuse
+ * @throws RoostError `precondition` if the folder should have a node
+ */
+export async function requireDataDirPresent(data: string, env: Environment, { anew }: { anew: boolean }): Promise<void> {
+  const path = markPath(data, env);
+  const text = await readFile(path, "utf8").catch((error: NodeJS.ErrnoException) => {
+    if (error.code === "ENOENT") return null;
+    throw precondition(`cannot read ${path}: ${error.message}`);
+  });
+  if (text === null) return;
+  let mark: HostMark;
+  try {
+    mark = JSON.parse(text) as HostMark;
+  } catch {
+    throw new RoostError(
+      { kind: "damaged", what: path },
+      `this file says which node was in ${data}; if that node is gone for good, delete the file`,
+    );
+  }
+  const isMounted = (await listMountPoints()).includes(mark.mountPoint);
+  if (isMounted && anew) return;
+  const expected = `there is no node in ${data}, but node ${mark.node} of cluster ${mark.clusterId} was there`;
+  const gone = `if that node is gone for good, \`rm ${path}\` and run the same command again`;
+  if (mark.mountPoint === "/") throw precondition(expected, `restore the folder, or give its new place with --data; ${gone}`);
+  throw isMounted
+    ? precondition(
+        `${expected}: is the right disk mounted at ${mark.mountPoint}?`,
+        `findmnt ${mark.mountPoint} shows which one is; ${gone}`,
+      )
+    : precondition(
+        `${expected}, and nothing is mounted at ${mark.mountPoint}`,
+        `mount its disk (mount ${mark.mountPoint}) and run the same command again; ${gone}`,
+      );
+}
+
+/** Returns the mount point among `mounted` that contains the path. */
+export function findMountPoint(path: string, mounted: readonly string[]): string {
+  const above = mounted.filter((point) => point === "/" || path === point || path.startsWith(`${point}/`));
+  return above.toSorted((a, b) => b.length - a.length)[0] ?? "/";
+}
+
+/** All mount points that this process sees (proc_pid_mountinfo(5)). */
+async function listMountPoints(): Promise<string[]> {
+  const text = await readFile("/proc/self/mountinfo", "utf8");
+  return text
+    .split("\n")
+    .flatMap((line) => line.split(" ")[4] ?? [])
+    .map((point) => point.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8))));
+}
+
+// Who may enter a node's data folder. QEMU runs as a user of its own, and must reach the pools in it and nothing else.
+
+/**
+ * Closes all but the pools to other users, and then lets them pass the folder. Call it when the databases are open, because LevelDB makes its
+ * folders readable to all. Whatever is made here later must be private by its own mode.
+ * @throws if something cannot be closed; the folder's own mode is then unchanged
+ */
+export async function setDataDirPermissions(data: string): Promise<void> {
+  for (const entry of await readdir(data, { withFileTypes: true })) {
+    if (POOL_DIRS.includes(entry.name) || entry.isSymbolicLink()) continue;
+    const path = join(data, entry.name);
+    try {
+      await chmod(path, (await stat(path)).mode & 0o700);
+    } catch (error) {
+      // A file that was being written has its final name by now.
+      if (errorCode(error) !== "ENOENT") throw error;
+    }
+  }
+  await chmod(data, 0o711);
+}

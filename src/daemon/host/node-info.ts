@@ -1,0 +1,169 @@
+/** The information about this node, collected from host, driver, pools, keeper and probes (CLU-6, CLU-7). */
+import { networkInterfaces } from "node:os";
+import { runsOnHost } from "../../hypervisor/drivers.ts";
+import type { LoadMeter } from "../../agent/node/load.ts";
+import type { KeeperStatus } from "../../agent/keeper/protocol.ts";
+import { type NodeProbe, probeNode } from "../../agent/node/host-info.ts";
+import type { ProbeRunner } from "../../agent/node/custom-probes.ts";
+import type { NetworkReconciler } from "../../agent/networks/networks.ts";
+import { parseMemoryOption, type NodeConfig } from "../../model/node/config.ts";
+import { VERSION } from "../../base/version.ts";
+import type { Capabilities, Driver } from "../../hypervisor/driver.ts";
+import { installedFirmwares } from "../../hypervisor/firmware.ts";
+import { hasSwtpm } from "../../hypervisor/process/tpm.ts";
+import { maxElectionMs } from "../../model/ha/timing.ts";
+import { MAX_NODE_ADDRESSES } from "../../model/network/infrastructure.ts";
+import { ADDRESS_LOST_PREFIX } from "../../model/node/node.ts";
+import type { UnmanagedVm, NodeConnection, NodeInfo, NotReadyReason } from "../../model/node/node.ts";
+import { isManagedInterface } from "../../network/interface-names.ts";
+import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
+import type { PoolManager } from "../../agent/jobs/pools.ts";
+
+export interface NodeInfoSources {
+  config: NodeConfig;
+  driver: Driver;
+  pools: PoolManager;
+  probes: ProbeRunner;
+  networks: NetworkReconciler;
+  load: LoadMeter;
+  bootId: string;
+  certificateEndsMs: number;
+  cas: NonNullable<NodeInfo["cas"]>;
+  /** Of the node's own key. */
+  publicKey: string;
+  connections: readonly NodeConnection[];
+  /** What the keeper reports, not what the option says. A watchdog that is too slow does not count, and neither does a file that no program reads. */
+  keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs" | "freezes">>;
+  /** The option. */
+  wantedGuardian: string;
+  diskStuck: boolean;
+  /** What is wrong with other parts of the agent. */
+  problems: Iterable<string>;
+  /** The address at which others look for this node, if the host does not have it any more; null: it has. */
+  lostAddress: string | null;
+  notReady: NotReadyReason | null;
+  /** The last report about this node; null: none yet. */
+  before: NodeInfo | null;
+  resetFor: readonly string[];
+  /** Whether a VM of this id is in the cluster. One that was adopted and never started since is still a domain of libvirt's own. */
+  isAdopted: (id: string) => boolean;
+}
+
+/** Fields that need the hypervisor. */
+const HYPERVISOR_FIELDS = [
+  "hypervisor",
+  "maxSessions",
+  "vdcs",
+  "devices",
+  "hardwareAccelerated",
+  "arch",
+  "cpus",
+  "cpuTopology",
+  "cpuModels",
+  "cpuFeatures",
+  "machineTypes",
+  "actions",
+] as const satisfies (keyof NodeInfo)[];
+
+/** What not every driver can do, and others want to know, sorted. */
+const REPORTED_ACTIONS = ["freeze", "migrate", "snapshot", "suspend"] as const;
+
+type HypervisorInfo = Pick<NodeInfo, (typeof HYPERVISOR_FIELDS)[number]>;
+
+export async function collectNodeInfo(informants: NodeInfoSources): Promise<NodeInfo> {
+  const { config, driver, pools, probes, load, bootId, connections, wantedGuardian } = informants;
+  // If the hypervisor does not answer, its earlier information is kept.
+  const capabilities = informants.notReady?.blind === true ? null : await driver.capabilities();
+  const memoryMib = parseMemoryOption(config.memory);
+  const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
+  const { values, problems } = probes.current;
+  const { guardian, watchdogMs, freezes } = await informants.keeper();
+  const { lostAddress, networks } = informants;
+  const wrong = [
+    ...(lostAddress === null ? [] : [`${ADDRESS_LOST_PREFIX} ${lostAddress}`]),
+    ...(informants.diskStuck ? ["disk stuck"] : []),
+    ...networks.problems(),
+    ...informants.problems,
+    ...(guardian === null && wantedGuardian !== "none" ? [`no guardian: ${wantedGuardian} does not act`] : []),
+  ];
+  const { resetFor } = informants;
+  const foreign = capabilities === null ? (informants.before?.foreign ?? []) : await listUnmanagedVms(informants);
+  const firmwares = runsOnHost(driver.kind) ? installedFirmwares() : [];
+  // VMs can use a bridge that roost made only if its network is complete.
+  const bridges = [...probed.bridges.filter((name) => !isManagedInterface(name)), ...networks.bridges()].toSorted();
+  return {
+    ...probed,
+    bridges,
+    ...(foreign.length === 0 ? {} : { foreign }),
+    networks: [...networks.statuses()],
+    ...(networks.wireguardKey === undefined ? {} : { wireguardKey: networks.wireguardKey }),
+    addresses: listHostAddresses(),
+    pools: await pools.statuses(),
+    ...(firmwares.length === 0 ? {} : { firmwares }),
+    ...(runsOnHost(driver.kind) && hasSwtpm() ? { tpm: true as const } : {}),
+    bootId,
+    certificateEndsMs: informants.certificateEndsMs,
+    cas: informants.cas,
+    publicKey: informants.publicKey,
+    level: PROGRAM_LEVEL,
+    version: VERSION,
+    driver: driver.kind,
+    ...(driver.killRecipe === undefined ? { keeperCannotKill: true as const } : {}),
+    ...(capabilities === null
+      ? previousHypervisorInfo(informants.before, probed)
+      : toHypervisorInfo(capabilities, driver, probed, freezes === true)),
+    ...(connections.length === 0 ? {} : { connections: [...connections] }),
+    ...(Object.keys(values).length === 0 ? {} : { values }),
+    ...(problems.length === 0 ? {} : { probeProblems: problems }),
+    ...(await load.sample(probed.memoryMib)),
+    guardian,
+    ...(watchdogMs === undefined ? {} : { watchdogMs }),
+    electionMs: maxElectionMs(Number(config.raftTickMs)),
+    ...(wrong.length === 0 ? {} : { problems: wrong }),
+    ...(resetFor.length === 0 ? {} : { resetFor: [...resetFor] }),
+  };
+}
+
+function listHostAddresses(): string[] {
+  const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) => (isManagedInterface(name) ? [] : addresses));
+  const ips = all.filter(({ family, address }) => family === "IPv4" && !address.startsWith("127.")).map(({ address }) => address);
+  return [...new Set(ips)].toSorted().slice(0, MAX_NODE_ADDRESSES);
+}
+
+/** More than these are not told: the whole list is sent with each report. */
+const MAX_UNMANAGED_VMS = 500;
+
+async function listUnmanagedVms({ driver, isAdopted }: NodeInfoSources): Promise<UnmanagedVm[]> {
+  const session = await driver.login();
+  try {
+    const found = await session.listUnmanaged();
+    return found.filter(({ id, isRunning }) => isRunning || !isAdopted(id)).slice(0, MAX_UNMANAGED_VMS);
+  } finally {
+    await session.logout();
+  }
+}
+
+/** @param freezes a keeper of an older version cannot, whatever the driver can */
+function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, freezes: boolean): HypervisorInfo {
+  const { cpuTopology, cpuModels, cpuFeatures } = capabilities;
+  return {
+    hypervisor: `${capabilities.hypervisor} ${capabilities.version}`.trim(),
+    maxSessions: capabilities.maxSessions,
+    ...(capabilities.vdcs === true ? { vdcs: true } : {}),
+    ...(capabilities.devices === true ? { devices: true } : {}),
+    hardwareAccelerated: capabilities.hardwareAccelerated,
+    arch: capabilities.arch,
+    // Placements count in CPUs that the driver can give.
+    cpus: runsOnHost(kind) ? host.cpus : capabilities.cpus,
+    ...(cpuTopology === null ? {} : { cpuTopology }),
+    ...(cpuModels === null ? {} : { cpuModels }),
+    ...(cpuFeatures === null ? {} : { cpuFeatures }),
+    ...(capabilities.machineTypes === undefined ? {} : { machineTypes: capabilities.machineTypes }),
+    actions: REPORTED_ACTIONS.filter((action) => capabilities.actions.includes(action) && (action !== "freeze" || freezes)),
+  };
+}
+
+function previousHypervisorInfo(before: NodeInfo | null, { arch, cpus }: NodeProbe): HypervisorInfo {
+  const known = HYPERVISOR_FIELDS.flatMap((key) => (before?.[key] === undefined ? [] : [[key, before[key]] as const]));
+  return { hypervisor: "", hardwareAccelerated: false, arch, cpus, ...(Object.fromEntries(known) as Partial<HypervisorInfo>) };
+}

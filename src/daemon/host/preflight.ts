@@ -1,0 +1,224 @@
+/** Problems that prevent this host from being a good node, each with what to do, before anything runs on it (HOST-11). */
+import { accessSync, constants, existsSync } from "node:fs";
+import { statfs } from "node:fs/promises";
+import { networkInterfaces } from "node:os";
+import { dirname } from "node:path";
+import { checkHypervisor, runsOnHost } from "../../hypervisor/drivers.ts";
+import type { NodeConfig } from "../../model/node/config.ts";
+import { runProgram } from "../../base/process/run.ts";
+import { asRoostError } from "../../base/errors.ts";
+import { formatBytes } from "../../base/units.ts";
+import { requirePortsFree, resolveNodeAttributes } from "../../cluster/joining/bootstrap.ts";
+import { type Identity, loadIdentity } from "../../cluster/joining/identity.ts";
+import { type BlockingFirewall, findBlockingFirewalls } from "../../network/host-firewalls.ts";
+import { isManagedInterface } from "../../network/interface-names.ts";
+import { missingPackages } from "../../network/required-programs.ts";
+import { splitListen } from "../../base/host-port.ts";
+
+export interface HostFinding {
+  code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network" | "firewall";
+  /** `error`: it cannot be a node, or run VMs, like this. */
+  severity: "error" | "warning";
+  what: string;
+  do: string;
+}
+
+/** What was seen of the host. */
+export interface HostInspection {
+  /** As `checkHypervisor` says it. */
+  hypervisor: string | null;
+  kvm: "usable" | "denied" | "missing";
+  /** null: nothing on this host knows. */
+  clockSynchronized: boolean | null;
+  /** Why a new node could not be made here: because of its name, or its address. */
+  nameProblem: string | null;
+  addressProblem: string | null;
+  /** The address at which others know this host's node, if the host does not have it any more; null if all is well. */
+  formerAddress: { name: string; host: string } | null;
+  addresses: string[];
+  /** Free space of the file system with the data folder, or where it will be. */
+  freeBytes: number;
+  hasGuardian: boolean;
+  /** libvirt's virtlogd cuts the logs of serial consoles. True also where there is no libvirt. */
+  hasVirtlogd: boolean;
+  /** Packages without which there are no virtual networks here. */
+  missingForNetworks: string[];
+  closedFirewalls: BlockingFirewall[];
+}
+
+const SPACE_ERROR_BYTES = 2 ** 30;
+const SPACE_WARNING_BYTES = 5 * 2 ** 30;
+const PROBE_TIMEOUT_MS = 3_000;
+const MAX_RULESET_BYTES = 64 * 2 ** 20;
+
+export function hostFindings(facts: HostInspection): HostFinding[] {
+  const found: HostFinding[] = [];
+  const add = (code: HostFinding["code"], severity: HostFinding["severity"], what: string, todo: string): void =>
+    void found.push({ code, severity, what, do: todo });
+  const { addresses, addressProblem, formerAddress, freeBytes, hypervisor, kvm, nameProblem } = facts;
+  if (hypervisor !== null) {
+    const [what = "", ...todo] = hypervisor.split("\n");
+    add("hypervisor", "error", what, todo.map((line) => line.trim()).join("\n  "));
+  }
+  if (kvm === "denied") add("kvm", "error", "/dev/kvm cannot be opened", "run this as root, or as a member of the group kvm");
+  if (kvm === "missing")
+    add(
+      "kvm",
+      "warning",
+      "there is no /dev/kvm: VMs are emulated, and slower by a factor of ten or more",
+      "switch on virtualization (VT-x, AMD-V) in the firmware, then modprobe kvm_intel or kvm_amd; in a VM, switch on nested virtualization",
+    );
+  if (facts.clockSynchronized === false)
+    add(
+      "clock",
+      "warning",
+      "the clock is not synchronized: certificates and logs depend on it",
+      "apt install chrony, or timedatectl set-ntp true",
+    );
+  if (nameProblem !== null) add("name", "error", nameProblem, "hostnamectl set-hostname NAME, or roost up --name NAME");
+  if (addressProblem !== null)
+    add("address", "error", addressProblem, "give the host an address that the other nodes reach, or choose one with --listen");
+  if (formerAddress !== null) {
+    const { name, host } = formerAddress;
+    const at = addresses[0] ?? "ADDRESS";
+    add(
+      "address",
+      "warning",
+      `other nodes look for ${name} at ${host}, which is not an address of this host (it has ${addresses.join(", ") || "none"})`,
+      `roost node set ${name} --address ${at}; with its agent stopped, roost node readdress ${name}=${at}; if that address is translated to this host (NAT), you need not change anything`,
+    );
+  }
+  if (freeBytes < SPACE_WARNING_BYTES)
+    add(
+      "space",
+      freeBytes < SPACE_ERROR_BYTES ? "error" : "warning",
+      `${formatBytes(freeBytes)} are free for the data folder; if the disk is full, the node stops`,
+      "make room, or choose a folder on another disk with --data",
+    );
+  if (!facts.hasVirtlogd)
+    add(
+      "console",
+      "warning",
+      "virtlogd does not run: while roost's agent is off, the log of a VM's serial console can fill the disk",
+      "systemctl enable --now virtlogd.socket (Debian has it in the package libvirt-daemon-system), then restart libvirtd",
+    );
+  if (!facts.hasGuardian)
+    add(
+      "guardian",
+      "warning",
+      "there is no watchdog that resets this host if roost hangs, so its VMs do not start elsewhere by themselves when the host is silent",
+      "modprobe softdog soft_margin=3 (and at each boot: /etc/modules-load.d, /etc/modprobe.d), then roost down --all and roost up",
+    );
+  const missing = facts.missingForNetworks.join(" ");
+  if (missing !== "")
+    add(
+      "network",
+      "error",
+      `VMs get no network here: ${missing.replace(" ", " and ")} missing`,
+      `apt install ${missing}   (Debian, Ubuntu)`,
+    );
+  for (const { what, do: todo } of facts.closedFirewalls) add("firewall", "warning", what, todo);
+  return found;
+}
+
+export async function inspectHost(config: NodeConfig): Promise<HostInspection> {
+  const known = await loadIdentity(config.data);
+  const addresses = listHostIps();
+  const place = known === null ? await checkNameAndAddress(config) : { nameProblem: null, addressProblem: null };
+  return {
+    ...place,
+    hypervisor: await checkHypervisor(config),
+    kvm: runsOnHost(config.driver) ? kvmState() : "usable",
+    clockSynchronized: await clockState(),
+    formerAddress: known === null ? null : findStaleAddress(known, addresses),
+    addresses,
+    freeBytes: await freeBytes(config.data),
+    hasGuardian: resolveGuardian(config) !== "none",
+    hasVirtlogd: !runsOnHost(config.driver) || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
+    missingForNetworks: runsOnHost(config.driver) ? missingPackages() : [],
+    closedFirewalls: await inspectHostFirewalls(config),
+  };
+}
+
+/** What `auto` means on this host. */
+export function resolveGuardian({ guardian }: Pick<NodeConfig, "guardian">): string {
+  return guardian === "auto" ? (existsSync("/dev/watchdog") ? "watchdog" : "none") : guardian;
+}
+
+/** If it is a name instead of an address, it may lead anywhere. */
+export function findStaleAddress(
+  { name, apiAddress }: Pick<Identity, "name" | "apiAddress">,
+  own: readonly string[],
+): HostInspection["formerAddress"] {
+  const { host } = splitListen(apiAddress);
+  const isAddress = /^[\d.]+$/.test(host) || host.includes(":");
+  return !isAddress || host.startsWith("127.") || own.includes(host) ? null : { name, host };
+}
+
+/** Notices when the host loses the address at which its node is known. If the host never had that address, it is translated to this host (NAT). */
+export class AddressMonitor {
+  #wasAssigned = "";
+
+  /** The lost address; null: the host has it, or never had it. */
+  findLost(apiAddress: string, own: readonly string[] = listHostIps()): string | null {
+    const former = findStaleAddress({ name: "", apiAddress }, own);
+    if (former === null) this.#wasAssigned = apiAddress;
+    return former !== null && this.#wasAssigned === apiAddress ? former.host : null;
+  }
+}
+
+/** The host's addresses, without loopback and link-local ones, and without those in virtual networks. */
+function listHostIps(): string[] {
+  const all = Object.entries(networkInterfaces()).flatMap(([name, found]) => (isManagedInterface(name) ? [] : (found ?? [])));
+  return all.filter(({ address, internal }) => !internal && !address.startsWith("fe80:")).map(({ address }) => address);
+}
+
+async function checkNameAndAddress(config: NodeConfig): Promise<Pick<HostInspection, "nameProblem" | "addressProblem">> {
+  try {
+    const { host } = splitListen(resolveNodeAttributes(config).apiAddress);
+    const isAlone = host.startsWith("127.") && config.listen === "" && config.advertise === "";
+    if (isAlone) return { nameProblem: null, addressProblem: "this host has no address but its loopback: no other node can join" };
+  } catch (thrown) {
+    return { nameProblem: asRoostError(thrown).message, addressProblem: null };
+  }
+  const problem = await requirePortsFree(config).then(
+    () => null,
+    (thrown: unknown) => asRoostError(thrown).message,
+  );
+  return { nameProblem: null, addressProblem: problem };
+}
+
+function kvmState(): HostInspection["kvm"] {
+  if (!existsSync("/dev/kvm")) return "missing";
+  try {
+    accessSync("/dev/kvm", constants.R_OK | constants.W_OK);
+    return "usable";
+  } catch {
+    return "denied";
+  }
+}
+
+/** The kernel's own flag, which systemd-timesyncd, chrony and ntpd set. */
+async function clockState(): Promise<boolean | null> {
+  const asked = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], { timeoutMs: PROBE_TIMEOUT_MS });
+  const word = await asked.then(({ stdout }) => stdout.trim()).catch(() => "");
+  return word === "yes" ? true : word === "no" ? false : null;
+}
+
+/** None if nft is missing, or if this is not root. */
+export async function inspectHostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<BlockingFirewall[]> {
+  if (!runsOnHost(driver)) return [];
+  const nft = async (...words: string[]): Promise<string> =>
+    (await runProgram("nft", words, { timeoutMs: PROBE_TIMEOUT_MS, maxBytes: MAX_RULESET_BYTES })).stdout;
+  return await findBlockingFirewalls(nft).catch(() => []);
+}
+
+async function freeBytes(path: string): Promise<number> {
+  try {
+    const { bavail, bsize } = await statfs(path);
+    return bavail * bsize;
+  } catch (thrown) {
+    if ((thrown as NodeJS.ErrnoException).code !== "ENOENT" || dirname(path) === path) throw thrown;
+    return await freeBytes(dirname(path));
+  }
+}

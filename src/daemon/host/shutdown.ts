@@ -1,0 +1,89 @@
+/**
+ * What a node does with its VMs while its host shuts down (HOST-2, setting host.onShutdown). At the end the node has no claims, so the other nodes
+ * need not wait until they run out.
+ */
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Store } from "../../cluster/store.ts";
+import { resolveSettings } from "../../model/settings.ts";
+import type { View } from "../../model/view.ts";
+
+export interface HostShutdownDeps {
+  nodeId: string;
+  store: Pick<Store, "view" | "subscribe">;
+  /** Asks the guests that run here to power off, or ends them at once. Returns how many there were. */
+  stopVms: (how: "shutdown" | "destroy") => Promise<number>;
+  clock: Clock;
+  log: Logger;
+}
+
+/** With `leave`: how long the host's service manager may take to end the VMs. */
+export const EXTERNAL_STOP_MS = 60_000;
+/** If VMs can move, the leader moves them within this time. This includes another try after a failed migration. */
+const MIGRATION_GRACE_MS = 5_000;
+/** A guest may have ignored its power button because it was still booting. It is asked again after this time. */
+const SHUTDOWN_RETRY_MS = 15_000;
+/** How long the cluster may take to hear that VMs have ended. If all hosts shut down together, it soon has no majority. */
+const REPORT_TIMEOUT_MS = 10_000;
+
+/** Resolves when the node has no VMs any more, or its time is over. Never throws. */
+export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostShutdownDeps): Promise<void> {
+  const held = (): number => store.view().claimsByNode.get(nodeId)?.size ?? 0;
+  const { "host.onShutdown": how, "host.shutdownLimitMs": limitMs } = resolveSettings(store.view().cluster);
+  /** False if the time ended first. */
+  const emptied = (withinMs: number): Promise<boolean> => waitForCondition(() => held() === 0, withinMs, store, clock);
+  const end = (what: "shutdown" | "destroy"): Promise<number> =>
+    stopVms(what).catch((thrown: unknown) => {
+      log.warn("VMs could not be ended", { reason: asRoostError(thrown).message });
+      return held();
+    });
+  if (how === "leave") {
+    log.info("the host shuts down: the agent stays and reports which VMs the host has ended, so that they start elsewhere at once", {
+      vms: held(),
+    });
+    await emptied(EXTERNAL_STOP_MS);
+    return;
+  }
+  if (how === "migrate") {
+    log.info("the host shuts down: its VMs move away", { vms: held(), limitMs });
+    const endMs = clock.monotonicMs() + limitMs;
+    // While VMs move, or one has just left, others may follow.
+    for (let left = -1; held() > 0 && clock.monotonicMs() < endMs && (left !== held() || hasMigrations(store.view(), nodeId));) {
+      left = held();
+      await waitForCondition(() => held() < left && !hasMigrations(store.view(), nodeId), MIGRATION_GRACE_MS, store, clock);
+    }
+  }
+  if (held() === 0) return;
+  log.info("the host shuts down: the guests that are left are asked to power off", { vms: held(), limitMs });
+  for (const endMs = clock.monotonicMs() + limitMs; clock.monotonicMs() < endMs;) {
+    if ((await end("shutdown")) === 0) return void (await emptied(REPORT_TIMEOUT_MS));
+    if (await emptied(Math.min(SHUTDOWN_RETRY_MS, endMs - clock.monotonicMs()))) return;
+  }
+  log.warn("the host shuts down: VMs that did not power off in time are ended", { vms: held() });
+  await end("destroy");
+  await emptied(REPORT_TIMEOUT_MS);
+}
+
+function hasMigrations(view: View, nodeId: string): boolean {
+  return [...(view.claimsByNode.get(nodeId) ?? [])].some((vmId) => view.vms.get(vmId)?.migration !== undefined);
+}
+
+/** Resolves with true as soon as the condition is met, with false if this does not happen in time. */
+async function waitForCondition(
+  condition: () => boolean,
+  withinMs: number,
+  store: Pick<Store, "subscribe">,
+  clock: Clock,
+): Promise<boolean> {
+  if (condition()) return true;
+  return await new Promise((resolve) => {
+    const done = (answer: boolean): void => {
+      cancel();
+      unwatch();
+      resolve(answer);
+    };
+    const cancel = clock.after(withinMs, () => done(false));
+    const unwatch = store.subscribe(() => condition() && done(true));
+  });
+}

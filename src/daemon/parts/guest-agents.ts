@@ -1,0 +1,24 @@
+/** Talks to the agents inside this node's guests. */
+import { GuestManager } from "../../agent/guest-agents/guests.ts";
+import type { Store } from "../../cluster/store.ts";
+import type { Driver } from "../../hypervisor/driver.ts";
+import type { PartContext } from "./context.ts";
+
+/** Does not wait for the cluster, because a quiesced guest must go on without a quorum, too. Null: the driver reaches no guest agents. */
+export function startGuests(
+  { identity: { nodeId }, stopping, clock, log }: PartContext,
+  store: Store,
+  driver: Driver,
+): GuestManager | null {
+  if (driver.guestAgents === undefined) return null;
+  const guests = new GuestManager(nodeId, {
+    agents: driver.guestAgents,
+    view: () => store.view(),
+    propose: (command) => store.propose(command, { actor: `node:${nodeId}` }),
+    clock,
+    log: log.child("guests"),
+  });
+  stopping.onStop(() => guests.stop());
+  guests.start();
+  return guests;
+}

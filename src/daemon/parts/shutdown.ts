@@ -1,0 +1,70 @@
+/** How the agent ends: once, even if several parts ask for it, and part by part. VMs keep running. */
+import type { Clock } from "../../base/clock.ts";
+import type { NodeConfig } from "../../model/node/config.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { recordAgent } from "../startup/pid-file.ts";
+
+export interface LifecycleEffects {
+  clock: Clock;
+  log: Logger;
+  /** Called when the end begins. */
+  onStopping(): void;
+  fatal(error: unknown): void;
+}
+
+export class Lifecycle {
+  readonly #config: NodeConfig;
+  readonly #effects: LifecycleEffects;
+  readonly #cleanups = new AsyncDisposableStack();
+  #stopping: Promise<void> | null = null;
+  #resolveStopped: () => void = () => {};
+  /** Resolves when all parts have ended. */
+  readonly stopped = new Promise<void>((resolve) => (this.#resolveStopped = resolve));
+
+  constructor(config: NodeConfig, effects: LifecycleEffects) {
+    this.#config = config;
+    this.#effects = effects;
+  }
+
+  get isStopping(): boolean {
+    return this.#stopping !== null;
+  }
+
+  /**
+   * Runs `end` when the agent stops, before everything that was registered earlier. So the parts end in the reverse order of their start. If one
+   * throws, the others still end.
+   */
+  onStop(end: () => void | Promise<void>): void {
+    this.#cleanups.defer(end);
+  }
+
+  /** Ends all parts. Further calls wait for the same end. */
+  stop(): Promise<void> {
+    this.#stopping ??= this.#stop();
+    return this.#stopping;
+  }
+
+  /**
+   * Stops after `delayMs`, so that pending answers are still sent. Resolves when a `roost up` that follows at once can see that the agent is
+   * stopping.
+   */
+  async stopAfter(delayMs: number): Promise<void> {
+    this.#effects.clock.after(delayMs, () => void this.stop().catch((thrown: unknown) => this.#effects.fatal(thrown)));
+    await this.#recordStopping();
+  }
+
+  async #stop(): Promise<void> {
+    this.#effects.onStopping();
+    this.#effects.log.info("stopping; VMs keep running");
+    await this.#recordStopping();
+    await this.#cleanups.disposeAsync();
+    this.#resolveStopped();
+  }
+
+  async #recordStopping(): Promise<void> {
+    await recordAgent(this.#config, "ending").catch((thrown: unknown) =>
+      this.#effects.log.warn("the data folder cannot be written", { reason: asRoostError(thrown).message }),
+    );
+  }
+}

@@ -1,0 +1,65 @@
+/** Backs the cluster's own state up, off this host, if the node's options say where to (RAFT-8). */
+import { asRoostError } from "../../base/errors.ts";
+import { VERSION } from "../../base/version.ts";
+import { openStateBackupTarget, deleteStagedBackup } from "../../cluster/persistence/backup-target.ts";
+import type { Replica } from "../../cluster/replica.ts";
+import { isStateBackupDue } from "../../model/cluster/state-backup.ts";
+import { clusterLevel } from "../../state/feature-levels.ts";
+import type { PartContext } from "./context.ts";
+
+const CHECK_INTERVAL_MS = 60_000;
+/** After a failure. */
+const RETRY_MS = 600_000;
+
+export function startStateBackups({ config, identity, stopping, clock, log }: PartContext, replica: Replica, ready: Promise<void>): void {
+  const { nodeId } = identity;
+  const place = openStateBackupTarget(config.backupTo, config.data);
+  let cancel = (): void => {};
+
+  const backUp = async (): Promise<void> => {
+    // Both are of the same index, because nothing is applied in between.
+    const view = replica.view();
+    const tables = replica.snapshotTables();
+    const { cluster, index, term } = view;
+    if (cluster === null) return;
+    const { id: clusterId, name, generation } = cluster;
+    const head = { clusterId, name, generation, level: clusterLevel(view), index, term, createdAtMs: clock.wallMs(), version: VERSION };
+    const bytes = await place.put(head, tables);
+    log.info("the cluster's state is backed up", { to: place.name, bytes, revision: index });
+    await replica.propose(
+      { type: "backup.report", nodeId, place: place.name, made: { bytes, index }, problem: null },
+      { actor: `node:${nodeId}` },
+    );
+  };
+
+  const look = async (): Promise<void> => {
+    let nextMs = CHECK_INTERVAL_MS;
+    const view = replica.view();
+    const { leading, ageMs } = replica.leadership();
+    // An old state is no backup of the present one.
+    const isFresh = ageMs < CHECK_INTERVAL_MS;
+    if (isFresh && isStateBackupDue(view, { nodeId, leading }, clock.wallMs())) {
+      try {
+        await backUp();
+      } catch (thrown) {
+        const { message, hint } = asRoostError(thrown);
+        nextMs = RETRY_MS;
+        log.warn("the cluster's state could not be backed up; trying again", { to: place.name, reason: message, hint });
+        const problem = hint === undefined ? message : `${message} (${hint})`;
+        await replica
+          .propose({ type: "backup.report", nodeId, place: place.name, made: null, problem }, { actor: `node:${nodeId}` })
+          .catch(() => {});
+      }
+    }
+    if (!stopping.isStopping) cancel = clock.after(nextMs, () => void look());
+  };
+  stopping.onStop(() => cancel());
+  const begin = async (): Promise<void> => {
+    // Also if this node makes no backups any more.
+    await deleteStagedBackup(config.data).catch((thrown: unknown) =>
+      log.warn("a copy of the state that was left by a backup cannot be deleted", { reason: asRoostError(thrown).message }),
+    );
+    if (config.backupTo !== "") await look();
+  };
+  void ready.then(begin);
+}

@@ -1,0 +1,64 @@
+/** This node's part of getting another address while its agent runs (HOST-7). */
+import type { Logger } from "../base/log.ts";
+import { SerialQueue } from "../base/async/serial-queue.ts";
+import { type Addresses, withNewAddress } from "../cluster/joining/addresses.ts";
+import type { LinkAddresses } from "../raft/transport/links.ts";
+
+interface ReaddressEffects {
+  /** Makes the API listen at these addresses and at no others. */
+  listenApi: (addresses: readonly string[]) => Promise<void>;
+  /** Listens for other nodes there, and tells them the address. */
+  listenPeers: (place: LinkAddresses) => Promise<void>;
+  /** Stores the addresses on the disk, and for everything that uses them later. */
+  save: (addresses: Addresses) => Promise<void>;
+  log: Logger;
+}
+
+type Step = (to: Addresses) => Promise<void>;
+
+export class Readdresser {
+  #current: Addresses;
+  /** Earlier addresses at which the node also listens until its agent restarts. */
+  #previous: Addresses[] = [];
+  readonly #effects: ReaddressEffects;
+  readonly #moves = new SerialQueue();
+
+  constructor(now: Addresses, effects: ReaddressEffects) {
+    this.#current = now;
+    this.#effects = effects;
+  }
+
+  /**
+   * One move after the other. The other nodes hear the new address before it is committed, because a node that has lost its old address would not
+   * hear about the commit.
+   * @throws the reason if the move fails; then nothing has changed
+   */
+  readdress(text: string, steps: { check: Step; commit: Step }): Promise<void> {
+    return this.#moves.run(() => this.#run(text, steps));
+  }
+
+  async #run(text: string, { check, commit }: { check: Step; commit: Step }): Promise<void> {
+    const from = this.#current;
+    const to = withNewAddress(from, text);
+    const { log, save } = this.#effects;
+    const all = [from, ...this.#previous, to];
+    try {
+      await this.#listen(all, from);
+      await check(to);
+      await this.#listen(all, to);
+      await commit(to);
+    } catch (thrown) {
+      await this.#listen([from, ...this.#previous], from);
+      throw thrown;
+    }
+    this.#current = to;
+    this.#previous = all.filter((addresses) => addresses !== to);
+    await save(to);
+    log.info("moved", { from: from.apiAddress, to: to.apiAddress });
+  }
+
+  async #listen(places: readonly Addresses[], at: Addresses): Promise<void> {
+    await this.#effects.listenApi([...new Set(places.map(({ apiListen }) => apiListen))]);
+    await this.#effects.listenPeers({ listen: [...new Set(places.map(({ peerListen }) => peerListen))], address: at.peerAddress });
+  }
+}

@@ -1,0 +1,53 @@
+/** The logs of this node's agent and keeper: the journal's, where they are services of the host, else two files. */
+import { join } from "node:path";
+import { keeperPaths } from "../../agent/keeper/process.ts";
+import { runEvery } from "../../base/clock.ts";
+import { rotateFile } from "../../base/files/truncate.ts";
+import type { NodeConfig } from "../../model/node/config.ts";
+import { type LogLine, parseLogLine } from "../../base/log-format.ts";
+import { streamLines } from "../../base/process/output-lines.ts";
+import type { PartContext } from "../parts/context.ts";
+import { isService } from "./systemd.ts";
+import { AGENT_UNIT, KEEPER_UNIT } from "./units.ts";
+
+/** With the end of the part before, each has twice as much. */
+const MAX_LOG_BYTES = 16 * 1024 * 1024;
+const ROTATE_INTERVAL_MS = 60_000;
+
+export function agentLogPath({ data }: Pick<NodeConfig, "data">): string {
+  return join(data, "log", "agent.log");
+}
+
+/** Keeps the two files short while this agent runs. The journal has limits of its own. */
+export function startLogRotation({ config, stopping, clock }: PartContext): void {
+  const cut = (): void => {
+    // One that is not there, or cannot be read, will be told of by who writes to it.
+    for (const path of [agentLogPath(config), keeperPaths(config.data).log]) rotateFile(path, MAX_LOG_BYTES).catch(() => {});
+  };
+  cut();
+  stopping.onStop(runEvery(clock, { rhythmMs: 0, periodMs: () => ROTATE_INTERVAL_MS }, cut));
+}
+
+/**
+ * The last lines, oldest first.
+ * @param follow further ones come as they are written
+ */
+export async function* readLogs(
+  config: Pick<NodeConfig, "data">,
+  { lines, follow }: { lines: number; follow: boolean },
+  signal: AbortSignal,
+): AsyncGenerator<LogLine> {
+  if (isService(config)) {
+    const units = [AGENT_UNIT, KEEPER_UNIT].map((unit) => `--unit=${unit}`);
+    const words = [...units, `--lines=${lines}`, "--output=json", "--output-fields=MESSAGE,PRIORITY", "--no-pager", "--quiet"];
+    for await (const line of streamLines("journalctl", follow ? [...words, "--follow"] : words, signal)) yield parseLogLine(line);
+    return;
+  }
+  const paths = [agentLogPath(config), keeperPaths(config.data).log];
+  const last: LogLine[] = [];
+  for await (const line of streamLines("tail", ["--quiet", `--lines=${lines}`, ...paths], signal)) last.push(parseLogLine(line));
+  yield* last.toSorted((a, b) => a.timeMs - b.timeMs).slice(-lines);
+  if (follow)
+    for await (const line of streamLines("tail", ["--quiet", "--lines=0", "--follow=name", "--retry", ...paths], signal))
+      yield parseLogLine(line);
+}

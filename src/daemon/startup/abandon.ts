@@ -1,0 +1,115 @@
+/** `roost join --abandon`: somebody typed `roost up` on a host that was to join another cluster. So the host gives up its own, if that is empty. */
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { type NodeConfig, socketPath } from "../../model/node/config.ts";
+import { precondition, type RoostError } from "../../base/errors.ts";
+import { createClient, type RpcClient } from "../../base/rpc/client.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import type { Identity } from "../../cluster/joining/identity.ts";
+import { readStateBackup } from "../../cluster/persistence/state-backup.ts";
+import { resolveSettings } from "../../model/settings.ts";
+import type { State } from "../../state/state.ts";
+import { TABLE_NAMES, type TableName, TABLES } from "../../state/tables.ts";
+import { defaultPoolPath } from "../../storage/dir/allowed-paths.ts";
+import { MARKER_NAME } from "../../storage/dir/pool-marker.ts";
+
+const LIMITS = { timeoutMs: 15_000 };
+
+/** Shows what would be deleted, one line for each kind, and throws unless the user agrees. */
+export type ConfirmAbandon = (losses: readonly string[]) => Promise<void>;
+
+export function otherClusterError({ name, clusterName }: Identity): RoostError {
+  return precondition(
+    `this host is node ${name} of cluster ${clusterName}, and the token is of another cluster`,
+    "if `roost up` was typed here by mistake: roost join --abandon, with the same token. It gives up this host's cluster, if that has no VMs, disks or other nodes",
+  );
+}
+
+/**
+ * Tells the agent to end. Nothing is deleted yet, because the other cluster may refuse the token.
+ * @throws RoostError `precondition` if the cluster has anything that somebody could miss; then the agent goes on
+ */
+export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: Identity, confirm: ConfirmAbandon): Promise<void> {
+  const client = createClient({ endpoints: [socketPath(config.data)] });
+  try {
+    // It needs no quorum to learn that there are other nodes. A node that is alone is its own quorum.
+    const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, LIMITS);
+    const refuse = (what: string, names: readonly string[], hint: string): void => {
+      if (names.length === 0) return;
+      throw precondition(`cluster ${clusterName} has ${what}: ${formatList(names)}`, `nothing was changed; ${hint}`);
+    };
+    const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
+    refuse("other nodes", others, "take this host out of it first: roost node drain, roost node remove");
+    const present = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
+    const { vms } = await client.call("VmService", "ListVms", present, LIMITS);
+    refuse(
+      "VMs",
+      vms.map(({ name }) => name),
+      "roost vm delete deletes them",
+    );
+    const { volumes } = await client.call("VolumeService", "ListVolumes", present, LIMITS);
+    refuse(
+      "disks or images",
+      volumes.map(({ name }) => name),
+      "roost image delete, roost trash empty and roost volume delete delete them",
+    );
+    const contents = listContents(await fetchState(client, config.data));
+    await confirm([`Cluster ${clusterName} will be deleted, with its CA, recovery key, events, tasks and audit log.`, ...contents]);
+    await client.call("NodeService", "StopAgent", { withoutParking: true, all: true }, LIMITS);
+  } finally {
+    client.close();
+  }
+}
+
+/** A backup has every table, so a new kind of resource cannot be deleted without being named. */
+async function fetchState(client: RpcClient, data: string): Promise<State> {
+  const directory = await mkdtemp(join(data, "abandon-"));
+  try {
+    const path = join(directory, "backup");
+    const parts: Uint8Array[] = [];
+    for await (const part of client.watch("ClusterService", "DownloadStateBackup", {}, LIMITS)) parts.push(part.data);
+    await writeFile(path, parts);
+    return (await readStateBackup(path)).state;
+  } finally {
+    await rm(directory, { recursive: true, force: true });
+  }
+}
+
+/** Tables that roost fills by itself, and the cluster's own row. */
+const INTERNAL_TABLES: ReadonlySet<TableName> = new Set(["cluster", "nodes", "tasks", "history", "leases", "alerts", "backups"]);
+/** For tables whose name would not be clear to a user. */
+const LABELS: Partial<Record<TableName, string>> = {
+  tokens: "join tokens",
+  fencing: "power devices of nodes",
+  provider: "identity provider",
+  receivers: "alert receivers",
+  users: "users, with their passwords and API tokens",
+};
+
+function listContents(state: State): string[] {
+  const tables = TABLE_NAMES.filter((table) => !INTERNAL_TABLES.has(table) && TABLES[table].bookkeeping !== true);
+  const rows = tables.map((table) => {
+    const names = [...state.tables[table].keys()].flatMap((key) => {
+      const row = state.tables[table].get(key) as { name?: string; issuer?: string; deletedAtMs?: number };
+      return row.deletedAtMs === undefined ? [row.name ?? row.issuer ?? state.nodes.get(key)?.name ?? key] : [];
+    });
+    return { label: LABELS[table] ?? table.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`), names };
+  });
+  return [...rows, { label: "settings", names: listChangedSettings(state) }]
+    .filter(({ names }) => names.length > 0)
+    .map(({ label, names }) => `  ${label}: ${names.toSorted().join(", ")}`);
+}
+
+function listChangedSettings({ cluster }: State): string[] {
+  if (cluster === null) return [];
+  const defaults: Record<string, unknown> = { ...resolveSettings(null) };
+  return [
+    ...Object.entries({ ...cluster.settings, ...cluster.limits }).flatMap(([key, value]) => (value === defaults[key] ? [] : [key])),
+    ...Object.entries(cluster.vdcSettings ?? {}).flatMap(([vdc, settings]) => Object.keys(settings).map((key) => `${key} (vdc ${vdc})`)),
+  ];
+}
+
+/** The other cluster has a pool `default` of its own, and would not take a folder that is marked as this one's. */
+export async function unmarkDefaultPool({ data }: NodeConfig): Promise<void> {
+  await rm(join(defaultPoolPath({ data }), MARKER_NAME), { force: true });
+}

@@ -1,0 +1,31 @@
+/** The last step of a join: the node serves, and tells the cluster so. The daemon does this itself, so it is done even after a crash in between. */
+import { asRoostError, precondition } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { confirmJoin } from "../../cluster/joining/join.ts";
+import type { Identity } from "../../cluster/joining/identity.ts";
+
+const CALL_TIMEOUT_MS = 10_000;
+const RETRY_MS = 500;
+
+/**
+ * Confirms until the cluster has the confirmation. Throws `precondition` if the cluster has undone the join meanwhile. Then this node was never a
+ * part of it.
+ */
+export async function confirmJoinWithRetry(identity: Identity, endpoints: string[], log: Logger): Promise<void> {
+  for (;;) {
+    try {
+      await confirmJoin({ ...identity, generation: identity.generation ?? 1, endpoints, peers: [] }, { timeoutMs: CALL_TIMEOUT_MS });
+      return;
+    } catch (thrown) {
+      const error = asRoostError(thrown);
+      if (error.fault.kind === "not-found") {
+        throw precondition(
+          "the cluster has undone this join, because it was not confirmed within a minute",
+          "join again with a new token (roost token create)",
+        );
+      }
+      log.warn("the join is not confirmed yet; trying again", { reason: error.message });
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    }
+  }
+}

@@ -1,0 +1,29 @@
+/** The network `default` of a new cluster (NET-0), in a range in which its first host reaches nothing else. */
+import { readFile } from "node:fs/promises";
+import { networkInterfaces } from "node:os";
+import { newId } from "../../base/ids.ts";
+import type { Logger } from "../../base/log.ts";
+import { DEFAULT_NETWORK, defaultRange, MTU, type NewNetwork, VXLAN_OVERHEAD_BYTES } from "../../model/network/network.ts";
+import { parseRoutes, ROUTES_PATH } from "../../network/routes.ts";
+import { splitListen } from "../../base/host-port.ts";
+
+/**
+ * @param peerAddress the address at which other nodes will reach this one
+ * @returns null if all private ranges are in use
+ */
+export async function buildDefaultNetwork(peerAddress: string, log: Logger): Promise<NewNetwork | null> {
+  const routes = parseRoutes(await readFile(ROUTES_PATH, "utf8").catch(() => ""));
+  const range = defaultRange(routes);
+  if (range === null) {
+    log.warn("this host has routes to all private addresses, so there is no network `default`: roost network create makes one");
+    return null;
+  }
+  return { id: newId(), name: DEFAULT_NETWORK, ...range, mtu: await overlayMtu(splitListen(peerAddress).host) };
+}
+
+/** The largest packet that fits into those of the interface with this address, together with VXLAN's own bytes. */
+async function overlayMtu(address: string): Promise<number> {
+  const found = Object.entries(networkInterfaces()).find(([, addresses]) => addresses?.some((one) => one.address === address));
+  const mtu = Number(await readFile(`/sys/class/net/${found?.[0] ?? ""}/mtu`, "utf8").catch(() => ""));
+  return mtu >= MTU.min + VXLAN_OVERHEAD_BYTES ? Math.min(mtu - VXLAN_OVERHEAD_BYTES, MTU.usual) : MTU.usual;
+}

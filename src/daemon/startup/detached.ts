@@ -1,0 +1,128 @@
+/**
+ * The agent as a process of its own, which continues after the command that started it. It is the host's service, or a process without a supervisor.
+ */
+import { mkdir, readFile, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { toFlags, type SavedOptions, type NodeConfig, socketPath } from "../../model/node/config.ts";
+import { asRoostError, RoostError, unavailable } from "../../base/errors.ts";
+import { startDetached } from "../../base/process/detached.ts";
+import { daemonEnvironment } from "../../base/process/environment.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import { saveOptions, loadSavedOptions } from "./options.ts";
+import { selfCommand } from "../../base/process/self.ts";
+import { agentLogPath } from "../service/logs.ts";
+import { isService, mainPid, systemctl, unitOutput } from "../service/systemd.ts";
+import { AGENT_UNIT } from "../service/units.ts";
+
+/** How long a detached agent may take to answer. If it takes longer, its log says why. */
+const START_TIMEOUT_MS = 30_000;
+const CALL_TIMEOUT_MS = 2_000;
+
+/**
+ * Starts the agent with these options, which it also uses at later starts. Resolves when it serves.
+ * @throws RoostError `unavailable` with its last message if it ends before that; `timeout`
+ */
+export async function startAgent(config: NodeConfig, kept: SavedOptions, configFile: string | null): Promise<void> {
+  if (!isService(config)) {
+    await detach(selfCommand(), config, configFile);
+    return await saveOptions(config.data, kept);
+  }
+  // The service gets no flags. If it does not start with the new options, the earlier ones are restored.
+  const before = await loadSavedOptions(config.data);
+  await saveOptions(config.data, kept);
+  try {
+    await startService(config);
+  } catch (thrown) {
+    await saveOptions(config.data, before);
+    throw thrown;
+  }
+}
+
+/**
+ * Starts another program as the agent, with the options of the one that ran before. Resolves when it serves.
+ * @param program path; the host's service knows it already
+ */
+export async function restartAgent(program: string, config: NodeConfig): Promise<void> {
+  await (isService(config) ? startService(config) : detach([program], config, null));
+}
+
+async function startService(config: NodeConfig): Promise<void> {
+  const beganMs = Date.now();
+  const failure = async (ended: string): Promise<RoostError> =>
+    exitError(ended, await unitOutput(AGENT_UNIT, beganMs), logLocation(config));
+  await systemctl("start", AGENT_UNIT).catch(async (thrown: unknown) => {
+    throw await failure(`was not started (${asRoostError(thrown).message})`);
+  });
+  // systemd starts an agent that fails again at once. So the process tells more than the unit's state.
+  const pid = await mainPid(AGENT_UNIT);
+  await waitUntil("starting the agent", logLocation(config), async () => {
+    if (await isServing(config)) return true;
+    if (pid !== 0 && (await mainPid(AGENT_UNIT)) === pid) return false;
+    throw await failure("has ended");
+  });
+}
+
+/** The last message of a command is its error. After a crash there is none. @param said what the agent has printed */
+function exitError(ended: string, said: string, log: string): RoostError {
+  const [, why = ""] = /^error: (.*)$/m.exec(said) ?? [];
+  const [, hint = ""] = /^hint: (.*)$/m.exec(said) ?? [];
+  const reason = `the agent ${ended}${why === "" ? "" : `: ${why}`}`;
+  return unavailable(reason, `${hint === "" ? "" : `${hint}; `}its log: ${log}`);
+}
+
+async function detach(program: readonly [string, ...string[]], config: NodeConfig, configFile: string | null): Promise<void> {
+  await mkdir(join(config.data, "log"), { recursive: true, mode: 0o700 });
+  const logPath = logLocation(config);
+  const logged = await stat(logPath).then(
+    ({ size }) => size,
+    () => 0, // it begins now
+  );
+  const words = ["daemon", ...toFlags(config), ...(configFile === null ? [] : ["--config", configFile])];
+  const agent = startDetached([...program, ...words], { logPath, env: daemonEnvironment(process.env) });
+  await waitUntil("starting the agent", logPath, async () => {
+    const ended = agent.exitReason();
+    if (ended === null) return await isServing(config);
+    throw exitError(ended, (await readFile(logPath)).subarray(logged).toString("utf8"), logPath);
+  });
+}
+
+/** Whether an agent answers on the data folder's socket. */
+export async function isServing(config: Pick<NodeConfig, "data">): Promise<boolean> {
+  const client = createClient({ endpoints: [socketPath(config.data)] });
+  // This call needs no cluster. A node that is joining has no state yet.
+  const asked = client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS });
+  return await asked
+    .then(
+      () => true,
+      () => false,
+    )
+    .finally(() => client.close());
+}
+
+/** Resolves when the cluster relies on the node: with null if it may run VMs, otherwise with its state and the reason, for people. */
+export async function waitForNodeReady(config: NodeConfig, nodeId: string): Promise<string | null> {
+  let notReady: string | null = null;
+  const client = createClient({ endpoints: [socketPath(config.data)] });
+  await waitUntil("becoming ready", logLocation(config), async () => {
+    const answer = await client
+      .call("NodeService", "GetNode", { node: nodeId, consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS })
+      .catch(() => null);
+    const { state = "", stateReason: stateWhy } = answer?.node ?? {};
+    if (state === "not-ready") notReady = `not ready yet: ${stateWhy}`;
+    return state === "ready" || state === "not-ready";
+  }).finally(() => client.close());
+  return notReady;
+}
+
+/** Where to find its log: a file, or the command that shows it. */
+export function logLocation(config: Pick<NodeConfig, "data">): string {
+  return isService(config) ? `journalctl -u ${AGENT_UNIT}` : agentLogPath(config);
+}
+
+async function waitUntil(what: string, logPath: string, holds: () => Promise<boolean>): Promise<void> {
+  const endMs = Date.now() + START_TIMEOUT_MS;
+  while (!(await holds())) {
+    if (Date.now() > endMs) throw new RoostError({ kind: "timeout", what, afterMs: START_TIMEOUT_MS }, `its log: ${logPath}`);
+    await new Promise((resolve) => setTimeout(resolve, 100));
+  }
+}

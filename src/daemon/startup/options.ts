@@ -1,0 +1,94 @@
+/** The options of `roost up` and `roost join`: those saved for later starts, and those that have no effect on this one. */
+import { readFile } from "node:fs/promises";
+import { precondition, RoostError, type Violation } from "../../base/errors.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
+import { isWildcard, joinHostPort, splitListen } from "../../base/host-port.ts";
+import type { Identity } from "../../cluster/joining/identity.ts";
+import {
+  CONFIG_KEYS,
+  CONFIG_RULES,
+  flagName,
+  type IdentityKey,
+  isIdentityKey,
+  type NodeConfig,
+  RESET_VALUE,
+  type SavedOptions,
+  savedOptionsPath,
+} from "../../model/node/config.ts";
+
+// Options of a start that have no effect: those that were fixed when the node was made, and those that a running agent cannot change.
+
+/** `runs`: its agent runs, so it can be told to move. */
+function changeHint(key: IdentityKey, given: string, { name, apiAddress }: Identity, runs: boolean): string {
+  if (key === "name") return `the node is ${name} for good`;
+  if (key === "zone") return `a start does not change this; \`roost node zone ${name} ${given}\` does`;
+  if (key === "labels") return `a start does not change this; \`roost node label ${name} ${given.replaceAll(",", " ")}\` does`;
+  const { host, port } = splitListen(given);
+  const address = joinHostPort(isWildcard(host) ? splitListen(apiAddress).host : host, port);
+  const command = runs ? `roost node set ${name} --address ${address}` : `roost node readdress ${name}=${address}`;
+  return `a start does not change the address of ${name}; \`${command}\` does`;
+}
+
+/** Returns a line for each flag that an existing node does not take. A flag with the present value is left out. */
+export function listIgnoredFlags(identity: Identity, flags: Partial<NodeConfig>, runs: boolean): Violation[] {
+  const isAt = (given: string, own: string): boolean => {
+    const [one, other] = [splitListen(given), splitListen(own)];
+    return one.host === other.host && one.port === other.port;
+  };
+  const labels = Object.entries(identity.labels).map(([key, value]) => `${key}=${value}`);
+  const isSame: Record<IdentityKey, (given: string) => boolean> = {
+    name: (given) => given === identity.name,
+    listen: (given) => isAt(given, identity.apiListen),
+    advertise: (given) => isAt(given, identity.apiAddress),
+    zone: (given) => given === identity.zone,
+    labels: (given) => given.split(",").toSorted().join() === labels.toSorted().join(),
+  };
+  return CONFIG_KEYS.filter(isIdentityKey).flatMap((key) => {
+    const given = flags[key];
+    return given === undefined || given === "" || isSame[key](given)
+      ? []
+      : [{ field: `${flagName(key)} ${given}`, message: changeHint(key, given, identity, runs) }];
+  });
+}
+
+/**
+ * Returns a line for each flag that needs a restart of the running agent.
+ * @param running the options with which it runs; null: not known
+ */
+export function listRestartFlags(running: NodeConfig | null, flags: Partial<NodeConfig>): Violation[] {
+  return CONFIG_KEYS.filter((key) => key !== "data" && !isIdentityKey(key)).flatMap((key) => {
+    const given = flags[key];
+    if (given === undefined || (given === RESET_VALUE ? CONFIG_RULES[key].initial : given) === running?.[key]) return [];
+    return [
+      {
+        field: `${flagName(key)} ${given}`,
+        message: "this option is used only when the agent starts: first `roost down`, then the same command again",
+      },
+    ];
+  });
+}
+
+// Options that were once given to `roost up` or `roost join`. They are stored in the data folder and used again (SAVED_KEYS).
+
+export async function loadSavedOptions(data: string): Promise<Record<string, unknown>> {
+  const path = savedOptionsPath(data);
+  let text: string;
+  try {
+    text = await readFile(path, "utf8");
+  } catch (thrown) {
+    if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return {};
+    throw precondition(`cannot read ${path}: ${(thrown as Error).message}`);
+  }
+  try {
+    const value: unknown = JSON.parse(text);
+    if (typeof value === "object" && value !== null && !Array.isArray(value)) return value as Record<string, unknown>;
+  } catch {
+    // below
+  }
+  throw new RoostError({ kind: "damaged", what: path }, "delete it, and give the options of this node again");
+}
+
+export async function saveOptions(data: string, kept: SavedOptions): Promise<void> {
+  if (JSON.stringify(await loadSavedOptions(data)) === JSON.stringify(kept)) return;
+  await writeDurably(savedOptionsPath(data), `${JSON.stringify(kept, null, 2)}\n`);
+}

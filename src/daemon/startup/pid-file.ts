@@ -1,0 +1,36 @@
+/** Which agent runs on a data folder, and with which options: DATA/run/agent.json, valid as long as that process lives. */
+import { mkdir, readFile, writeFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import type { NodeConfig } from "../../model/node/config.ts";
+import { readStartTicks } from "../../base/process/start-time.ts";
+
+export interface RunningAgent {
+  pid: number;
+  /** Identifies the process together with the pid, because pids are used again. */
+  startTicks: string | null;
+  /** `ending`: it was told to stop, but still answers for a moment. */
+  phase: "running" | "ending";
+  options: NodeConfig;
+}
+
+const agentFilePath = (data: string): string => join(data, "run", "agent.json");
+
+/** Records that this process is the agent of the data folder. */
+export async function recordAgent(options: NodeConfig, phase: RunningAgent["phase"]): Promise<void> {
+  const path = agentFilePath(options.data);
+  await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+  const { pid } = process;
+  await writeFile(path, JSON.stringify({ pid, startTicks: readStartTicks(pid), phase, options } satisfies RunningAgent), { mode: 0o600 });
+}
+
+/** null if none runs. */
+export async function findRunningAgent(data: string): Promise<RunningAgent | null> {
+  const text = await readFile(agentFilePath(data), "utf8").catch(() => "null");
+  let noted: RunningAgent | null;
+  try {
+    noted = JSON.parse(text) as RunningAgent | null;
+  } catch {
+    return null; // cut short by a crash of the host: that agent has ended
+  }
+  return noted !== null && noted.startTicks !== null && readStartTicks(noted.pid) === noted.startTicks ? noted : null;
+}

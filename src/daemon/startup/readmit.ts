@@ -1,0 +1,79 @@
+/** `roost join` on a node that was away past the end of its certificate: the same node comes back (CLU-4). */
+import { type NodeConfig, socketPath } from "../../model/node/config.ts";
+import { asRoostError, denied, precondition } from "../../base/errors.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import type { TlsIdentity } from "../../base/rpc/rpc.ts";
+import { buildChain, createKeyAndRequest, expiresAtMs, fingerprints, issuerFingerprint } from "../../cluster/certificates/ca.ts";
+import { findJoinTarget } from "../../cluster/joining/join.ts";
+import type { Identity } from "../../cluster/joining/identity.ts";
+import { isJoinToken, parseToken, type JoinTokenPayload } from "../../cluster/joining/tokens.ts";
+
+/** How long the daemon may take to serve, find the cluster, and be heard by the leader. */
+const TIMEOUT_MS = 60_000;
+const CALL_TIMEOUT_MS = 5_000;
+const RETRY_MS = 200;
+
+/**
+ * Returns the token, if this is such a node.
+ * @throws RoostError for any other existing node: it need not join, and needs no token
+ */
+export function parseReadmitToken(config: NodeConfig, { name, clusterId, tls }: Identity, text: string, nowMs: number): JoinTokenPayload {
+  const isGood = expiresAtMs(tls.cert) > nowMs;
+  // Also if the text is no token: then this is not what is wrong with it.
+  if (isGood && !(isJoinToken(text) && hasDifferentCa(tls, parseToken(text)))) {
+    throw precondition(
+      `${config.data} is the data folder of node ${name} of cluster ${clusterId} already`,
+      "`roost up` starts it; another --data folder joins anew",
+    );
+  }
+  return parseToken(text);
+}
+
+/** True: the cluster has replaced its CA while the node was away, or the token is another cluster's. */
+export function hasDifferentCa(tls: TlsIdentity, { caFingerprint }: JoinTokenPayload): boolean {
+  return issuerFingerprint(tls) !== caFingerprint;
+}
+
+/**
+ * A certificate of the cluster's new CA, for a token. The agent must not run: it could not speak with anybody.
+ * @throws RoostError `denied` if the token's cluster does not know this node
+ */
+export async function requestNewCertificate({ nodeId, name }: Identity, token: JoinTokenPayload): Promise<TlsIdentity> {
+  const pinned = await findJoinTarget(token.addresses, token.caFingerprint, Date.now() + TIMEOUT_MS);
+  const { keyPem, requestPem } = await createKeyAndRequest();
+  const endpoints = [pinned.address, ...token.addresses.filter((address) => address !== pinned.address)];
+  const client = createClient({ endpoints, tls: { ca: pinned.ca } });
+  try {
+    const request = { nodeId, certificateRequest: requestPem, tokenId: token.id, tokenSecret: token.secret };
+    const { certificate, caCertificate } = await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: TIMEOUT_MS });
+    if (!fingerprints(caCertificate).includes(token.caFingerprint))
+      throw denied(`${pinned.address} answered ${name} with another CA than the token names`);
+    return { ca: caCertificate, cert: buildChain(certificate, caCertificate), key: keyPem };
+  } finally {
+    client.close();
+  }
+}
+
+/** Sends the token to the cluster through this node's own daemon, which may still be starting. */
+export async function readmit(config: NodeConfig, token: JoinTokenPayload): Promise<void> {
+  const client = createClient({ endpoints: [socketPath(config.data)] });
+  const request = { tokenId: token.id, tokenSecret: token.secret };
+  let isAnswerLost = false;
+  try {
+    for (const endMs = Date.now() + TIMEOUT_MS; ;) {
+      try {
+        await client.call("ClusterService", "Readmit", request, { timeoutMs: CALL_TIMEOUT_MS });
+        return;
+      } catch (thrown) {
+        const { kind } = asRoostError(thrown).fault;
+        // It needs no token any more.
+        if (kind === "precondition" && isAnswerLost) return;
+        isAnswerLost ||= kind === "timeout";
+        if ((kind !== "unavailable" && kind !== "timeout") || Date.now() > endMs) throw thrown;
+        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      }
+    }
+  } finally {
+    client.close();
+  }
+}

@@ -1,0 +1,418 @@
+/** `roost up` and `roost join`: from flags to a daemon that serves, in the foreground or detached. */
+import { existsSync } from "node:fs";
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { runsOnHost, checkHypervisor } from "../../hypervisor/drivers.ts";
+import { KeeperClient } from "../../agent/keeper/client.ts";
+import { systemClock } from "../../base/clock.ts";
+import { startIdleGc, tuneV8ForDaemon } from "../../base/process/gc.ts";
+import {
+  type ConfigKey,
+  configPaths,
+  fileKey,
+  flagName,
+  type SavedOptions,
+  type NodeConfig,
+  resolveConfig,
+  socketPath,
+} from "../../model/node/config.ts";
+import { asRoostError, precondition, RoostError } from "../../base/errors.ts";
+import { createProcessLogger, exitNow, setProcessName } from "../../base/process/self.ts";
+import type { Logger, LogLevel } from "../../base/log.ts";
+import { lowerHelperPriority } from "../../base/process/priority.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import { readConfigFile } from "../../base/text/yaml.ts";
+import { type ConfirmAbandon, otherClusterError, stopIfEmpty, unmarkDefaultPool } from "./abandon.ts";
+import { confirmJoinWithRetry } from "./confirm-join.ts";
+import { type Daemon, startDaemon } from "../daemon.ts";
+import { logLocation, isServing, startAgent, waitForNodeReady } from "./detached.ts";
+import { type HostFinding, hostFindings, inspectHostFirewalls, inspectHost } from "../host/preflight.ts";
+import { markHost, requireDataDirPresent } from "../host/data-directory.ts";
+import { listIgnoredFlags, listRestartFlags, loadSavedOptions, saveOptions } from "./options.ts";
+import { expiresAtMs } from "../../cluster/certificates/ca.ts";
+import { requireNotCloned } from "../../cluster/joining/clone-detection.ts";
+import { bootstrapCluster, joinByToken, requirePortsFree } from "../../cluster/joining/bootstrap.ts";
+import { loadOrCreateNodeKey } from "../../cluster/secrets/node-key.ts";
+import { newRecoveryKey } from "../../cluster/secrets/recovery-key.ts";
+import { updateIdentity, deleteJoinFiles, type Identity, loadIdentity, saveIdentity } from "../../cluster/joining/identity.ts";
+import { isJoinToken, parseToken, type JoinTokenPayload } from "../../cluster/joining/tokens.ts";
+import { requestNewCertificate, hasDifferentCa, readmit, parseReadmitToken } from "./readmit.ts";
+import { nodeRemovedError } from "../../model/node/node.ts";
+import { type RunningAgent, findRunningAgent } from "./pid-file.ts";
+import { isSystemdBooted, isService } from "../service/systemd.ts";
+import { SERVICE_DATA_DIR } from "../service/units.ts";
+
+export interface StartOptions {
+  flags: Partial<Record<ConfigKey, string>>;
+  configFile: string | null;
+  foreground: boolean;
+}
+
+const SETTLE_TIMEOUT_MS = 15_000;
+const SETTLE_POLL_MS = 100;
+const RESTART_DELAY_MS = 2_000;
+/** How long a starting node is asked whether the cluster has removed it. */
+const REMOVAL_CHECK_MS = 1_500;
+/** Each file operation on a mount that hangs takes a thread of libuv's pool, and LevelDB needs threads too. */
+const FILE_THREADS = "16";
+/** Time limit for the end of the daemon, from when it has begun to stop. */
+const STOP_TIMEOUT_MS = 15_000;
+
+const CERT_EXPIRED_MESSAGE =
+  "this node's certificate has ended. If the node was away when it ended, run `roost join` here, with a token of `roost token create`. Otherwise the node renews it by itself";
+
+export async function up(options: StartOptions & { clusterName: string | null }): Promise<number> {
+  const { values: config, kept } = await loadConfig(options);
+  rejectNonServiceFlags(config, options);
+  const known = await loadIdentity(config.data);
+  if (known?.removed === true) throw nodeRemovedError(known.name, "as other nodes told it");
+  // Shown only on the terminal. An agent in the foreground writes to a log, where the token must not appear (SEC-5).
+  const recovery = known === null && !options.foreground ? newRecoveryKey() : null;
+  if (known === null) {
+    const keys = {
+      keyOf: (nodeId: string) => loadOrCreateNodeKey(nodeId, process.env),
+      ...(recovery === null ? {} : { recovery: recovery.publicKey }),
+    };
+    requireNoLeftovers(config.data);
+    await requireDataDirPresent(config.data, process.env, { anew: false });
+    await requirePortsFree(config);
+    await saveIdentity(config.data, await bootstrapCluster(config, options.clusterName, Date.now(), keys));
+  } else if (await isAlreadyRunning(config, known, options)) return 0;
+  if (known !== null) await requireNotCloned(known, config.data);
+  if (known?.witness !== true) await warnIfNoHypervisor(config);
+  await warnAboutFirewalls(config);
+  if (options.foreground) return await runForeground(config, kept, known === null ? "founded" : "started");
+  await startAgent(config, kept, options.configFile);
+  await (known === null ? waitForBootstrap(config) : requireNotRemoved(config));
+  if (known?.witness !== true) await warnAboutHost(config);
+  if (known !== null && expiresAtMs(known.tls.cert) < Date.now()) process.stderr.write(`warning: ${CERT_EXPIRED_MESSAGE}\n`);
+  print(
+    known === null
+      ? `${joinHint(config)}${recovery === null ? "" : formatRecoveryKey(recovery.text)}`
+      : `node ${known.name} is up; \`roost node list\` shows the cluster\n`,
+  );
+  return 0;
+}
+
+/** The operator's next command needs the node's pool. A node that is late is only a warning, because the recovery key must still be shown. */
+async function waitForBootstrap(config: NodeConfig): Promise<void> {
+  const founder = await loadIdentity(config.data);
+  if (founder === null) return;
+  const notReady = await waitForNodeReady(config, founder.nodeId).catch(() => "not ready yet");
+  // A missing hypervisor was told of before.
+  if (notReady !== null && (await checkHypervisor(config)) === null)
+    process.stderr.write(`warning: the node is ${notReady}\n  its log: ${logLocation(config)}\n`);
+}
+
+/**
+ * Returns true if there is nothing to start (HOST-5).
+ * @throws RoostError `invalid` for flags that would have no effect; `precondition` if an agent runs and does not answer, or if another one shall run
+ * in the foreground
+ */
+async function isAlreadyRunning(config: NodeConfig, known: Identity, { flags, foreground }: StartOptions): Promise<boolean> {
+  const { running, answers } = await waitForStableAgent(config);
+  const runs = running !== null || answers;
+  const violations = listIgnoredFlags(known, flags, runs);
+  if (foreground && !runs) {
+    // A service manager starts this at boot. An option that was right once must not prevent the start.
+    for (const { field, message } of violations) process.stderr.write(`warning: ${field} has no effect: ${message}\n`);
+    return false;
+  }
+  if (runs) violations.push(...listRestartFlags(running?.options ?? null, flags));
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was started or changed");
+  if (!runs) return false;
+  const who = `the agent of node ${known.name}${running === null ? "" : ` (process ${running.pid})`}`;
+  if (!answers) {
+    const reason = `${who} is already running, but does not answer`;
+    throw precondition(reason, `its log: ${logLocation(config)}`);
+  }
+  if (foreground) throw precondition(`${who} runs already`, "`roost down` stops it");
+  print(`${who} is already running: nothing was started\n`);
+  return true;
+}
+
+/** An agent that is starting or ending gets time for it, because `roost down && roost up` is a restart. */
+async function waitForStableAgent(config: NodeConfig): Promise<{ running: RunningAgent | null; answers: boolean }> {
+  for (const endMs = Date.now() + SETTLE_TIMEOUT_MS; ;) {
+    const running = await findRunningAgent(config.data);
+    const answers = await isServing(config);
+    if (running === null || (answers && running.phase === "running") || Date.now() > endMs) return { running, answers };
+    await new Promise((resolve) => setTimeout(resolve, SETTLE_POLL_MS));
+  }
+}
+
+export async function joinWithToken(
+  token: string,
+  options: StartOptions & { witness?: boolean; abandon?: ConfirmAbandon | false },
+): Promise<number> {
+  const { values: config, kept } = await loadConfig(options);
+  rejectNonServiceFlags(config, options);
+  const known = await loadIdentity(config.data);
+  const isNode = known !== null && known.removed !== true;
+  if (isNode) {
+    const { clusterId = known.clusterId } = isJoinToken(token) ? parseToken(token) : {};
+    if (clusterId === known.clusterId) return await readmitNode(config, kept, options, known, token);
+    if (options.abandon === undefined || options.abandon === false) throw otherClusterError(known);
+    // Only the agent knows what its cluster has.
+    if (!(await waitForStableAgent(config)).answers) await startAgent(config, kept, options.configFile);
+    await stopIfEmpty(config, known, options.abandon);
+    await waitForStableAgent(config);
+  }
+  if (known === null) {
+    requireNoLeftovers(config.data);
+    await requireDataDirPresent(config.data, process.env, { anew: true });
+  }
+  await requirePortsFree(config);
+  await warnAboutFirewalls(config);
+  const identity = await joinByToken(config, token, options.witness);
+  // Not earlier: until the cluster has accepted the host again, the old node's data may still be needed.
+  if (isNode) await unmarkDefaultPool(config);
+  if (known !== null) await deleteJoinFiles(config.data);
+  await saveIdentity(config.data, identity);
+  if (identity.witness !== true) await warnIfNoHypervisor(config);
+  if (options.foreground) return await runForeground(config, kept, "joined");
+  await startAgent(config, kept, options.configFile);
+  const notReady = await waitForNodeReady(config, identity.nodeId).catch((thrown: unknown) => {
+    const { fault, hint } = asRoostError(thrown);
+    const reach = `the other nodes must reach this one at ${identity.apiAddress} and ${identity.peerAddress}: is a firewall in the way?`;
+    throw new RoostError(fault, `${reach} The agent keeps trying; ${hint}`);
+  });
+  if (identity.witness !== true) await warnAboutHost(config);
+  print(`node ${identity.name} has joined and is ${notReady ?? "ready"}; \`roost node list\` shows the cluster\n`);
+  return 0;
+}
+
+/** The daemon may be running already. A node that was away runs its VMs, but gets no new ones before it has the token. */
+async function readmitNode(config: NodeConfig, kept: SavedOptions, options: StartOptions, known: Identity, text: string): Promise<number> {
+  const token = parseReadmitToken(config, known, text, Date.now());
+  if (hasDifferentCa(known.tls, token)) return await readmitWithNewCa(config, kept, options, known, token);
+  const back = async (): Promise<void> => {
+    await readmit(config, token);
+    print(`node ${known.name} is back in the cluster\n`);
+  };
+  const runs = await isServing(config);
+  if (options.foreground && !runs) {
+    back().catch((thrown: unknown) => process.stderr.write(`the token was not accepted: ${asRoostError(thrown).message}\n`));
+    return await runForeground(config, kept, "started");
+  }
+  if (!runs) {
+    await startAgent(config, kept, options.configFile);
+  }
+  await back();
+  return 0;
+}
+
+/** The cluster has replaced its CA while this node was away: neither would take the other for one of the cluster. */
+async function readmitWithNewCa(
+  config: NodeConfig,
+  kept: SavedOptions,
+  options: StartOptions,
+  known: Identity,
+  token: JoinTokenPayload,
+): Promise<number> {
+  if ((await waitForStableAgent(config)).answers) {
+    throw precondition(
+      `the agent of node ${known.name} runs with a certificate that the cluster does not accept any more`,
+      "`roost down --no-park` stops it, its VMs keep running; then type the same again",
+    );
+  }
+  await updateIdentity(config.data, { tls: await requestNewCertificate(known, token), formerTls: null });
+  if (options.foreground) return await runForeground(config, kept, "started");
+  await startAgent(config, kept, options.configFile);
+  print(`node ${known.name} is back in the cluster\n`);
+  return 0;
+}
+
+/** Runs the daemon on a data folder that has its identity. */
+export async function daemon(options: StartOptions): Promise<number> {
+  const { values } = await loadConfig(options);
+  try {
+    return await runForeground(values, null, "started");
+  } catch (thrown) {
+    // The service restarts a crashed agent at once. If the agent can never start, this would take a whole CPU.
+    if (isService(values)) await new Promise((resolve) => setTimeout(resolve, RESTART_DELAY_MS));
+    throw thrown;
+  }
+}
+
+/** @param kept the options are stored when the node runs with them; null: the caller stores them */
+async function runForeground(config: NodeConfig, kept: SavedOptions | null, how: "founded" | "joined" | "started"): Promise<number> {
+  setProcessName("roost");
+  const log = createProcessLogger(config.logLevel as LogLevel);
+  const identity = await loadIdentity(config.data);
+  if (identity === null) throw precondition(`there is no node in ${config.data}`, "`roost up` starts a cluster, `roost join` joins one");
+  if (identity.removed === true) throw nodeRemovedError(identity.name, "as other nodes told it");
+  // Delete only what this very start has made. The cluster may have accepted the node, and rely on its log.
+  const isBegun = existsSync(join(config.data, "raft"));
+  let running: Daemon;
+  try {
+    running = await startDaemon(config, identity, { log, fatal: (error) => fatal(log, error), onStopping: () => scheduleForcedExit(log) });
+  } catch (thrown) {
+    await stopKeeper(config.data);
+    if (isUnconfirmed(identity) && !isBegun) await deleteJoinFiles(config.data);
+    throw thrown;
+  }
+  let isEnding = false;
+  const end = (signal: NodeJS.Signals): void => {
+    log.info("signal", { signal });
+    // No promise depends on an orderly end.
+    if (isEnding) exitNow(0);
+    isEnding = true;
+    running.stopOnSignal().catch((thrown: unknown) => fatal(log, thrown));
+  };
+  process.on("SIGTERM", end).on("SIGINT", end);
+  if (identity.joining !== null) {
+    try {
+      await confirmJoinWithRetry(identity, identity.joining.endpoints, log);
+    } catch (thrown) {
+      await running.stop();
+      if (isUnconfirmed(identity)) await deleteJoinFiles(config.data);
+      throw thrown;
+    }
+    await updateIdentity(config.data, { joining: null });
+  }
+  if (kept !== null) await saveOptions(config.data, kept);
+  await markHost(config.data, identity, process.env, log);
+  tuneV8ForDaemon();
+  lowerHelperPriority();
+  const stopCollecting = startIdleGc(systemClock, () => running.collectGarbage());
+  log.info("serving", { node: identity.name, api: identity.apiAddress, data: config.data, how });
+  if (how === "founded") print(joinHint(config));
+  await running.stopped;
+  stopCollecting();
+  return 0;
+}
+
+/** A start that fails may have started the keeper already. The keeper stays only as long as VMs under HA run here. */
+async function stopKeeper(data: string): Promise<void> {
+  const keeper = new KeeperClient({ dataDir: data });
+  await keeper.shutdown().catch(() => undefined); // there is none, or it hangs: the next start sees to that
+  keeper.close();
+}
+
+/** A join that fails leaves nothing behind (CLU-2). A node that existed before keeps its data. */
+function isUnconfirmed(identity: Identity): boolean {
+  return identity.joining !== null && identity.joining.again !== true;
+}
+
+/** Ends the process after a limited time, even if something hangs, such as a call on a dead mount or an open connection. */
+function scheduleForcedExit(log: Logger): void {
+  const timer = setTimeout(() => {
+    log.warn("something did not end in time; leaving it", { afterMs: STOP_TIMEOUT_MS });
+    exitNow(0);
+  }, STOP_TIMEOUT_MS);
+  timer.unref();
+}
+
+/** Nothing needs to be written or sent: the log is durable, VMs belong to the hypervisor, and the keeper guards the deadlines. */
+function fatal(log: Logger, thrown: unknown): void {
+  const error = asRoostError(thrown);
+  log.error("fatal", { error: error.message, hint: error.hint, stack: error.stack });
+  exitNow(70);
+}
+
+async function loadConfig(options: StartOptions): Promise<{ values: NodeConfig; kept: SavedOptions }> {
+  // The first file operation starts the threads, and their number cannot be changed later.
+  process.env["UV_THREADPOOL_SIZE"] ??= FILE_THREADS;
+  const { data } = resolveConfig({ env: process.env, flags: options.flags }).values;
+  const path = options.configFile ?? configPaths(data).find((one) => existsSync(one));
+  const file = path === undefined ? {} : readConfigFile(path, await readFile(path, "utf8"));
+  const { values, kept } = resolveConfig({ kept: await loadSavedOptions(data), file, env: process.env, flags: options.flags });
+  process.env["ROOST_DATA"] = values.data;
+  // Read by each part of the program that writes a log of its own: self.ts.
+  process.env["ROOST_LOG_FORMAT"] = values.logFormat;
+  return { values, kept };
+}
+
+/** @throws RoostError `invalid` for options that the host's service takes only from its config file */
+function rejectNonServiceFlags(config: NodeConfig, { flags, configFile, foreground }: StartOptions): void {
+  if (foreground || !isService(config)) return;
+  const path = configPaths(config.data).at(-1) ?? "";
+  const violations = [
+    ...(["logLevel", "logFormat"] as const).flatMap((key) =>
+      flags[key] === undefined
+        ? []
+        : [{ field: flagName(key), message: `the service reads it from ${path}: ${fileKey(key)}: ${flags[key]}` }],
+    ),
+    ...(configFile === null || configFile === path ? [] : [{ field: "--config", message: `the service reads ${path}: copy it there` }]),
+  ];
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "or run the agent in this shell, with --foreground");
+}
+
+/** If there is a state without an identity, half of a node is missing. Do not make a new cluster over it. */
+function requireNoLeftovers(dataDir: string): void {
+  for (const name of ["state", "raft"]) {
+    if (existsSync(join(dataDir, name))) {
+      throw precondition(
+        `${join(dataDir, name)} exists, but no identity.json beside it`,
+        "restore identity.json, or use an empty --data folder",
+      );
+    }
+  }
+}
+
+/** @throws RoostError `precondition` if the node knows that it was removed. A node that is still asking the others counts as up. */
+async function requireNotRemoved(config: NodeConfig): Promise<void> {
+  const client = createClient({ endpoints: [socketPath(config.data)] });
+  const asked = client.call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_LINEARIZABLE" }, { timeoutMs: REMOVAL_CHECK_MS });
+  const thrown = await asked.then(
+    () => null,
+    (error: unknown) => asRoostError(error),
+  );
+  client.close();
+  if (thrown?.fault.kind === "precondition") throw thrown;
+}
+
+function joinHint(config: NodeConfig): string {
+  const socket = config.data === "/var/lib/roost" ? "" : `ROOST_SOCKET=${socketPath(config.data)} `;
+  return [
+    "A cluster with one node is up. To run a VM:",
+    "  roost image import debian-13 --wait",
+    "  roost vm create web1 --image debian-13 --ssh-key ~/.ssh/id_ed25519.pub --wait",
+    "To add nodes:",
+    `  here:           ${socket}roost token create`,
+    "  on the others:  roost join, which asks for the token",
+    "",
+  ].join("\n");
+}
+
+function formatRecoveryKey(key: string): string {
+  return [
+    "",
+    "The cluster's recovery key, shown only now. Keep it on paper or in a password safe, not on these hosts:",
+    `  ${key}`,
+    "It opens a backup's secrets when all voters are lost. `roost cluster recovery-key new` replaces it.",
+    "",
+  ].join("\n");
+}
+
+async function warnIfNoHypervisor(config: NodeConfig): Promise<void> {
+  const why = await checkHypervisor(config);
+  if (why !== null) process.stderr.write(`warning: ${why}\n`);
+  if (config.data === SERVICE_DATA_DIR && isSystemdBooted() && !isService(config))
+    process.stderr.write("warning: this node does not start by itself when the host boots\n  `roost install` sees to that\n");
+}
+
+/** Before the agent starts: behind a firewall a node never gets ready. */
+async function warnAboutFirewalls(config: NodeConfig): Promise<void> {
+  for (const closed of await inspectHostFirewalls(config)) process.stderr.write(`warning: ${closed.what}\n  ${closed.do}\n`);
+}
+
+/** Warns about things that an operator would otherwise notice only when it is too late. */
+async function warnAboutHost(config: NodeConfig): Promise<void> {
+  if (!runsOnHost(config.driver)) return;
+  const urgent = hostFindings(await inspectHost(config)).filter(
+    ({ code }) => code === "guardian" || code === "address" || code === "network",
+  );
+  for (const finding of urgent) process.stderr.write(`warning: ${finding.what}\n  ${finding.do}\n`);
+}
+
+/** `roost doctor` on a host whose agent does not run. */
+export async function checkHost(flags: StartOptions["flags"]): Promise<HostFinding[]> {
+  const { values } = await loadConfig({ flags, configFile: null, foreground: false });
+  return hostFindings(await inspectHost(values));
+}
+
+function print(text: string): void {
+  process.stdout.write(text);
+}

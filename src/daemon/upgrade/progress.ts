@@ -1,0 +1,68 @@
+/** How far the last upgrade of this node is: DATA/upgrade/last.json. Agents come and go meanwhile. */
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+import type { UpgradeState } from "../../api/context.ts";
+import type { NodeConfig } from "../../model/node/config.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
+import { readStartTicks } from "../../base/process/start-time.ts";
+
+interface UpgradeRecord {
+  state: UpgradeState;
+  /** The process that does it. */
+  pid: number;
+  startTicks: string | null;
+  /** Absent until the upgrade begins to change something. */
+  job?: UpgradeJob;
+}
+
+/** What somebody must know to finish the upgrade. */
+export interface UpgradeJob {
+  node: string;
+  /** Path of the program that the node runs. */
+  program: string;
+  /** Options of the agent that ran when the upgrade began, and its process. */
+  config: NodeConfig;
+  agentPid: number;
+}
+
+const recordPath = (data: string): string => join(data, "upgrade", "last.json");
+
+export async function recordUpgrade(
+  data: string,
+  state: UpgradeState,
+  { pid = process.pid, job }: { pid?: number; job?: UpgradeJob } = {},
+): Promise<UpgradeState> {
+  const note: UpgradeRecord = { state, pid, startTicks: readStartTicks(pid), ...(job === undefined ? {} : { job }) };
+  await writeDurably(recordPath(data), JSON.stringify(note));
+  return state;
+}
+
+/** An upgrade whose process is gone before its end; null if there is none. */
+export async function findInterruptedUpgrade(data: string): Promise<{ state: UpgradeState; job: UpgradeJob } | null> {
+  const note = await readRecord(data);
+  if (note?.job === undefined || note.state.phase !== "running" || isAlive(note)) return null;
+  return { state: note.state, job: note.job };
+}
+
+/** null: there was none. */
+export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
+  const note = await readRecord(data);
+  if (note === null || note.state.phase !== "running" || isAlive(note)) return note?.state ?? null;
+  const hint = `its log: ${join(data, "upgrade", "log")}`;
+  return { ...note.state, phase: "failed", reason: "the upgrade was interrupted", hint };
+}
+
+/** Whether another process upgrades this node now. */
+export async function isUpgradeRunning(data: string): Promise<boolean> {
+  const note = await readRecord(data);
+  return note !== null && note.state.phase === "running" && note.pid !== process.pid && isAlive(note);
+}
+
+function isAlive({ pid, startTicks: began }: UpgradeRecord): boolean {
+  return began !== null && readStartTicks(pid) === began;
+}
+
+async function readRecord(data: string): Promise<UpgradeRecord | null> {
+  const text = await readFile(recordPath(data), "utf8").catch(() => "null");
+  return JSON.parse(text) as UpgradeRecord | null;
+}

@@ -1,0 +1,92 @@
+/** Upgrades that somebody orders from another node: the file arrives in parts, and a process of its own then does what `roost upgrade` does. */
+import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
+import { join } from "node:path";
+import type { UpgradesHook } from "../../api/context.ts";
+import { notFound, RoostError } from "../../base/errors.ts";
+import { startDetached } from "../../base/process/detached.ts";
+import { selfCommand } from "../../base/process/self.ts";
+import { SerialQueue } from "../../base/async/serial-queue.ts";
+import { lastUpgrade, recordUpgrade } from "./progress.ts";
+import { sha256File } from "./program-file.ts";
+import { planUpgrade, upgradeDir } from "./upgrade.ts";
+import { rejectDowngrade, verifyRelease } from "./verify-release.ts";
+
+const RECEIVED_PATTERN = /^[0-9a-f]{64}(\.part)?$/;
+
+/** @param keyDirectory holds the release keys that the host's owner trusts */
+export function createUpgradesHook(data: string, keyDirectory: string): UpgradesHook {
+  const upgrades = createUnlockedHook(data, keyDirectory);
+  // Concurrent uploads could swap or extend a file between its checksum and its rename. With one call at a time a file's name is always its
+  // checksum, so the bytes that were verified are the bytes that run, also in the process that performs the upgrade.
+  const queue = new SerialQueue();
+  return {
+    receive: (part) => queue.run(() => upgrades.receive(part)),
+    plan: (sha256, release) => queue.run(() => upgrades.plan(sha256, release)),
+    begin: (sha256, release) => queue.run(() => upgrades.begin(sha256, release)),
+    last: upgrades.last,
+  };
+}
+
+function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
+  const folder = upgradeDir(data);
+  const pathOf = (sha256: string): string => join(folder, sha256);
+  const plan: UpgradesHook["plan"] = async (sha256, release) => {
+    if ((await fileSize(pathOf(sha256))) === 0) throw notFound("program", sha256, "send it first");
+    // Planning already runs the file, to ask for its version.
+    await verifyRelease(sha256, release, keyDirectory);
+    await requireChecksum(pathOf(sha256), sha256);
+    const { from, to, isSame } = await planUpgrade(pathOf(sha256), data);
+    rejectDowngrade({ from, to });
+    return { phase: isSame ? "same" : "planned", from, to, reason: "", hint: "", sha256, beganMs: 0, endedMs: 0 };
+  };
+  return {
+    async receive({ sha256, size, offset, data: bytes }) {
+      const complete = await fileSize(pathOf(sha256));
+      if (complete > 0) return complete;
+      await mkdir(folder, { recursive: true, mode: 0o700 });
+      const partial = `${pathOf(sha256)}.part`;
+      const received = await fileSize(partial);
+      if (bytes.length === 0 || offset !== received) return received;
+      // Only the last file is kept.
+      if (offset === 0)
+        for (const name of await readdir(folder)) if (RECEIVED_PATTERN.test(name)) await rm(join(folder, name), { force: true });
+      const file = await open(partial, "a", 0o700);
+      try {
+        await file.appendFile(bytes);
+        if (received + bytes.length === size) await file.sync();
+      } finally {
+        await file.close();
+      }
+      if (received + bytes.length < size) return received + bytes.length;
+      await requireChecksum(partial, sha256);
+      await rename(partial, pathOf(sha256));
+      return size;
+    },
+    plan,
+    async begin(sha256, release) {
+      const planned = await plan(sha256, release);
+      if (planned.phase === "same") return planned;
+      const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data], {
+        logPath: join(folder, "log"),
+        env: process.env,
+      });
+      return await recordUpgrade(data, { ...planned, phase: "running", beganMs: Date.now() }, { pid: helper.pid ?? 0 });
+    },
+    last: () => lastUpgrade(data),
+  };
+}
+
+/** Deletes the file if it has another checksum, so that it can be sent again. */
+async function requireChecksum(path: string, sha256: string): Promise<void> {
+  if ((await sha256File(path)) === sha256) return;
+  await rm(path);
+  throw new RoostError({ kind: "damaged", what: "the program that was sent" }, "send it again");
+}
+
+/** 0: there is none. */
+async function fileSize(path: string): Promise<number> {
+  return await stat(path).then(
+    ({ size }) => size,
+    () => 0,
+  );
+}

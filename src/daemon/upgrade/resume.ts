@@ -1,0 +1,54 @@
+/**
+ * Finishes an upgrade whose process was killed. Between the end of the earlier agent and the start of the next one, nobody else would start an agent,
+ * and the VMs under HA of this node would start elsewhere.
+ */
+import { readdir, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { asRoostError } from "../../base/errors.ts";
+import { readStartTicks } from "../../base/process/start-time.ts";
+import { restartAgent } from "../startup/detached.ts";
+import { findRunningAgent } from "../startup/pid-file.ts";
+import { findInterruptedUpgrade, recordUpgrade, type UpgradeJob } from "./progress.ts";
+import { UNPACK_PREFIX, readProgramVersion } from "./program-file.ts";
+import { waitForAgentExit, executablePath, startOrRollBack, waitForUpgradedAgent, upgradeDir } from "./upgrade.ts";
+
+const POLL_MS = 200;
+
+/** Resolves when the process with this pid is gone, and an agent runs. @param pid of the upgrade */
+export async function superviseUpgrade(data: string, pid: number): Promise<void> {
+  const began = readStartTicks(pid);
+  while (began !== null && readStartTicks(pid) === began) await sleep(POLL_MS);
+  const left = await findInterruptedUpgrade(data);
+  if (left === null) return;
+  const { state, job } = left;
+  await recordUpgrade(data, state, { job });
+  const problem = await finish(state, job).then(
+    () => null,
+    (thrown: unknown) => asRoostError(thrown),
+  );
+  for (const name of await readdir(upgradeDir(data)))
+    if (name.startsWith(UNPACK_PREFIX)) await rm(join(upgradeDir(data), name), { recursive: true, force: true });
+  const agent = await findRunningAgent(data);
+  const runs = agent === null ? "no agent" : (await readProgramVersion(executablePath(agent))).text;
+  const isDone = problem === null && runs === state.to;
+  const reason = isDone ? "" : `the upgrade was interrupted${problem === null ? "" : `: ${problem.message}`}; now ${runs} runs here`;
+  await recordUpgrade(data, {
+    ...state,
+    phase: isDone ? "done" : "failed",
+    reason,
+    hint: isDone ? "" : (problem?.hint ?? "upgrade the node again"),
+    endedMs: Date.now(),
+  });
+}
+
+async function finish(state: { from: string; to: string }, job: UpgradeJob): Promise<void> {
+  const { config, program, agentPid } = job;
+  // It may have been told to stop, or not yet.
+  if ((await findRunningAgent(config.data))?.pid === agentPid) await waitForAgentExit(config).catch(() => {});
+  if ((await findRunningAgent(config.data))?.pid === agentPid) return;
+  await startOrRollBack(state, job, async () => {
+    if ((await findRunningAgent(config.data)) === null) await restartAgent(program, config);
+    await waitForUpgradedAgent(job);
+  });
+}

@@ -1,0 +1,27 @@
+/** Nodes whose VMs are not recovered automatically when the node dies (HOST-4). Every answer about how safe the cluster is names them first. */
+import { getSettings } from "../model/placement/constraints.ts";
+import type { Node } from "../model/node/node.ts";
+import type { View } from "../model/view.ts";
+import { checkExpirable } from "../model/ha/proof.ts";
+
+export interface UnguardedReason {
+  why: string;
+  /** What an operator can do about it; empty if the node's power devices free its VMs instead. */
+  todo: string;
+}
+
+/** Null if the node's claims end by themselves. */
+export function checkGuarded(view: View, node: Node): UnguardedReason | null {
+  const why = checkExpirable(node);
+  if (why === null) return null;
+  const devices = view.fencing.get(node.id)?.devices.length ?? 0;
+  if (devices > 0 && getSettings(view)["ha.fence"] !== "never") return { why, todo: "" };
+  const { name, info, leftOut } = node;
+  if (info?.keeperCannotKill === true && leftOut === undefined)
+    return { why, todo: `add a power device that stops its VMs: roost node fencing set ${name}` };
+  const todo =
+    info === null || leftOut !== undefined
+      ? `roost node show ${name}`
+      : `on ${name}: modprobe softdog soft_margin=3, then roost down --all and roost up; or give it a power device: roost node fencing set ${name}`;
+  return { why, todo };
+}

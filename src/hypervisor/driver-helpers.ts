@@ -1,0 +1,45 @@
+/** Small helpers that all drivers share. */
+import { RoostError } from "../base/errors.ts";
+import type { DomainRef, DomainSpec, DomainStatus } from "./driver.ts";
+
+/** A domain as one string, for maps and messages. */
+export function refKey(ref: DomainRef): string {
+  return `${ref.vmId}@${ref.generation}`;
+}
+
+export function noSuchDomain(ref: DomainRef): RoostError {
+  return new RoostError({ kind: "not-found", what: "domain", name: refKey(ref) });
+}
+
+/** The status of a domain that is defined and does not run. */
+export function definedStatus({ vmId, generation, clusterId, name }: DomainSpec): DomainStatus {
+  return { vmId, generation, clusterId, name, state: "defined" };
+}
+
+// Sessions in use, with a limit (VM-16).
+
+export class SessionCounter {
+  readonly limit: number;
+  private used = 0;
+
+  constructor(limit: number) {
+    this.limit = limit;
+  }
+
+  get inUse(): number {
+    return this.used;
+  }
+
+  /** Takes a place. The returned function gives it back, and further calls of it do nothing. Throws `exhausted` at the limit. */
+  acquire(): () => void {
+    if (this.used >= this.limit) {
+      throw new RoostError({ kind: "exhausted", reason: `${this.limit} hypervisor sessions are in use already` });
+    }
+    this.used++;
+    let held = true;
+    return () => {
+      if (held) this.used--;
+      held = false;
+    };
+  }
+}

@@ -1,0 +1,211 @@
+/**
+ * A libvirt connection that reconnects by itself (VM-17). It registers for life-cycle events. When the daemon goes away, it tells its listeners
+ * `disconnected` and tries again, with longer and longer pauses. When events arrive again, it tells them `connected`.
+ */
+import { type RoostError, asRoostError, unavailable } from "../../../base/errors.ts";
+import type { Logger } from "../../../base/log.ts";
+import { Connection } from "./connection.ts";
+import { constants } from "./protocol.gen.ts";
+import type { Calls, DomainEventLifecycleMsg, NonnullDomain, QemuDomainMonitorEventMsg } from "./protocol.gen.ts";
+
+export interface LibvirtClientOptions {
+  /** Tried in order: libvirtd's own socket, then the modular daemon's. */
+  socketPaths: readonly string[];
+  uri: string;
+  /** Time limit of a call without its own. */
+  callTimeoutMs: number;
+  /** Time limit of each step of a connection attempt: socket, authentication, open, event registration. */
+  connectTimeoutMs: number;
+  keepalive: { intervalMs: number; count: number };
+  /** Pause before the next attempt: doubles from min to max while attempts fail. */
+  reconnect: { minMs: number; maxMs: number };
+}
+
+export const DEFAULT_CLIENT_OPTIONS: LibvirtClientOptions = {
+  socketPaths: ["/run/libvirt/libvirt-sock", "/run/libvirt/virtqemud-sock"],
+  uri: "qemu:///system",
+  callTimeoutMs: 15_000,
+  connectTimeoutMs: 5_000,
+  keepalive: { intervalMs: 2_000, count: 3 },
+  reconnect: { minMs: 100, maxMs: 5_000 },
+};
+
+const DOMAIN_EVENTS = [
+  constants.VIR_DOMAIN_EVENT_ID_LIFECYCLE,
+  constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVED,
+  constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVAL_FAILED,
+];
+/** Events that QEMU reports and libvirt leaves out, as a regular expression: the power button was pressed, or the guest's watchdog ran out. */
+const MONITOR_EVENTS = "^(POWERDOWN|WATCHDOG)$";
+/** VIR_CONNECT_DOMAIN_QEMU_MONITOR_EVENT_REGISTER_REGEX (libvirt-qemu.h). */
+const BY_REGEX = 1;
+
+export interface LibvirtClientListener {
+  lifecycle(event: DomainEventLifecycleMsg): void;
+  /** A device was removed from the domain, or its guest refused the removal. */
+  device?(dom: NonnullDomain): void;
+  /** QEMU has reported one of MONITOR_EVENTS. */
+  monitor(event: QemuDomainMonitorEventMsg): void;
+  /** Events arrive (again). What happened before is not known. */
+  connected(): void;
+  disconnected(reason: RoostError): void;
+}
+
+export class LibvirtClient {
+  readonly options: LibvirtClientOptions;
+  private readonly listener: LibvirtClientListener;
+  private readonly log: Logger;
+  private connection: Connection | null = null;
+  private attempt: Promise<Connection> | null = null;
+  private retry: NodeJS.Timeout | null = null;
+  private failures = 0;
+  private closed = false;
+  /** The listener has been told that there is no connection. */
+  private disconnectNotified = false;
+
+  constructor(options: LibvirtClientOptions, deps: { listener: LibvirtClientListener; log: Logger }) {
+    this.options = options;
+    this.listener = deps.listener;
+    this.log = deps.log;
+  }
+
+  /** Socket of the connection in use, or the first configured one. */
+  get socketPath(): string {
+    return this.lastPath ?? this.options.socketPaths[0] ?? "";
+  }
+  private lastPath: string | null = null;
+
+  /** Waits for the connection: joins the present attempt, or begins one. Throws RoostError unavailable, timeout, denied. */
+  connect(): Promise<Connection> {
+    if (this.closed) return Promise.reject(unavailable("the libvirt client is closed"));
+    if (this.connection !== null) return Promise.resolve(this.connection);
+    if (this.attempt !== null) return this.attempt;
+    if (this.retry !== null) clearTimeout(this.retry);
+    this.retry = null;
+    const attempt = this.open();
+    this.attempt = attempt;
+    attempt.then(
+      (connection) => this.onOpen(connection),
+      (error: unknown) => this.onFailure(asRoostError(error)),
+    );
+    return attempt;
+  }
+
+  /** Makes a call on the present connection. Fails at once with `unavailable` if there is none. */
+  call<K extends keyof Calls>(name: K, args: Calls[K]["args"], limit: { timeoutMs?: number } = {}): Promise<Calls[K]["ret"]> {
+    if (this.connection !== null) return this.connection.call(name, args, limit);
+    if (this.attempt !== null) return this.attempt.then((connection) => connection.call(name, args, limit));
+    return Promise.reject(unavailable(`not connected to libvirt at ${this.socketPath}`, "is libvirtd running on this node?"));
+  }
+
+  async close(): Promise<void> {
+    this.closed = true;
+    if (this.retry !== null) clearTimeout(this.retry);
+    this.retry = null;
+    const attempt = this.attempt;
+    if (attempt !== null) await attempt.then((connection) => connection.close()).catch(() => {}); // a failed attempt leaves nothing to close
+    await this.connection?.close();
+    this.connection = null;
+  }
+
+  private async open(): Promise<Connection> {
+    let last: RoostError | null = null;
+    for (const socketPath of this.options.socketPaths) {
+      try {
+        const connection = await this.openAt(socketPath);
+        this.lastPath = socketPath;
+        return connection;
+      } catch (error) {
+        // The error of the first path is the most useful one, unless a later attempt got further than "no such socket".
+        const found = asRoostError(error);
+        if (last === null || !isMissingSocket(found)) last = found;
+      }
+    }
+    throw last ?? unavailable("no libvirt socket is configured");
+  }
+
+  private async openAt(socketPath: string): Promise<Connection> {
+    const { uri, callTimeoutMs, connectTimeoutMs, keepalive } = this.options;
+    const connection = await Connection.open(
+      {
+        socketPath,
+        uri,
+        callTimeoutMs,
+        keepalive,
+        onEvent: (event) => {
+          if (event.name === "DOMAIN_EVENT_CALLBACK_LIFECYCLE") this.listener.lifecycle(event.message.msg);
+          if (event.name === "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVED") this.listener.device?.(event.message.msg.dom);
+          if (event.name === "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVAL_FAILED") this.listener.device?.(event.message.dom);
+          if (event.name === "QEMU_DOMAIN_MONITOR_EVENT") this.listener.monitor(event.message);
+        },
+        onClose: (reason) => this.onClose(connection, reason),
+      },
+      connectTimeoutMs,
+    );
+    try {
+      for (const eventID of DOMAIN_EVENTS)
+        await connection.call("CONNECT_DOMAIN_EVENT_CALLBACK_REGISTER_ANY", { eventID, dom: null }, { timeoutMs: connectTimeoutMs });
+      await this.registerMonitor(connection);
+    } catch (error) {
+      await connection.close();
+      throw error;
+    }
+    return connection;
+  }
+
+  /** Hypervisors other than QEMU have no such monitor. Then it is not known who pressed a power button, and nothing else is missing. */
+  private async registerMonitor(connection: Connection): Promise<void> {
+    const registration = { dom: null, event: MONITOR_EVENTS, flags: BY_REGEX };
+    const limit = { timeoutMs: this.options.connectTimeoutMs };
+    try {
+      await connection.call("QEMU_CONNECT_DOMAIN_MONITOR_EVENT_REGISTER", registration, limit);
+    } catch (error) {
+      if (!connection.isOpen) throw error;
+      this.log.info("libvirt does not tell what QEMU says itself", { reason: asRoostError(error).message });
+    }
+  }
+
+  private onOpen(connection: Connection): void {
+    this.attempt = null;
+    if (this.closed) return;
+    if (!connection.isOpen) return this.onFailure(unavailable("libvirt went away while connecting"));
+    this.connection = connection;
+    this.failures = 0;
+    this.log.info("connected to libvirt", { socketPath: this.socketPath, uri: this.options.uri });
+    const wasTold = this.disconnectNotified;
+    this.disconnectNotified = false;
+    if (wasTold) this.listener.connected();
+  }
+
+  private onFailure(reason: RoostError): void {
+    this.attempt = null;
+    if (this.closed) return;
+    this.failures++;
+    this.notifyDisconnect(reason);
+    const { minMs, maxMs } = this.options.reconnect;
+    // No random delay, because there is only one client and one local daemon.
+    const delayMs = Math.min(maxMs, minMs * 2 ** Math.min(this.failures - 1, 20));
+    this.log.warn("cannot reach libvirt", { reason: reason.message, nextAttemptMs: delayMs });
+    this.retry = setTimeout(() => {
+      this.retry = null;
+      this.connect().catch(() => {}); // told by failed()
+    }, delayMs);
+    this.retry.unref();
+  }
+
+  private onClose(connection: Connection, reason: RoostError): void {
+    if (this.connection !== connection) return;
+    this.connection = null;
+    this.onFailure(reason);
+  }
+
+  private notifyDisconnect(reason: RoostError): void {
+    if (this.disconnectNotified) return;
+    this.disconnectNotified = true;
+    this.listener.disconnected(reason);
+  }
+}
+
+function isMissingSocket(error: RoostError): boolean {
+  return error.cause instanceof Error && "code" in error.cause && error.cause.code === "ENOENT";
+}

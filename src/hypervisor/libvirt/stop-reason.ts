@@ -1,0 +1,92 @@
+/**
+ * Finds out why a domain ended. libvirt's last event does not say enough: it is "shutdown" if a guest powered off by itself, if `virsh shutdown`
+ * pressed its power button, and if its QEMU got SIGTERM because the host was shutting down. Earlier events tell these cases apart.
+ */
+import type { DomainEnd } from "../driver.ts";
+import { constants } from "./rpc/protocol.gen.ts";
+
+/** If a guest powers off later than this after its power button was pressed, it has another reason. libvirt-guests waits this long. */
+const SHUTDOWN_WINDOW_MS = 300_000;
+
+interface ExitSignals {
+  /** How often this driver pressed the button without QEMU's report yet. */
+  ownPresses: number;
+  /** When somebody else last pressed the power button. Null: nobody did, or this driver did after that. */
+  pressedMs: number | null;
+  /** QEMU itself was told to end, by a signal or through its monitor. */
+  endedByHost: boolean;
+  /** The guest's watchdog ran out. */
+  watchdog: boolean;
+}
+
+export class ExitTracker {
+  readonly #nowMs: () => number;
+  /** By domain UUID. Forgotten when the domain has ended. */
+  readonly #signs = new Map<string, ExitSignals>();
+
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs;
+  }
+
+  /** Runs the call that presses the power button, so that QEMU's report of it is recognised as our own. */
+  async pressPowerButton(uuid: string, run: () => Promise<unknown>): Promise<void> {
+    const signs = this.#entry(uuid);
+    signs.ownPresses++;
+    try {
+      await run();
+    } catch (error) {
+      signs.ownPresses = Math.max(0, signs.ownPresses - 1);
+      throw error;
+    }
+  }
+
+  /** Of QEMU's own events. */
+  onMonitorEvent(uuid: string, event: string): void {
+    const signs = this.#entry(uuid);
+    if (event === "WATCHDOG") signs.watchdog = true;
+    if (event !== "POWERDOWN") return;
+    signs.pressedMs = signs.ownPresses > 0 ? null : this.#nowMs();
+    signs.ownPresses = Math.max(0, signs.ownPresses - 1);
+  }
+
+  /** The domain is shutting down, and still exists. `detail` is a virDomainEventShutdownDetailType. */
+  onShutdown(uuid: string, detail: number): void {
+    if (detail === constants.VIR_DOMAIN_EVENT_SHUTDOWN_HOST) this.#entry(uuid).endedByHost = true;
+  }
+
+  /** The domain has gone. `detail` is a virDomainEventStoppedDetailType. */
+  classifyExit(uuid: string, detail: number): DomainEnd {
+    const signs = this.#signs.get(uuid);
+    this.#signs.delete(uuid);
+    switch (detail) {
+      case constants.VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN: {
+        if (signs?.endedByHost === true) return { cause: "host", detail: "its hypervisor process was told to end" };
+        const pressedMs = signs?.pressedMs ?? null;
+        if (pressedMs === null || this.#nowMs() - pressedMs > SHUTDOWN_WINDOW_MS) return { cause: "shutdown", detail: "" };
+        return { cause: "host", detail: "its power button was pressed, and not by roost" };
+      }
+      case constants.VIR_DOMAIN_EVENT_STOPPED_DESTROYED:
+        return { cause: "destroyed", detail: "" };
+      case constants.VIR_DOMAIN_EVENT_STOPPED_CRASHED:
+        return { cause: "crashed", detail: "the guest's kernel panicked" };
+      // libvirt reports this if a QEMU process died by itself or was killed.
+      case constants.VIR_DOMAIN_EVENT_STOPPED_FAILED:
+        return { cause: "crashed", detail: signs?.watchdog === true ? "the guest's watchdog ran out" : "the hypervisor's process ended" };
+      default:
+        return { cause: "unknown", detail: "" };
+    }
+  }
+
+  /** Events between two connections are lost. Earlier ones may still explain an end. */
+  onDisconnect(): void {
+    for (const signs of this.#signs.values()) signs.ownPresses = 0;
+  }
+
+  #entry(uuid: string): ExitSignals {
+    const known = this.#signs.get(uuid);
+    if (known !== undefined) return known;
+    const fresh = { ownPresses: 0, pressedMs: null, endedByHost: false, watchdog: false };
+    this.#signs.set(uuid, fresh);
+    return fresh;
+  }
+}

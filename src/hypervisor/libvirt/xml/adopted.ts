@@ -1,0 +1,188 @@
+/**
+ * Domains that roost did not make (CLU-6): what their definitions say in roost's words, and the definition with which roost starts them later. Such a
+ * guest keeps its machine, device by device. Only what roost decides is replaced.
+ */
+import type { DomainSpec, UnmanagedDefinition } from "../../driver.ts";
+import { buildDomainXml } from "./domain.ts";
+import type { DomainXmlOptions } from "./domain.ts";
+import {
+  getAttributes,
+  childElements,
+  parseDomain,
+  type Element,
+  findChild,
+  tagName,
+  parseXml,
+  rootElement,
+  setLog,
+  diskTarget,
+  textContent,
+  writeXml,
+} from "./elements.ts";
+
+/** Elements of `<domain>` that come from the VM's row. */
+const MANAGED_ELEMENTS = new Set(
+  "name uuid title description metadata memory currentMemory vcpu vcpus cputune numatune on_poweroff on_reboot on_crash".split(" "),
+);
+/** Devices that a VM may have twice, or that libvirt adds where they are needed. */
+const MATCHED_BY_KEY = new Set(["disk", "interface", "controller", "emulator", "console", "graphics", "channel"]);
+
+const KIB_PER_UNIT: Readonly<Record<string, number>> = {
+  b: 1 / 1024,
+  bytes: 1 / 1024,
+  KB: 1000 / 1024,
+  k: 1,
+  KiB: 1,
+  M: 1024,
+  MiB: 1024,
+  G: 2 ** 20,
+  GiB: 2 ** 20,
+};
+const BUSES = ["virtio", "sata", "scsi", "ide"] as const;
+const NIC_MODELS: Readonly<Record<string, "virtio" | "e1000" | "e1000e">> = { virtio: "virtio", e1000: "e1000", e1000e: "e1000e" };
+
+/** @param bridgeOf the bridge of one of libvirt's own networks; null: there is none */
+export async function parseUnmanagedXml(xml: string, bridgeOf: (network: string) => Promise<string | null>): Promise<UnmanagedDefinition> {
+  const document = parseXml(xml);
+  const domain = rootElement(document);
+  const text = (name: string): string => textContent(findChild(domain, name));
+  const memory = findChild(domain, "memory");
+  const os = findChild(domain, "os");
+  const devices = childElements(findChild(domain, "devices"));
+  const found: UnmanagedDefinition = {
+    id: text("uuid"),
+    name: text("name"),
+    cpus: Number(text("vcpu") || 1),
+    memoryMib: Math.ceil((Number(text("memory")) * (KIB_PER_UNIT[getAttributes(memory)["@_unit"] ?? "KiB"] ?? 1)) / 1024),
+    arch: getAttributes(os === undefined ? undefined : findChild(os, "type"))["@_arch"] ?? "x86_64",
+    isLocalTime: getAttributes(findChild(domain, "clock"))["@_offset"] === "localtime",
+    disks: [],
+    nics: [],
+    bound: [],
+    faults: [],
+    leftOut: [],
+    hardware: "",
+  };
+  if (os !== undefined && findChild(os, "kernel") !== undefined) found.faults.push("it boots a kernel of its host's file system");
+  const isUefi =
+    os !== undefined && (getAttributes(os)["@_firmware"] === "efi" || getAttributes(findChild(os, "loader"))["@_type"] === "pflash");
+  if (isUefi && textContent(findChild(os, "nvram")) === "")
+    found.faults.push("its firmware has no file for its settings yet: start it once with libvirt");
+  if (isUefi) found.bound.push("the settings of its firmware");
+  if (findChild(domain, "qemu:commandline") !== undefined) found.bound.push("options for its host's QEMU");
+  for (const device of devices) {
+    const name = tagName(device);
+    if (name === "disk") readDisk(device, found);
+    if (name === "interface") await readNic(device, found, bridgeOf);
+    if (name === "graphics") stripPassword(device, found);
+    if (name === "tpm") found.bound.push("its TPM");
+    if (name === "hostdev") found.bound.push("a device of its host");
+    if (name === "filesystem" || name === "shmem") found.bound.push("a folder or memory of its host");
+  }
+  return { ...found, hardware: writeXml(document) };
+}
+
+/** The definition is kept on all nodes. roost reaches a VNC screen by a socket, where it needs no password. */
+function stripPassword(graphics: Element, found: UnmanagedDefinition): void {
+  const { "@_passwd": password, "@_type": type = "", ...attributes } = getAttributes(graphics);
+  if (password === undefined) return;
+  if (type === "vnc") graphics[":@"] = { ...attributes, "@_type": type };
+  else found.faults.push(`its ${type} screen has a password, which would be readable on all nodes: take the password away with virsh edit`);
+}
+
+function readDisk(device: Element, found: UnmanagedDefinition): void {
+  const { "@_device": kind = "disk", "@_type": type = "" } = getAttributes(device);
+  const target = diskTarget(device);
+  const { "@_bus": said = "" } = getAttributes(findChild(device, "target"));
+  const bus = BUSES.find((one) => one === said);
+  const path = getAttributes(findChild(device, "source"))["@_file"];
+  const { "@_type": format = "raw" } = getAttributes(findChild(device, "driver"));
+  if (kind === "floppy" || (path === undefined && kind === "cdrom")) return void found.leftOut.push(`the empty drive ${target}`);
+  if (bus === undefined || (kind !== "disk" && kind !== "cdrom"))
+    return void found.faults.push(`disk ${target} is a ${kind} on bus ${said}, which roost does not have`);
+  if (type !== "file" || path === undefined)
+    return void found.faults.push(`disk ${target} is no file, but ${type === "" ? "nothing" : `of type ${type}`}`);
+  if (format !== "raw" && format !== "qcow2") return void found.faults.push(`disk ${target} has format ${format}; roost has raw and qcow2`);
+  found.disks.push({ path, format, target, bus, device: kind, readonly: kind === "cdrom" || findChild(device, "readonly") !== undefined });
+}
+
+async function readNic(device: Element, found: UnmanagedDefinition, bridgeOf: (network: string) => Promise<string | null>): Promise<void> {
+  const mac = getAttributes(findChild(device, "mac"))["@_address"] ?? "";
+  const source = getAttributes(findChild(device, "source"));
+  const network = source["@_network"];
+  const bridge = source["@_bridge"] ?? (network === undefined ? null : await bridgeOf(network));
+  const said = getAttributes(findChild(device, "model"))["@_type"] ?? "rtl8139";
+  const model = NIC_MODELS[said];
+  if (bridge === null)
+    found.faults.push(`network card ${mac} is on no bridge${network === undefined ? "" : `: libvirt's network ${network} is off`}`);
+  else if (model === undefined) found.faults.push(`network card ${mac} is a ${said}; roost has virtio, e1000 and e1000e`);
+  else found.nics.push({ mac, bridge, model });
+}
+
+/** The definition of an adopted domain for its next start. Devices that the VM got since are added, and those that it lost are left out. */
+export function buildAdoptedXml(hardware: string, spec: DomainSpec, options: DomainXmlOptions): string {
+  const own = childElements(parseDomain(buildDomainXml(spec, options)));
+  const document = parseXml(hardware);
+  const domain = rootElement(document);
+  const theirs = childElements(domain).filter((child) => !MANAGED_ELEMENTS.has(tagName(child)));
+  const before = textContent(findChild(domain, "vcpu"));
+  const cpu = theirs.find((child) => tagName(child) === "cpu");
+  // Its sockets and cores must give the number of CPUs.
+  if (cpu !== undefined && before !== String(spec.cpus))
+    cpu["cpu"] = childElements(cpu).filter((child) => tagName(child) !== "topology" && tagName(child) !== "numa");
+  const topology = childElements(own.find((child) => tagName(child) === "cpu")).find((child) => tagName(child) === "topology");
+  if (topology !== undefined && cpu === undefined) theirs.push({ cpu: [topology] });
+  if (topology !== undefined && cpu !== undefined)
+    cpu["cpu"] = [...childElements(cpu).filter((child) => tagName(child) !== "topology"), topology];
+  const ownDevices = childElements(own.find((child) => tagName(child) === "devices"));
+  const devices = theirs.find((child) => tagName(child) === "devices");
+  const kept = childElements(devices).flatMap((device) => mergeDevice(device, ownDevices, spec));
+  const has = (device: Element): boolean =>
+    kept.some((other) => {
+      if (tagName(other) !== tagName(device)) return false;
+      return !MATCHED_BY_KEY.has(tagName(device)) || deviceKey(other) === deviceKey(device);
+    });
+  const added = ownDevices.filter((device) => tagName(device) !== "controller" && tagName(device) !== "emulator" && !has(device));
+  if (devices !== undefined) devices["devices"] = [...kept, ...added];
+  domain["domain"] = [...own.filter((child) => MANAGED_ELEMENTS.has(tagName(child))), ...theirs];
+  return writeXml(document);
+}
+
+/** What tells two devices of a kind apart. */
+function deviceKey(device: Element): string {
+  if (tagName(device) === "disk") return diskTarget(device);
+  if (tagName(device) === "graphics") return getAttributes(device)["@_type"] ?? "";
+  if (tagName(device) === "channel") return getAttributes(findChild(device, "target"))["@_name"] ?? "";
+  return tagName(device) === "interface" ? (getAttributes(findChild(device, "mac"))["@_address"] ?? "") : "";
+}
+
+/** The device as the guest knows it, with what is behind it from the VM's row. Empty: the VM does not have it any more. */
+function mergeDevice(device: Element, ownDevices: readonly Element[], spec: DomainSpec): Element[] {
+  const name = tagName(device);
+  if (name === "serial" || name === "console") setLog(device, spec.serialLogPath);
+  if (name === "tpm") persistTpmState(device);
+  const ours = ownDevices.find((other) => tagName(other) === name && deviceKey(other) === deviceKey(device));
+  // roost reaches a screen by a socket of its own.
+  if (name === "graphics") return [ours ?? device];
+  // The socket of the guest agent was in a folder that its host had.
+  if (name === "channel" && ours !== undefined) device[name] = childElements(device).filter((child) => tagName(child) !== "source");
+  // Each node has its own QEMU.
+  if (name === "emulator") return ours === undefined ? [] : [ours];
+  if (name !== "disk" && name !== "interface") return [device];
+  if (ours === undefined) return [];
+  const behind = name === "disk" ? ["source", "auth", "backingStore", "driver"] : ["source", "target", "virtualport", "portgroup", "mtu"];
+  device[":@"] = { ...getAttributes(device), "@_type": getAttributes(ours)["@_type"] ?? "" };
+  device[name] = [
+    ...childElements(device).filter((child) => !behind.includes(tagName(child))),
+    // The target of a disk is its name in the guest, and that of a network card its name on the host.
+    ...childElements(ours).filter((child) => behind.includes(tagName(child))),
+  ];
+  return [device];
+}
+
+/** libvirt deletes a TPM's state together with a transient domain, unless this is said. */
+function persistTpmState(tpm: Element): void {
+  const backend = findChild(tpm, "backend");
+  if (backend !== undefined && getAttributes(backend)["@_type"] === "emulator")
+    backend[":@"] = { ...getAttributes(backend), "@_persistent_state": "yes" };
+}

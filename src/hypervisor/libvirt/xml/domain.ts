@@ -1,0 +1,410 @@
+/**
+ * Domain definitions for libvirt (libvirt.org/formatdomain.html), and the mark that is read back from them. fast-xml-parser builds and reads the XML,
+ * so no text can break it.
+ */
+import { type DiskAddress, diskSerial } from "../../../model/storage/disk.ts";
+import { XMLBuilder, XMLParser } from "fast-xml-parser";
+import { RoostError } from "../../../base/errors.ts";
+import type { CpuDefinition } from "../../../model/vm/vm.ts";
+import type { Device, DiskAttachment, DomainRef, DomainSpec, FirmwareSpec, NicAttachment } from "../../driver.ts";
+import { FIRMWARE_FILES } from "../../firmware.ts";
+import { domainName } from "../domain-mark.ts";
+
+const NAMESPACE = "urn:roost:domain:1";
+/**
+ * Size of the translation cache of an emulated guest. QEMU's default takes a gigabyte of address space for each guest. With 4 MiB a Linux guest
+ * translates the same code again and again (7.8 s of CPU to boot, 2.1 s with 16). A whole distribution does so with 16, so larger guests get more.
+ */
+const tcgCacheMib = (memoryMib: number): number => (memoryMib < 1_024 ? 16 : Math.min(256, Math.floor(memoryMib / 8)));
+
+/** The content of the mark in a domain's metadata. */
+export interface DomainMetadata extends DomainRef {
+  clusterId: string;
+  nodeId?: string;
+  /** The VM's name as its owner wrote it. */
+  name: string;
+}
+
+export interface DomainXmlOptions {
+  /** True if guests really run with KVM here. Otherwise they are emulated (TCG). */
+  kvm: boolean;
+  emulatorPath: string;
+  arch: string;
+  /** Where the domain finds its TPM. Absent: it has none. */
+  tpmSocket?: string;
+  /** QEMU's user has the files that the guest writes, and libvirt must not change that (src/hypervisor/libvirt/file-ownership.ts). */
+  isHandedOver?: boolean;
+}
+
+/** libvirt's definition of `spec`; the caller has validated it. Memory in MiB, file paths absolute on the node. */
+export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): string {
+  const features: Record<string, unknown> = { acpi: {}, apic: {} };
+  // Without this mode of the CPU the guest could change the keys of secure boot.
+  if (spec.firmware?.kind === "uefi-secure") features["smm"] = { "@_state": "on" };
+  const isForWindows = spec.os === "windows";
+  if (isForWindows && options.kvm) features["hyperv"] = HYPER_V;
+  if (!options.kvm) features["tcg"] = { "tb-cache": { "@_unit": "MiB", "#text": String(tcgCacheMib(spec.memoryMib)) } };
+  const document = {
+    domain: {
+      "@_type": options.kvm ? "kvm" : "qemu",
+      name: domainName(spec, spec.name),
+      uuid: spec.vmId,
+      title: spec.name,
+      metadata: {
+        "roost:domain": {
+          "@_xmlns:roost": NAMESPACE,
+          "@_cluster": spec.clusterId,
+          ...(spec.nodeId === undefined ? {} : { "@_node": spec.nodeId }),
+          "@_vm": spec.vmId,
+          "@_generation": String(spec.generation),
+          "@_name": spec.name,
+        },
+      },
+      memory: { "@_unit": "MiB", "#text": String(spec.memoryMib) },
+      ...placementXml(spec),
+      os: osXml(spec, options),
+      features,
+      cpu: { ...cpuXml(spec.cpu ?? null, options.kvm), ...topologyXml(spec) },
+      clock: {
+        "@_offset": spec.clock === "local" ? "localtime" : "utc",
+        ...(isForWindows ? { timer: options.kvm ? [...TIMERS, HYPER_V_CLOCK] : TIMERS } : {}),
+      },
+      on_poweroff: "destroy",
+      on_reboot: "restart",
+      // roost decides what happens next, by the VM's restart policy. libvirt must never start a domain by itself.
+      on_crash: "destroy",
+      devices: {
+        emulator: options.emulatorPath,
+        controller: [
+          { "@_type": "usb", "@_model": spec.screen === true ? "qemu-xhci" : "none" },
+          ...(spec.disks.some((disk) => disk.bus === "scsi") ? [SCSI_CONTROLLER] : []),
+          ...(spec.firmware === undefined ? [] : slotsXml(spec)),
+        ],
+        disk: spec.disks.map((one) => ({
+          ...diskXml(one, options.isHandedOver === true),
+          ...(spec.boot === null ? { boot: { "@_order": String(bootIndex(spec, one)) } } : {}),
+        })),
+        interface: spec.nics.map(nicXml),
+        ...serialXml(spec.serialLogPath),
+        channel: AGENT_CHANNEL,
+        ...(spec.screen === true ? SCREEN : {}),
+        ...(spec.watchdog === true ? { watchdog: WATCHDOG } : {}),
+        ...(options.tpmSocket === undefined ? {} : { tpm: tpmXml(options.tpmSocket) }),
+        memballoon: { "@_model": "virtio" },
+        // Reports a panic of the guest's kernel. Without it, a guest that has panicked would run for ever.
+        ...(options.arch === "x86_64" ? { panic: { "@_model": "isa" } } : {}),
+      },
+    },
+  };
+  return builder.build(document);
+}
+
+/** A single device, for a domain that runs. */
+export function buildDeviceXml(device: Device, isHandedOver = false): string {
+  return builder.build("disk" in device ? { disk: diskXml(device.disk, isHandedOver) } : { interface: nicXml(device.nic) });
+}
+
+/** The drive with this target and nothing in it. */
+export function emptyDriveXml(target: string, bus: string): string {
+  const driver = { "@_name": "qemu", "@_type": "raw" };
+  return builder.build({
+    disk: { "@_type": "file", "@_device": "cdrom", driver, target: { "@_dev": target, "@_bus": bus }, readonly: {} },
+  });
+}
+
+/** A disk, drive or network card as libvirt describes it. `null`: libvirt does not say. */
+export interface ParsedDevice {
+  /** libvirt's own name for it. */
+  alias: string;
+  kind: "disk" | "drive" | "nic";
+  /** The target of a disk, or the MAC address. */
+  name: string;
+  bus: string;
+  /** False for a drive with nothing in it. */
+  isFilled: boolean;
+  bridge: string | null;
+  /** The interface on the node. */
+  port: string;
+}
+
+export function readDevices(xml: string): { devices: ParsedDevice[]; hasScsi: boolean } {
+  const devices = child(child(parser.parse(xml), "domain"), "devices");
+  const all = (name: string): Record<string, unknown>[] => {
+    const found = devices?.[name] ?? [];
+    return (Array.isArray(found) ? (found as unknown[]) : [found]).map(asRecord).filter((one) => one !== null);
+  };
+  const text = (element: Record<string, unknown> | null, name: string): string => {
+    const value = element?.[`@_${name}`];
+    return typeof value === "string" ? value : "";
+  };
+  const disks = all("disk").map((one): ParsedDevice => {
+    const target = child(one, "target");
+    return {
+      alias: text(child(one, "alias"), "name"),
+      kind: text(one, "device") === "cdrom" ? "drive" : "disk",
+      name: text(target, "dev"),
+      bus: text(target, "bus"),
+      isFilled: child(one, "source") !== null,
+      bridge: null,
+      port: "",
+    };
+  });
+  const nics = all("interface").map((one): ParsedDevice => {
+    const bridge = text(child(one, "source"), "bridge");
+    return {
+      alias: text(child(one, "alias"), "name"),
+      kind: "nic",
+      name: text(child(one, "mac"), "address"),
+      bus: "",
+      isFilled: true,
+      bridge: bridge === "" ? null : bridge,
+      port: text(child(one, "target"), "dev"),
+    };
+  });
+  return { devices: [...disks, ...nics], hasScsi: all("controller").some((one) => text(one, "type") === "scsi") };
+}
+
+/** `<vcpu>`, and where the vCPUs, QEMU's own threads and the memory may be (formatdomain.html, CPU Tuning and NUMA Node Tuning). */
+function placementXml(spec: DomainSpec): Record<string, unknown> {
+  const placement = spec.cpuPlacement ?? null;
+  if (placement === null) return { vcpu: String(spec.cpus) };
+  const cpuset = formatCpuList(placement.cpus);
+  const vcpu = { "@_placement": "static", "@_cpuset": cpuset, "#text": String(spec.cpus) };
+  if (placement.kind === "shared") return { vcpu };
+  const { cpus, numaNode } = placement;
+  return {
+    vcpu,
+    cputune: {
+      vcpupin: cpus.map((cpu, i) => ({ "@_vcpu": String(i), "@_cpuset": String(cpu) })),
+      // Otherwise QEMU's own threads would run on CPUs that belong to other VMs.
+      emulatorpin: { "@_cpuset": cpuset },
+    },
+    ...(numaNode === null ? {} : { numatune: { memory: { "@_mode": "strict", "@_nodeset": String(numaNode) } } }),
+  };
+}
+
+/** `0-3,8` of numbers in any order. */
+export function formatCpuList(cpus: readonly number[]): string {
+  const parts: string[] = [];
+  const sorted = [...cpus].sort((a, b) => a - b);
+  for (let i = 0; i < sorted.length;) {
+    let end = i;
+    while (end + 1 < sorted.length && sorted[end + 1] === sorted[end]! + 1) end++;
+    parts.push(end === i ? String(sorted[i]) : `${sorted[i]}-${sorted[end]}`);
+    i = end + 1;
+  }
+  return parts.join(",");
+}
+
+/** Without a wish of the user: with KVM the host's model; emulated the same model on every host. */
+function cpuXml(cpu: CpuDefinition | null, kvm: boolean): Record<string, unknown> {
+  const features = (cpu?.features ?? []).map((name) => ({ "@_policy": "require", "@_name": name }));
+  const wanted = features.length === 0 ? {} : { feature: features };
+  const model = cpu?.model ?? null;
+  if (model === "host") return { "@_mode": kvm ? "host-passthrough" : "maximum", ...wanted };
+  if (model === null && kvm) return { "@_mode": "host-model", ...wanted };
+  // Only QEMU's own default model is left unchecked. What a user has asked for must be available, or the start fails.
+  const check = cpu === null ? "none" : "partial";
+  const fallback = model === null ? "allow" : "forbid";
+  return {
+    "@_mode": "custom",
+    "@_match": "exact",
+    "@_check": check,
+    model: { "@_fallback": fallback, "#text": model ?? "qemu64" },
+    ...wanted,
+  };
+}
+
+/** Without this element every vCPU is a socket, and desktop editions of Windows use only two sockets. */
+function topologyXml({ cpus, sockets }: DomainSpec): Record<string, unknown> {
+  return sockets === undefined ? {} : { topology: { "@_sockets": String(sockets), "@_cores": String(cpus / sockets), "@_threads": "1" } };
+}
+
+/** By this line libvirt talks to the QEMU guest agent, if the guest runs one. libvirt chooses the socket at its own end. */
+const AGENT_CHANNEL = { "@_type": "unix", target: { "@_type": "virtio", "@_name": "org.qemu.guest_agent.0" } };
+/** libvirt has this model for every PC. When it runs out, the VM has crashed, and its restart policy decides. */
+const WATCHDOG = { "@_model": "i6300esb", "@_action": "poweroff" };
+/**
+ * A display that every system can use from the first moment on, and VNC at a unix socket, whose name libvirt chooses. A tablet says where the pointer
+ * is. With a mouse the pointer in the viewer and that in the guest would be at different places.
+ */
+const SCREEN = {
+  input: { "@_type": "tablet", "@_bus": "usb" },
+  graphics: { "@_type": "vnc", listen: { "@_type": "socket" } },
+  video: { model: { "@_type": "vga" } },
+};
+/** For devices that come while the guest runs, and for those that each VM has. */
+const FREE_SLOTS = 10;
+const SCSI_CONTROLLER = { "@_type": "scsi", "@_index": "0", "@_model": "virtio-scsi" };
+
+const ON = { "@_state": "on" };
+/**
+ * Windows uses Hyper-V's interface in place of slow devices (QEMU docs/system/i386/hyperv.rst). These parts of it need nothing special of the
+ * processor, so the VM can migrate. `relaxed` also keeps Windows from stopping with a blue screen when the node is busy. Only KVM has them.
+ */
+const HYPER_V = {
+  "@_mode": "custom",
+  relaxed: ON,
+  vapic: ON,
+  // The number of tries that Microsoft recommends.
+  spinlocks: { ...ON, "@_retries": "8191" },
+  vpindex: ON,
+  runtime: ON,
+  synic: ON,
+  stimer: ON,
+  reset: ON,
+  tlbflush: ON,
+  ipi: ON,
+};
+const HYPER_V_CLOCK = { "@_name": "hypervclock", "@_present": "yes" };
+/** With these Windows neither loses time when ticks come late, nor reads a slow clock. */
+const TIMERS = [
+  { "@_name": "rtc", "@_tickpolicy": "catchup" },
+  { "@_name": "pit", "@_tickpolicy": "delay" },
+  { "@_name": "hpet", "@_present": "no" },
+];
+
+function osXml(spec: DomainSpec, options: DomainXmlOptions): Record<string, unknown> {
+  // The i440fx machine boots fastest when it is emulated, and it has an IDE bus.
+  const type = { type: { "@_arch": options.arch, "@_machine": "pc", "#text": "hvm" } };
+  if (spec.firmware !== undefined) return uefiXml(spec.firmware, options);
+  if (spec.boot === null) return type;
+  const { kernelPath, initrdPath, cmdline } = spec.boot;
+  return { ...type, kernel: kernelPath, ...(initrdPath === null ? {} : { initrd: initrdPath }), ...(cmdline === "" ? {} : { cmdline }) };
+}
+
+/** Secure boot needs the q35 machine. All VMs with UEFI have it, so that secure boot can be switched on later. */
+function uefiXml({ kind, nvramPath }: FirmwareSpec, { arch, isHandedOver }: DomainXmlOptions): Record<string, unknown> {
+  const secure = kind === "uefi-secure" ? { "@_secure": "yes" } : {};
+  return {
+    type: { "@_arch": arch, "@_machine": "q35", "#text": "hvm" },
+    loader: { "@_readonly": "yes", ...secure, "@_type": "pflash", "#text": FIRMWARE_FILES[kind].code },
+    nvram: isHandedOver === true ? { "@_type": "file", source: { "@_file": nvramPath, ...KEEP_OWNER } } : nvramPath,
+  };
+}
+
+function tpmXml(socket: string): Record<string, unknown> {
+  const source = { "@_type": "unix", "@_mode": "connect", "@_path": socket };
+  return { "@_model": "tpm-crb", backend: { "@_type": "external", source } };
+}
+
+/** A q35 machine takes a device while it runs only where a slot is free, and it gets no slots later. */
+function slotsXml({ disks, nics }: DomainSpec): Record<string, unknown>[] {
+  const length = disks.length + nics.length + FREE_SLOTS;
+  const slot = { "@_type": "pci", "@_model": "pcie-root-port" };
+  return [{ "@_type": "pci", "@_index": "0", "@_model": "pcie-root" }, ...Array.from({ length }, () => slot)];
+}
+
+/**
+ * After what the VM names, the firmware tries all disks, and then the CD-ROMs. So an installer boots beside an empty disk, and the installed system
+ * boots from then on. What has no order is never tried.
+ */
+function bootIndex({ disks, bootOrder = [] }: DomainSpec, one: DiskAttachment): number {
+  const inOrder = [...bootOrder, "disk", "cdrom"].flatMap((name) =>
+    disks.filter(({ target, device }) => name === target || name === device),
+  );
+  return [...new Set(inOrder)].indexOf(one) + 1;
+}
+
+const KEEP_OWNER = { seclabel: { "@_model": "dac", "@_relabel": "no" } };
+
+export function isReadonly({ readonly, device }: DiskAttachment): boolean {
+  return readonly || device === "cdrom";
+}
+
+function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<string, unknown> {
+  const cache = attachment.cache === "default" ? {} : { "@_cache": attachment.cache };
+  const readonly = isReadonly(attachment);
+  // Space that the guest frees, or fills with zeros because it cannot free it, becomes free in the pool.
+  const givesBack = readonly ? {} : { "@_discard": "unmap", "@_detect_zeroes": "unmap" };
+  return {
+    "@_type": attachment.source.kind,
+    "@_device": attachment.device,
+    // If a disk fails or is full, the guest is paused instead of getting errors. So the problem is visible, and the guest can go on later.
+    driver: { "@_name": "qemu", "@_type": attachment.source.format, ...cache, "@_error_policy": "stop", ...givesBack },
+    ...sourceXml(attachment.source, isHandedOver && !readonly),
+    // This prevents QEMU from reading a backing file from the image. A guest with access to the image could have written any path there after the
+    // check.
+    backingStore: {},
+    target: { "@_dev": attachment.target, "@_bus": attachment.bus },
+    // On other buses QEMU makes up a serial number, by which guests may have mounted the disk.
+    ...(attachment.bus === "virtio" ? { serial: diskSerial(attachment.target) } : {}),
+    ...(readonly ? { readonly: {} } : {}),
+    ...(attachment.shareable === true ? { shareable: {} } : {}),
+  };
+}
+
+/** `<source>`, and `<auth>` if the storage needs a login. */
+function sourceXml(address: DiskAddress, keepsOwner: boolean): Record<string, unknown> {
+  if (address.kind === "file") return { source: { "@_file": address.path, ...(keepsOwner ? KEEP_OWNER : {}) } };
+  if (address.kind === "block") return { source: { "@_dev": address.path } };
+  const { protocol, name, hosts, auth, initiator } = address;
+  const secret = { "@_type": protocol === "rbd" ? "ceph" : "iscsi", "@_uuid": auth?.secretId };
+  return {
+    ...(auth === undefined ? {} : { auth: { "@_username": auth.user, secret } }),
+    source: {
+      "@_protocol": protocol,
+      "@_name": name,
+      host: hosts.map((host) => ({ "@_name": host.name, "@_port": String(host.port) })),
+      ...(initiator === undefined ? {} : { initiator: { iqn: { "@_name": initiator } } }),
+    },
+  };
+}
+
+function nicXml({ mac, bridge, model, port, mtu }: NicAttachment): Record<string, unknown> {
+  return {
+    "@_type": bridge === null ? "user" : "bridge",
+    mac: { "@_address": mac },
+    ...(bridge === null ? {} : { source: { "@_bridge": bridge } }),
+    ...(port === undefined ? {} : { target: { "@_dev": port } }),
+    model: { "@_type": model },
+    ...(mtu === undefined ? {} : { mtu: { "@_size": String(mtu) } }),
+    // No VM boots from a virtual network, and the boot ROM would take a second of each emulated boot.
+    ...(port === undefined ? {} : { rom: { "@_enabled": "no" } }),
+  };
+}
+
+function serialXml(logPath: string | null): Record<string, unknown> {
+  const log = logPath === null ? {} : { log: { "@_file": logPath, "@_append": "on" } };
+  return {
+    serial: { "@_type": "pty", ...log, target: { "@_port": "0" } },
+    console: { "@_type": "pty", target: { "@_type": "serial", "@_port": "0" } },
+  };
+}
+
+/** The mark in a domain's XML, or null if the domain is not roost's. Throws `damaged` for a mark that cannot be read. */
+export function readMark(xml: string): DomainMetadata | null {
+  const metadata = child(child(parser.parse(xml), "domain"), "metadata");
+  if (metadata === null) return null;
+  for (const [key, value] of Object.entries(metadata)) {
+    const attributes = Array.isArray(value) ? asRecord(value[0]) : asRecord(value);
+    const [prefix] = key.includes(":") ? key.split(":") : [""];
+    const declaration = prefix === "" ? "@_xmlns" : `@_xmlns:${prefix}`;
+    if (attributes === null || attributes[declaration] !== NAMESPACE) continue;
+    const text = (name: string): string => {
+      const found = attributes[`@_${name}`];
+      return typeof found === "string" ? found : "";
+    };
+    const generation = Number(text("generation"));
+    if (text("vm") === "" || text("cluster") === "" || !Number.isSafeInteger(generation) || generation < 0) {
+      throw new RoostError({
+        kind: "damaged",
+        what: `roost's mark in the metadata of domain ${String(child(parser.parse(xml), "domain")?.["name"])}`,
+      });
+    }
+    const node = text("node") === "" ? {} : { nodeId: text("node") };
+    return { clusterId: text("cluster"), ...node, vmId: text("vm"), generation, name: text("name") };
+  }
+  return null;
+}
+
+const builder = new XMLBuilder({ ignoreAttributes: false, format: true, suppressEmptyNode: true, suppressBooleanAttributes: false });
+const parser = new XMLParser({ ignoreAttributes: false, parseTagValue: false, parseAttributeValue: false });
+
+function asRecord(value: unknown): Record<string, unknown> | null {
+  return typeof value === "object" && value !== null && !Array.isArray(value) ? (value as Record<string, unknown>) : null;
+}
+
+function child(parent: unknown, name: string): Record<string, unknown> | null {
+  return asRecord(asRecord(parent)?.[name]);
+}

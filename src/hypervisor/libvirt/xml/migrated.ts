@@ -1,0 +1,134 @@
+/**
+ * The definition of a domain that arrives from another node. It is the source's own definition, device by device, because QEMU must find the same
+ * machine. Only what belongs to this node is replaced: mark, file paths, and the CPUs on which it may run. Whatever else it names of this host is
+ * refused (validate-incoming.ts).
+ */
+import { basename } from "node:path";
+import { type RoostError, precondition, invalid } from "../../../base/errors.ts";
+import type { DomainSpec } from "../../driver.ts";
+import { formatList } from "../../../base/text/format-list.ts";
+import { buildAdoptedXml } from "./adopted.ts";
+import { findUnexpectedParts } from "./validate-incoming.ts";
+import { buildDomainXml } from "./domain.ts";
+import type { DomainXmlOptions } from "./domain.ts";
+import {
+  getAttributes,
+  childElements,
+  parseDomain,
+  type Element,
+  findChild,
+  setLog,
+  tagName,
+  diskTarget,
+  textContent,
+  writeXml,
+} from "./elements.ts";
+
+/** The elements of `<domain>` that belong to this node. */
+const LOCAL_ELEMENTS = ["metadata", "vcpu", "cputune", "numatune", "seclabel", "resource"];
+/** The same of a disk, and of a network card. */
+const DISK_ELEMENTS = ["source", "auth", "backingStore", "readonly", "shareable"];
+const NIC_ELEMENTS = ["source", "target", "virtualport"];
+
+/** Throws `invalid` if source and spec describe different VMs: other disks, or other memory. */
+export function buildMigratedXml(source: string, spec: DomainSpec, options: DomainXmlOptions): string {
+  const ownDomain = parseDomain(
+    spec.hardware === undefined ? buildDomainXml(spec, options) : buildAdoptedXml(spec.hardware, spec, options),
+  );
+  const own = childElements(ownDomain);
+  const domain = parseDomain(source);
+  domain[":@"] = { ...getAttributes(ownDomain), "@_type": getAttributes(domain)["@_type"] === "kvm" ? "kvm" : "qemu" };
+  const theirs = childElements(domain).filter((child) => !LOCAL_ELEMENTS.includes(tagName(child)));
+  const named = (name: string): Element[] => own.filter((child) => tagName(child) === name);
+  const at = theirs.findIndex((child) => tagName(child) === "os");
+  theirs.splice(at < 0 ? theirs.length : at, 0, ...LOCAL_ELEMENTS.flatMap(named));
+  domain["domain"] = theirs;
+  const uuid = textContent(theirs.find((child) => tagName(child) === "uuid"));
+  if (uuid !== spec.vmId) throw mismatchError("uuid", `comes as ${uuid}, is ${spec.vmId}`);
+  const boot = theirs.find((child) => tagName(child) === "os");
+  if (boot !== undefined && spec.boot !== null) {
+    for (const child of childElements(boot)) {
+      if (tagName(child) === "kernel") child["kernel"] = [{ "#text": spec.boot.kernelPath }];
+      if (tagName(child) === "initrd" && spec.boot.initrdPath !== null) child["initrd"] = [{ "#text": spec.boot.initrdPath }];
+    }
+  }
+  const nvram = boot === undefined ? undefined : findChild(boot, "nvram");
+  if (nvram !== undefined && spec.firmware !== undefined) Object.assign(nvram, { ":@": {} }, findChild(named("os")[0]!, "nvram"));
+  const devices = theirs.find((child) => tagName(child) === "devices");
+  const isDisk = (device: Element): boolean => tagName(device) === "disk";
+  const ownDisks = new Map(
+    childElements(named("devices")[0])
+      .filter(isDisk)
+      .map((device) => [diskTarget(device), device]),
+  );
+  const disks = new Map(spec.disks.map((disk) => [disk.target, disk]));
+  for (const device of childElements(devices)) {
+    if (isDisk(device)) {
+      const target = diskTarget(device);
+      // The VM's definition does not have a drive any more from which the medium was taken.
+      if (!disks.has(target) && getAttributes(device)["@_device"] === "cdrom" && findChild(device, "source") === undefined) continue;
+      if (!disks.has(target)) throw mismatchError("disks", `the source has a disk ${target} that is not defined here`);
+      disks.delete(target);
+      const ours = ownDisks.get(target)!;
+      requireSameFile(target, getAttributes(findChild(device, "source"))["@_file"], getAttributes(findChild(ours, "source"))["@_file"]);
+      device[":@"] = { ...getAttributes(device), "@_type": getAttributes(ours)["@_type"] ?? "file" };
+      replaceLocalParts(device, ours, DISK_ELEMENTS);
+      // As qcow2, a raw disk could name any file of this host.
+      const format = getAttributes(findChild(ours, "driver"))["@_type"] ?? "raw";
+      for (const driver of childElements(device).filter((child) => tagName(child) === "driver"))
+        driver[":@"] = { ...getAttributes(driver), "@_type": format };
+    }
+    if (tagName(device) === "interface") {
+      const ours = childElements(named("devices")[0]).find((one) => tagName(one) === "interface" && nicMac(one) === nicMac(device));
+      if (ours === undefined) throw mismatchError("nics", `the source has a network card ${nicMac(device)} that is not defined here`);
+      device[":@"] = getAttributes(ours);
+      replaceLocalParts(device, ours, NIC_ELEMENTS);
+    }
+    if (tagName(device) === "emulator") device["emulator"] = [{ "#text": options.emulatorPath }];
+    // libvirt chooses terminals and the sockets of channels anew.
+    const { "@_type": type } = getAttributes(device);
+    if (type === "pty" || (type === "unix" && tagName(device) === "channel")) {
+      device[":@"] = { "@_type": type };
+      replaceLocalParts(device, undefined, ["source"]);
+    }
+    if (tagName(device) === "tpm" && options.tpmSocket !== undefined) {
+      const source = findChild(findChild(device, "backend") ?? device, "source");
+      if (source !== undefined) source[":@"] = { ...getAttributes(source), "@_path": options.tpmSocket };
+    }
+    // libvirt chooses the name of the socket anew: the folder that it is in has another name here.
+    if (tagName(device) === "graphics") {
+      device[":@"] = { "@_type": getAttributes(device)["@_type"] ?? "vnc" };
+      device["graphics"] = [{ listen: [], ":@": { "@_type": "socket" } }];
+    }
+  }
+  for (const device of [devices, ...named("devices")].flatMap(childElements))
+    if (tagName(device) === "serial" || tagName(device) === "console") setLog(device, spec.serialLogPath);
+  const missing = [...disks.keys()];
+  if (missing.length > 0) throw mismatchError("disks", `the source has no disk ${missing.join(", ")}`);
+  const unasked = findUnexpectedParts(domain, ownDomain);
+  if (unasked.length > 0) throw mismatchError("definition", `the source names what this node does not give the VM: ${formatList(unasked)}`);
+  return writeXml([domain]);
+}
+
+/** Replaces these parts of a device by those that this node gives it. */
+function replaceLocalParts(device: Element, ours: Element | undefined, names: readonly string[]): void {
+  const isOurs = (child: Element): boolean => names.includes(tagName(child));
+  device[tagName(device)] = [...childElements(ours).filter(isOurs), ...childElements(device).filter((child) => !isOurs(child))];
+}
+
+function nicMac(card: Element): string {
+  return getAttributes(findChild(card, "mac"))["@_address"] ?? "";
+}
+
+/** If the guest writes to a snapshot on top of its volume, it would suddenly find an older disk here. */
+function requireSameFile(target: string, there: string | undefined, here: string | undefined): void {
+  if (there === undefined || here === undefined || basename(there) === basename(here)) return;
+  throw precondition(
+    `disk ${target} is ${there} now, a snapshot that another tool than roost made of ${basename(here)}`,
+    `merge it on the VM's node: virsh blockcommit DOMAIN ${target} --active --pivot --wait; then migrate`,
+  );
+}
+
+function mismatchError(field: string, message: string): RoostError {
+  return invalid(field, message, "the VM was changed after its start: restart it, then migrate");
+}

@@ -1,0 +1,185 @@
+/**
+ * Freezing a domain instead of ending it (HA-19): its CPUs stand, all its writes have ended, its disks are released, and its process is stopped by a
+ * signal. So nothing of it can run or write, and no other program can make it go on, until `thaw`. The keeper runs this with nothing but a KillRecipe.
+ */
+import { RoostError, asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { KillRecipe } from "../driver.ts";
+import { findProcesses, signalProcess } from "./kill.ts";
+import { Connection } from "../libvirt/rpc/connection.ts";
+import { hasLibvirtCode } from "../libvirt/rpc/errors.ts";
+import { nameHasMark, uuidBytes } from "../libvirt/domain-mark.ts";
+import { constants } from "../libvirt/rpc/protocol.gen.ts";
+import type { Calls, NonnullDomain } from "../libvirt/rpc/protocol.gen.ts";
+
+export interface FreezeResult {
+  /** `untouched`: it was not begun, and the domain is as it was. `halted`: it failed on the way, so the domain may stand still, and may hold its disks. */
+  outcome: "frozen" | "halted" | "untouched";
+  /** Its CPUs ran before. */
+  ran: boolean;
+}
+
+interface Options {
+  timeoutMs: number;
+  log: Logger;
+}
+
+const POLL_MS = 10;
+
+/** Freezes what the recipe names. Never throws: what could not be frozen is to be killed. */
+export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): Promise<FreezeResult> {
+  let reached: FreezeResult = { outcome: "untouched", ran: false };
+  try {
+    await withDomain(recipe, timeoutMs, async (domain, marked) => {
+      const [process, ...others] = await findProcesses(marked);
+      if (process === undefined || others.length > 0) throw freezeError("its process is not known for certain");
+      await domain.endBackup();
+      const status = await domain.status();
+      // Whatever else stopped it (a start, a migration, a disk that failed) could not be put back as it was.
+      if (status !== "running" && status !== "paused") throw freezeError(`QEMU says that it is ${status}`);
+      reached = { outcome: "halted", ran: status === "running" };
+      // The answer comes when no read or write is under way any more, and all is flushed.
+      await domain.qemu("stop");
+      await domain.releaseDisks();
+      // The release of a domain that runs is accepted, and releases nothing.
+      if ((await domain.status()) !== "paused") throw freezeError("somebody let it go on");
+      signalProcess(process, "SIGSTOP");
+      if (!(await domain.isPaused())) throw freezeError("somebody let it go on at the last moment");
+      reached = { ...reached, outcome: "frozen" };
+    });
+  } catch (error) {
+    log.warn("a VM could not be frozen", { vm: recipeName(recipe), reason: asRoostError(error).message });
+  }
+  return reached;
+}
+
+/** Lets a frozen or halted domain go on; `run`: its CPUs, too. Throws if that is not certain: it may hold some of its disks by then. */
+export async function thaw(recipe: KillRecipe, run: boolean, { timeoutMs, log }: Options): Promise<void> {
+  await withDomain(recipe, timeoutMs, async (domain, marked) => {
+    const found = await findProcesses(marked);
+    if (found.length === 0) throw freezeError("its process has ended");
+    for (const process of found) signalProcess(process, "SIGCONT");
+    if (!run) return domain.acquireDisks();
+    await domain.resume();
+    if ((await domain.status()) !== "running") throw freezeError("it does not run");
+    // Switches have forgotten meanwhile where its address is.
+    await domain
+      .qemu("announce-self", { initial: 50, max: 550, rounds: 5, step: 100 })
+      .catch((error: unknown) => log.warn("a VM's address was not announced", { vm: marked.uuid, reason: asRoostError(error).message }));
+  });
+}
+
+type LibvirtRecipe = KillRecipe & { kind: "libvirt" };
+
+async function withDomain(
+  recipe: KillRecipe,
+  limitMs: number,
+  work: (domain: Domain, recipe: LibvirtRecipe) => Promise<void>,
+): Promise<void> {
+  if (recipe.kind !== "libvirt") throw freezeError("only domains of libvirt can be frozen");
+  const { socketPath, uri } = recipe;
+  const keepalive = { intervalMs: 60_000, count: 2 };
+  const connection = await Connection.open({ socketPath, uri, callTimeoutMs: limitMs, keepalive }, limitMs);
+  try {
+    const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(recipe.uuid) });
+    if (!nameHasMark(dom.name, recipe.processMark)) throw freezeError("another generation of it runs");
+    await work(new Domain(connection, dom), recipe);
+  } finally {
+    await connection.close();
+  }
+}
+
+/** One domain, as libvirt and its QEMU speak of it. */
+class Domain {
+  readonly #connection: Connection;
+  readonly #dom: NonnullDomain;
+
+  constructor(connection: Connection, dom: NonnullDomain) {
+    this.#connection = connection;
+    this.#dom = dom;
+  }
+
+  async call(name: "DOMAIN_RESUME" | "DOMAIN_SUSPEND" | "DOMAIN_ABORT_JOB"): Promise<void> {
+    await this.#connection.call(name, { dom: this.#dom });
+  }
+
+  /** A command of QEMU's own protocol, for which libvirt has no call. */
+  async qemu(execute: string, args?: object): Promise<unknown> {
+    const cmd = JSON.stringify({ execute, ...(args === undefined ? {} : { arguments: args }) });
+    const { result } = await this.#connection.call("QEMU_DOMAIN_MONITOR_COMMAND", { dom: this.#dom, cmd, flags: 0 });
+    const answer = JSON.parse(result) as { return?: unknown; error?: { class: string; desc: string } };
+    if (answer.error === undefined) return answer.return;
+    const { class: kind, desc } = answer.error;
+    throw new RoostError(
+      kind === "CommandNotFound" ? { kind: "unsupported", what: `QEMU's ${execute}` } : { kind: "conflict", reason: desc },
+    );
+  }
+
+  async status(): Promise<string> {
+    return ((await this.qemu("query-status")) as { status: string }).status;
+  }
+
+  /** By libvirt's own records, which need no answer of QEMU. */
+  async isPaused(): Promise<boolean> {
+    const { state } = await this.#connection.call("DOMAIN_GET_STATE", { dom: this.#dom, flags: 0 });
+    return state === constants.VIR_DOMAIN_PAUSED;
+  }
+
+  async resume(): Promise<void> {
+    try {
+      await this.call("DOMAIN_RESUME");
+    } catch (error) {
+      // It runs already: somebody's own resume had waited for the process to go on.
+      if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
+    }
+  }
+
+  /** Ends a backup that somebody runs, because QEMU releases no disk that is being copied. Throws if the domain migrates or is saved. */
+  async endBackup(): Promise<void> {
+    for (let ended = false; ;) {
+      const job = await this.#connection.call("DOMAIN_GET_JOB_STATS", { dom: this.#dom, flags: 0 });
+      if (job.type === constants.VIR_DOMAIN_JOB_NONE) return;
+      if (jobOperation(job) !== constants.VIR_DOMAIN_JOB_OPERATION_BACKUP) throw freezeError("it migrates, or is being saved");
+      if (!ended) await this.call("DOMAIN_ABORT_JOB");
+      ended = true;
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+
+  /** QEMU closes all images, and gives up the locks on them. */
+  async releaseDisks(): Promise<void> {
+    if (await this.#setDisksActive(false)) return;
+    // The command saves the devices' state without the memory, and then releases all disks.
+    await this.qemu("xen-save-devices-state", { filename: "/dev/null", live: true });
+  }
+
+  /** For a domain that stays paused. One that is let run takes them by itself. */
+  async acquireDisks(): Promise<void> {
+    if (await this.#setDisksActive(true)) return;
+    // QEMU before 10.0 reopens its disks only on resume, so the guest runs for a few milliseconds. The claim is valid again by now.
+    await this.resume();
+    await this.call("DOMAIN_SUSPEND");
+  }
+
+  /** False: QEMU is older than 10.0, and has done nothing. */
+  async #setDisksActive(active: boolean): Promise<boolean> {
+    try {
+      await this.qemu("blockdev-set-active", { active });
+      return true;
+    } catch (error) {
+      if (asRoostError(error).fault.kind !== "unsupported") throw error;
+      return false;
+    }
+  }
+}
+
+function jobOperation({ params }: Calls["DOMAIN_GET_JOB_STATS"]["ret"]): number | null {
+  const operation = params.find(({ field }) => field === "operation");
+  return operation === undefined ? null : Number(operation.value.value);
+}
+
+function freezeError(reason: string): RoostError {
+  return new RoostError({ kind: "conflict", reason });
+}
+
+const recipeName = (recipe: KillRecipe): string => (recipe.kind === "libvirt" ? recipe.uuid : recipe.vmId);

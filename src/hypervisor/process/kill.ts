@@ -1,0 +1,207 @@
+/**
+ * Ends a domain with only its KillRecipe (HA-3): through libvirt with a short time limit, then by SIGKILL. It returns only when the process has gone.
+ * The keeper runs this in a small process of its own, so this file imports only node's fs and the plain libvirt connection.
+ */
+import { readFile, unlink } from "node:fs/promises";
+import { RoostError, asRoostError, nullIfMissing } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { withTimeout } from "../../base/async/timeout.ts";
+import type { DomainRef, KillRecipe } from "../driver.ts";
+import { Connection } from "../libvirt/rpc/connection.ts";
+import { hasLibvirtCode } from "../libvirt/rpc/errors.ts";
+import { parseQemuArgv, nameHasMark, uuidBytes } from "../libvirt/domain-mark.ts";
+import { constants } from "../libvirt/rpc/protocol.gen.ts";
+import { WriteBarrier } from "./pending-writes.ts";
+import { ProcessTable } from "./processes.ts";
+import type { DomainMark, Process } from "./processes.ts";
+
+export interface KillOptions {
+  /** How long libvirt may take, with the connection, before the process is killed directly. */
+  libvirtTimeoutMs: number;
+  /** How long everything may take. After that `timeout` is thrown, and only a reset of the host is left. */
+  timeoutMs: number;
+  log: Logger;
+}
+
+export interface KillReport {
+  /** What ended it. `absent`: there was no domain. */
+  by: "libvirt" | "signal" | "file" | "absent";
+  tookMs: number;
+}
+
+/** Pause between looks at /proc while waiting for an end. */
+const POLL_MS = 10;
+
+/** Shared by all calls, so domains that end together share its looks at /proc. */
+const processes = new ProcessTable();
+const lastWrites = new WriteBarrier();
+
+/**
+ * Ends the domain of the recipe. Returns when nothing of it runs, and none of its writes is under way to a disk that another node may write to next.
+ * @throws RoostError `timeout` after `timeoutMs`
+ */
+export async function kill(recipe: KillRecipe, options: KillOptions): Promise<KillReport> {
+  if (recipe.kind === "none") throw new RoostError({ kind: "unsupported", what: `killing VM ${recipe.vmId} without its driver` });
+  const startedMs = performance.now();
+  const deadlineMs = startedMs + options.timeoutMs;
+  const by = recipe.kind === "file" ? ((await removeFile(recipe)) ? "file" : "absent") : await killProcess(recipe, deadlineMs, options);
+  for (const path of recipe.disks ?? []) await lastWrites.wait(path, Math.max(1, deadlineMs - performance.now()));
+  return { by, tookMs: Math.round(performance.now() - startedMs) };
+}
+
+async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs: number, options: KillOptions): Promise<KillReport["by"]> {
+  // Found before libvirt acts, because a dying process loses its command line while it still has its disks open.
+  const targets = new Map<string, Process>();
+  const add = (found: readonly Process[]): void => {
+    for (const process of found) targets.set(`${process.pid} ${process.startTicks}`, process);
+  };
+  let trouble: unknown = null;
+  try {
+    add(await findProcesses(recipe));
+  } catch (error) {
+    trouble = error; // libvirt may know better; the loop looks again
+  }
+  const hadProcess = targets.size > 0;
+  let byLibvirt = false;
+  try {
+    await killStopped(recipe);
+    byLibvirt = await destroyThroughLibvirt(recipe, Math.min(options.libvirtTimeoutMs, options.timeoutMs));
+  } catch (error) {
+    options.log.warn("libvirt did not end the domain; killing its process", { uuid: recipe.uuid, reason: asRoostError(error).message });
+  }
+  const signalled = new Set<Process>();
+  for (;;) {
+    try {
+      for (const victim of targets.values()) {
+        if (!processes.isSame(victim) || !trySignal(victim.pid, "SIGKILL") || signalled.has(victim)) continue;
+        signalled.add(victim);
+        options.log.warn("sent SIGKILL", { uuid: recipe.uuid, pid: victim.pid });
+      }
+      for (const [key, victim] of targets) if (processes.hasExited(victim)) targets.delete(key);
+      if (targets.size === 0) {
+        // A complete scan only now, for processes that were not known. Domains that end at the same time share it.
+        const scan = await processes.scan();
+        add(scan.find(recipe));
+        if (targets.size === 0 && scan.unclear.length === 0) break;
+        trouble = scan.unclear.length === 0 ? null : unclearError(scan.unclear);
+      }
+    } catch (error) {
+      if (error instanceof RoostError && error.fault.kind === "denied") throw error;
+      trouble = error;
+    }
+    if (performance.now() >= deadlineMs) {
+      const pids = [...targets.values()].map((victim) => victim.pid).join(", ") || "unknown";
+      throw new RoostError(
+        { kind: "timeout", what: `ending the process of domain ${recipe.uuid} (pid ${pids})`, afterMs: options.timeoutMs },
+        undefined,
+        { cause: trouble },
+      );
+    }
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+  }
+  if (signalled.size > 0) return "signal";
+  return byLibvirt || hadProcess ? "libvirt" : "absent";
+}
+
+/** The emulators of what the recipe names; throws if that could not be seen. */
+export async function findProcesses(mark: DomainMark): Promise<Process[]> {
+  const known = processes.known(mark);
+  return known.length > 0 ? known : (await processes.scan()).find(mark);
+}
+
+/** True if the domain's process was stopped by a signal; false also if that could not be seen. */
+export async function isStopped(mark: DomainMark): Promise<boolean> {
+  const found = await findProcesses(mark).catch(() => []);
+  return found.some((process) => processes.isStopped(process));
+}
+
+/** What a signal has stopped obeys no daemon, which would wait for it for seconds. */
+export async function killStopped(mark: DomainMark): Promise<void> {
+  for (const process of await findProcesses(mark)) if (processes.isStopped(process)) trySignal(process.pid, "SIGKILL");
+}
+
+/** Does nothing if the process has ended: another one may have its pid. */
+export function signalProcess(process: Process, name: "SIGSTOP" | "SIGCONT"): void {
+  if (processes.isSame(process)) trySignal(process.pid, name);
+}
+
+/** True if nothing of the recipe's domain runs on this host. Throws if the processes could not be seen. */
+export async function isGone(recipe: KillRecipe): Promise<boolean> {
+  if (recipe.kind === "none") return false;
+  if (recipe.kind === "file") return (await readGeneration(recipe.path)) !== recipe.generation;
+  const scan = await processes.scan();
+  if (scan.find(recipe).length > 0) return false;
+  if (scan.unclear.length > 0) throw unclearError(scan.unclear);
+  return true;
+}
+
+/** Roost's domains on this host, of all clusters, by their processes. Throws if the processes could not be seen. */
+export async function listProcesses(): Promise<(DomainRef & { name: string })[]> {
+  const { argvs, unclear } = await processes.scan();
+  if (unclear.length > 0) throw unclearError(unclear);
+  return argvs.flatMap((argv) => parseQemuArgv(argv) ?? []);
+}
+
+/**
+ * Looks at the emulators of this host, so that `kill` later finds its process without a scan. Call it when a domain was seen running, and now and
+ * then. Several calls cause one scan.
+ */
+export async function refreshProcesses(): Promise<void> {
+  await processes.scan();
+}
+
+function unclearError(unclear: readonly Process[]): RoostError {
+  const pids = unclear.map(({ pid }) => pid).join(", ");
+  return new RoostError({ kind: "unavailable", reason: `emulators that do not show what they are (pid ${pids})` });
+}
+
+/** Destroys the domain if libvirt runs it in the recipe's generation; false if it does not. */
+async function destroyThroughLibvirt(recipe: KillRecipe & { kind: "libvirt" }, timeoutMs: number): Promise<boolean> {
+  const { socketPath, uri } = recipe;
+  // Connecting and the calls share one time limit. The connection is too short for its own keepalive.
+  const connecting = Connection.open({ socketPath, uri, callTimeoutMs: timeoutMs, keepalive: { intervalMs: 60_000, count: 2 } }, timeoutMs);
+  const work = connecting.then(async (connection) => {
+    const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(recipe.uuid) });
+    // A newer generation of the same VM may run here with a valid claim. It must not be ended.
+    if (!nameHasMark(dom.name, recipe.processMark)) return false;
+    await connection.call("DOMAIN_DESTROY", { dom });
+    return true;
+  });
+  try {
+    return await withTimeout(work, timeoutMs, "destroying through libvirt");
+  } catch (error) {
+    if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return false;
+    throw error;
+  } finally {
+    connecting.then((connection) => connection.close()).catch(() => {}); // never opened: nothing to close
+  }
+}
+
+function trySignal(pid: number, name: "SIGKILL" | "SIGSTOP" | "SIGCONT"): boolean {
+  try {
+    process.kill(pid, name);
+    return true;
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "ESRCH") return false;
+    throw new RoostError({ kind: "denied", reason: `cannot send ${name} to process ${pid}` }, "the keeper must run as root", {
+      cause: error,
+    });
+  }
+}
+
+/** A simulated domain is its file. */
+async function removeFile(recipe: KillRecipe & { kind: "file" }): Promise<boolean> {
+  if ((await readGeneration(recipe.path)) !== recipe.generation) return false;
+  return (await nullIfMissing(unlink(recipe.path))) !== null;
+}
+
+async function readGeneration(path: string): Promise<number | null> {
+  const text = await nullIfMissing(readFile(path, "utf8"));
+  if (text === null) return null;
+  try {
+    const record = JSON.parse(text) as { generation?: unknown };
+    return typeof record.generation === "number" ? record.generation : null;
+  } catch (error) {
+    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to end the domain", { cause: error });
+  }
+}

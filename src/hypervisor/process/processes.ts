@@ -1,0 +1,195 @@
+/**
+ * The emulator processes of this host, from /proc, for ending domains without libvirt (kill.ts). Several callers share one scan. Command lines are
+ * remembered, because a process that hangs or dies no longer shows its own.
+ */
+import { readdirSync, readFileSync } from "node:fs";
+import { readFile } from "node:fs/promises";
+import { RoostError } from "../../base/errors.ts";
+
+/** Tells a domain's emulator by its command line (src/hypervisor/libvirt/domain-mark.ts). */
+export interface DomainMark {
+  uuid: string;
+  processMark: string;
+}
+
+export interface Process {
+  pid: number;
+  /** When it started, in clock ticks since boot (field 22 of /proc/PID/stat). Together with the pid it identifies the process. */
+  startTicks: string;
+}
+
+interface Emulator extends Process {
+  argv: readonly string[];
+}
+
+/** The emulators of one moment. */
+export interface ProcessScan {
+  find(recipe: DomainMark): Process[];
+  /** The command lines of all emulators that could be read. */
+  argvs: readonly (readonly string[])[];
+  /** Emulators whose command line is not known: they hang, or are dying and were never seen before. While there are any, no domain counts as gone. */
+  unclear: readonly Process[];
+}
+
+interface Stat {
+  comm: string;
+  state: string;
+  flags: number;
+  startTicks: string;
+}
+
+/** Reading a command line needs the memory lock of the process. If the process hangs, this may take for ever. */
+const ARGV_TIMEOUT_MS = 100;
+const ARGV_CONCURRENCY = 32;
+/** /proc/PID/stat needs no such lock and is read synchronously, a few at a time, so that timers and sockets are not delayed. */
+const STAT_BATCH = 128;
+/** Kernel, include/linux/sched.h. */
+const PF_EXITING = 0x4;
+const PF_KTHREAD = 0x20_0000;
+
+export class ProcessTable {
+  readonly #procPath: string;
+  /** By pid. Each scan removes the processes that it has not seen. */
+  #known = new Map<number, Emulator>();
+  /** Reads of command lines that did not return in time. They are not repeated, because each takes a thread. */
+  readonly #reading = new Map<string, Promise<string[] | null>>();
+  #present: Promise<ProcessScan> | null = null;
+  #next: Promise<ProcessScan> | null = null;
+
+  constructor(procPath = "/proc") {
+    this.#procPath = procPath;
+  }
+
+  /** Returns a scan that begins after this call. All callers before its beginning share it. Throws if it could not see everything. */
+  scan(): Promise<ProcessScan> {
+    if (this.#next !== null) return this.#next;
+    const before = this.#present ?? Promise.resolve();
+    const next = before.then(
+      () => this.#begin(),
+      () => this.#begin(),
+    );
+    this.#next = next;
+    return next;
+  }
+
+  /** Processes of the recipe that earlier scans found, and that still exist. So they can be signalled without a scan. */
+  known(recipe: DomainMark): Process[] {
+    return [...this.#known.values()].filter((emulator) => matchesRecipe(emulator.argv, recipe) && !this.hasExited(emulator));
+  }
+
+  isSame(process: Process): boolean {
+    return this.#stat(process.pid)?.startTicks === process.startTicks;
+  }
+
+  /** The process has gone, or is a zombie whose last thread has ended. While a thread is exiting, it may still write to a disk. */
+  hasExited(process: Process): boolean {
+    const stat = this.#stat(process.pid);
+    if (stat === null || stat.startTicks !== process.startTicks) return true;
+    if (stat.state !== "Z" && stat.state !== "X") return false;
+    return (nullIfGone(() => readdirSync(`${this.#procPath}/${process.pid}/task`).length) ?? 0) <= 1;
+  }
+
+  /** By SIGSTOP: none of its threads goes on before SIGCONT. */
+  isStopped(process: Process): boolean {
+    const stat = this.#stat(process.pid);
+    return stat?.startTicks === process.startTicks && stat.state === "T";
+  }
+
+  #begin(): Promise<ProcessScan> {
+    this.#present = this.#next;
+    this.#next = null;
+    return this.#readProc();
+  }
+
+  async #readProc(): Promise<ProcessScan> {
+    const pids = readdirSync(this.#procPath).filter((name) => /^\d+$/.test(name));
+    const candidates: (Process & { flags: number })[] = [];
+    for (let i = 0; i < pids.length; i++) {
+      if (i > 0 && i % STAT_BATCH === 0) await new Promise((resolve) => setImmediate(resolve));
+      const pid = Number(pids[i]);
+      const stat = this.#stat(pid);
+      if (stat === null || (stat.flags & PF_KTHREAD) !== 0 || !/qemu|kvm/.test(stat.comm)) continue;
+      const candidate = { pid, startTicks: stat.startTicks, flags: stat.flags };
+      if (!this.hasExited(candidate)) candidates.push(candidate);
+    }
+    const seen = new Map<number, Emulator>();
+    const unclear: Process[] = [];
+    let at = 0;
+    const readOn = async (): Promise<void> => {
+      for (let mine = candidates[at++]; mine !== undefined; mine = candidates[at++]) {
+        const { pid, startTicks, flags } = mine;
+        const known = this.#known.get(pid);
+        if (known?.startTicks === startTicks) {
+          seen.set(pid, known);
+          continue;
+        }
+        const argv = await this.#argv(mine);
+        if (argv === null || (argv.length === 0 && (flags & PF_EXITING) !== 0)) {
+          if (!this.hasExited(mine)) unclear.push({ pid, startTicks });
+        } else if (argv.includes("-uuid")) seen.set(pid, { pid, startTicks, argv });
+      }
+    };
+    await Promise.all(Array.from({ length: Math.min(ARGV_CONCURRENCY, candidates.length) }, readOn));
+    this.#known = seen;
+    const all = [...seen.values()];
+    return {
+      find: (recipe) => all.filter((emulator) => matchesRecipe(emulator.argv, recipe)),
+      argvs: all.map(({ argv }) => argv),
+      unclear,
+    };
+  }
+
+  /** Empty if the process has no command line any more; null if it could not be read in time. */
+  async #argv({ pid, startTicks }: Process): Promise<string[] | null> {
+    const key = `${pid} ${startTicks}`;
+    let reading = this.#reading.get(key);
+    if (reading === undefined) {
+      reading = readFile(`${this.#procPath}/${pid}/cmdline`, "utf8")
+        .catch((error: unknown) => (isGoneError(error) ? "" : Promise.reject(error)))
+        .then((text) => text.split("\0").slice(0, -1))
+        .finally(() => this.#reading.delete(key));
+      this.#reading.set(key, reading);
+    }
+    let timer: NodeJS.Timeout | undefined;
+    const limit = new Promise<null>((resolve) => {
+      timer = setTimeout(() => resolve(null), ARGV_TIMEOUT_MS);
+    });
+    try {
+      return await Promise.race([reading, limit]);
+    } finally {
+      clearTimeout(timer);
+      reading.catch(() => {}); // came too late to be of interest; the race told of it otherwise
+    }
+  }
+
+  #stat(pid: number): Stat | null {
+    const path = `${this.#procPath}/${pid}/stat`;
+    const text = nullIfGone(() => readFileSync(path, "latin1"));
+    if (text === null) return null;
+    // `PID (comm) S …`: comm may contain blanks and brackets, so the fields are counted from the last bracket. The state is field 3.
+    const close = text.lastIndexOf(")");
+    const fields = text.slice(close + 2).split(" ");
+    const [state, flags, startTicks] = [fields[0], fields[6], fields[19]];
+    if (close < 0 || state === undefined || flags === undefined || startTicks === undefined)
+      throw new RoostError({ kind: "damaged", what: path });
+    return { comm: text.slice(text.indexOf("(") + 1, close), state, flags: Number(flags), startTicks };
+  }
+}
+
+function matchesRecipe(argv: readonly string[], recipe: DomainMark): boolean {
+  return argv[argv.indexOf("-uuid") + 1] === recipe.uuid && argv.some((argument) => argument.includes(recipe.processMark));
+}
+
+/** Null if the process has ended. Other errors, such as too many open files, say nothing about it. */
+function nullIfGone<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch (error) {
+    if (isGoneError(error)) return null;
+    throw error;
+  }
+}
+
+function isGoneError(error: unknown): boolean {
+  return error instanceof Error && "code" in error && (error.code === "ENOENT" || error.code === "ESRCH");
+}

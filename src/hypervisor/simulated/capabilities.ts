@@ -1,0 +1,70 @@
+/** What a simulated hypervisor reports about itself. */
+import type { CpuTopology } from "../../model/node/node.ts";
+import type { Capabilities, DriverAction, OwnerFilter } from "../driver.ts";
+
+export interface SimulatedDriverOptions {
+  clusterId: string;
+  /** Whose domains are to be seen and touched; default: all of the cluster. */
+  owns?: OwnerFilter;
+  /** Default 8. */
+  cpus?: number;
+  /** NUMA nodes that its CPUs are spread over; default 1. */
+  numaNodes?: number;
+  /** CPU models and features that its guests can have; default a few. */
+  cpuModels?: string[];
+  cpuFeatures?: string[];
+  /** Default 16384. */
+  memoryMib?: number;
+  /** How long a guest takes to power off when asked; default 100. */
+  shutdownDelayMs?: number;
+  /** A migration sends a sixteenth of the guest each time this has passed; default 5. */
+  pushStepMs?: number;
+  /** How often a shared store is looked at for changes made by others; default 250. */
+  pollMs?: number;
+  /** Default 64. */
+  maxSessions?: number;
+  /** What it claims to support; default all that it can. */
+  actions?: DriverAction[];
+}
+
+export const ALL_ACTIONS: DriverAction[] = [
+  "start",
+  "shutdown",
+  "destroy",
+  "reboot",
+  "reset",
+  "pause",
+  "resume",
+  "stats",
+  "migrate",
+  "console",
+];
+
+export function simulatedCapabilities(options: SimulatedDriverOptions, maxSessions: number): Capabilities {
+  return {
+    hypervisor: "simulated",
+    version: "1",
+    arch: "x86_64",
+    hardwareAccelerated: false,
+    cpus: options.cpus ?? 8,
+    memoryMib: options.memoryMib ?? 16_384,
+    cpuModel: "simulated",
+    cpuTopology: buildTopology(options),
+    cpuModels: (options.cpuModels ?? ["qemu64", "simulated"]).toSorted(),
+    cpuFeatures: (options.cpuFeatures ?? ["aes", "avx", "avx2"]).toSorted(),
+    actions: [...(options.actions ?? ALL_ACTIONS)],
+    diskBuses: ["virtio", "sata", "scsi", "ide"],
+    maxSessions,
+  };
+}
+
+/** One socket of single-threaded cores for each NUMA node. If they cannot be equal, the first ones have one more. */
+function buildTopology({ cpus = 8, memoryMib = 16_384, numaNodes = 1 }: SimulatedDriverOptions): CpuTopology {
+  const first = (id: number): number => Math.ceil((cpus * id) / numaNodes);
+  const numa = Array.from({ length: numaNodes }, (_, id) => ({
+    id,
+    cpus: Array.from({ length: first(id + 1) - first(id) }, (_cpu, i) => first(id) + i),
+    memoryMib: Math.floor(memoryMib / numaNodes),
+  }));
+  return { sockets: numaNodes, coresPerSocket: Math.floor(cpus / numaNodes), threadsPerCore: 1, numa };
+}

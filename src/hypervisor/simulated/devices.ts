@@ -1,0 +1,83 @@
+/** The devices of a simulated domain that come and go while it runs. Its guest lets go of everything at once. */
+import { appendFile } from "node:fs/promises";
+import { Duplex } from "node:stream";
+import { asRoostError, RoostError } from "../../base/errors.ts";
+import type { Device, DeviceName, DiskAttachment, DomainDevices, Driver, NicAttachment } from "../driver.ts";
+import type { StoredDomain } from "./store.ts";
+
+export interface SimulatedDisk {
+  target: string;
+  device: DiskAttachment["device"];
+  /** A drive with nothing in it. Absent: no. */
+  isEmpty?: true;
+}
+
+interface DeviceSet {
+  disks?: SimulatedDisk[];
+  nics?: DomainDevices["nics"];
+}
+
+export function simulatedDisk({ target, device }: DiskAttachment): SimulatedDisk {
+  return { target, device };
+}
+
+export function simulatedNic({ mac, bridge, port }: NicAttachment): DomainDevices["nics"][number] {
+  return { mac, bridge, ...(port === undefined ? {} : { port }) };
+}
+
+export function toDomainDevices({ disks = [], nics = [] }: DeviceSet): DomainDevices {
+  return { disks: disks.filter(({ isEmpty }) => isEmpty !== true).map(({ target }) => target), nics };
+}
+
+export function withDevice<T extends DeviceSet>(domain: T, device: Device): T {
+  const { disks = [], nics = [] } = domain;
+  if ("nic" in device) return { ...domain, nics: [...nics, simulatedNic(device.nic)] };
+  const disk = simulatedDisk(device.disk);
+  const at = disks.findIndex(({ target }) => target === disk.target);
+  if (disk.device !== "cdrom") return { ...domain, disks: [...disks, disk] };
+  if (at < 0) throw new RoostError({ kind: "precondition", reason: `the VM has no drive ${disk.target} yet` });
+  return { ...domain, disks: disks.with(at, disk) };
+}
+
+export function withoutDevice<T extends DeviceSet>(domain: T, device: DeviceName): T {
+  const { disks = [], nics = [] } = domain;
+  if ("nic" in device) return { ...domain, nics: nics.filter(({ mac }) => mac !== device.nic) };
+  const isOther = ({ target }: SimulatedDisk): boolean => target !== device.disk;
+  return {
+    ...domain,
+    disks: disks.flatMap((disk) => (isOther(disk) ? disk : disk.device === "cdrom" ? { ...disk, isEmpty: true as const } : [])),
+  };
+}
+
+// The consoles of simulated guests. Such a guest prints everything that is typed, and shows nothing.
+
+/** What the guest prints is added to its serial log, as by a hypervisor. */
+export function echoLine(driver: Pick<Driver, "watch">, domain: StoredDomain): Duplex {
+  const { serialLogPath } = domain;
+  const line = new Duplex({
+    read: () => {},
+    write(typed: Buffer, _encoding, done) {
+      line.push(typed);
+      if (typeof serialLogPath !== "string") return done();
+      appendFile(serialLogPath, typed).then(
+        () => done(),
+        (thrown: unknown) => done(asRoostError(thrown)),
+      );
+    },
+  });
+  return closeOnExit(driver, domain, line);
+}
+
+/** Greets as a VNC server does, and says nothing more. */
+export function blankScreen(driver: Pick<Driver, "watch">, domain: StoredDomain): Duplex {
+  const screen = new Duplex({ read: () => {}, write: (_bytes, _encoding, done) => done() });
+  screen.push("RFB 003.008\n");
+  return closeOnExit(driver, domain, screen);
+}
+
+function closeOnExit(driver: Pick<Driver, "watch">, { vmId }: StoredDomain, line: Duplex): Duplex {
+  const unwatch = driver.watch((event) => {
+    if (event.kind === "gone" && event.vmId === vmId) line.destroy();
+  });
+  return line.once("close", unwatch);
+}

@@ -1,0 +1,570 @@
+/**
+ * The simulated driver. It is deterministic, its clock is passed in, and tests can order faults. Its domains are in a DomainStore, in memory or as
+ * files. It keeps the same contract as the real drivers, and passes the same suite (VM-14).
+ */
+import type { Duplex } from "node:stream";
+import type { Clock } from "../../base/clock.ts";
+import { RoostError, asRoostError, precondition, unavailable, invalid } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { NotReadyReason } from "../../model/node/node.ts";
+import type { DiskIoError } from "../../model/storage/io-errors.ts";
+import { directSession } from "../partial-session.ts";
+import type {
+  Capabilities,
+  DomainEnd,
+  DomainEvent,
+  DomainRef,
+  DomainSpec,
+  DomainStats,
+  DomainStatus,
+  Driver,
+  DriverAction,
+  OutgoingMigration,
+  IncomingMigration,
+  KillRecipe,
+  PushOptions,
+  Session,
+} from "../driver.ts";
+import { definedStatus, noSuchDomain, refKey, SessionCounter } from "../driver-helpers.ts";
+import { ALL_ACTIONS, simulatedCapabilities, type SimulatedDriverOptions } from "./capabilities.ts";
+import { type Operation, type InjectedFault, FaultInjector } from "./faults.ts";
+import { blankScreen, echoLine, toDomainDevices, withDevice, withoutDevice } from "./devices.ts";
+import { decodeHandshake, encodeHandshake, MigrationSink, pushBytes } from "./migration.ts";
+import type { DomainStore, StoredDomain } from "./store.ts";
+import { MemoryDomainStore, storedDomain } from "./store.ts";
+import { requireValidSpec } from "../validate-spec.ts";
+
+export interface SimulatedDriverDeps {
+  clock: Clock;
+  log: Logger;
+  /** Default: a MemoryDomainStore of its own. */
+  store?: DomainStore;
+}
+
+/** Changes of a shared store are gathered for so long before it is looked at. */
+const COALESCE_MS = 20;
+
+/** How long after a failed call its effect still comes. */
+const LATE_EFFECT_MS = 20;
+
+/** Number of bytes in a migration's stream for each MiB of the guest. */
+const STREAM_BYTES_PER_MIB = 1024;
+
+export class SimulatedDriver implements Driver {
+  readonly kind = "simulated";
+  private readonly options: SimulatedDriverOptions;
+  private readonly clock: Clock;
+  private readonly log: Logger;
+  private readonly store: DomainStore;
+  private readonly counter: SessionCounter;
+  private readonly defined = new Map<string, DomainSpec>();
+  /** The logical CPUs of each confined VM, for tests. */
+  readonly confined = new Map<string, readonly number[]>();
+  /** How often each operation has changed something, by `OPERATION VM`. */
+  private readonly effects = new Map<string, number>();
+  private readonly listeners = new Set<(event: DomainEvent) => void>();
+  private readonly faults: FaultInjector;
+  /** What the listeners believe to run; the difference to the store becomes events. */
+  private readonly reported = new Map<string, StoredDomain>();
+  private readonly powerOffs = new Map<string, () => void>();
+  private stopWatching: (() => void) | null = null;
+  private cancelPoll: (() => void) | null = null;
+  private cancelSync: (() => void) | null = null;
+  private syncing: Promise<void> | null = null;
+  private dirty = false;
+  private tail: Promise<void> = Promise.resolve();
+  private connected = true;
+  private closed = false;
+
+  constructor(options: SimulatedDriverOptions, deps: SimulatedDriverDeps) {
+    this.options = options;
+    this.clock = deps.clock;
+    this.log = deps.log;
+    this.store = deps.store ?? new MemoryDomainStore();
+    this.counter = new SessionCounter(options.maxSessions ?? 64);
+    this.faults = new FaultInjector(deps.clock);
+  }
+
+  async login(how?: "direct"): Promise<Session> {
+    const release = this.counter.acquire();
+    if (how === "direct") return this.directSession(release);
+    try {
+      await this.applyFault("login", null);
+      await this.begin();
+    } catch (error) {
+      release();
+      throw error;
+    }
+    return this.session(release);
+  }
+
+  sessions(): number {
+    return this.counter.inUse;
+  }
+
+  capabilities(): Promise<Capabilities> {
+    return Promise.resolve(simulatedCapabilities(this.options, this.counter.limit));
+  }
+
+  check(how: "ask" | "start"): Promise<NotReadyReason | null> {
+    if (!this.connected) return Promise.resolve({ why: "the simulated hypervisor does not answer", blind: true });
+    const fail = this.faults.permanentError("start");
+    if (how === "ask" || fail === undefined) return Promise.resolve(null);
+    return Promise.resolve({ why: `no VM can be started: ${fail.message}`, blind: false });
+  }
+
+  watch(listener: (event: DomainEvent) => void): () => void {
+    this.listeners.add(listener);
+    this.begin().catch((error: unknown) =>
+      this.log.warn("the simulated hypervisor cannot be watched", { reason: asRoostError(error).message }),
+    );
+    return () => void this.listeners.delete(listener);
+  }
+
+  killRecipe({ vmId, generation }: DomainRef): KillRecipe {
+    return { kind: "file", path: this.store.filePath(vmId), vmId, generation };
+  }
+
+  close(): Promise<void> {
+    this.closed = true;
+    this.stopWatching?.();
+    this.cancelPoll?.();
+    this.cancelSync?.();
+    for (const cancel of this.powerOffs.values()) cancel();
+    this.powerOffs.clear();
+    return Promise.resolve();
+  }
+
+  // What only a simulation can do.
+
+  /** Orders a fault. Faults are used in the order in which they were ordered. */
+  injectFault(fault: InjectedFault): void {
+    this.faults.inject(fault);
+  }
+
+  clearFaults(): void {
+    this.faults.clear();
+  }
+
+  /** How often an operation had an effect, for one VM or for all. A repetition without an effect does not count. */
+  countEffects(operation: Operation, vmId?: string): number {
+    let sum = 0;
+    for (const [key, count] of this.effects) if (key.startsWith(`${operation} ${vmId ?? ""}`)) sum += count;
+    return sum;
+  }
+
+  /** Ends the domain without a call to the driver. */
+  end(ref: DomainRef, cause: DomainEnd["cause"], detail = ""): Promise<void> {
+    return this.exclusive(async () => {
+      const domain = await this.find(ref);
+      if (domain !== null) await this.remove(domain, cause, detail);
+    });
+  }
+
+  /** The hypervisor's daemon stops: calls fail, domains continue. */
+  disconnect(reason: string): void {
+    this.connected = false;
+    this.emit({ kind: "disconnected", reason });
+  }
+
+  reconnect(): void {
+    this.connected = true;
+    this.emit({ kind: "resync" });
+  }
+
+  private directSession(release: () => void): Session {
+    const list = async (): Promise<DomainStatus[]> =>
+      (await this.store.list()).flatMap((domain) => {
+        const status = this.status(domain);
+        return status === null ? [] : [{ ...status, state: "unseen" as const }];
+      });
+    const destroy = (ref: DomainRef): Promise<void> =>
+      this.exclusive(async () => {
+        const domain = await this.find(ref);
+        if (domain !== null) await this.remove(domain, "destroyed");
+      });
+    return directSession({ list, destroy, undefine: (ref) => void this.defined.delete(refKey(ref)) }, release);
+  }
+
+  private session(release: () => void): Session {
+    let open = true;
+    /** Runs an operation with its ordered faults. Throws after logout. */
+    const run = async <T>(operation: Operation, ref: DomainRef | null, action: DriverAction | null, body: () => Promise<T>): Promise<T> => {
+      if (!open) throw precondition("this hypervisor session is logged out");
+      if (action !== null && !(this.options.actions ?? ALL_ACTIONS).includes(action)) {
+        throw new RoostError({ kind: "unsupported", what: `${action} by this simulated hypervisor` });
+      }
+      const { fail, at = "before" } = await this.faults.next(operation, ref);
+      if (fail !== undefined && at === "before") throw fail;
+      this.requireDaemon();
+      if (fail !== undefined && at === "during") {
+        this.clock.after(LATE_EFFECT_MS, () => void this.exclusive(body).catch(() => {})); // nobody waits for it any more
+        throw fail;
+      }
+      const result = await this.exclusive(body);
+      if (fail !== undefined) throw fail;
+      return result;
+    };
+    const count = (operation: Operation, { vmId }: DomainRef): void => {
+      const key = `${operation} ${vmId}`;
+      this.effects.set(key, (this.effects.get(key) ?? 0) + 1);
+    };
+    return {
+      list: () => run("list", null, null, () => this.list()),
+      define: (spec) =>
+        run("define", spec, null, () => {
+          requireValidSpec(spec, this.options.clusterId);
+          this.defined.set(refKey(spec), structuredClone(spec));
+          return Promise.resolve();
+        }),
+      undefine: (ref) =>
+        run("undefine", ref, null, async () => {
+          if ((await this.find(ref)) !== null) {
+            throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} runs`, legal: ["shutdown", "destroy"] });
+          }
+          this.defined.delete(refKey(ref));
+        }),
+      start: (ref, options) =>
+        run("start", ref, "start", async () => {
+          await this.start(ref, options.paused);
+          count("start", ref);
+        }),
+      shutdown: (ref) =>
+        run("shutdown", ref, "shutdown", async () => {
+          await this.shutdown(ref);
+          count("shutdown", ref);
+        }),
+      destroy: (ref) =>
+        run("destroy", ref, "destroy", async () => {
+          const domain = await this.find(ref);
+          if (domain === null) return;
+          await this.remove(domain, "destroyed");
+          count("destroy", ref);
+        }),
+      confine: (ref, { cpus }) =>
+        run("confine", ref, null, async () => {
+          const { vmId } = await this.require(ref);
+          this.confined.set(vmId, [...cpus]);
+        }),
+      reboot: (ref) =>
+        run("reboot", ref, "reboot", async () => {
+          await this.require(ref);
+          count("reboot", ref);
+        }),
+      reset: (ref) =>
+        run("reset", ref, "reset", async () => {
+          await this.require(ref);
+          count("reset", ref);
+        }),
+      pause: (ref) =>
+        run("pause", ref, "pause", async () => {
+          if (await this.change(ref, "paused")) count("pause", ref);
+        }),
+      resume: (ref) =>
+        run("resume", ref, "resume", async () => {
+          if (await this.change(ref, "running")) count("resume", ref);
+        }),
+      state: (ref) => run("state", ref, null, () => this.state(ref)),
+      stats: () => run("stats", null, "stats", () => this.stats()),
+      openSerial: (ref) => run("openSerial", ref, "console", async () => echoLine(this, await this.require(ref))),
+      openScreen: (ref) => run("openScreen", ref, "console", async () => blankScreen(this, await this.require(ref))),
+      devices: (ref) => run("devices", ref, null, async () => toDomainDevices(await this.require(ref))),
+      plug: (ref, device) =>
+        run("plug", ref, null, async () => {
+          await this.alter(ref, (domain) => withDevice(domain, device));
+          count("plug", ref);
+        }),
+      unplug: (ref, device) =>
+        run("unplug", ref, null, async () => {
+          await this.alter(ref, (domain) => withoutDevice(domain, device));
+          count("unplug", ref);
+        }),
+      grow: (ref) =>
+        run("grow", ref, null, async () => {
+          await this.require(ref);
+          count("grow", ref);
+        }),
+      listUnmanaged: () => Promise.resolve([]),
+      describeUnmanaged: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
+      emigrate: (ref) => run("emigrate", ref, "migrate", () => this.emigrate(ref)),
+      immigrate: (spec, offer) => run("immigrate", spec, "migrate", () => this.immigrate(spec, offer)),
+      logout: () => {
+        open = false;
+        release();
+        return Promise.resolve();
+      },
+    };
+  }
+
+  /** For what is nothing by itself if it fails. */
+  private async applyFault(operation: Operation, ref: DomainRef | null): Promise<void> {
+    const { fail } = await this.faults.next(operation, ref);
+    if (fail !== undefined) throw fail;
+    this.requireDaemon();
+  }
+
+  private requireDaemon(): void {
+    if (this.closed) throw unavailable("the simulated hypervisor driver is closed");
+    if (!this.connected) throw unavailable("the simulated hypervisor is disconnected");
+  }
+
+  private async list(): Promise<DomainStatus[]> {
+    const running = (await this.store.list()).map((domain) => this.status(domain)).filter((status) => status !== null);
+    const there = new Set(running.map(refKey));
+    for (const spec of this.defined.values()) if (!there.has(refKey(spec))) running.push(definedStatus(spec));
+    return running;
+  }
+
+  private async start(ref: DomainRef, paused: boolean): Promise<void> {
+    const spec = this.defined.get(refKey(ref));
+    if (spec === undefined) throw noSuchDomain(ref);
+    const other = await this.store.get(ref.vmId);
+    if (other !== null) {
+      throw precondition(`domain ${refKey(other)} of this VM runs already`);
+    }
+    const { vmId, generation } = spec;
+    const domain = storedDomain(spec, paused ? "paused" : "running", this.clock.wallMs());
+    await this.store.create(domain);
+    this.reported.set(vmId, domain);
+    this.emit({ kind: "started", vmId, generation });
+    if (paused) this.emit({ kind: "paused", vmId, generation });
+  }
+
+  private async emigrate(ref: DomainRef): Promise<OutgoingMigration> {
+    const { vmId, generation, memoryMib, state } = await this.require(ref);
+    if (state !== "running" && state !== "paused") throw precondition(`domain ${refKey(ref)} is ${state}, not running`);
+    const words = { vmId, generation, totalBytes: memoryMib * STREAM_BYTES_PER_MIB };
+    let over = false;
+    return {
+      offer: encodeHandshake(words),
+      push: async (ticket: Uint8Array, stream: Duplex, options: PushOptions) => {
+        if (over) throw precondition("this migration was given up");
+        decodeHandshake(ticket);
+        await this.applyFault("push", ref);
+        await pushBytes(stream, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, options);
+        await this.exclusive(() => this.change(ref, "paused", "migration"));
+        return encodeHandshake(words);
+      },
+      close: () => {
+        over = true;
+        return Promise.resolve();
+      },
+    };
+  }
+
+  private async immigrate(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+    requireValidSpec(spec, this.options.clusterId);
+    const { vmId, generation } = spec;
+    const words = decodeHandshake(offer);
+    if (words.vmId !== vmId) throw invalid("vmId", `${words.vmId} comes`);
+    const other = await this.store.get(vmId);
+    if (other !== null) throw precondition(`domain ${refKey(other)} of this VM runs already`);
+    const domain = storedDomain(spec, "paused", this.clock.wallMs());
+    await this.store.create({ ...domain, incoming: true });
+    this.reported.set(vmId, domain);
+    this.emit({ kind: "started", vmId, generation });
+    this.emit({ kind: "paused", vmId, generation });
+    const stream = new MigrationSink();
+    let stage: "incoming" | "complete" | "over" = "incoming";
+    const close = async (): Promise<void> => {
+      if (stage !== "incoming") return;
+      stage = "over";
+      stream.destroy();
+      await this.exclusive(async () => {
+        const left = await this.find(spec);
+        if (left !== null) await this.remove(left, "destroyed");
+      });
+    };
+    const complete = async (receipt: Uint8Array): Promise<void> => {
+      if (stage !== "incoming") throw precondition("this migration was given up");
+      try {
+        await this.applyFault("complete", spec);
+        if ((await this.find(spec)) === null) throw noSuchDomain(spec);
+        await stream.waitForAll(decodeHandshake(receipt).totalBytes, this.clock);
+        if (!(await this.exclusive(() => this.store.update(domain)))) throw noSuchDomain(spec);
+        stage = "complete";
+      } catch (error) {
+        await close();
+        throw error;
+      }
+    };
+    return { ticket: encodeHandshake({ vmId, generation, totalBytes: words.totalBytes }), stream, complete, close };
+  }
+
+  /** Pauses the guest, as a hypervisor does when a disk has failed. */
+  async stop(ref: DomainRef, by: DiskIoError): Promise<void> {
+    await this.change(ref, "paused", by);
+  }
+
+  private async shutdown(ref: DomainRef): Promise<void> {
+    const domain = await this.require(ref);
+    // A paused guest does not notice the power button, as on a real machine.
+    if (domain.state === "paused") return;
+    await this.change(ref, "shutting-down");
+    this.powerOffLater(domain);
+  }
+
+  private powerOffLater(domain: StoredDomain): void {
+    if (this.powerOffs.has(domain.vmId)) return;
+    const cancel = this.clock.after(this.options.shutdownDelayMs ?? 100, () => {
+      this.powerOffs.delete(domain.vmId);
+      this.end(domain, "shutdown").catch((error: unknown) =>
+        this.log.error("a simulated guest cannot end", { reason: asRoostError(error).message }),
+      );
+    });
+    this.powerOffs.set(domain.vmId, cancel);
+  }
+
+  private async alter(ref: DomainRef, to: (domain: StoredDomain) => StoredDomain): Promise<void> {
+    const changed = to(await this.require(ref));
+    if (!(await this.store.update(changed))) throw noSuchDomain(ref);
+    this.reported.set(ref.vmId, changed);
+  }
+
+  /** False if it is so already. */
+  private async change(ref: DomainRef, state: StoredDomain["state"], by?: DomainStatus["stoppedBy"]): Promise<boolean> {
+    const domain = await this.require(ref);
+    if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still arriving`);
+    if (domain.state === state || (domain.state === "shutting-down" && state === "running")) return false;
+    const { stoppedBy: _, ...rest } = domain;
+    const changed: StoredDomain = { ...rest, state, ...(by === undefined ? {} : { stoppedBy: by }) };
+    if (!(await this.store.update(changed))) throw noSuchDomain(ref);
+    this.reported.set(domain.vmId, changed);
+    const { vmId, generation } = domain;
+    if (state === "paused") this.emit({ kind: "paused", vmId, generation });
+    if (state === "running") this.emit({ kind: "resumed", vmId, generation });
+    return true;
+  }
+
+  private async state(ref: DomainRef): Promise<DomainStatus | null> {
+    const domain = await this.find(ref);
+    if (domain !== null) return this.status(domain);
+    const spec = this.defined.get(refKey(ref));
+    return spec === undefined ? null : definedStatus(spec);
+  }
+
+  private async stats(): Promise<DomainStats[]> {
+    return (await this.store.list())
+      .filter((domain) => this.status(domain) !== null)
+      .map(({ vmId, generation, cpus, memoryMib, startedWallMs }) => ({
+        vmId,
+        generation,
+        cpus,
+        cpuTimeNs: Math.max(0, this.clock.wallMs() - startedWallMs) * 1_000_000 * cpus,
+        memoryBytes: memoryMib * 2 ** 20,
+        diskReadBytes: 0,
+        diskWriteBytes: 0,
+        netRxBytes: 0,
+        netTxBytes: 0,
+      }));
+  }
+
+  private async remove(domain: StoredDomain, cause: DomainEnd["cause"], detail = ""): Promise<void> {
+    this.powerOffs.get(domain.vmId)?.();
+    this.powerOffs.delete(domain.vmId);
+    await this.store.remove(domain.vmId);
+    this.reported.delete(domain.vmId);
+    this.emit({ kind: "gone", cause, detail, vmId: domain.vmId, generation: domain.generation });
+  }
+
+  /** The running domain that matches `ref` exactly and belongs to this agent. */
+  private async find(ref: DomainRef): Promise<StoredDomain | null> {
+    const domain = await this.store.get(ref.vmId);
+    return domain !== null && domain.generation === ref.generation && this.isOurs(domain) ? domain : null;
+  }
+
+  private async require(ref: DomainRef): Promise<StoredDomain> {
+    const domain = await this.find(ref);
+    if (domain === null) throw noSuchDomain(ref);
+    return domain;
+  }
+
+  private isOurs({ clusterId, nodeId }: StoredDomain): boolean {
+    return clusterId === this.options.clusterId && (nodeId === undefined || this.options.owns?.(nodeId) !== false);
+  }
+
+  private status(domain: StoredDomain): DomainStatus | null {
+    if (!this.isOurs(domain)) return null;
+    const { vmId, generation, name, state, stoppedBy } = domain;
+    return { vmId, generation, clusterId: this.options.clusterId, name, state, ...(stoppedBy === undefined ? {} : { stoppedBy }) };
+  }
+
+  private emit(event: DomainEvent): void {
+    for (const listener of this.listeners) listener(event);
+  }
+
+  /** At the first use, domains that run already are known. From then on changes by others are looked for. */
+  private async begin(): Promise<void> {
+    if (this.stopWatching !== null || this.closed) return;
+    this.stopWatching = () => {};
+    await this.exclusive(async () => {
+      for (const domain of await this.store.list()) {
+        if (this.status(domain) === null) continue;
+        this.reported.set(domain.vmId, domain);
+        // The driver before this one ended while the guest was powering off.
+        if (domain.state === "shutting-down") this.powerOffLater(domain);
+      }
+    });
+    this.stopWatching = this.store.watch(() => (this.store.shared ? this.scheduleSync() : void this.sync()));
+    if (this.store.shared) this.poll();
+  }
+
+  /** The file system reports each change, also our own. With hundreds of domains, a look after each would take all of the time. */
+  private scheduleSync(): void {
+    this.cancelSync ??= this.clock.after(COALESCE_MS, () => {
+      this.cancelSync = null;
+      void this.sync();
+    });
+  }
+
+  private poll(): void {
+    if (this.closed) return;
+    this.cancelPoll = this.clock.after(this.options.pollMs ?? 250, () => void this.sync().then(() => this.poll()));
+  }
+
+  /** Compares the store with what was reported. There is one look at a time, and another one if something changed meanwhile. */
+  private sync(): Promise<void> {
+    if (this.syncing !== null) {
+      this.dirty = true;
+      return this.syncing;
+    }
+    this.syncing = this.exclusive(() => this.compare())
+      .catch((error: unknown) =>
+        this.log.warn("the simulated hypervisor's domains cannot be read", { reason: asRoostError(error).message }),
+      )
+      .then(() => {
+        this.syncing = null;
+        if (!this.dirty) return;
+        this.dirty = false;
+        return this.sync();
+      });
+    return this.syncing;
+  }
+
+  private async compare(): Promise<void> {
+    const there = new Map((await this.store.list()).map((domain) => [domain.vmId, domain]));
+    if (this.closed || !this.connected) return;
+    for (const [vmId, { generation }] of this.reported) {
+      if (there.get(vmId)?.generation === generation) continue;
+      this.reported.delete(vmId);
+      this.powerOffs.get(vmId)?.();
+      this.powerOffs.delete(vmId);
+      this.emit({ kind: "gone", cause: "destroyed", detail: "", vmId, generation });
+    }
+    for (const [vmId, domain] of there) {
+      if (this.status(domain) === null || this.reported.has(vmId)) continue;
+      this.reported.set(vmId, domain);
+      this.emit({ kind: "started", vmId, generation: domain.generation });
+    }
+  }
+
+  /** One change or one look at a time. So a look never sees half of our own change, and reports it as somebody else's. */
+  private exclusive<T>(body: () => Promise<T>): Promise<T> {
+    const result = this.tail.then(body);
+    this.tail = result.then(
+      () => {},
+      () => {}, // told to the caller
+    );
+    return result;
+  }
+}

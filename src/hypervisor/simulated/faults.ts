@@ -1,0 +1,55 @@
+/** Faults that a test orders from a simulated hypervisor. */
+import type { Clock } from "../../base/clock.ts";
+import type { RoostError } from "../../base/errors.ts";
+import type { DomainRef, Session } from "../driver.ts";
+
+export type Operation = Exclude<keyof Session, "logout"> | "login" | "push" | "complete";
+
+/** A fault to order: the next `times` calls of `operation` (on `vmId` only, if given) wait `delayMs`, then fail with `fail`. */
+export interface InjectedFault {
+  operation: Operation;
+  vmId?: string;
+  /**
+   * `before`, the default: nothing happens. `during`: the call fails, and what it asked for happens all the same, later.
+   * `after`: it has happened, and only the answer is lost.
+   */
+  at?: "before" | "during" | "after";
+  /** Default 1; Infinity for always. */
+  times?: number;
+  delayMs?: number;
+  fail?: RoostError;
+}
+
+/** Used up in the order in which they were ordered. */
+export class FaultInjector {
+  readonly #clock: Clock;
+  #faults: (InjectedFault & { left: number })[] = [];
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  inject(fault: InjectedFault): void {
+    this.#faults.push({ ...fault, left: fault.times ?? 1 });
+  }
+
+  clear(): void {
+    this.#faults = [];
+  }
+
+  /** What the operation fails with on every domain, always. */
+  permanentError(operation: Operation): RoostError | undefined {
+    return this.#faults.find((fault) => fault.operation === operation && fault.vmId === undefined && fault.times === Infinity)?.fail;
+  }
+
+  /** Resolves after the delay of the fault that this call meets; without one it has no fields. */
+  async next(operation: Operation, ref: DomainRef | null): Promise<Pick<InjectedFault, "fail" | "at">> {
+    const fault = this.#faults.find((one) => one.operation === operation && (one.vmId === undefined || one.vmId === ref?.vmId));
+    if (fault === undefined) return {};
+    fault.left--;
+    if (fault.left <= 0) this.#faults = this.#faults.filter((one) => one !== fault);
+    const { delayMs } = fault;
+    if (delayMs !== undefined) await new Promise<void>((resolve) => this.#clock.after(delayMs, resolve));
+    return fault;
+  }
+}

@@ -1,0 +1,175 @@
+/**
+ * Simulated domains as files, one for each VM, in a folder. They survive the agent, and the keeper can end one by deleting its file. The calls are
+ * synchronous, because a few small files take less time than handing each call to a thread, and hundreds of VMs must not wait for a simulation.
+ */
+import {
+  closeSync,
+  fstatSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  unlinkSync,
+  watch,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
+import { join } from "node:path";
+import { RoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import { domainExistsError } from "./store.ts";
+import type { DomainStore, StoredDomain } from "./store.ts";
+
+/** Every file has this length, filled up with blanks. So a change is one write in place, and no reader sees half of it. */
+const FILE_BYTES = 2048;
+const SUFFIX = ".domain.json";
+/** Times of files move in steps of some ms. If a file changed this shortly before it was read, it may have changed again since. */
+const CTIME_SLACK_MS = 50;
+
+/** The content of a file, valid while the file has not changed. */
+interface CachedFile {
+  ino: number;
+  ctimeMs: number;
+  domain: StoredDomain;
+}
+
+export class FileDomainStore implements DomainStore {
+  readonly shared = true;
+  private readonly folder: string;
+  private readonly log: Logger;
+  private readonly nowMs: () => number;
+  private temporary = 0;
+  /** By path. With hundreds of domains, reading every file at every look would take all of the node's time. */
+  private readonly known = new Map<string, CachedFile>();
+
+  /** `nowMs`: for tests; wall clock. */
+  constructor(folder: string, deps: { log: Logger; nowMs?: () => number }) {
+    this.folder = folder;
+    this.nowMs = deps.nowMs ?? Date.now;
+    this.log = deps.log;
+  }
+
+  list(): Promise<StoredDomain[]> {
+    return runAsync(() => {
+      mkdirSync(this.folder, { recursive: true });
+      const names = readdirSync(this.folder)
+        .filter((name) => name.endsWith(SUFFIX))
+        .toSorted();
+      const paths = names.map((name) => join(this.folder, name));
+      const domains = paths.map((path) => this.read(path)).filter((domain) => domain !== null);
+      if (this.known.size > paths.length) {
+        const there = new Set(paths);
+        for (const path of this.known.keys()) if (!there.has(path)) this.known.delete(path);
+      }
+      return domains;
+    });
+  }
+
+  get(vmId: string): Promise<StoredDomain | null> {
+    return runAsync(() => this.read(this.filePath(vmId)));
+  }
+
+  create(domain: StoredDomain): Promise<void> {
+    return runAsync(() => {
+      mkdirSync(this.folder, { recursive: true });
+      // Written under another name and then linked. So the name appears together with its content, and never replaces another domain's file.
+      const aside = join(this.folder, `.${domain.vmId}.${process.pid}.${this.temporary++}`);
+      writeFileSync(aside, serialize(domain));
+      try {
+        linkSync(aside, this.filePath(domain.vmId));
+      } catch (error) {
+        throw hasCode(error, "EEXIST") ? domainExistsError(domain.vmId) : error;
+      } finally {
+        rmSync(aside, { force: true });
+      }
+    });
+  }
+
+  update(domain: StoredDomain): Promise<boolean> {
+    return runAsync(() => {
+      const file = unlessMissing(() => openSync(this.filePath(domain.vmId), "r+"));
+      if (file === null) return false;
+      try {
+        writeSync(file, serialize(domain), 0, FILE_BYTES, 0);
+        // If the keeper has deleted the file meanwhile, this write had no effect.
+        return fstatSync(file).nlink > 0;
+      } finally {
+        closeSync(file);
+      }
+    });
+  }
+
+  remove(vmId: string): Promise<boolean> {
+    return runAsync(() => unlessMissing(() => unlinkSync(this.filePath(vmId))) !== null);
+  }
+
+  watch(changed: () => void): () => void {
+    try {
+      const watcher = watch(this.folder, { persistent: false }, () => changed());
+      watcher.on("error", (error) => this.log.warn("watching simulated domains failed; polling goes on", { reason: error.message }));
+      return () => watcher.close();
+    } catch (error) {
+      this.log.debug("cannot watch simulated domains; polling goes on", { reason: error instanceof Error ? error.message : String(error) });
+      return () => {};
+    }
+  }
+
+  filePath(vmId: string): string {
+    return join(this.folder, `${vmId}${SUFFIX}`);
+  }
+
+  /** Null if there is no such file. Callers must not change the domain. */
+  private read(path: string): StoredDomain | null {
+    const before = statSync(path, { throwIfNoEntry: false });
+    if (before === undefined) return null;
+    const known = this.known.get(path);
+    if (known?.ino === before.ino && known.ctimeMs === before.ctimeMs) return known.domain;
+    const atMs = this.nowMs();
+    const text = unlessMissing(() => readFileSync(path, "utf8"));
+    if (text === null) return null;
+    const domain = parse(path, text);
+    if (atMs - before.ctimeMs > CTIME_SLACK_MS) this.known.set(path, { ino: before.ino, ctimeMs: before.ctimeMs, domain });
+    return domain;
+  }
+}
+
+function parse(path: string, text: string): StoredDomain {
+  try {
+    return JSON.parse(text) as StoredDomain;
+  } catch (error) {
+    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to end the domain", {
+      cause: error,
+    });
+  }
+}
+
+function unlessMissing<T>(operation: () => T): T | null {
+  try {
+    return operation();
+  } catch (error) {
+    if (hasCode(error, "ENOENT")) return null;
+    throw error;
+  }
+}
+
+/** Returns or throws asynchronously, like other stores. */
+function runAsync<T>(work: () => T): Promise<T> {
+  return new Promise((resolve) => resolve(work()));
+}
+
+function serialize(domain: StoredDomain): Uint8Array {
+  const bytes = Buffer.alloc(FILE_BYTES, " ");
+  const text = Buffer.from(JSON.stringify(domain));
+  if (text.length > FILE_BYTES) {
+    throw new RoostError({ kind: "invalid", violations: [{ field: "name", message: "is too long for a simulated domain" }] });
+  }
+  text.copy(bytes);
+  return bytes;
+}
+
+function hasCode(error: unknown, code: string): boolean {
+  return error instanceof Error && "code" in error && error.code === code;
+}

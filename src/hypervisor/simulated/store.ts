@@ -1,0 +1,119 @@
+/**
+ * What runs on a simulated hypervisor. It represents the host, not the agent. When a driver goes away, the domains stay, and the next driver finds
+ * them.
+ */
+import { RoostError } from "../../base/errors.ts";
+import type { DomainDevices, DomainSpec, DomainStatus } from "../driver.ts";
+import { simulatedDisk, simulatedNic, type SimulatedDisk } from "./devices.ts";
+
+/** One running domain. */
+export interface StoredDomain {
+  vmId: string;
+  generation: number;
+  /** The cluster in roost's mark; null for a domain that was not started by roost. */
+  clusterId: string | null;
+  /** As in `DomainSpec`. */
+  nodeId?: string;
+  name: string;
+  state: "running" | "paused" | "shutting-down";
+  stoppedBy?: DomainStatus["stoppedBy"];
+  cpus: number;
+  memoryMib: number;
+  /** Absent: none, or it is of an older program. */
+  disks?: SimulatedDisk[];
+  nics?: DomainDevices["nics"];
+  /** Wall clock at its start, ms since 1970. */
+  startedWallMs: number;
+  /** As in `DomainSpec`. */
+  serialLogPath?: string | null;
+  /** It arrives from another node and is not complete yet, so it cannot run. */
+  incoming?: true;
+}
+
+export function storedDomain(spec: DomainSpec, state: StoredDomain["state"], startedWallMs: number): StoredDomain {
+  const { vmId, generation, clusterId, nodeId, name, cpus, memoryMib, serialLogPath } = spec;
+  const devices = { disks: spec.disks.map(simulatedDisk), nics: spec.nics.map(simulatedNic) };
+  return {
+    vmId,
+    generation,
+    clusterId,
+    ...(nodeId === undefined ? {} : { nodeId }),
+    name,
+    state,
+    cpus,
+    memoryMib,
+    ...devices,
+    startedWallMs,
+    serialLogPath,
+  };
+}
+
+export interface DomainStore {
+  /** True if others than the driver may change it, such as a keeper that deletes a file. Then it must be checked regularly. */
+  readonly shared: boolean;
+  list(): Promise<StoredDomain[]>;
+  get(vmId: string): Promise<StoredDomain | null>;
+  /** Throws `conflict` if a domain of this VM is there. */
+  create(domain: StoredDomain): Promise<void>;
+  /** Changes an existing domain. Returns false and creates nothing if there is none, because a killed domain must not come back. */
+  update(domain: StoredDomain): Promise<boolean>;
+  /** False if it was not there. */
+  remove(vmId: string): Promise<boolean>;
+  /** Calls back when something may have changed. This is only a hint. */
+  watch(changed: () => void): () => void;
+  /** The file whose deletion ends the domain. For a store without files, a name that no file has. */
+  filePath(vmId: string): string;
+}
+
+/** Keeps domains in memory: deterministic, no I/O. */
+export class MemoryDomainStore implements DomainStore {
+  readonly shared = false;
+  private readonly domains = new Map<string, StoredDomain>();
+  private readonly watchers = new Set<() => void>();
+
+  list(): Promise<StoredDomain[]> {
+    return Promise.resolve([...this.domains.values()].map((domain) => ({ ...domain })));
+  }
+
+  get(vmId: string): Promise<StoredDomain | null> {
+    const domain = this.domains.get(vmId);
+    return Promise.resolve(domain === undefined ? null : { ...domain });
+  }
+
+  create(domain: StoredDomain): Promise<void> {
+    if (this.domains.has(domain.vmId)) return Promise.reject(domainExistsError(domain.vmId));
+    this.domains.set(domain.vmId, { ...domain });
+    this.notify();
+    return Promise.resolve();
+  }
+
+  update(domain: StoredDomain): Promise<boolean> {
+    if (this.domains.get(domain.vmId)?.generation !== domain.generation) return Promise.resolve(false);
+    this.domains.set(domain.vmId, { ...domain });
+    this.notify();
+    return Promise.resolve(true);
+  }
+
+  remove(vmId: string): Promise<boolean> {
+    const was = this.domains.delete(vmId);
+    if (was) this.notify();
+    return Promise.resolve(was);
+  }
+
+  watch(changed: () => void): () => void {
+    this.watchers.add(changed);
+    return () => void this.watchers.delete(changed);
+  }
+
+  filePath(vmId: string): string {
+    return `memory:${vmId}`;
+  }
+
+  private notify(): void {
+    for (const watcher of this.watchers) watcher();
+  }
+}
+
+export function domainExistsError(vmId: string): RoostError {
+  return new RoostError({ kind: "conflict", reason: `a domain of VM ${vmId} is there already` });
+}

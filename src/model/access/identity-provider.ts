@@ -1,0 +1,65 @@
+/** The identity provider (OpenID Connect) at which users may log in, and the roles that follow from what it says of them (USR-2). */
+import { objectSchema, list, oneOf, optional, text } from "../../base/schema.ts";
+import { applyGrantChanges, type Grants, hasRole, type Role, ROLES } from "./rbac.ts";
+
+export interface Provider {
+  /** URL, below which `/.well-known/openid-configuration` is. */
+  issuer: string;
+  clientId: string;
+  /** Sealed. Absent: a public client. */
+  secret?: string;
+  /** What the cluster asks the provider for, such as `openid profile email groups`. */
+  scope: string;
+  /** The claim that is the user's name in the cluster. */
+  nameClaim: string;
+  rules: RoleRule[];
+}
+
+/** A user who has this value in this claim gets the role. */
+export interface RoleRule {
+  /** Parts of claims within claims are joined by dots: `realm_access.roles`. */
+  claim: string;
+  value: string;
+  role: Role;
+  /** Absent: in the whole cluster. */
+  vdc?: string;
+}
+
+export const providerSchema = objectSchema<Provider>({
+  issuer: text,
+  clientId: text,
+  secret: optional(text),
+  scope: text,
+  nameClaim: text,
+  rules: list(objectSchema<RoleRule>({ claim: text, value: text, role: oneOf(...ROLES), vdc: optional(text) })),
+});
+
+export type OidcClaims = Readonly<Record<string, unknown>>;
+
+/** A claim's values as texts; none if it is absent. */
+export function getClaimValues(claims: OidcClaims, name: string): string[] {
+  let value: unknown = Object.hasOwn(claims, name) ? claims[name] : undefined;
+  if (value === undefined && name.includes(".")) {
+    value = claims;
+    for (const part of name.split("."))
+      value = typeof value === "object" && value !== null && Object.hasOwn(value, part) ? (value as OidcClaims)[part] : undefined;
+  }
+  const all: unknown[] = Array.isArray(value) ? value : [value];
+  return all.flatMap((one) => (typeof one === "string" || typeof one === "number" || typeof one === "boolean" ? [String(one)] : []));
+}
+
+/** Many providers let users enter any email address, so a missing `email_verified` means no. Some send it as a string. */
+export function isEmailVerified(claims: OidcClaims): boolean {
+  return getClaimValues(claims, "email_verified").includes("true");
+}
+
+/** The highest role that a rule gives, for the cluster and for each vdc. An unverified email address gives none. */
+export function grantsFromClaims(claims: OidcClaims, rules: readonly RoleRule[]): Grants {
+  let grants: Grants = {};
+  for (const { claim, value, role, vdc } of rules) {
+    if (claim === "email" && !isEmailVerified(claims)) continue;
+    if (!getClaimValues(claims, claim).includes(value) || hasRole(grants, role, vdc ?? null)) continue;
+    grants = applyGrantChanges(grants, vdc === undefined ? { role } : { vdcs: { [vdc]: role } });
+  }
+  return grants;
+}

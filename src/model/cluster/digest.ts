@@ -1,0 +1,100 @@
+/** Hashes of the replicated tables at one index, to compare all replicas (STA-1). */
+import { objectSchema, list, object, text, wholeNumber } from "../../base/schema.ts";
+import type { View } from "../view.ts";
+
+/**
+ * A table's rows as a sum of hashes: 128 bits of each row's SHA-256, added lane by lane (4 × 32 bits). So the order of rows does not matter. Rows
+ * that differ by accident give equal sums with a probability of 2⁻¹²⁸. This is no protection against rows that somebody makes on purpose.
+ */
+export interface TableDigest {
+  table: string;
+  rows: number;
+  hash: string;
+  /** The same, split by the first character of the key, to show where two tables differ. */
+  ranges: { first: string; rows: number; hash: string }[];
+}
+
+export const tableDigestSchema = objectSchema<TableDigest>({
+  table: text,
+  rows: wholeNumber,
+  hash: text,
+  ranges: list(object({ first: text, rows: wholeNumber, hash: text })),
+});
+
+export interface DigestRequest {
+  kind: "asked";
+  /** Index at which the tables are hashed. */
+  revision: number;
+  atMs: number;
+  why: string;
+}
+
+export interface DigestReport {
+  kind: "reported";
+  nodeId: string;
+  revision: number;
+  tables: TableDigest[];
+}
+
+/** Key `asked` has the newest question. Every other key is a node's id and has that node's newest answer. */
+export type DigestRow = DigestRequest | DigestReport;
+
+export interface DigestMismatch {
+  nodeId: string;
+  table: string;
+  /** First character of the first range of keys that differs. Empty if only the tables as a whole differ. */
+  first: string;
+  /** The node that it was compared with. */
+  otherId: string;
+}
+
+/** Where two answers for the same index differ. Empty if they agree. */
+export function diffDigests(report: DigestReport, other: DigestReport): DigestMismatch[] {
+  const names = new Set([...report.tables, ...other.tables].map(({ table }) => table));
+  return [...names].toSorted().flatMap((table) => {
+    const mine = report.tables.find((digest) => digest.table === table);
+    const theirs = other.tables.find((digest) => digest.table === table);
+    if (mine?.hash === theirs?.hash && mine?.rows === theirs?.rows) return [];
+    const firsts = [...new Set([...(mine?.ranges ?? []), ...(theirs?.ranges ?? [])].map(({ first }) => first))].toSorted();
+    const hashOf = (digest: TableDigest | undefined, first: string): string =>
+      digest?.ranges.find((range) => range.first === first)?.hash ?? "";
+    const first = firsts.find((one) => hashOf(mine, one) !== hashOf(theirs, one)) ?? "";
+    return [{ nodeId: report.nodeId, table, first, otherId: other.nodeId }];
+  });
+}
+
+export interface DigestVerdict {
+  asked: DigestRequest;
+  /** The tables as most replicas have them. */
+  tables: TableDigest[];
+  agreeing: string[];
+  differing: DigestMismatch[];
+  /** Nodes that should have answered and have not. */
+  missing: string[];
+}
+
+/**
+ * What the answers to the newest question say; null before the first question.
+ * What most replicas have counts as right, and the others differ from it.
+ */
+export function getDigestVerdict(view: View): DigestVerdict | null {
+  const asked = view.digests.get("asked");
+  if (asked?.kind !== "asked") return null;
+  const reports = [...view.digests.values()].filter(
+    (row): row is DigestReport => row.kind === "reported" && row.revision === asked.revision,
+  );
+  const groups = Map.groupBy(reports, ({ tables }) => tables.map(({ table, rows, hash }) => `${table} ${rows} ${hash}`).join());
+  const [most = [], ...others] = [...groups.values()].toSorted(
+    (a, b) => b.length - a.length || ((a[0]?.nodeId ?? "") < (b[0]?.nodeId ?? "") ? -1 : 1),
+  );
+  const [truth] = most;
+  return {
+    asked,
+    tables: truth?.tables ?? [],
+    agreeing: most.map(({ nodeId }) => nodeId),
+    differing: truth === undefined ? [] : others.flat().flatMap((report) => diffDigests(report, truth)),
+    missing: [...view.nodes.values()]
+      .filter((node) => node.state !== "removed" && node.state !== "joining" && !reports.some(({ nodeId }) => nodeId === node.id))
+      .map(({ id }) => id),
+  };
+}

@@ -1,0 +1,63 @@
+/** Backups of the cluster's own state that nodes make by schedule (RAFT-8). Each node that has a place for them may make the next one. */
+import { formatDuration } from "../../base/units.ts";
+import type { Problem } from "../health/alert.ts";
+import { resolveSettings } from "../settings.ts";
+import type { View } from "../view.ts";
+
+/** What a node has last said of its backups. */
+export interface StateBackupStatus {
+  nodeId: string;
+  /** Where it puts them, for people. */
+  place: string;
+  /** The last one that succeeded; absent: none yet. */
+  last?: { atMs: number; bytes: number; index: number };
+  /** Why the last try failed; absent: it did not. */
+  problem?: string;
+}
+
+/** A node waits this much longer than the one before it, so that only one makes the backup. */
+const STAGGER_MS = 120_000;
+/** A backup may be missed once, because its node was away. */
+const OVERDUE_INTERVALS = 2;
+
+export function latestStateBackup(view: Pick<View, "backups">): StateBackupStatus | undefined {
+  const made = [...view.backups.values()].filter(({ last }) => last !== undefined);
+  return made.toSorted((a, b) => b.last!.atMs - a.last!.atMs)[0];
+}
+
+/**
+ * Whether this node should make one now. The leader is the first whose turn it is, then the other voters by their number. Nodes that do not vote never
+ * make one: if one of them was stolen, it could say that there is a backup.
+ */
+export function isStateBackupDue(view: View, { nodeId, leading }: { nodeId: string; leading: boolean }, nowMs: number): boolean {
+  const everyMs = resolveSettings(view.cluster)["state.backupMs"];
+  if (everyMs === 0 || view.nodes.get(nodeId)?.role !== "voter") return false;
+  const lastMs = latestStateBackup(view)?.last?.atMs;
+  if (lastMs === undefined) return true;
+  const voters = [...view.nodes.values()].filter(({ role }) => role === "voter").toSorted((a, b) => a.peerId - b.peerId);
+  const turn = leading ? 0 : 1 + voters.findIndex(({ id }) => id === nodeId);
+  return nowMs - lastMs >= everyMs + Math.min(everyMs / 2, turn * STAGGER_MS);
+}
+
+/** Empty as long as no node has a place for backups. */
+export function stateBackupProblems(view: View, nowMs: number): Problem[] {
+  const rows = [...view.backups.values()];
+  const everyMs = resolveSettings(view.cluster)["state.backupMs"];
+  if (rows.length === 0 || everyMs === 0) return [];
+  const lastMs = latestStateBackup(view)?.last?.atMs;
+  if (lastMs !== undefined && nowMs - lastMs < OVERDUE_INTERVALS * everyMs) return [];
+  const age = lastMs === undefined ? "there is none yet" : `the newest is ${formatDuration(nowMs - lastMs)} old`;
+  const why = rows.flatMap(({ nodeId, problem }) =>
+    problem === undefined ? [] : [`${view.nodes.get(nodeId)?.name ?? nodeId}: ${problem}`],
+  );
+  return [
+    {
+      code: "backup",
+      severity: "error",
+      where: "cluster",
+      subject: "backups of its state",
+      what: [age, ...why].join("; "),
+      do: "repair the destination for state backups (--backup-to); meanwhile: roost state backup FILE",
+    },
+  ];
+}

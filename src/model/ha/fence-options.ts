@@ -1,0 +1,77 @@
+/**
+ * The options that a fence agent may get from roost (SEC-10). The agents run as root, and have options that name a program to run (`sudo_path`,
+ * `ssh_options`) or a file to write (`debug_file`). So this is a list of those that are known to do neither. Names are those of the project fence-agents.
+ */
+import type { Violation } from "../../base/errors.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
+import { type FenceDevice, REDFISH } from "./fencing.ts";
+
+const splitWords = (text: string): string[] => text.split(" ");
+
+/** Every agent may get these: which device, who asks, how long it may take. */
+const COMMON_OPTIONS = splitWords(
+  "ip ipaddr ipport username login password passwd plug port switch ssh secure ssl ssl_secure ssl_insecure notls inet4_only inet6_only " +
+    "method missing_as_off delay login_timeout shell_timeout power_timeout power_wait retry_on separator quiet verbose",
+);
+const IPMI_OPTIONS = splitWords("lanplus auth cipher privlvl target hexadecimal_kg ipmitool_timeout");
+const SNMP_OPTIONS = splitWords("snmp_version community snmp_auth_prot snmp_sec_level snmp_priv_prot snmp_priv_passwd");
+
+/** What an agent may get besides. One that is not here, such as an operator's own, gets the common ones. */
+const AGENT_OPTIONS: ReadonlyMap<string, readonly string[]> = new Map([
+  ...splitWords("fence_ipmilan fence_ipmilanplus fence_idrac fence_ilo3 fence_ilo4 fence_ilo5 fence_imm").map(
+    (agent) => [agent, IPMI_OPTIONS] as const,
+  ),
+  ...splitWords(
+    "fence_apc_snmp fence_cisco_mds fence_eaton_snmp fence_emerson fence_hpblade fence_ibmblade fence_ifmib fence_intelmodular fence_ipdu fence_tripplite_snmp",
+  ).map((agent) => [agent, SNMP_OPTIONS] as const),
+  ["fence_cisco_ucs", ["suborg"]],
+  ["fence_drac5", ["drac_version"]],
+  ["fence_ilo", ["ribcl_version"]],
+  ["fence_ilo2", ["ribcl_version"]],
+  ["fence_lpar", ["managed", "hmc_version"]],
+  ["fence_pve", ["pve_node", "pve_node_auto", "vmtype"]],
+  ["fence_redfish", ["redfish_uri", "systems_uri"]],
+  ["fence_rhevm", ["api_path", "api_version", "disable_http_filter"]],
+  ["fence_vmware_rest", ["api_path", "filter"]],
+]);
+
+/** These go to the device as they are, and never into a command line of the node. */
+const FREE_TEXT_OPTIONS = new Set(["password", "passwd", "snmp_priv_passwd", "community"]);
+/** Agents put values into command lines: a blank would begin another argument, such as ssh's ProxyCommand, and a dash an option. */
+const SINGLE_WORD = /^(?!-)[^\s'"`$;&|<>()]*$/;
+/** Names of machines and outlets may have blanks. They are sent to the device. */
+const NAME_PATTERN = /^(?!-)[^'"`$;&|<>()\n]*$/;
+const NAME_OPTIONS = new Set(["plug", "port"]);
+
+type Device = Pick<FenceDevice, "agent" | "options" | "secrets">;
+
+/** The device's options that its agent does not get, each with why. Redfish has no program, and checks its own. */
+export function validateFenceOptions({ agent, options, secrets }: Device): Violation[] {
+  if (agent === REDFISH) return [];
+  const known = [...COMMON_OPTIONS, ...(AGENT_OPTIONS.get(agent) ?? [])];
+  return [...Object.entries(options), ...Object.entries(secrets)].flatMap(([name, value]): Violation[] => {
+    const field = `options.${name}`;
+    const plain = name.replaceAll("-", "_");
+    if (!known.includes(plain))
+      return [
+        { field, message: `is not one of the options that ${agent} may get${didYouMean(plain, known)}; it gets ${known.join(", ")}` },
+      ];
+    const isGood = FREE_TEXT_OPTIONS.has(plain) || (NAME_OPTIONS.has(plain) ? NAME_PATTERN : SINGLE_WORD).test(value);
+    return isGood
+      ? []
+      : [
+          {
+            field,
+            message: `expected ${NAME_OPTIONS.has(plain) ? "a name" : "one word"} without quotes and signs of a shell, and no dash in front`,
+          },
+        ];
+  });
+}
+
+/** The device with the options that its agent may get. An older one may have others, of which `roost doctor` tells. */
+export function filterFenceOptions<D extends Device>(device: D): D {
+  const refused = new Set(validateFenceOptions(device).map(({ field }) => field));
+  const good = (all: Record<string, string>): Record<string, string> =>
+    Object.fromEntries(Object.entries(all).filter(([name]) => !refused.has(`options.${name}`)));
+  return refused.size === 0 ? device : { ...device, options: good(device.options), secrets: good(device.secrets) };
+}

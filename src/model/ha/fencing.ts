@@ -1,0 +1,147 @@
+/**
+ * How a node is switched off from outside (HA-4), and how far an attempt has come. Kept
+ * apart from the node's row, because that one goes into histories and exports.
+ */
+import { objectSchema, number, record, text, wholeNumber } from "../../base/schema.ts";
+import type { Violation } from "../../base/errors.ts";
+import { parseSealed } from "../cluster/keyring.ts";
+
+/** One power device of a node, as an operator configured it. */
+export interface FenceDevice {
+  /** Unique among the node's devices. */
+  name: string;
+  /** All devices of a level must be off at the same time, such as two power supplies. If one of them is not, the next level is tried. */
+  level: number;
+  /** `redfish`, or a program that follows the contract of fence-agents, such as `fence_ipmilan`. */
+  agent: string;
+  options: Record<string, string>;
+  /** Options that only agents may read, each a secret (src/model/cluster/keyring.ts). They appear in no answer, log, event or export. */
+  secrets: Record<string, string>;
+  /** Time from the request until the device must be seen off, ms. */
+  timeoutMs: number;
+}
+
+export const fenceDeviceSchema = objectSchema<FenceDevice>({
+  name: text,
+  level: wholeNumber,
+  agent: text,
+  options: record(text),
+  secrets: record(text),
+  timeoutMs: number,
+});
+
+export interface Fencing {
+  nodeId: string;
+  /** By level, then name. */
+  devices: FenceDevice[];
+  /** The attempt under way, or the last one. */
+  attempt: FenceAttempt | null;
+  /** Raft index of the last change of this row. */
+  revision: number;
+}
+
+/** `cancelled`: the node gave a sign of life first, or nothing waits for it to be off any more. Only `done` gives a proof. */
+export type FenceAttemptState = "open" | "done" | "failed" | "cancelled";
+
+/** An attempt to switch a node off. It is committed before anything is done, so that a new leader goes on with it (docs/design/012-fencing.md). */
+export interface FenceAttempt {
+  /** Raft index of the command that began it. */
+  id: number;
+  state: FenceAttemptState;
+  /** True: the leader began it by itself. False: `actor` ordered it, and it gets only one round of all nodes that can try. */
+  auto: boolean;
+  actor: string;
+  why: string;
+  /** Wall clock, ms. */
+  beganAtMs: number;
+  /** `tries`: number of tries so far. `round`: the present round. `tried`: nodes that have made a try in it. */
+  tries: number;
+  round: number;
+  tried: string[];
+  /** The try under way; null between two tries. */
+  current: { number: number; executorId: string; term: number } | null;
+  /** The last few failures and the end, in words. */
+  steps: FenceStep[];
+}
+
+export interface FenceStep {
+  atMs: number;
+  /** The node that tried; null if the step concerns no node. */
+  nodeId: string | null;
+  text: string;
+}
+
+export const FENCING_LIMITS = {
+  devices: 8,
+  levels: 9,
+  options: 64,
+  optionLength: 16_384,
+  steps: 16,
+  stepLength: 500,
+  timeoutMinMs: 500,
+  timeoutMaxMs: 300_000,
+  timeoutDefaultMs: 30_000,
+} as const;
+
+/** A sealed text is longer than the text by no more than this factor, where its length matters. */
+const SEALED_SIZE_FACTOR = 2;
+
+/** Redfish is built into roost. Every other agent is a program. */
+export const REDFISH = "redfish";
+
+const AGENT_PATTERN = /^fence_[a-z0-9][a-z0-9_]{0,40}$/;
+const OPTION_PATTERN = /^[A-Za-z][A-Za-z0-9_-]{0,63}$/;
+/**
+ * Matches the names of agents' options that hold secrets: password, passwd, snmp_priv_passwd. `identity_file` is only a path and does not match.
+ */
+const SECRET_PATTERN = /pass|secret|token/i;
+/** Options that roost sets itself. */
+const RESERVED_OPTIONS = new Set(["action", "option"]);
+
+export function isSecretOption(name: string): boolean {
+  // This includes `password_script`, which names a program that would be run as root.
+  return SECRET_PATTERN.test(name);
+}
+
+/** Finds everything that is wrong with a device and that shows without its agent. */
+export function validateFenceDevice(device: FenceDevice): Violation[] {
+  const faults: Violation[] = [];
+  const { name, level, agent, options, secrets, timeoutMs } = device;
+  if (!/^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(name))
+    faults.push({ field: "device", message: "expected 1 to 63 lower-case letters, digits and dashes, with no dash at either end" });
+  if (!Number.isInteger(level) || level < 1 || level > FENCING_LIMITS.levels)
+    faults.push({ field: "level", message: `expected 1 to ${FENCING_LIMITS.levels}` });
+  if (agent !== REDFISH && !AGENT_PATTERN.test(agent))
+    faults.push({
+      field: "agent",
+      message: `expected redfish or the name of a fence agent such as fence_ipmilan, not ${JSON.stringify(agent)}`,
+    });
+  if (timeoutMs < FENCING_LIMITS.timeoutMinMs || timeoutMs > FENCING_LIMITS.timeoutMaxMs)
+    faults.push({
+      field: "timeout_ms",
+      message: `expected ${FENCING_LIMITS.timeoutMinMs} to ${FENCING_LIMITS.timeoutMaxMs} ms, not ${timeoutMs}`,
+    });
+  const all = [...Object.entries(options), ...Object.entries(secrets)];
+  if (all.length > FENCING_LIMITS.options) faults.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options}` });
+  for (const [key, value] of all) {
+    const field = `options.${key.slice(0, 64)}`;
+    if (!OPTION_PATTERN.test(key)) faults.push({ field, message: "expected a name of letters, digits, dashes and underscores" });
+    else if (RESERVED_OPTIONS.has(key)) faults.push({ field, message: "is what roost says itself" });
+    else if (key.endsWith("_script")) faults.push({ field, message: "would run a program of the node's: not supported" });
+    else if (value.length > FENCING_LIMITS.optionLength * (parseSealed(value) === null ? 1 : SEALED_SIZE_FACTOR))
+      faults.push({ field, message: `is longer than ${FENCING_LIMITS.optionLength} characters` });
+    // The agents' contract is one option on each line.
+    else if (/[\0\r\n]/.test(value) && agent !== REDFISH) faults.push({ field, message: "expected one line" });
+  }
+  for (const key of Object.keys(options)) {
+    if (Object.hasOwn(secrets, key)) faults.push({ field: `options.${key}`, message: "is given as a secret, too" });
+    else if (isSecretOption(key) && !key.endsWith("_script"))
+      faults.push({ field: `options.${key}`, message: "is a secret: command lines are seen by others; it goes into --secret-file" });
+  }
+  return faults;
+}
+
+/** A fencing attempt that may still switch the node off. */
+export function findOpenAttempt(fencing: Fencing | undefined): FenceAttempt | null {
+  return fencing?.attempt?.state === "open" ? fencing.attempt : null;
+}

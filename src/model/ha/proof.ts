@@ -1,0 +1,37 @@
+/**
+ * Why it is certain that a VM runs nowhere, so that it may be placed elsewhere (HA-4). No code path places a claimed VM again without a proof. It
+ * is recorded with each recovery. Times are durations on the leader's monotonic clock, ms.
+ */
+import { objectSchema, number, oneOf, text, wholeNumber } from "../../base/schema.ts";
+import type { Node } from "../node/node.ts";
+
+export type Proof =
+  /** The node that held the claim confirmed that the VM is gone. */
+  | { kind: "release"; nodeId: string; generation: number }
+  /**
+   * The node has a guardian, and the longest granted duration + margin has passed since its last acknowledgement (or since the leader's election).
+   */
+  | { kind: "expiry"; nodeId: string; term: number; sinceAckMs: number; grantedMs: number; marginMs: number }
+  /** Node `observerId` saw all of `device` powered off at the same time. */
+  | { kind: "fence"; nodeId: string; by: "power"; device: string; observerId: string; attempt: number }
+  | { kind: "operator"; nodeId: string; user: string };
+
+export const expiryProofSchema = objectSchema<Proof & { kind: "expiry" }>({
+  kind: oneOf("expiry"),
+  nodeId: text,
+  term: wholeNumber,
+  sinceAckMs: number,
+  grantedMs: number,
+  marginMs: number,
+});
+export const operatorProofSchema = objectSchema<Proof & { kind: "operator" }>({ kind: oneOf("operator"), nodeId: text, user: text });
+
+/** Why the node's claims cannot run out by time alone, as text for people; null if they can. */
+export function checkExpirable(node: Node): string | null {
+  if (node.leftOut !== undefined) return "it was left out by a recover or restore: only its hello, a fence or an operator accounts for it";
+  if (node.info === null) return "it never reported ready, so nothing is known of its guardian";
+  if (node.info.keeperCannotKill === true)
+    return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill: failover waits for a power fence or an operator's confirmation`;
+  if (node.info.guardian === null) return "it has no guardian: only a release, a fence or an operator frees its VMs";
+  return null;
+}

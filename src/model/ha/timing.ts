@@ -1,0 +1,77 @@
+/** Checks that an election and a watchdog timeout both fit into the lifetime of a claim. */
+import { formatList } from "../../base/text/format-list.ts";
+import { isResponsive, type Node } from "../node/node.ts";
+import type { Settings } from "../settings.ts";
+import type { View } from "../view.ts";
+
+// Checks whether an election fits into a claim. While there is no leader, no heartbeat is acknowledged. If that lasts longer than the time that the
+// claims have left, each death of a leader ends the HA VMs of the whole cluster.
+
+/** Raft starts an election after 10 to 20 ticks without a leader's heartbeat. */
+export const ELECTION_TICKS = 10;
+
+export function maxElectionMs(tickMs: number): number {
+  return 2 * ELECTION_TICKS * tickMs;
+}
+
+/**
+ * Time from the death of a leader until the keepers begin to kill, ms. In the worst
+ * case the leader dies right before it would have acknowledged a heartbeat.
+ */
+export function electionBudgetMs(settings: Settings): number {
+  return settings["ha.claimMs"] - settings["ha.killLeadMs"] - settings["ha.heartbeatMs"];
+}
+
+/** The answering nodes whose elections may last longer than the claims allow. A node that has not reported its time counts as quick enough. */
+export function listSlowElectionNodes(view: View, settings: Settings): Node[] {
+  const roomMs = electionBudgetMs(settings);
+  return [...view.nodes.values()]
+    .filter((node) => isResponsive(node) && (node.info?.electionMs ?? 0) > roomMs)
+    .toSorted((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+/** What is wrong with these nodes, and what to do about it; null if there are none. */
+export function checkElectionTiming(view: View, settings: Settings): { reason: string; todo: string } | null {
+  const slow = listSlowElectionNodes(view, settings);
+  if (slow.length === 0) return null;
+  const roomMs = electionBudgetMs(settings);
+  const longestMs = Math.max(...slow.map((node) => node.info?.electionMs ?? 0));
+  // Round down to tens, because they are easier to remember.
+  const tickMs = Math.floor(roomMs / maxElectionMs(1) / 10) * 10;
+  return {
+    reason:
+      `an election may last ${longestMs} ms on ${formatList(slow.map(({ name }) => name))}, and claims of ${settings["ha.claimMs"]} ms leave ${roomMs} ms for it: ` +
+      "each death of a leader would end the HA VMs of all nodes",
+    todo: tickMs >= 10 ? `restart them one after the other: roost down, then roost up --raft-tick-ms ${tickMs}` : "give ha.claimMs more",
+  };
+}
+
+// Checks whether a watchdog's time-out fits into a claim. The keeper pets the device only while it would still reset the host by the deadline.
+
+/** How often the keeper pets a watchdog. The device may act this much before the deadline. */
+export const WATCHDOG_PET_MS = 50;
+/** The time that an acknowledgement must be allowed to take. */
+const ACK_BUDGET_MS = 250;
+
+/** The longest time-out that a watchdog may have, ms. */
+export function maxWatchdogTimeoutMs(settings: Pick<Settings, "ha.claimMs" | "ha.killLeadMs">): number {
+  return settings["ha.claimMs"] - settings["ha.killLeadMs"] - ACK_BUDGET_MS;
+}
+
+/** Names the nodes whose watchdogs are too slow for these settings, and what to do; null if there are none. */
+export function checkWatchdogTiming(view: View, settings: Settings): { reason: string; todo: string } | null {
+  const roomMs = maxWatchdogTimeoutMs(settings);
+  const slow = [...view.nodes.values()].filter(({ info }) => (info?.watchdogMs ?? -Infinity) > roomMs);
+  if (slow.length === 0) return null;
+  const longestMs = Math.max(...slow.map(({ info }) => info?.watchdogMs ?? 0));
+  const seconds = Math.floor(roomMs / 1_000);
+  return {
+    reason:
+      `the watchdog takes ${longestMs} ms on ${formatList(slow.map(({ name }) => name).toSorted())}, and claims of ${settings["ha.claimMs"]} ms leave ${roomMs} ms for it: ` +
+      "VMs under HA could not run there",
+    todo:
+      seconds >= 1
+        ? `drain these nodes one after the other, and there: roost down --all, wdctl --settimeout ${seconds}, roost up; for later boots: systemctl edit --full roost-watchdog`
+        : "give ha.claimMs more",
+  };
+}

@@ -1,0 +1,527 @@
+/**
+ * Finds out what is wrong: compares what the nodes have with what the state
+ * says they should have. Pure. Used by `roost doctor` and by the fault matrix.
+ */
+import { formatList } from "../../base/text/format-list.ts";
+import { formatBytes } from "../../base/units.ts";
+import { validateFenceOptions } from "../ha/fence-options.ts";
+import { groupNicsByMac } from "../network/mac.ts";
+import { isResponsive, type Node, WEB_DOWN_PREFIX, type PoolStatus } from "../node/node.ts";
+import { resumeAtMs } from "../storage/io-errors.ts";
+import { poolMountFindings } from "../storage/mount.ts";
+import { listPossibleNvramDisks } from "../storage/nvram.ts";
+import { formatPoolSpace, getSpaceLevel, type Pool } from "../storage/pool.ts";
+import { isGeneratedFileName, vmFileName } from "../storage/volume-names.ts";
+import { findAttachedVolume, volumeNodeId, type Volume, listVmsWithTrashed } from "../storage/volume.ts";
+import { FINISHED_STATES } from "../task/task.ts";
+import type { Job, Task } from "../task/task.ts";
+import type { Network } from "../network/network.ts";
+import type { View } from "../view.ts";
+import { isStoppedBySignal } from "../vm/lifecycle.ts";
+import { describeDetached, describeRescue, type DetachedDisk } from "../storage/detached-disks.ts";
+import { listDefinitions, type Vm } from "../vm/vm.ts";
+
+/** What was found on one node. */
+export interface Inspection {
+  nodeId: string;
+  domains: { vmId: string; generation: number; name: string; state: string }[];
+  /** Why the hypervisor could not be asked; empty if it could. */
+  hypervisorProblem: string;
+  /** VMs that are registered with the keeper. */
+  registrations: { vmId: string; generation: number; phase: string }[];
+  keeperProblem: string;
+  /** The files in the pools that could be listed. */
+  volumes: { poolId: string; name: string; allocatedBytes: number }[];
+  missingPools: PoolStatus[];
+  detachedDisks?: (DetachedDisk & { vmId: string })[];
+  /** Open sessions with the hypervisor, without the one of this inspection. */
+  sessions: number;
+}
+
+export type FindingCode =
+  | "orphan-domain"
+  | "lost-domain"
+  | "orphan-registration"
+  | "orphan-volume"
+  | "lost-volume"
+  | "detached-disk"
+  | "vm-sigstop"
+  | "undo-fails"
+  | "job-waits"
+  | "retry-fails"
+  | "sessions"
+  | "fence-options"
+  | "pool"
+  | "pool-room"
+  | "pool-folder"
+  | "disk-trouble"
+  | "pool-mount"
+  | "hypervisor"
+  | "keeper"
+  | "node-down"
+  | "no-guardian"
+  | "web"
+  | "network"
+  | "vm-failed"
+  | "not-protected"
+  | "clock"
+  | "same-mac"
+  | "certificate"
+  | "secrets"
+  | "command";
+
+export interface Finding {
+  code: FindingCode;
+  severity: "error" | "warning";
+  where: string;
+  subject: string;
+  what: string;
+  do: string;
+  /** For programs. Absent: the cluster as a whole, or several things. */
+  about?: FindingSubject;
+}
+
+export interface FindingSubject {
+  kind: "vm" | "node" | "pool" | "network" | "task";
+  /** Of a task: its id. */
+  name: string;
+}
+
+type Subject = Required<Pick<Finding, "subject" | "about">>;
+
+export function findingSubject(kind: FindingSubject["kind"], name: string): Subject {
+  return { subject: `${kind} ${name}`, about: { kind, name } };
+}
+
+const UNREACHABLE_STATES: ReadonlySet<string> = new Set(["unreachable", "fenced", "removed"]);
+/** In these states a VM has its disks, unless somebody removed them. */
+const STATES_WITH_DISKS: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused", "shutdown", "stopped"]);
+const STATES_WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused"]);
+
+/** The findings in the order in which an operator should look at them: first node by node, then what concerns the whole cluster. */
+export function diagnose(view: View, inspections: readonly Inspection[]): Finding[] {
+  const nodes = inspections.flatMap((inspection) => nodeFindings(view, inspection));
+  return [
+    ...qemuFindings(view, inspections),
+    ...nodes,
+    ...poolSpaceFindings(view),
+    ...mountFindings(view),
+    ...poolPathFindings(view),
+    ...fencingFindings(view),
+    ...webFindings(view),
+    ...networkFindings(view),
+    ...macFindings(view),
+    ...volumeFindings(view, inspections),
+    ...taskFindings(view),
+  ];
+}
+
+/** QEMU processes that hold the only copy of a disk, or that a signal has stopped. */
+function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[] {
+  const detached = inspections.flatMap(({ detachedDisks = [] }) => detachedDisks);
+  const found: Finding[] = [];
+  for (const vm of view.vms.values()) {
+    const { name } = vm.definition;
+    const add = (code: FindingCode, what: string, todo: string): void => {
+      const where = view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster";
+      found.push({ code, severity: "error", where, ...findingSubject("vm", name), what, do: todo });
+    };
+    const disks = detached.filter(({ vmId }) => vmId === vm.id);
+    if (disks.length > 0) add("detached-disk", describeDetached(disks), describeRescue(name, disks));
+    if (isStoppedBySignal(vm)) {
+      const powerOff = disks.length > 0 ? "" : `; or power it off: roost vm force-shutdown ${name}`;
+      add(
+        "vm-sigstop",
+        "is not running: its QEMU process was stopped by SIGSTOP",
+        `on its node: pkill -CONT -f 'uuid ${vm.id}'${powerOff}`,
+      );
+    }
+  }
+  return found;
+}
+
+/** Says how much space of the pool the trash holds at most, and with which command to empty it. An empty text if it holds nothing. */
+function describeTrashUsage(view: View, { name, shared }: Pool, nodeId: string): string {
+  const isHere = (volume: Volume): boolean => {
+    const trashed = volume.pool === name ? view.trash.get(volume.vmId ?? "") : undefined;
+    return trashed !== undefined && (shared || trashed.vm.homeNodeId === nodeId);
+  };
+  const sizeBytes = [...view.volumes.values()].filter(isHere).reduce((sum, volume) => sum + (volume.sizeBytes ?? 0), 0);
+  return sizeBytes === 0 ? "" : `roost trash empty frees up to ${formatBytes(sizeBytes)} there; or `;
+}
+
+/** Pools that run full, and guests that a disk has stopped (STO-13). */
+function poolSpaceFindings(view: View): Finding[] {
+  const found: Finding[] = [];
+  for (const pool of view.pools.values()) {
+    for (const node of view.nodes.values()) {
+      const status = isResponsive(node) ? node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available) : undefined;
+      const room = status === undefined ? "enough" : getSpaceLevel(status);
+      if (status === undefined || room === "enough") continue;
+      found.push({
+        code: "pool-room",
+        severity: room === "full" ? "error" : "warning",
+        where: pool.shared ? "cluster" : node.name,
+        ...findingSubject("pool", pool.name),
+        what: `is ${formatPoolSpace(status)}${room === "full" ? ": nothing new is made there, and guests that write are stopped when it is full" : ""}`,
+        do: `${describeTrashUsage(view, pool, node.id)}free space, delete VMs that you do not need, or make its file system larger`,
+      });
+      // All nodes see the same shared pool, so report it once.
+      if (pool.shared) break;
+    }
+  }
+  for (const vm of view.vms.values()) {
+    if (vm.diskTrouble === undefined) continue;
+    const help = vm.diskTrouble.cause === "no-space" ? "free space there" : "look at the storage and into the node's dmesg";
+    const next = resumeAtMs(vm) === null ? `then: roost vm unpause ${vm.definition.name}` : "the guest goes on by itself then";
+    found.push({
+      code: "disk-trouble",
+      severity: "error",
+      where: view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster",
+      ...findingSubject("vm", vm.definition.name),
+      what: `is paused: ${vm.reason ?? "a disk failed"}`,
+      do: `${help}; ${next}`,
+    });
+  }
+  return found;
+}
+
+/** VMs that receive each other's frames, because their network cards have the same MAC address. On different bridges the frames may never meet. */
+function macFindings(view: View): Finding[] {
+  const vms = [...view.vms.values()].filter((vm) => vm.state !== "deleted").map((vm) => vm.definition);
+  return [...groupNicsByMac(vms)].flatMap(([mac, cards]): Finding[] => {
+    const [first, ...others] = cards;
+    if (first === undefined || others.length === 0) return [];
+    const bridges = [...new Set(cards.map(({ bridge }) => bridge))];
+    return [
+      {
+        code: "same-mac",
+        severity: bridges.length < cards.length ? "error" : "warning",
+        where: `bridge ${bridges.join(", ")}`,
+        ...findingSubject("vm", first.vm),
+        what: `has the MAC address ${mac}, and so has ${others.map(({ vm }) => vm).join(", ")}: if they are in the same network, neither can be reached reliably`,
+        do: "create all but one of them again from `roost vm export`, without mac",
+      },
+    ];
+  });
+}
+
+/** A key that is equal for the same finding of two inspections. */
+export function findingKey({ code, where, subject }: Finding): string {
+  return `${code} ${where} ${subject}`;
+}
+
+function nodeFindings(view: View, inspection: Inspection): Finding[] {
+  const { nodeId } = inspection;
+  const where = view.nodes.get(nodeId)?.name ?? nodeId;
+  const found: Finding[] = [];
+  const add = (code: FindingCode, severity: Finding["severity"], subject: string | Subject, what: string, todo: string): void => {
+    const told = typeof subject === "string" ? { subject, about: { kind: "node" as const, name: where } } : subject;
+    found.push({ code, severity, where, ...told, what, do: todo });
+  };
+  const notReady = view.nodes.get(nodeId)?.info?.notReady;
+  if (notReady !== undefined) {
+    const meanwhile = notReady.blind ? "; its VMs go on meanwhile, and force-shutdown and delete work" : "";
+    add(
+      "hypervisor",
+      "error",
+      "hypervisor",
+      `${notReady.why}; nothing is placed there`,
+      `repair this on ${where} (journalctl -u libvirtd)${meanwhile}`,
+    );
+  } else if (inspection.hypervisorProblem !== "")
+    add(
+      "hypervisor",
+      "error",
+      "hypervisor",
+      `does not answer: ${inspection.hypervisorProblem}`,
+      `repair this on ${where}; until then jobs there fail or wait`,
+    );
+  if (inspection.keeperProblem !== "")
+    add(
+      "keeper",
+      "error",
+      "keeper",
+      `does not answer: ${inspection.keeperProblem}`,
+      `look at the agent's log on ${where}; it starts another by itself`,
+    );
+  for (const pool of inspection.missingPools) {
+    const name = view.pools.get(pool.poolId)?.name ?? pool.poolId;
+    add(
+      "pool",
+      "error",
+      findingSubject("pool", name),
+      `is not there: ${pool.problem}`,
+      `repair this on ${where}; or, if nobody needs the pool: roost pool delete ${name}`,
+    );
+  }
+  const here = new Set<string>();
+  for (const { vmId, generation, name, state } of inspection.domains) {
+    here.add(vmId);
+    const vm = view.vms.get(vmId);
+    if (vm?.claim?.nodeId === nodeId && vm.claim.generation === generation) continue;
+    const whose =
+      vm === undefined
+        ? "no VM"
+        : vm.claim === null
+          ? "a VM that no node holds"
+          : `a VM that ${view.nodes.get(vm.claim.nodeId)?.name ?? vm.claim.nodeId} holds`;
+    add(
+      "orphan-domain",
+      "error",
+      `domain ${name}`,
+      `is ${state} and belongs to ${whose}`,
+      `the agent of ${where} ends it by itself within seconds; if it stays, look at its log`,
+    );
+  }
+  if (inspection.hypervisorProblem === "") {
+    for (const vmId of view.claimsByNode.get(nodeId) ?? []) {
+      const vm = view.vms.get(vmId);
+      if (vm === undefined || here.has(vmId) || !STATES_WITH_DOMAIN.has(vm.state)) continue;
+      add(
+        "lost-domain",
+        "error",
+        findingSubject("vm", vm.definition.name),
+        `should be ${vm.state}, but it has no domain there`,
+        `the agent of ${where} reports it within seconds; if it stays, look at its log`,
+      );
+    }
+  }
+  for (const { vmId, generation, phase } of inspection.registrations) {
+    const vm = view.vms.get(vmId);
+    if (vm?.claim?.nodeId === nodeId && vm.claim.generation === generation) continue;
+    add(
+      "orphan-registration",
+      "error",
+      `vm ${vm?.definition.name ?? vmId}`,
+      `is ${phase} in the keeper, but has no claim`,
+      `the agent of ${where} takes it back by itself; if it stays, look at its log`,
+    );
+  }
+  const busy = (view.tasksByNode.get(nodeId)?.size ?? 0) > 0;
+  if (inspection.sessions > 0 && !busy)
+    add(
+      "sessions",
+      "warning",
+      "sessions",
+      `${inspection.sessions} open with the hypervisor, although no job is under way`,
+      `they should close by themselves; a restart of the agent of ${where} closes them, and VMs keep running`,
+    );
+  return found;
+}
+
+/** Shared pools whose file system, or whose way of being mounted, limits what HA can do. */
+function mountFindings(view: View): Finding[] {
+  return [...view.pools.values()].flatMap((pool) =>
+    poolMountFindings(view, pool).map(({ nodes, ...finding }) => ({
+      code: "pool-mount" as const,
+      where: formatList(nodes),
+      ...findingSubject("pool", pool.name),
+      ...finding,
+    })),
+  );
+}
+
+/** Pools that were made before nodes said which folders may be pools, in folders that a node does not allow (SEC-10). */
+function poolPathFindings(view: View): Finding[] {
+  return [...view.pools.values()].flatMap(({ id, name }) =>
+    [...view.nodes.values()].flatMap((node): Finding[] => {
+      const outside = node.state === "removed" ? undefined : node.info?.pools.find(({ poolId }) => poolId === id)?.outside;
+      if (outside === undefined) return [];
+      const what = `still works, because it was created before this was checked: ${outside.why}`;
+      return [{ code: "pool-folder", severity: "warning", where: node.name, ...findingSubject("pool", name), what, do: outside.todo }];
+    }),
+  );
+}
+
+/** Power devices with options that their agents do not get, because they could run programs: from before this was checked (SEC-10). */
+function fencingFindings(view: View): Finding[] {
+  return [...view.fencing.values()].flatMap(({ nodeId, devices }) =>
+    devices.flatMap((device): Finding[] => {
+      const names = Object.fromEntries(Object.keys(device.secrets).map((name) => [name, ""]));
+      const refused = validateFenceOptions({ ...device, secrets: names }).map(({ field }) => field.replace("options.", ""));
+      if (refused.length === 0) return [];
+      const node = view.nodes.get(nodeId)?.name ?? nodeId;
+      const what = `${device.agent} no longer gets ${refused.join(", ")}: only options that are known to be harmless are allowed`;
+      const todo = `add the device again without it: roost node fencing set ${node} --device ${device.name} …; then: roost node fencing test ${node}`;
+      return [
+        {
+          code: "fence-options",
+          severity: "warning",
+          where: node,
+          subject: `fence device ${device.name}`,
+          about: { kind: "node", name: node },
+          what,
+          do: todo,
+        },
+      ];
+    }),
+  );
+}
+
+/** Nodes whose port for browsers and REST is taken (WEB-1). */
+function webFindings(view: View): Finding[] {
+  return [...view.nodes.values()].flatMap((node): Finding[] => {
+    const problem = isResponsive(node) ? node.info?.problems?.find((text) => text.startsWith(WEB_DOWN_PREFIX)) : undefined;
+    if (problem === undefined) return [];
+    const [what = "", ...todo] = problem.replace(/^it /, "").split("; ");
+    const then = "the agent takes the port as soon as it is free";
+    return [
+      { code: "web", severity: "warning", where: node.name, ...findingSubject("node", node.name), what, do: [...todo, then].join("; ") },
+    ];
+  });
+}
+
+/** Networks that a node could not make as they should be. */
+function networkFindings(view: View): Finding[] {
+  const hasBridge = (info: Node["info"], bridge: string): boolean => info?.bridges.includes(bridge) === true;
+  // A LAN need not reach all nodes.
+  const isElsewhere = ({ lan }: Network, info: Node["info"]): boolean =>
+    lan !== undefined && !hasBridge(info, lan.bridge) && [...view.nodes.values()].some((other) => hasBridge(other.info, lan.bridge));
+  return [...view.nodes.values()].filter(isResponsive).flatMap(({ name: where, info }) =>
+    (info?.networks ?? []).flatMap(({ networkId, problem }): Finding[] => {
+      const network = view.networks.get(networkId);
+      if (network === undefined || problem === "" || isElsewhere(network, info)) return [];
+      const [what = "", ...todo] = problem.split("; ");
+      return [
+        {
+          code: "network",
+          severity: "warning",
+          where,
+          ...findingSubject("network", network.name),
+          what,
+          do: todo.join("; ") || `roost doctor --host, typed on ${where}, says what is missing there`,
+        },
+      ];
+    }),
+  );
+}
+
+function volumeFindings(view: View, inspections: readonly Inspection[]): Finding[] {
+  const found: Finding[] = [];
+  /** Key: `pool name`, with the node in front if the pool is the node's own. */
+  const there = new Map<string, { poolId: string; nodeId: string; name: string }>();
+  const listed = new Set<string>();
+  for (const { nodeId, volumes, missingPools } of inspections) {
+    const missing = new Set(missingPools.map(({ poolId }) => poolId));
+    for (const pool of view.pools.values()) if (!missing.has(pool.id)) listed.add(pool.shared ? pool.id : `${nodeId} ${pool.id}`);
+    for (const { poolId, name } of volumes) {
+      const shared = view.pools.get(poolId)?.shared === true;
+      there.set(shared ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`, { poolId, nodeId, name });
+    }
+  }
+  const poolText = (poolId: string, nodeId: string | null): string => {
+    const pool = view.pools.get(poolId);
+    return `pool ${pool?.name ?? poolId}${nodeId === null || pool?.shared === true ? "" : ` on ${view.nodes.get(nodeId)?.name ?? nodeId}`}`;
+  };
+  const known = locateKnownFiles(view);
+  // While QEMU holds a file that was deleted or renamed, advice to delete or restore a file could lose its data.
+  const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
+  for (const { poolId, nodeId, name } of there.values()) {
+    const pool = view.pools.get(poolId);
+    const isKnown = known.get(`${pool?.name ?? ""}/${name}`)?.some((home) => pool?.shared === true || (home ?? nodeId) === nodeId);
+    if (detached.size > 0 || isKnown === true || !isGeneratedFileName(name)) continue;
+    found.push({
+      code: "orphan-volume",
+      severity: "error",
+      where: poolText(poolId, nodeId),
+      subject: `volume ${name}`,
+      about: { kind: "pool", name: view.pools.get(poolId)?.name ?? poolId },
+      what: "belongs to no VM",
+      do: "check whether somebody still needs its contents, then delete the file",
+    });
+  }
+  for (const vm of view.vms.values()) {
+    if (detached.has(vm.id)) continue;
+    if (!STATES_WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
+    for (const disk of vm.definition.disks) {
+      const volume = findAttachedVolume(view, vm.id, disk);
+      const poolId = view.poolIdByName.get(disk.pool);
+      if (volume === undefined || volume.state === "planned" || poolId === undefined) continue;
+      const name = volume.file;
+      const shared = view.pools.get(poolId)?.shared === true;
+      const nodeId = vm.claim?.nodeId ?? vm.homeNodeId;
+      const place = shared ? poolId : `${nodeId ?? ""} ${poolId}`;
+      if (!listed.has(place) || there.has(`${place} ${name}`)) continue;
+      found.push({
+        code: "lost-volume",
+        severity: "error",
+        where: poolText(poolId, nodeId),
+        ...findingSubject("vm", vm.definition.name),
+        what: `its volume ${name} does not exist any more`,
+        do:
+          vm.claim === null
+            ? "restore the file from a backup; a start does not make a new one, because the VM's data would be lost"
+            : "do not stop or migrate the VM: QEMU may hold the only current copy. When its node answers, run roost doctor again",
+      });
+    }
+  }
+  return found;
+}
+
+/** Returns the nodes that should have each `POOL/FILE`; null: any node. */
+function locateKnownFiles(view: View): Map<string, (string | null)[]> {
+  const known = new Map<string, (string | null)[]>();
+  const add = (pool: string, file: string, nodeId: string | null): void =>
+    void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);
+  for (const volume of view.volumes.values()) add(volume.pool, volume.file, volumeNodeId(view, volume));
+  for (const vm of listVmsWithTrashed(view)) {
+    const arriving = view.tasksByObject.get(vm.id)?.flatMap((id) => view.tasks.get(id)?.targetPool ?? []) ?? [];
+    for (const nvram of listDefinitions(vm).flatMap(({ disks }) => listPossibleNvramDisks(disks)))
+      for (const pool of [nvram.pool, ...arriving]) add(pool, vmFileName(vm.id, nvram), vm.claim?.nodeId ?? vm.homeNodeId);
+  }
+  return known;
+}
+
+/** How often an undo or a retry may fail before it is reported. */
+const FAILURE_THRESHOLD = 2;
+
+function taskFindings(view: View): Finding[] {
+  const found: Finding[] = [];
+  for (const ids of view.tasksByObject.values()) {
+    for (const id of ids) {
+      const task = view.tasks.get(id);
+      if (task === undefined || FINISHED_STATES.has(task.state)) continue;
+      for (const job of task.jobs) found.push(...jobFindings(view, task, job));
+    }
+  }
+  return found;
+}
+
+function jobFindings(view: View, task: Task, job: Job): Finding[] {
+  const node = job.nodeId === null ? undefined : view.nodes.get(job.nodeId);
+  const where = node?.name ?? "cluster";
+  const subject = `task ${task.id} (${task.action} of ${task.object.name})`;
+  const about: FindingSubject = { kind: "task", name: task.id };
+  const show = `roost task show ${task.id}`;
+  const isUndo = job.state === "undo-waiting" || job.state === "undo-sent";
+  const open = isUndo || job.state === "sent" || (job.state === "waiting" && job.error !== null);
+  if (!open) return [];
+  if (node !== undefined && UNREACHABLE_STATES.has(node.state) && job.state !== "waiting") {
+    const what = `${isUndo ? "the undo of " : ""}${job.name} waits for ${node.name}, which is ${node.state}`;
+    return [
+      {
+        code: "job-waits",
+        severity: "warning",
+        where,
+        subject,
+        about,
+        what,
+        do: `start ${node.name} again, or fence it if it is off: ${show}`,
+      },
+    ];
+  }
+  if (job.error === null || (!isUndo && job.attempt < FAILURE_THRESHOLD)) return [];
+  const what = `${isUndo ? "the undo of " : ""}${job.name} keeps failing (attempt ${job.attempt}): ${job.error.message}`;
+  return [
+    {
+      code: isUndo ? "undo-fails" : "retry-fails",
+      severity: "error",
+      where,
+      subject,
+      about,
+      what,
+      do: `${job.error.hint === "" ? "remove the cause" : job.error.hint}; it is tried again by itself: ${show}`,
+    },
+  ];
+}

@@ -1,0 +1,103 @@
+/**
+ * What roost can do against a problem (WEB-3). It follows from the problem's code and from the state as it is now, because an alert may be days
+ * old. Pure.
+ */
+import type { Problem } from "./alert.ts";
+import type { Node } from "../node/node.ts";
+import { listRequiredPools } from "../placement/constraints.ts";
+import type { View } from "../view.ts";
+import { listDefinitions } from "../vm/vm.ts";
+
+/** The page has a form for each (src/ui/forms/remedy.ts). */
+export type RemedyCommand =
+  | `vm ${"start" | "shutdown" | "unpause" | "migrate" | "move-disks" | "set" | "replace-disk"}`
+  | `node ${"fence" | "remove" | "enable" | "undrain" | "set"}`
+  | `pool ${"create" | "delete"}`
+  | "task cancel"
+  | "trash empty"
+  | "policy disable"
+  | "settings set"
+  | "token create";
+
+/** The words of a `roost` command. */
+export interface Remedy {
+  command: RemedyCommand;
+  arguments: string[];
+  options: Record<string, string>;
+}
+
+export function remedy(command: RemedyCommand, words: string[], options: Record<string, string> = {}): Remedy {
+  return { command, arguments: words, options };
+}
+
+/** For more VMs than these, a remedy for each would be a list and no advice. */
+const MAX_PER_VM_REMEDIES = 3;
+
+/** The gentlest comes first. */
+export function listRemedies(view: View, { code, where, about }: Problem): Remedy[] {
+  const name = about?.name ?? "";
+  const vm = about?.kind === "vm" ? view.vms.get(view.vmIdByName.get(name) ?? "") : undefined;
+  const node = view.nodes.get(view.nodeIdByName.get(where) ?? "");
+  switch (code) {
+    case "vm-failed":
+      return vm?.state === "failed" ? [remedy("vm start", [name])] : [];
+    case "disk-trouble":
+      return vm?.state === "paused" ? [remedy("vm unpause", [name])] : [];
+    case "lost-volume":
+      return vm?.claim === null ? [remedy("vm replace-disk", [name])] : [];
+    case "recovery":
+      return unreachableRemedies(view, view.nodes.get(vm?.claim?.nodeId ?? ""));
+    case "node":
+    case "node-down":
+      return unreachableRemedies(view, node);
+    case "job-waits":
+      return node?.state === "unreachable" ? [remedy("node fence", [node.name])] : [];
+    case "hypervisor":
+      // Its VMs are ended there, and start elsewhere.
+      return node?.info?.notReady?.blind === true && hasVms(view, node) ? [remedy("node fence", [node.name])] : [];
+    case "retry-fails":
+      return about?.kind === "task" ? [remedy("task cancel", [name])] : [];
+    case "pool":
+      return about?.kind === "pool" && !isPoolInUse(view, name) ? [remedy("pool delete", [name])] : [];
+    case "pool-room":
+      return trashRemedies(view, name, node);
+    case "not-protected":
+      return unprotectedRemedies(view);
+    case "room":
+      return [remedy("token create", [])];
+    default:
+      return [];
+  }
+}
+
+function hasVms(view: View, node: Node): boolean {
+  return (view.claimsByNode.get(node.id)?.size ?? 0) > 0;
+}
+
+/** As long as VMs wait for it, a fence frees them. */
+function unreachableRemedies(view: View, node: Node | undefined): Remedy[] {
+  if (node === undefined || (node.state !== "unreachable" && node.state !== "fenced")) return [];
+  return [hasVms(view, node) ? remedy("node fence", [node.name]) : remedy("node remove", [node.name])];
+}
+
+function isPoolInUse(view: View, pool: string): boolean {
+  return [...view.vms.values()].some((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(pool)));
+}
+
+/** Only the VMs whose disks take room there. @param node undefined: the pool is shared */
+function trashRemedies(view: View, pool: string, node: Node | undefined): Remedy[] {
+  const ids = [...view.trash.values()]
+    .filter(({ vm }) => vm.definition.disks.some((disk) => disk.pool === pool) && (node === undefined || vm.homeNodeId === node.id))
+    .map(({ vm }) => vm.id);
+  return ids.length === 0 ? [] : [remedy("trash empty", ids.toSorted())];
+}
+
+function unprotectedRemedies(view: View): Remedy[] {
+  const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
+  const single = names.length > MAX_PER_VM_REMEDIES ? [] : names.toSorted();
+  const [pool] = [...view.pools.values()].flatMap(({ name, shared }) => (shared ? [name] : [])).toSorted();
+  return [
+    ...(pool === undefined ? [remedy("pool create", [])] : single.map((name) => remedy("vm move-disks", [name], { pool }))),
+    ...single.map((name) => remedy("vm set", [name], { ha: "off" })),
+  ];
+}

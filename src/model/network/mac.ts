@@ -1,0 +1,31 @@
+/** Finds network cards with the same MAC address. Where their frames meet, switches and DHCP servers take two VMs for one. */
+import type { VmDefinition } from "../vm/vm.ts";
+
+export interface NicRef {
+  vm: string;
+  /** Position of the card in the VM's `nics`. */
+  index: number;
+  bridge: string;
+}
+
+/** Address → the cards that have it, in the order of the definitions. */
+export function groupNicsByMac(definitions: Iterable<VmDefinition>): Map<string, NicRef[]> {
+  const cards = new Map<string, NicRef[]>();
+  for (const { name, nics } of definitions) {
+    nics.forEach(({ mac, bridge }, index) => {
+      // It is chosen when the VM is created.
+      if (mac === "") return;
+      const same = cards.get(mac);
+      const card = { vm: name, index, bridge };
+      if (same === undefined) cards.set(mac, [card]);
+      else same.push(card);
+    });
+  }
+  return cards;
+}
+
+export function isUnicastMac(mac: string): boolean {
+  if (!/^(?:[0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return false;
+  // The lowest bit of the first byte marks group addresses (IEEE 802).
+  return (Number.parseInt(mac.slice(0, 2), 16) & 1) === 0 && mac !== "00:00:00:00:00:00";
+}

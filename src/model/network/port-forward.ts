@@ -1,0 +1,56 @@
+/** Forwards: a port of every node leads to a port of a VM (NET-9). Pure. */
+import type { Violation } from "../../base/errors.ts";
+import { splitHostPort, webPort } from "../../base/host-port.ts";
+import { objectSchema, oneOf, wholeNumber } from "../../base/schema.ts";
+import type { Node } from "../node/node.ts";
+
+export interface ForwardedPort {
+  protocol: "tcp" | "udp";
+  /** Of the nodes. */
+  port: number;
+  vmPort: number;
+}
+
+export const forwardedPortSchema = objectSchema<ForwardedPort>({ protocol: oneOf("tcp", "udp"), port: wholeNumber, vmPort: wholeNumber });
+
+/** UDP ports between the nodes: that of VXLAN (RFC 7348), and the one that roost takes for WireGuard. */
+export const VXLAN_PORT = 4789;
+export const WIREGUARD_PORT = 7713;
+
+/** Without these a node could not be reached, or its VMs not. */
+const RESERVED_PORTS: Readonly<Record<string, string>> = {
+  "22/tcp": "SSH",
+  "67/udp": "DHCP",
+  "68/udp": "DHCP",
+  [`${VXLAN_PORT}/udp`]: "VXLAN",
+  [`${WIREGUARD_PORT}/udp`]: "WireGuard",
+};
+
+/** `2222/tcp`. No two forwards of a cluster have the same. */
+export function formatPort({ port, protocol }: { port: number; protocol: string }): string {
+  return `${port}/${protocol}`;
+}
+
+/**
+ * Returns why the nodes cannot give up this port, or null if they can. Unlike `validatePortForward`, which old logs replay with, it knows the web port.
+ */
+export function findPortConflict(
+  forward: ForwardedPort,
+  nodes: Iterable<Pick<Node, "apiAddress" | "peerAddress" | "state">>,
+): string | null {
+  const port = (address: string): number => splitHostPort(address).port ?? NaN;
+  const isRoostPort = ({ apiAddress, peerAddress, state }: Pick<Node, "apiAddress" | "peerAddress" | "state">): boolean =>
+    state !== "removed" && [port(apiAddress), port(peerAddress), webPort(port(apiAddress))].includes(forward.port);
+  const use = forward.protocol === "tcp" && [...nodes].some(isRoostPort) ? "roost" : RESERVED_PORTS[formatPort(forward)];
+  return use === undefined ? null : `the nodes need ${formatPort(forward)} for ${use}`;
+}
+
+/** @param nodeAddresses `host:port` at which the nodes listen */
+export function validatePortForward(forward: ForwardedPort, nodeAddresses: readonly string[]): Violation[] {
+  const wrong = (["port", "vmPort"] as const).filter((field) => forward[field] < 1 || forward[field] > 65_535);
+  const faults = wrong.map((field) => ({ field, message: `expected 1 to 65535, not ${forward[field]}` }));
+  const isOfRoost = forward.protocol === "tcp" && nodeAddresses.some((address) => address.endsWith(`:${forward.port}`));
+  const use = isOfRoost ? "roost" : RESERVED_PORTS[formatPort(forward)];
+  if (use !== undefined) faults.push({ field: "port", message: `the nodes need ${formatPort(forward)} for ${use}: choose another port` });
+  return faults;
+}

@@ -1,0 +1,96 @@
+/** What can be wrong with a network that is to be made. Fields are named as the API names them. Pure. */
+import type { Violation } from "../../base/errors.ts";
+import { isValidName, NAME_RULE } from "../vm/validate.ts";
+import { isUnicastMac } from "./mac.ts";
+import { formatIp, parseIp } from "./ipv4.ts";
+import {
+  checkLeasable,
+  type FixedAddress,
+  formatSubnet,
+  getGateway,
+  ipToMac,
+  isBridgeName,
+  isNetworkBridge,
+  leaseRange,
+  MTU,
+  type NewNetwork,
+  PREFIX_LENGTH,
+  subnetRange,
+} from "./network.ts";
+
+/** resolv.conf(5) takes three servers, and IEEE 802.1Q keeps the VLAN 4095 for itself. */
+const LIMITS = { fixed: 1_024, dns: 3, vlan: 4_094 } as const;
+
+type Expect = (isGood: boolean, field: string, message: string) => void;
+
+export function validateNetwork(network: NewNetwork): Violation[] {
+  const faults: Violation[] = [];
+  const expect: Expect = (isGood, field, message) => void (isGood || faults.push({ field, message }));
+  validateFields(network, expect);
+  if (faults.length === 0) validateRange(network, expect);
+  if (faults.length === 0) validateGateway(network, expect);
+  return faults;
+}
+
+function validateFields({ name, base, size, prefix, mtu, fixed, lan, gateway, dns = [] }: NewNetwork, expect: Expect): void {
+  expect(isValidName(name), "name", `expected ${NAME_RULE}`);
+  validateIp(base, "base", expect);
+  expect(isInRange(size, 1, Infinity), "size", "expected a number of addresses from 1");
+  const ofLan = lan === undefined ? "" : ", as the LAN has them: 24 for the netmask 255.255.255.0";
+  expect(isInRange(prefix, PREFIX_LENGTH.shortest, PREFIX_LENGTH.longest), "prefix", `expected 8 to 30 bits${ofLan}`);
+  expect(isInRange(mtu, MTU.min, MTU.max), "mtu", `expected ${MTU.min} to ${MTU.max} bytes`);
+  if (gateway !== undefined) validateIp(gateway, "gateway", expect);
+  expect(dns.length <= LIMITS.dns, "dns", `expected at most ${LIMITS.dns} servers`);
+  for (const server of dns.slice(0, LIMITS.dns)) validateIp(server, "dns", expect);
+  if (fixed !== undefined) validateFixed(fixed, expect);
+  if (lan === undefined) return;
+  const isOwners = isBridgeName(lan.bridge) && !isNetworkBridge(lan.bridge);
+  expect(isOwners, "hostBridge", `expected a bridge that you made on the nodes, such as br0, not ${quote(lan.bridge)}`);
+  expect(isInRange(lan.vlan ?? 1, 1, LIMITS.vlan), "vlan", `expected 1 to ${LIMITS.vlan}`);
+}
+
+function validateFixed(fixed: readonly FixedAddress[], expect: Expect): void {
+  if (fixed.length > LIMITS.fixed) return expect(false, "fixed", `expected at most ${LIMITS.fixed} addresses; a range takes more`);
+  const seen = new Set<string>();
+  for (const { ip, mac = ipToMac(ip) } of fixed) {
+    validateIp(ip, "fixed", expect);
+    expect(isUnicastMac(mac), "fixed", `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
+    if (parseIp(ip) === null) continue;
+    expect(!seen.has(ip) && !seen.has(mac), "fixed", `${quote(seen.has(ip) ? ip : mac)} is in the list twice`);
+    seen.add(ip).add(mac);
+  }
+}
+
+function validateRange(network: NewNetwork, expect: Expect): void {
+  const { first, last } = leaseRange(network);
+  // The broadcast address is at the end. Where roost routes, the gateway and one address for a node are before it.
+  const highest = subnetRange(network).last - (network.lan === undefined ? 3 : 1);
+  const subnet = `a subnet ${formatSubnet(network)}`;
+  if (network.fixed === undefined) expect(last <= highest, "size", `${subnet} has room for ${Math.max(0, highest - first + 1)}`);
+  else expect(last <= highest, "fixed", `${subnet} has addresses for VMs up to ${formatIp(highest)}, not ${formatIp(last)}`);
+}
+
+function validateGateway(network: NewNetwork, expect: Expect): void {
+  const gateway = getGateway(network);
+  if (gateway === null) return;
+  const ip = parseIp(gateway) ?? 0;
+  const { first, last } = subnetRange(network);
+  expect(ip > first && ip < last, "gateway", `expected an address in ${formatSubnet(network)}, not ${gateway}`);
+  expect(checkLeasable(network, gateway) !== null, "gateway", `a VM would get ${gateway}, too: leave it out of the VMs' addresses`);
+  if (network.lan !== undefined) return;
+  const isOfNodes = ip > leaseRange(network).last && ip < last - 1;
+  expect(!isOfNodes, "gateway", `${gateway} is kept for a node: expected an address before those of the VMs, or ${formatIp(last - 1)}`);
+  expect(network.dns?.includes(gateway) !== true, "dns", `VMs ask ${gateway} in any case: expected the servers that it asks in turn`);
+}
+
+function validateIp(text: string, field: string, expect: Expect): void {
+  expect(parseIp(text) !== null, field, `expected an IPv4 address such as 10.20.0.0, not ${quote(text)}`);
+}
+
+function isInRange(number: number, least: number, most: number): boolean {
+  return Number.isSafeInteger(number) && number >= least && number <= most;
+}
+
+function quote(text: string): string {
+  return JSON.stringify(text.slice(0, 80));
+}

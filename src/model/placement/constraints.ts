@@ -1,0 +1,431 @@
+/**
+ * May this VM be on this node? These are the hard checks of SCH-1 in their order, each with a code and its numbers. The scheduler filters with
+ * them, and the state runs the same checks again when a plan is applied (SCH-20).
+ */
+import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
+import { parseImageName } from "../storage/image-catalog.ts";
+import { checkRequirements, formatExpressionError } from "../expression/check.ts";
+import { evaluateCondition, nodeValue } from "../expression/evaluate.ts";
+import { findClaim } from "../ha/claim.ts";
+import { isPcMachineType, requiredMachineType } from "../vm/machine-layout.ts";
+import { sumClaims, fits, getNodeLimits, nodeUsage } from "./capacity.ts";
+import type { Reservation, Usage } from "./capacity.ts";
+import { formatNodeState, type Node, type NodeInfo } from "../node/node.ts";
+import { getAwaitedHome } from "../cluster/shutdown.ts";
+import { satisfiesPolicy, describePolicy, isInterVmPolicy, isHardPolicy, otherMemberNodes, listVmPolicies } from "./policy.ts";
+import type { Policy, LocationOverrides } from "./policy.ts";
+import { chooseCpus, countFreeCpus, isPinned, listPinnedCpus, checkPinnedCpus } from "./cpu-pinning.ts";
+import type { PinnedCpus } from "./cpu-pinning.ts";
+import { resolveSettings, defaultSettings } from "../settings.ts";
+import type { Settings } from "../settings.ts";
+import { isOwnDisk } from "../storage/written-disks.ts";
+import type { View } from "../view.ts";
+import { getVmSize, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../vm/vm.ts";
+
+export type RejectionCode =
+  | "node-not-ready"
+  | "witness"
+  | "node-unknown"
+  | "requested-node"
+  | "outage"
+  | "partition"
+  | "architecture"
+  | "cpu"
+  | "firmware"
+  | "bridge"
+  | "pool"
+  | "home-node"
+  | "requirements"
+  | "policy"
+  | "memory"
+  | "cpus"
+  | "pinning"
+  | "vm-policy";
+
+/** Why a node cannot take a VM. */
+export interface Rejection<Code extends string = string> {
+  code: Code;
+  /** For people. It begins with the node's name: `n2: needs 512 MiB, 200 MiB free of 2048`. */
+  detail: string;
+  /** The numbers in `detail`; their names end with the unit. Empty if the reason has none. */
+  numbers: Readonly<Record<string, number>>;
+}
+
+export interface PlacementOptions {
+  /** Sums that the caller keeps. Without them, the node's claims are added up from the view. */
+  usage?: Usage | undefined;
+  /** Room that is promised on nodes but is not in the view yet, by node id. */
+  inFlight?: ReadonlyMap<string, Reservation> | undefined;
+  /** `preferred`: a VM that asks for its own CPUs may be placed without them (HA recovery, SCH-4). Absent: `needed`. */
+  pinning?: "needed" | "preferred" | undefined;
+  /** Where VMs are that the same plan has placed before. The view does not know it yet. */
+  where?: LocationOverrides | undefined;
+}
+
+/** What the checks read. It is the same for all nodes of one decision. */
+export interface PlacementContext extends PlacementOptions {
+  readonly view: View;
+  readonly settings: Settings;
+}
+
+/** One check of the chain. `fixed` ones depend only on rows. `capacity` and `others` also depend on what the same plan has placed before. */
+export interface PlacementCheck {
+  readonly code: RejectionCode;
+  readonly kind: "fixed" | "capacity" | "others";
+  readonly about: string;
+  check(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null;
+}
+
+const DEFAULT_SETTINGS = Object.freeze(defaultSettings());
+/** Plans ask for the settings once for each VM and node. */
+const settingsCache = new WeakMap<object, Settings>();
+
+/** All settings, with the defaults of those that nobody set. */
+export function getSettings({ cluster }: Pick<View, "cluster">): Settings {
+  if (cluster === null) return DEFAULT_SETTINGS;
+  let settings = settingsCache.get(cluster);
+  if (settings === undefined) settingsCache.set(cluster, (settings = Object.freeze(resolveSettings(cluster))));
+  return settings;
+}
+
+/** The checks of SCH-1 in order. The first one that refuses gives the reason. */
+export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
+  {
+    code: "requested-node",
+    kind: "fixed",
+    about: "the node is the one asked for, if one was",
+    // This check comes first: if one node was asked for, what is wrong with the others does not matter.
+    check: (context, vm, node) => {
+      const wanted = vm.desired.nodeId;
+      if (wanted === null || wanted === node.id) return null;
+      return rejection("requested-node", node, `the VM was asked to be on ${nodeName(context.view, wanted)}`);
+    },
+  },
+  {
+    code: "outage",
+    kind: "fixed",
+    about: "after all hosts were off, a VM starts where it ran",
+    check: (context, vm, node) => {
+      const home = getAwaitedHome(context.view, vm);
+      if (home === null || home === node.id) return null;
+      return rejection("outage", node, `all hosts were off, and the VM waits for ${nodeName(context.view, home)}, where it ran`);
+    },
+  },
+  {
+    code: "node-not-ready",
+    kind: "fixed",
+    about: "the node is alive and ready",
+    check: (_context, _vm, node) =>
+      node.witness === true
+        ? rejection("node-not-ready", node, "is a witness: it votes and runs no VMs")
+        : node.state === "ready"
+          ? null
+          : rejection("node-not-ready", node, `is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`),
+  },
+  {
+    code: "witness",
+    kind: "fixed",
+    about: "the node is there for more than its vote",
+    check: (_context, _vm, node) => (node.witness === true ? rejection("witness", node, "is a witness: it votes and runs no VMs") : null),
+  },
+  {
+    code: "node-unknown",
+    kind: "fixed",
+    about: "the agent has said what the node has",
+    check: (_context, _vm, node) => (node.info === null ? rejection("node-unknown", node, "has not reported what it has yet") : null),
+  },
+  {
+    code: "partition",
+    kind: "fixed",
+    about: "node and VM are of the same partition",
+    check: (_context, vm, node) => {
+      const [mine, its] = [vm.definition.partition ?? "", node.partition ?? ""];
+      return mine === its
+        ? null
+        : rejection(
+            "partition",
+            node,
+            `is in ${its === "" ? "no partition" : `partition ${its}`}, the VM in ${mine === "" ? "none" : mine}`,
+          );
+    },
+  },
+  {
+    code: "architecture",
+    kind: "fixed",
+    about: "the node has the VM's architecture",
+    check: (_context, vm, node) => {
+      const info = requireNodeInfo(node);
+      return info.arch === vm.definition.arch
+        ? null
+        : rejection("architecture", node, `is ${info.arch}, the VM needs ${vm.definition.arch}`);
+    },
+  },
+  { code: "cpu", kind: "fixed", about: "the guest's CPU model and features are supported", check: checkCpuModel },
+  {
+    code: "firmware",
+    kind: "fixed",
+    about: "the node has the VM's firmware, and TPMs if it has one",
+    check: (_context, { definition: { firmware, tpm } }, node) => {
+      if (firmware !== undefined && requireNodeInfo(node).firmwares?.includes(firmware) !== true)
+        return rejection("firmware", node, `has no firmware ${firmware} for VMs (Debian: apt install ovmf)`);
+      if (tpm === true && requireNodeInfo(node).tpm !== true)
+        return rejection("firmware", node, "has no TPMs for VMs (Debian: apt install swtpm swtpm-tools)");
+      return null;
+    },
+  },
+  {
+    code: "bridge",
+    kind: "fixed",
+    about: "every network the VM needs is on the node",
+    check: (context, vm, node) => {
+      const missing = vm.definition.nics.find((nic) => !requireNodeInfo(node).bridges.includes(nic.bridge));
+      return missing === undefined ? null : rejection("bridge", node, describeMissingNetwork(context.view, missing, requireNodeInfo(node)));
+    },
+  },
+  { code: "pool", kind: "fixed", about: "the VM's volumes are reachable from the node", check: checkPools },
+  {
+    code: "home-node",
+    kind: "fixed",
+    about: "volumes in pools that are not shared stay where they are",
+    check: (context, vm, node) => {
+      if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
+      const pool = findLocalPool(context.view, vm.definition);
+      return pool === null
+        ? null
+        : rejection("home-node", node, `the VM's volumes in pool ${pool} are local to ${nodeName(context.view, vm.homeNodeId)}`);
+    },
+  },
+  { code: "requirements", kind: "fixed", about: "the VM's requirements hold on the node", check: checkRequirement },
+  {
+    code: "policy",
+    kind: "fixed",
+    about: "must policies of the VM on nodes and zones",
+    check: (context, vm, node) => checkPolicies(context, vm, node, (policy) => !isInterVmPolicy(policy), "policy"),
+  },
+  { code: "memory", kind: "capacity", about: "used + in flight + asked ≤ (physical − reserve) × ratio", check: checkMemory },
+  { code: "cpus", kind: "capacity", about: "vCPUs placed + asked ≤ logical CPUs × ratio, where a ratio is set", check: checkCpus },
+  {
+    code: "pinning",
+    kind: "others",
+    about: "enough CPUs that are no other VM's alone, where the VM asks for its own",
+    check: checkPinning,
+  },
+  {
+    code: "vm-policy",
+    kind: "others",
+    about: "must policies of the VM with other VMs",
+    check: (context, vm, node) => checkPolicies(context, vm, node, isInterVmPolicy, "vm-policy"),
+  },
+];
+
+/**
+ * The first reason why `vm` may not be on `node`, or null if it may. What the VM itself already
+ * holds there is not counted twice. O(1) with `usage`, else O(VMs on the node).
+ */
+export function checkPlacement(view: View, vm: Vm, node: Node, options: PlacementOptions = {}): Rejection<RejectionCode> | null {
+  const context: PlacementContext = { ...options, view, settings: getSettings(view) };
+  for (const link of PLACEMENT_CHECKS) {
+    const found = link.check(context, vm, node);
+    if (found !== null) return found;
+  }
+  return null;
+}
+
+/** Names of the pools that a definition needs, each once: for its disks, for their sources, and for its boot files. */
+export function listRequiredPools(definition: VmDefinition): string[] {
+  const names = new Set<string>();
+  for (const disk of definition.disks) {
+    names.add(disk.pool);
+    if (disk.source !== null) names.add(parsePoolName(disk.source));
+  }
+  const boot = definition.boot;
+  if (boot !== null) {
+    names.add(parsePoolName(boot.kernel));
+    if (boot.initrd !== null) names.add(parsePoolName(boot.initrd));
+  }
+  return [...names];
+}
+
+/** Names of the pools that the VM needs as long as it exists, each once. A disk that was copied needs its source no more. */
+export function listPersistentPools(definition: VmDefinition, level: number): string[] {
+  const disks = level < LEVEL_5 ? definition.disks : definition.disks.filter((disk) => !isReadOnlyImage(disk));
+  return listRequiredPools({ ...definition, disks: disks.map((disk) => (isOwnDisk(disk) ? { ...disk, source: null } : disk)) });
+}
+
+/** Such a disk does not tie the VM to a node, because roost copies the image to any node that needs it. */
+function isReadOnlyImage(disk: DiskDefinition): boolean {
+  return !isOwnDisk(disk) && (disk.readonly || disk.device === "cdrom") && parseImageName(disk.source ?? "") !== null;
+}
+
+/** Name of a pool that the VM needs and that is not shared, which ties the VM to its home node. Null if all its pools are shared. */
+export function findLocalPool(view: Pick<View, "cluster" | "pools" | "poolIdByName">, definition: VmDefinition): string | null {
+  for (const name of listPersistentPools(definition, clusterLevel(view))) {
+    const id = view.poolIdByName.get(name);
+    if (id !== undefined && view.pools.get(id)?.shared === false) return name;
+  }
+  return null;
+}
+
+/** What VMs other than `vm` hold on the node, with plans on their way. */
+function reservedByOthers(context: PlacementContext, vm: Vm, node: Node): Reservation {
+  const sums = context.usage === undefined ? sumClaims(context.view, node.id) : nodeUsage(context.usage, node.id);
+  const inFlight = context.inFlight?.get(node.id);
+  // The sums contain the VM as the view's row has it. The caller's row may be a later version.
+  const own = context.view.vms.get(vm.id);
+  const counted = own !== undefined && findClaim(own, node.id) !== null ? getVmSize(own) : null;
+  return {
+    memoryMib: sums.memoryMib + (inFlight?.memoryMib ?? 0) - (counted?.memoryMib ?? 0),
+    cpus: sums.cpus + (inFlight?.cpus ?? 0) - (counted?.cpus ?? 0),
+  };
+}
+
+function checkMemory(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
+  const limitMib = getNodeLimits(node, context.settings).memoryMib;
+  const usedMib = reservedByOthers(context, vm, node).memoryMib;
+  const askedMib = getVmSize(vm).memoryMib;
+  if (fits(usedMib, askedMib, limitMib)) return null;
+  const freeMib = Math.max(0, limitMib - usedMib);
+  return rejection("memory", node, `needs ${askedMib} MiB, ${freeMib} MiB free of ${limitMib}`, { askedMib, usedMib, freeMib, limitMib });
+}
+
+function checkCpus(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
+  if (context.settings["scheduler.cpuRatio"] === 0) return null;
+  const held = listPinnedCpus(context.view, vm, node.id, context.inFlight);
+  const exclusiveCpus = held.reduce((sum, { cpus }) => sum + cpus.length, 0);
+  const limitCpus = getNodeLimits(node, context.settings, exclusiveCpus).cpus;
+  if (limitCpus === Number.POSITIVE_INFINITY) return null;
+  const usedCpus = reservedByOthers(context, vm, node).cpus;
+  const askedCpus = getVmSize(vm).cpus;
+  if (fits(usedCpus, askedCpus, limitCpus)) return null;
+  const freeCpus = Math.max(0, limitCpus - usedCpus);
+  return rejection("cpus", node, `needs ${askedCpus} vCPUs, ${freeCpus} free of ${limitCpus}`, {
+    askedCpus,
+    usedCpus,
+    freeCpus,
+    limitCpus,
+  });
+}
+
+function checkCpuModel(_context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
+  const { model, features } = vm.definition.cpu ?? { model: null, features: [] };
+  const { cpuModels, cpuFeatures, machineTypes } = requireNodeInfo(node);
+  const machineType = requiredMachineType(vm);
+  if (machineType !== null && isPcMachineType(machineType) && machineTypes?.includes(machineType) === false)
+    return rejection("cpu", node, `does not support machine type ${machineType}: upgrade its QEMU, or change the VM's machine-type`);
+  if (model !== null && model !== "host" && cpuModels !== undefined && !cpuModels.includes(model))
+    return rejection("cpu", node, `cannot give a guest the CPU model ${model}`);
+  const missing = cpuFeatures === undefined ? [] : features.filter((feature) => !cpuFeatures.includes(feature));
+  return missing.length === 0
+    ? null
+    : rejection("cpu", node, `has not the CPU feature ${missing.join(", ")}`, { missingFeatures: missing.length });
+}
+
+function checkPinning(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
+  if (!isPinned(vm) || context.pinning === "preferred") return null;
+  if (requireNodeInfo(node).cpuTopology === undefined) return rejection("pinning", node, "has not reported which CPUs it has");
+  const held = listPinnedCpus(context.view, vm, node.id, context.inFlight);
+  if (chooseCpus(node, vm, held) !== null) return checkSharedCpus(context, vm, node, held);
+  const { free, most, all } = countFreeCpus(node, held);
+  const askedCpus = vm.definition.cpus;
+  const numbers = { askedCpus, freeCpus: free, mostOfOneNuma: most, limitCpus: all };
+  const where = vm.definition.cpuPinning?.numa === "one" ? `, ${most} of one NUMA node` : "";
+  return rejection("pinning", node, `needs ${askedCpus} CPUs of its own, ${free} free of ${all}${where}; one is left to the host`, numbers);
+}
+
+/** Checks that the VMs which share CPUs have enough without the pinned ones. */
+function checkSharedCpus(context: PlacementContext, vm: Vm, node: Node, held: readonly PinnedCpus[]): Rejection<RejectionCode> | null {
+  const exclusiveCpus = held.reduce((sum, { cpus }) => sum + cpus.length, 0) + vm.definition.cpus;
+  const limitCpus = getNodeLimits(node, context.settings, exclusiveCpus).cpus;
+  const usedCpus = reservedByOthers(context, vm, node).cpus;
+  if (fits(usedCpus, vm.definition.cpus, limitCpus)) return null;
+  const sharedCpus = usedCpus - exclusiveCpus + vm.definition.cpus;
+  const numbers = { askedCpus: vm.definition.cpus, sharedCpus, exclusiveCpus, limitCpus: limitCpus - exclusiveCpus };
+  return rejection(
+    "pinning",
+    node,
+    `${sharedCpus} vCPUs share its CPUs, and only ${numbers.limitCpus} could beside ${exclusiveCpus} CPUs given away`,
+    numbers,
+  );
+}
+
+/**
+ * The check when a plan is applied: the placement itself, and the CPUs that it gives. If `cpus` is undefined and `unpinned` is set, an HA recovery
+ * found no node that could give the VM its own CPUs.
+ */
+export function verifyPlacement(
+  view: View,
+  vm: Vm,
+  node: Node,
+  placed: { cpus?: readonly number[] | undefined; unpinned?: string | undefined },
+  options: PlacementOptions = {},
+): Rejection<RejectionCode> | null {
+  const without = placed.cpus === undefined && placed.unpinned !== undefined && vm.state === "recovering";
+  const found = checkPlacement(view, vm, node, { ...options, pinning: without ? "preferred" : "needed" });
+  if (found !== null || without) return found;
+  if (!isPinned(vm)) return placed.cpus === undefined ? null : rejection("pinning", node, "the VM did not ask for CPUs of its own");
+  const problem = checkPinnedCpus(node, vm, placed.cpus ?? [], listPinnedCpus(view, vm, node.id, options.inFlight));
+  return problem === null ? null : rejection("pinning", node, problem);
+}
+
+function checkRequirement(_context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
+  const text = vm.definition.requirements ?? null;
+  if (text === null || text.trim() === "") return null;
+  const checked = checkRequirements(text);
+  if (!checked.ok) return rejection("requirements", node, `the requirements are wrong: ${formatExpressionError(text, checked.fault)}`);
+  if (evaluateCondition(checked.expression, (name) => nodeValue(node, name))) return null;
+  return rejection("requirements", node, `${text} does not hold`);
+}
+
+function checkPolicies(
+  context: PlacementContext,
+  vm: Vm,
+  node: Node,
+  which: (policy: Policy) => boolean,
+  code: "policy" | "vm-policy",
+): Rejection<RejectionCode> | null {
+  for (const policy of listVmPolicies(context.view, vm.id)) {
+    if (!isHardPolicy(policy) || !which(policy)) continue;
+    if (satisfiesPolicy(context.view, policy, node, otherMemberNodes(context.view, policy, vm, context.where))) continue;
+    return rejection(code, node, describePolicy(context.view, policy));
+  }
+  return null;
+}
+
+function checkPools(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
+  for (const name of listRequiredPools(vm.definition)) {
+    const id = context.view.poolIdByName.get(name);
+    if (id === undefined) return rejection("pool", node, `no pool is named ${name}`);
+    const status = requireNodeInfo(node).pools.find((pool) => pool.poolId === id);
+    if (status === undefined) return rejection("pool", node, `has not reported pool ${name}`);
+    if (!status.available)
+      return rejection("pool", node, `pool ${name} is not available${status.problem === "" ? "" : `: ${status.problem}`}`);
+  }
+  return null;
+}
+
+export function parsePoolName(reference: string): string {
+  const slash = reference.indexOf("/");
+  return slash === -1 ? reference : reference.slice(0, slash);
+}
+
+export function nodeName(view: View, nodeId: string): string {
+  return view.nodes.get(nodeId)?.name ?? nodeId;
+}
+
+/** The node's facts. Every check after `node-unknown` can rely on them. If they are missing, the chain is in the wrong order, which is a bug. */
+function requireNodeInfo(node: Node): NodeInfo {
+  if (node.info === null) throw new TypeError(`node ${node.name} has no facts: node-unknown must come first in the chain`);
+  return node.info;
+}
+
+function rejection(code: RejectionCode, node: Node, why: string, numbers: Readonly<Record<string, number>> = {}): Rejection<RejectionCode> {
+  return { code, detail: `${node.name}: ${why}`, numbers };
+}
+
+/** What the node lacks of a NIC's network, and why as far as it has told. */
+function describeMissingNetwork(view: View, { network: name, bridge }: NicDefinition, info: NodeInfo): string {
+  if (name === undefined) return `has no bridge ${bridge}`;
+  const id = view.networkIdByName.get(name);
+  const why = info.networks?.find(({ networkId }) => networkId === id)?.problem ?? "";
+  return `has no network ${name}${why === "" ? " yet" : `: ${why}`}`;
+}

@@ -1,0 +1,96 @@
+/**
+ * Logical CPUs that only one VM uses (SCH-4): which ones are free on a node, which ones a VM gets, and whether those it was
+ * given are still right when a plan is applied. Such a CPU counts for no other VM: the vCPU ratio applies only to the CPUs that
+ * are left. One CPU is always left for the host and for VMs without pinning.
+ */
+import { findClaim } from "../ha/claim.ts";
+import type { Reservation } from "./capacity.ts";
+import type { Node, NumaNode } from "../node/node.ts";
+import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
+
+/** CPUs of a node that one VM has for itself. */
+export interface PinnedCpus {
+  readonly cpus: readonly number[];
+  /** Memory that the VM takes from the NUMA node of these CPUs, MiB; 0 if it did not ask for a single NUMA node. */
+  readonly memoryMib: number;
+}
+
+export function isPinned(vm: Vm): boolean {
+  return (vm.definition.cpuPinning ?? null) !== null;
+}
+
+/** Memory that a VM takes from the NUMA node of its CPUs, MiB. */
+export function numaMemoryMib(vm: Vm): number {
+  return vm.definition.cpuPinning?.numa === "one" ? vm.definition.memoryMib : 0;
+}
+
+/** CPUs that VMs other than `vm` hold on the node, with those of plans on their way. O(VMs on the node). */
+export function listPinnedCpus(
+  view: Pick<View, "vms" | "claimsByNode">,
+  vm: Vm,
+  nodeId: string,
+  inFlight: ReadonlyMap<string, Reservation> | undefined,
+): PinnedCpus[] {
+  const held: PinnedCpus[] = [...(inFlight?.get(nodeId)?.pinned ?? [])];
+  for (const id of view.claimsByNode.get(nodeId) ?? []) {
+    const other = view.vms.get(id);
+    const cpus = other === undefined || id === vm.id ? undefined : findClaim(other, nodeId)?.cpus;
+    if (other !== undefined && cpus !== undefined) held.push({ cpus, memoryMib: numaMemoryMib(other) });
+  }
+  return held;
+}
+
+/**
+ * Chooses the CPUs that the VM gets, in order; null if there are not enough. If single NUMA nodes have enough, it takes the one with the fewest
+ * left over, so that the others stay whole. Otherwise, if the VM allows it, it takes CPUs of several NUMA nodes, the emptiest first.
+ */
+export function chooseCpus(node: Node, vm: Vm, held: readonly PinnedCpus[]): number[] | null {
+  const numa = node.info?.cpuTopology?.numa ?? [];
+  const asked = vm.definition.cpus;
+  const taken = new Set(held.flatMap(({ cpus }) => cpus));
+  const free = numa.map((one) => ({ one, cpus: one.cpus.filter((cpu) => !taken.has(cpu)) }));
+  const left = free.reduce((sum, { cpus }) => sum + cpus.length, 0);
+  if (left - asked < 1) return null;
+  const whole = free
+    .filter(({ one, cpus }) => cpus.length >= asked && numaFreeMib(one, held) >= numaMemoryMib(vm))
+    .toSorted((a, b) => a.cpus.length - b.cpus.length || a.one.id - b.one.id);
+  if (whole[0] !== undefined) return whole[0].cpus.slice(0, asked);
+  if (vm.definition.cpuPinning?.numa === "one") return null;
+  return free
+    .toSorted((a, b) => b.cpus.length - a.cpus.length || a.one.id - b.one.id)
+    .flatMap(({ cpus }) => cpus)
+    .slice(0, asked);
+}
+
+/** Why the VM cannot have these CPUs for itself on the node; null if it can. */
+export function checkPinnedCpus(node: Node, vm: Vm, cpus: readonly number[], held: readonly PinnedCpus[]): string | null {
+  const numa = node.info?.cpuTopology?.numa ?? [];
+  const of = new Map(numa.flatMap((one) => one.cpus.map((cpu) => [cpu, one] as const)));
+  if (cpus.length !== vm.definition.cpus || new Set(cpus).size !== cpus.length)
+    return `${cpus.length} CPUs for ${vm.definition.cpus} vCPUs, one each`;
+  const foreign = cpus.find((cpu) => !of.has(cpu));
+  if (foreign !== undefined) return `it has no CPU ${foreign}`;
+  const taken = new Set(held.flatMap((other) => other.cpus));
+  const twice = cpus.find((cpu) => taken.has(cpu));
+  if (twice !== undefined) return `CPU ${twice} is another VM's alone`;
+  if (of.size - taken.size - cpus.length < 1) return "no CPU would be left for the host";
+  if (vm.definition.cpuPinning?.numa !== "one") return null;
+  const homes = new Set(cpus.map((cpu) => of.get(cpu)!));
+  if (homes.size > 1) return "the CPUs are of more than one NUMA node";
+  const [home] = homes;
+  return home === undefined || numaFreeMib(home, held) >= numaMemoryMib(vm) ? null : `NUMA node ${home.id} has not enough memory`;
+}
+
+/** How many CPUs are free for a VM, for messages. */
+export function countFreeCpus(node: Node, held: readonly PinnedCpus[]): { free: number; most: number; all: number } {
+  const taken = new Set(held.flatMap(({ cpus }) => cpus));
+  const counts = (node.info?.cpuTopology?.numa ?? []).map((one) => one.cpus.filter((cpu) => !taken.has(cpu)).length);
+  const all = node.info?.cpuTopology?.numa.reduce((sum, one) => sum + one.cpus.length, 0) ?? 0;
+  return { free: counts.reduce((sum, count) => sum + count, 0), most: Math.max(0, ...counts), all };
+}
+
+function numaFreeMib(one: NumaNode, held: readonly PinnedCpus[]): number {
+  const mine = new Set(one.cpus);
+  return one.memoryMib - held.reduce((sum, { cpus, memoryMib }) => sum + (cpus.some((cpu) => mine.has(cpu)) ? memoryMib : 0), 0);
+}

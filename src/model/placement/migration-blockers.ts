@@ -1,0 +1,74 @@
+/**
+ * Can this VM move to that node while it runs? Everything that prevents it is found and named before anything begins (HA-15). The usual checks say
+ * whether the node has a place for the VM. This file checks what only a running guest needs.
+ */
+import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
+import type { Node } from "../node/node.ts";
+import { isStoppedBySignal, STOPPED_BY_SIGNAL } from "../vm/lifecycle.ts";
+import { findLocalPool } from "./constraints.ts";
+import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
+
+export interface MigrationBlocker {
+  /** Codes in addition to those of a placement. */
+  code: "not-running" | "under-way" | "local-disks" | "driver" | "acceleration" | "host-cpu";
+  /** For people, with names: `its disks in pool local are on n1 alone`. */
+  detail: string;
+}
+
+/** True if the VM's state allows a live migration. A QEMU that a disk error or a signal has stopped cannot send its memory. */
+export function isLiveMigratable(view: Pick<View, "cluster">, vm: Vm): boolean {
+  if (vm.state !== "paused") return vm.state === "running";
+  return clusterLevel(view) >= LEVEL_5 && vm.diskTrouble === undefined && !isStoppedBySignal(vm);
+}
+
+/** Why the VM cannot leave its node while it runs, whatever the target is; null if it can. */
+export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
+  const { name } = vm.definition;
+  if (vm.migration !== undefined) {
+    const to = view.nodes.get(vm.migration.claim.nodeId)?.name ?? vm.migration.claim.nodeId;
+    const detail = vm.migration.phase === "incoming" ? `migrates to ${to} already` : `what had arrived on ${to} is not gone yet`;
+    return { code: "under-way", detail: `vm ${name} ${detail}` };
+  }
+  if (isStoppedBySignal(vm) && clusterLevel(view) >= LEVEL_5)
+    return { code: "not-running", detail: `vm ${name} is paused: ${STOPPED_BY_SIGNAL}` };
+  if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
+    return { code: "not-running", detail: `vm ${name} is ${vm.state}: only a running VM migrates live` };
+  if (vm.detachedDevices !== undefined) {
+    const detail = `the guest of vm ${name} released ${vm.detachedDevices.join(", ")}: wait for its reconfigure task, or restart the VM`;
+    return { code: "under-way", detail };
+  }
+  const local = findLocalPool(view, vm.definition);
+  if (local !== null) return { code: "local-disks", detail: `vm ${name} has disks in pool ${local}, which is local to its node` };
+  const source = view.nodes.get(vm.claim.nodeId);
+  return source === undefined ? null : checkMigrationSupport(source);
+}
+
+/** What the running guest needs and `target` does not have, apart from a place; null if nothing. */
+export function findTargetBlocker(view: View, vm: Vm, target: Node): MigrationBlocker | null {
+  const source = view.nodes.get(vm.claim?.nodeId ?? "");
+  const without = checkMigrationSupport(target);
+  if (without !== null) return without;
+  const [from, to] = [source?.info ?? null, target.info];
+  if (from === null || to === null || source === undefined) return null;
+  if (from.driver !== to.driver)
+    return { code: "driver", detail: `${target.name} runs VMs by ${to.driver}, ${source.name} by ${from.driver}` };
+  if (from.hardwareAccelerated !== to.hardwareAccelerated) {
+    const how = (accelerated: boolean): string => (accelerated ? "runs guests on the processor" : "emulates them");
+    return {
+      code: "acceleration",
+      detail: `${target.name} ${how(to.hardwareAccelerated)}, ${source.name} ${how(from.hardwareAccelerated)}`,
+    };
+  }
+  if (vm.definition.cpu?.model === "host" && from.cpuModel !== to.cpuModel) {
+    const detail = `vm ${vm.definition.name} sees ${source.name}'s own CPU (${from.cpuModel}), ${target.name} has ${to.cpuModel}`;
+    return { code: "host-cpu", detail };
+  }
+  return null;
+}
+
+function checkMigrationSupport(node: Node): MigrationBlocker | null {
+  if (node.info === null) return { code: "driver", detail: `${node.name} has not reported what it has yet` };
+  if (node.info.actions?.includes("migrate") === true) return null;
+  return { code: "driver", detail: `${node.name}'s driver (${node.info.driver}) cannot migrate running VMs` };
+}

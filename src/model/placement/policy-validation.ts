@@ -1,0 +1,72 @@
+/**
+ * Checks that a policy is well formed, and that everything it names exists. The API uses it to
+ * report all faults at once. It is checked again when the policy is applied.
+ */
+import type { Violation } from "../../base/errors.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../vm/validate.ts";
+import type { Policy } from "./policy.ts";
+import type { View } from "../view.ts";
+
+export const POLICY_LIMITS = { policies: 1_000, members: 1_000, targets: 1_000, weight: 1_000 } as const;
+
+/** Words that name zones by their role. So a policy cannot name a zone that is called like this. */
+const ZONE_ROLES: readonly string[] = ["primary", "secondary"];
+
+/** Returns every fault, with the field's name as in the API's Policy. The caller checks whether the policy's own name is taken. */
+export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles">): Violation[] {
+  const faults: Violation[] = [];
+  const add = (field: string, message: string): void => void faults.push({ field, message });
+  if (!isValidName(policy.name)) add("name", `expected ${NAME_RULE}`);
+  if (!Number.isSafeInteger(policy.weight) || policy.weight < 0 || policy.weight > POLICY_LIMITS.weight)
+    add("weight", `expected a whole number from 0 to ${POLICY_LIMITS.weight}, not ${policy.weight}`);
+  if (policy.members.length > POLICY_LIMITS.members)
+    add("members", `expected at most ${POLICY_LIMITS.members} VMs, not ${policy.members.length}; choose them by a label`);
+  for (const [i, id] of policy.members.entries()) if (!view.vms.has(id)) add(`members[${i}]`, `there is no VM ${id}`);
+  faults.push(...validateLabels(policy.memberLabels ?? {}, "member_labels"));
+  validateTarget(policy, view, add);
+  return faults;
+}
+
+function validateTarget(
+  { target, strength }: Policy,
+  view: Pick<View, "nodes" | "zoneRoles">,
+  add: (field: string, message: string) => void,
+): void {
+  if (target.kind !== "nodes" && (strength === "must-not" || strength === "prefer-not"))
+    add("rule", `${strength} goes with nodes only: zones and other VMs take must or prefer`);
+  switch (target.kind) {
+    case "nodes": {
+      if (target.nodeIds.length > POLICY_LIMITS.targets) add("nodes", `expected at most ${POLICY_LIMITS.targets} nodes`);
+      for (const [i, id] of target.nodeIds.entries()) {
+        const node = view.nodes.get(id);
+        if (node === undefined || node.state === "removed") add(`nodes[${i}]`, `there is no node ${id}`);
+      }
+      for (const { field, message } of validateLabels(target.labels ?? {}, "node_labels")) add(field, message);
+      if (target.nodeIds.length === 0 && Object.keys(target.labels ?? {}).length === 0) add("nodes", "expected at least one node or label");
+      return;
+    }
+    case "zones": {
+      const known = listZones(view);
+      if (target.zones.length === 0) add("zones", "expected at least one zone");
+      for (const [i, zone] of target.zones.entries()) {
+        if (known.has(zone) || ZONE_ROLES.includes(zone)) continue;
+        const names = [...known].toSorted();
+        add(
+          `zones[${i}]`,
+          `there is no zone ${JSON.stringify(zone)}${didYouMean(zone, names)}; there are ${[...names, ...ZONE_ROLES].join(", ")}`,
+        );
+      }
+      return;
+    }
+    case "vms":
+      return;
+  }
+}
+
+/** Names of the zones that have nodes or a role. */
+export function listZones(view: Pick<View, "nodes" | "zoneRoles">): Set<string> {
+  const zones = new Set(view.zoneRoles.keys());
+  for (const node of view.nodes.values()) if (node.zone !== "" && node.state !== "removed") zones.add(node.zone);
+  return zones;
+}

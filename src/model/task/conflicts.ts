@@ -1,0 +1,44 @@
+/** Whose turn it is. If tasks touch the same thing, and one of them changes it, the older one goes first. All others run at the same time. Pure. */
+import type { View } from "../view.ts";
+import { JOBS } from "./definitions.ts";
+import type { Task, ResourceUse } from "./task.ts";
+
+/** The key of a VM's background lane in `View.tasksByObject`. Code that looks at the VM's own queue never sees these tasks. */
+export function backgroundQueue(vmId: string): string {
+  return `${vmId}/background`;
+}
+
+/** The task's key in `View.tasksByObject`. The tasks of one queue run one at a time. */
+export function queueKey({ object, jobs }: Pick<Task, "object" | "jobs">): string {
+  return jobs.some(({ name }) => JOBS[name].background) ? backgroundQueue(object.id) : object.id;
+}
+
+/** Everything that a task touches: its queue, which it has for itself, and what it uses. */
+export function listTaskUses(task: Task): readonly ResourceUse[] {
+  return [{ kind: task.object.kind, id: queueKey(task), access: "exclusive" }, ...(task.uses ?? [])];
+}
+
+/** The key in `View.tasksByUse` for tasks that use a thing in one way. */
+export function useKey({ id, access }: Pick<ResourceUse, "id" | "access">): string {
+  return `${access} ${id}`;
+}
+
+type Queues = Pick<View, "tasksByObject" | "tasksByUse">;
+
+/** Unfinished tasks that cannot run at the same time as one that touches the thing in this way, including itself. */
+export function* conflictingTaskIds({ id, access }: ResourceUse, { tasksByObject, tasksByUse }: Queues): Generator<string> {
+  yield* tasksByObject.get(id) ?? [];
+  yield* tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [];
+  if (access === "exclusive") yield* tasksByUse.get(useKey({ id, access: "shared" })) ?? [];
+}
+
+/** An older task that must end before this one may begin; undefined: it is this task's turn. */
+export function findBlockingTask(view: Queues & { tasks: Pick<View["tasks"], "get"> }, task: Task): Task | undefined {
+  for (const use of listTaskUses(task)) {
+    for (const id of conflictingTaskIds(use, view)) {
+      const other = view.tasks.get(id);
+      if (other !== undefined && other.number < task.number) return other;
+    }
+  }
+  return undefined;
+}

@@ -1,0 +1,173 @@
+/** The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables. */
+import type { JobRule } from "./job-rule.ts";
+import type { HypervisorJob, Job, JobName, JobTree, TaskAction } from "./task.ts";
+import { mapVmJobs, WORKER_JOBS } from "./worker-jobs.ts";
+
+const job = (name: JobName): JobTree => ({ kind: "job", name });
+const sequence = (...of: JobTree[]): JobTree => ({ kind: "sequence", of });
+
+const START = sequence(job("place"), job("configure"), job("power-on"));
+
+export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
+  deploy: START,
+  recover: START,
+  shutdown: sequence(job("shutdown"), job("wait-for-power-off")),
+  "force-shutdown": job("power-off"),
+  restart: job("reboot"),
+  "force-restart": job("reset"),
+  pause: job("pause"),
+  unpause: job("unpause"),
+  delete: sequence(job("power-off"), job("unconfigure")),
+  migrate: job("migrate"),
+  reconfigure: job("reconfigure"),
+  "move-disks": job("copy-disks"),
+  "update-devices": job("configure-device"),
+  backup: job("perform-backup"),
+  "import-volume": job("copy-image"),
+  "copy-image": job("copy-image"),
+  "delete-volume": job("remove-volume"),
+  ...mapVmJobs(job),
+};
+
+/** The tree as the jobs of a new task, in the order in which it is written. */
+export function flattenJobs(tree: JobTree): Job[] {
+  const jobs: Job[] = [];
+  appendJobs(tree, "", [], jobs);
+  return jobs;
+}
+
+/** @returns the paths of the jobs for which the next one has to wait */
+function appendJobs(tree: JobTree, path: string, after: readonly string[], jobs: Job[]): readonly string[] {
+  if (tree.kind === "job") {
+    const own = path === "" ? "0" : path;
+    jobs.push(newJob(own, tree.name, after));
+    return [own];
+  }
+  const paths = tree.of.map((part, i) => ({ part, at: path === "" ? String(i) : `${path}.${i}` }));
+  if (tree.kind === "concurrent") return paths.flatMap(({ part, at }) => appendJobs(part, at, after, jobs));
+  return paths.reduce((before, { part, at }) => appendJobs(part, at, before, jobs), after);
+}
+
+function newJob(path: string, name: JobName, after: readonly string[]): Job {
+  return {
+    path,
+    name,
+    after: [...after],
+    state: "waiting",
+    attempt: 0,
+    nodeId: null,
+    generation: 0,
+    slot: null,
+    begunBy: null,
+    begunAtMs: null,
+    sentAtMs: null,
+    endedAtMs: null,
+    error: null,
+    retryAtMs: 0,
+    steps: [],
+    progress: null,
+  };
+}
+
+export const JOBS: Record<JobName, JobRule> = {
+  place: { limit: null, undo: "release the claim", pool: "compute", takes: "none", onFailure: "rollback", repeatable: true },
+  configure: {
+    limit: "vm.configureTimeoutMs",
+    undo: "delete the disks that it made",
+    pool: "compute",
+    takes: "configure",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  "power-on": {
+    limit: "vm.bootTimeoutMs",
+    undo: "end the domain",
+    pool: "compute",
+    takes: "state-change",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  shutdown: { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "rollback", repeatable: true },
+  "wait-for-power-off": {
+    limit: "vm.shutdownTimeoutMs",
+    undo: null,
+    pool: "compute",
+    takes: "none",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  "power-off": { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "retry", repeatable: true },
+  unconfigure: { limit: "vm.configureTimeoutMs", undo: null, pool: "compute", takes: "configure", onFailure: "retry", repeatable: true },
+  pause: {
+    limit: "vm.operationTimeoutMs",
+    undo: "unpause",
+    pool: "compute",
+    takes: "state-change",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  unpause: {
+    limit: "vm.operationTimeoutMs",
+    undo: "pause",
+    pool: "compute",
+    takes: "state-change",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  reboot: { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "rollback", repeatable: false },
+  reset: { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "rollback", repeatable: false },
+  reconfigure: {
+    // New disks may be copied.
+    limit: "vm.configureTimeoutMs",
+    // What the VM did not get waits for its next start.
+    undo: null,
+    pool: "compute",
+    takes: "configure",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  migrate: {
+    limit: "vm.migrateTimeoutMs",
+    // If it is given up, the source has always kept the VM, and the row says whether the target still has something of it.
+    undo: null,
+    pool: "compute",
+    takes: "none",
+    onFailure: "rollback",
+    repeatable: true,
+  },
+  ...WORKER_JOBS,
+};
+
+export function isHypervisorJob(name: JobName): name is HypervisorJob {
+  return Object.hasOwn(JOBS, name) && JOBS[name].pool === "compute";
+}
+
+/** Names of the steps in a job's course: the same whatever the driver (TSK-8). */
+export const STEPS = {
+  downloaded: "download finished",
+  copyStarted: "disk copy started",
+  copyFinished: "disk copy finished",
+  diskMade: "disk made",
+  diskGrown: "disk grown",
+  disksReady: "disks ready",
+  diskDeleted: "disk deleted",
+  disksDeleted: "disks deleted",
+  plugged: "added",
+  unplugged: "taken away",
+  left: "waits for a restart",
+  registered: "registered with the keeper",
+  begun: "begun",
+  defined: "domain defined",
+  startedPaused: "domain started paused",
+  confirmed: "claim confirmed",
+  resumed: "CPUs resumed",
+  paused: "CPUs stopped",
+  askedToPowerOff: "guest asked to power off",
+  askedToReboot: "guest asked to reboot",
+  reset: "domain reset",
+  ended: "domain ended",
+  undefined: "domain forgotten",
+  unregistered: "unregistered at the keeper",
+  handedOver: "handed over",
+  waits: "waits",
+} as const;

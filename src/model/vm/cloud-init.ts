@@ -1,0 +1,103 @@
+/** What a guest is told at its first boot, by cloud-init or a program that reads the same (NET-4). Pure. */
+import { REDACTED, type ReceivedDefinition } from "./definition-format.ts";
+import type { Violation } from "../../base/errors.ts";
+import { isPrintable } from "../../base/text/sanitize.ts";
+import type { ContextDefinition } from "./vm.ts";
+
+const MAX_KEYS = 64;
+const MAX_FILES = 32;
+const MAX_RERUNS = 1_000_000;
+
+/** As in authorized_keys(5), without options: the kind, the key, and perhaps a comment. */
+const PUBLIC_KEY =
+  /^(?:ssh-(?:ed25519|rsa)|ecdsa-sha2-nistp\d+|sk-(?:ssh-ed25519|ecdsa-sha2-nistp256)@openssh\.com) [A-Za-z0-9+/]+={0,2}(?: .*)?$/;
+/** Dots divide the labels of a full name (RFC 1123). */
+const HOST_NAME = /^(?=.{1,253}$)[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?(?:\.[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?)*$/i;
+const USER = /^[a-z_][a-z0-9_-]{0,31}$/;
+/** crypt(5): method, salt, hash. */
+const PASSWORD_HASH = /^\$[a-z0-9]+\$[./A-Za-z0-9=,$-]+$/;
+
+/** What may contain secrets is hidden, but one sees that it is there. */
+export function redactContext({ password, userData, files, ...others }: ContextDefinition): ContextDefinition {
+  return {
+    ...others,
+    ...(password === undefined ? {} : { password: REDACTED }),
+    ...(userData === undefined ? {} : { userData: REDACTED }),
+    ...(files === undefined ? {} : { files: Object.fromEntries(Object.keys(files).map((path) => [path, REDACTED])) }),
+  };
+}
+
+export function validateSshKeys(keys: readonly string[]): Violation[] {
+  if (keys.length > MAX_KEYS) return [{ field: "ssh-keys", message: `expected at most ${MAX_KEYS} keys` }];
+  const message = "expected a public key in one line, as ~/.ssh/id_ed25519.pub has it";
+  return keys.flatMap((key, i) => (PUBLIC_KEY.test(key) && isPrintable(key) ? [] : [{ field: `ssh-keys[${i}]`, message }]));
+}
+
+type ContextInput = NonNullable<ReceivedDefinition["context"]>;
+
+const EMPTY: ContextInput = { hostname: "", user: "", sshKeys: [], password: "", userData: "", files: {}, format: "", reruns: 0 };
+
+/** A VM from an image gets a seed in any case, because a cloud image without one does not set up its network. */
+export function contextOrDefault({ context, disks, os }: ReceivedDefinition): ContextInput | null {
+  return context ?? (os !== "windows" && disks.some(({ image, device }) => image !== "" && device !== "cdrom") ? EMPTY : null);
+}
+
+/** What differs, and is done by cloud-init only once; by the names that people write. */
+export function diffFirstBootFields(before: ContextDefinition, after: ContextDefinition): string[] {
+  const fields = [
+    ["user", "user"],
+    ["sshKeys", "ssh-keys"],
+    ["password", "password"],
+    ["userData", "user-data"],
+    ["files", "files"],
+  ] as const;
+  return fields.flatMap(([field, name]) => (JSON.stringify(before[field]) === JSON.stringify(after[field]) ? [] : [name]));
+}
+
+/** The row, without what was not said, and what is wrong; fields are those of the context, as people write them. */
+export function validateGuestContext(said: ContextInput): { context: ContextDefinition; faults: Violation[] } {
+  const { hostname, user, password, userData, files, format, reruns } = said;
+  const faults: Violation[] = [];
+  const expect = (isGood: boolean, field: string, message: string): void => void (isGood || faults.push({ field, message }));
+  const sshKeys = said.sshKeys.map((key) => key.trim());
+  expect(hostname === "" || HOST_NAME.test(hostname), "hostname", "expected a host name such as web1 or web1.example.com");
+  expect(user === "" || USER.test(user), "user", "expected the name of a Linux account, such as ann");
+  faults.push(...validateSshKeys(sshKeys));
+  expect(
+    password === "" || PASSWORD_HASH.test(password),
+    "password",
+    "expected its hash, as `openssl passwd -6` prints it: the password itself is kept nowhere",
+  );
+  expect(
+    userData === "" || userData.startsWith("#") || /^content-type:/i.test(userData),
+    "user-data",
+    "expected what cloud-init takes: its first line is #cloud-config, #!/bin/sh or the like",
+  );
+  expect(["", "nocloud", "configdrive"].includes(format), "format", "expected nocloud or configdrive");
+  expect(reruns >= 0 && reruns <= MAX_RERUNS, "reruns", `expected 0 to ${MAX_RERUNS}; leave it out, and use --rerun`);
+  const paths = Object.keys(files);
+  expect(paths.length <= MAX_FILES, "files", `expected at most ${MAX_FILES} files`);
+  for (const path of paths)
+    expect(
+      path.startsWith("/") && isPrintable(path) && !path.split("/").includes(".."),
+      `files.${path}`,
+      "expected an absolute path in the guest",
+    );
+  // A hidden password or user-data is refused above, like any other text that is none.
+  for (const [path, text] of Object.entries(files))
+    expect(text !== REDACTED, `files.${path}`, "expected what is in the file: it was hidden from whoever exported this definition");
+  return {
+    context: {
+      ...(hostname === "" ? {} : { hostname }),
+      ...(user === "" ? {} : { user }),
+      ...(sshKeys.length === 0 ? {} : { sshKeys }),
+      ...(password === "" ? {} : { password }),
+      ...(userData === "" ? {} : { userData }),
+      // In one order, so that the same files give the same bytes everywhere.
+      ...(paths.length === 0 ? {} : { files: Object.fromEntries(Object.entries(files).toSorted(([a], [b]) => (a < b ? -1 : 1))) }),
+      ...(format === "configdrive" ? { format } : {}),
+      ...(reruns === 0 ? {} : { reruns }),
+    },
+    faults,
+  };
+}

@@ -1,0 +1,99 @@
+/**
+ * VM definitions as people write them (YAML or JSON, read into plain objects), and as the API takes them. The form follows from
+ * the messages in proto/: `cpu_pinning` is the key `cpu-pinning`, and `memory_mib` is `memory`, with a unit in its value. So a new field needs nothing here.
+ * Only the shape is checked. The server checks what the values mean (src/model/vm/validate.ts), and calls the fields by the same names, so that all
+ * faults can be shown together (VM-5).
+ */
+import { descriptor } from "../../gen/descriptor.ts";
+import type { VmDefinition, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
+import type { Violation } from "../../base/errors.ts";
+import {
+  boolean,
+  bytes,
+  integer,
+  list,
+  mib,
+  object,
+  readObject,
+  text,
+  stringMap,
+  stringList,
+  writeObject,
+} from "../../base/text/input-shape.ts";
+import type { Fields, FieldCodec } from "../../base/text/input-shape.ts";
+
+/** What a caller says of a VM. Absent, null, empty and 0 all mean that nothing was said. */
+export type DefinitionInput = VmDefinition;
+/** The same as the server receives it: what was not said is there as empty, 0 or null. */
+export type ReceivedDefinition = VmDefinition__Output;
+
+/** Stands in answers where a secret of the guest is that the caller may not see. */
+export const REDACTED = "(hidden: only operators see it)";
+
+/** Stands above what `roost vm export` prints. */
+export const EXPORT_NOTE = `# This is the definition, without the data: \`roost vm create\` makes a VM with new disks, copied from their sources.
+# To make a second VM beside this one, change the name and leave out mac and ip.
+`;
+
+/** Keys of what the caller was not shown: `context.password`, `context.files./etc/key`. */
+export function listRedactedKeys({ context }: Pick<ReceivedDefinition, "context">): string[] {
+  if (context === null) return [];
+  const files = Object.entries(context.files).map(([path, content]) => [`files.${path}`, content]);
+  const texts = [["password", context.password], ["user-data", context.userData], ...files];
+  return texts.flatMap(([key, value]) => (value === REDACTED ? [`context.${key}`] : []));
+}
+
+/** Reads one definition. If it has faults, the parts that could be read are returned too, so that they can be checked as well. */
+export function readDefinition(plain: unknown): { input: DefinitionInput; violations: Violation[] } {
+  const violations: Violation[] = [];
+  const input: DefinitionInput = readObject(plain, vmFields(), "", violations) ?? {};
+  // For the API an empty list says nothing.
+  return { input: input.nics?.length === 0 ? { ...input, noNics: true } : input, violations };
+}
+
+/** Writes the definition as people do, without losing anything: reading it back gives the same definition. */
+export function writeDefinition(definition: DefinitionInput): Record<string, unknown> {
+  const written = writeObject(definition, vmFields());
+  return definition.noNics === true ? { ...written, nics: [] } : written;
+}
+
+/** Leaves out the ids of the volumes, so that the result describes a VM with new disks. A disk with neither a size nor a source keeps its id. */
+export function exportDefinition(definition: DefinitionInput): Record<string, unknown> {
+  const disks = (definition.disks ?? []).map((disk) => (disk.sizeBytes || disk.source ? { ...disk, volumeId: "" } : disk));
+  return writeDefinition({ ...definition, disks });
+}
+
+function vmFields(): Fields {
+  const { noNics: _, ...fields } = messageFields("VmDefinition");
+  return fields;
+}
+
+/** How a message's field stands in the descriptor. */
+interface MessageField {
+  type: string;
+  rule?: "repeated";
+  /** Of a map: the type of its keys. */
+  keyType?: string;
+}
+
+/** The fields of a message in their order in the .proto file, with the way to write each. */
+function messageFields(message: string): Fields {
+  const { nested } = descriptor as {
+    nested: { roost: { nested: { v1: { nested: Record<string, { fields: Record<string, MessageField> }> } } } };
+  };
+  const fields = Object.entries(nested.roost.nested.v1.nested[message]?.fields ?? {});
+  return Object.fromEntries(fields.map(([name, field]) => [name, fieldCodec(name, field)]));
+}
+
+const SCALARS: Readonly<Record<string, FieldCodec>> = { string: text, bool: boolean, int32: integer, int64: integer };
+
+function fieldCodec(name: string, { type, rule, keyType }: MessageField): FieldCodec {
+  if (keyType !== undefined) return stringMap;
+  if (name.endsWith("Mib")) return mib;
+  if (name.endsWith("Bytes")) return bytes;
+  // Few VMs have either, and 0 means unset.
+  if (name === "reruns" || name === "sockets") return { ...integer, write: (count) => (count === 0 ? undefined : count) };
+  if (rule === "repeated" && type === "string") return stringList;
+  const form = SCALARS[type] ?? object(messageFields(type));
+  return rule === "repeated" ? list(form) : form;
+}

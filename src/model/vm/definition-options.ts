@@ -1,0 +1,130 @@
+/** Single values of a definition, as `roost vm set` and the page's form change them. */
+import { type DefinitionInput, readDefinition, writeDefinition } from "./definition-format.ts";
+import { invalid, RoostError } from "../../base/errors.ts";
+import { parseIntOption, parseKeyValue } from "../../base/text/option-values.ts";
+import { formatBytesExact, parseBytes } from "../../base/units.ts";
+
+export interface SetOptions {
+  name?: string;
+  cpus?: string;
+  sockets?: string;
+  machineType?: string;
+  memory?: string;
+  description?: string;
+  diskSize?: string[];
+  addDisk?: string[];
+  attachVolume?: string[];
+  removeDisk?: string[];
+  cdrom?: string;
+  bootOrder?: string;
+  addNic?: string[];
+  removeNic?: string[];
+  label?: string[];
+  removeLabel?: string[];
+  ha?: string;
+  priority?: string;
+  restart?: string;
+  rerun?: boolean;
+  plan?: boolean;
+}
+
+/** The options as a file would say them, so that they are read and checked in the same way. */
+export function applySetOptions(definition: DefinitionInput, options: SetOptions): DefinitionInput {
+  const { name, cpus, memory, description, diskSize = [], label = [], removeLabel = [], ha, priority, restart } = options;
+  const plain = writeDefinition(definition);
+  if (name !== undefined) plain["name"] = name;
+  if (cpus !== undefined) plain["cpus"] = parseIntOption("--cpus", cpus, 1, 512);
+  if (options.sockets !== undefined) plain["sockets"] = parseIntOption("--sockets", options.sockets, 1, 512);
+  if (options.machineType !== undefined) plain["machine-type"] = options.machineType === "keep" ? "" : options.machineType;
+  if (memory !== undefined) plain["memory"] = memory;
+  if (description !== undefined) plain["description"] = description;
+  if (restart !== undefined) plain["restart"] = restart;
+  if (options.bootOrder !== undefined) plain["boot-order"] = options.bootOrder === "default" ? [] : options.bootOrder.split(",");
+  for (const text of diskSize) {
+    const [target, size] = parseKeyValue("--disk-size", text);
+    const disk = ((plain["disks"] ?? []) as Record<string, unknown>[]).find((one) => one["target"] === target);
+    if (disk === undefined)
+      throw invalid("--disk-size", `there is no disk ${target}`, "`roost vm show` lists the disks; `roost vm edit` adds one");
+    disk["size"] = size.startsWith("+") ? growSize(disk["size"], size.slice(1)) : parseDiskSize("--disk-size", size);
+  }
+  if (options.rerun === true) {
+    if (plain["context"] === undefined) throw invalid("--rerun", "the VM has no context, so cloud-init is told nothing");
+    plain["context"] = { ...(plain["context"] as Plain), reruns: (definition.context?.reruns ?? 0) + 1 };
+  }
+  changeDevices(plain, options);
+  const gone = new Set(removeLabel);
+  const labels = Object.entries((plain["labels"] ?? {}) as Record<string, string>).filter(([key]) => !gone.has(key));
+  plain["labels"] = Object.fromEntries([...labels, ...label.map((text) => parseKeyValue("--label", text))]);
+  const { enabled, ...others } = (plain["ha"] ?? {}) as Record<string, unknown>;
+  const isOn = ha === undefined ? enabled : parseHaOption(ha);
+  plain["ha"] = {
+    ...others,
+    ...(isOn === undefined ? {} : { enabled: isOn }),
+    ...(priority === undefined ? {} : { priority: parseIntOption("--priority", priority, 0, 1_000) }),
+  };
+  const { input, violations } = readDefinition(plain);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
+  return input;
+}
+
+/** In a file a bare number is MiB. Somebody who types one for a disk means GiB, if he comes from Proxmox VE. */
+export function parseDiskSize(option: string, text: string): string {
+  if (/^[\d.]+$/.test(text)) throw invalid(option, `expected a size with its unit, such as ${text}GiB`);
+  return text;
+}
+
+function growSize(size: unknown, more: string): string {
+  const [was, added] = [parseBytes(typeof size === "string" ? size : ""), parseBytes(parseDiskSize("--disk-size", more))];
+  if (!added.ok) throw invalid("--disk-size", `expected ${added.expected}`);
+  if (!was.ok)
+    throw invalid("--disk-size", "expected the whole size, because the disk is as large as its source", "roost volume list shows it");
+  return formatBytesExact(was.value + added.value);
+}
+
+type Plain = Record<string, unknown>;
+
+function changeDevices(plain: Plain, options: SetOptions): void {
+  const { addDisk = [], attachVolume = [], removeDisk = [], cdrom, addNic = [], removeNic = [] } = options;
+  const listOf = (key: string): Plain[] => (plain[key] ?? []) as Plain[];
+  const without = (option: string, all: Plain[], names: readonly string[], keys: readonly string[]): Plain[] => {
+    for (const name of names) {
+      const { length } = all.filter((one) => keys.some((key) => one[key] === name));
+      if (length !== 1)
+        throw invalid(
+          option,
+          length === 0 ? `the VM has no ${name}` : `the VM has ${length} on ${name}: name one by its address`,
+          "`roost vm show` lists its disks and network cards",
+        );
+    }
+    return all.filter((one) => !keys.some((key) => names.includes(one[key] as string)));
+  };
+  let disks = without("--remove-disk", listOf("disks"), removeDisk, ["target"]);
+  if (cdrom !== undefined) {
+    const drive = disks.find((disk) => disk["device"] === "cdrom");
+    disks = disks.filter((disk) => disk !== drive);
+    const { source: _source, pool: _pool, image: _image, ...same } = drive ?? {};
+    const medium = cdrom.includes("/") ? { source: cdrom } : { image: cdrom };
+    if (cdrom !== "none") disks.push({ ...same, device: "cdrom", ...medium });
+  }
+  // Without a target a new disk would get that of a removed one, and so be the old one with all its data.
+  const newTarget = (): Plain => (removeDisk.length === 0 ? {} : { target: nextTarget([...listOf("disks"), ...disks]) });
+  for (const text of addDisk) {
+    const [size = "", pool = disks[0]?.["pool"]] = text.split("/").toReversed();
+    if (pool === undefined) throw invalid("--add-disk", `expected POOL/${size}, because the VM has no disk yet`);
+    disks.push({ pool, size: parseDiskSize("--add-disk", size), ...newTarget() });
+  }
+  for (const volume of attachVolume) disks.push({ "volume-id": volume, ...newTarget() });
+  const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac", "network"]);
+  plain["disks"] = disks;
+  plain["nics"] = [...nics, ...addNic.map((network) => ({ network }))];
+}
+
+function nextTarget(disks: readonly Plain[]): string {
+  const letters = disks.flatMap(({ target }) => (typeof target === "string" ? target.charCodeAt(2) : []));
+  return `vd${String.fromCharCode(Math.max(...letters) + 1)}`;
+}
+
+function parseHaOption(text: string): boolean | undefined {
+  if (text !== "on" && text !== "off" && text !== "auto") throw invalid("--ha", `expected on, off or auto, not ${JSON.stringify(text)}`);
+  return text === "auto" ? undefined : text === "on";
+}

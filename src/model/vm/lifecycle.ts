@@ -1,0 +1,89 @@
+/**
+ * The life cycle of a VM as one table (VM-6, VM-7). docs/lifecycle.md is drawn from it. A
+ * command that would make any other change of state is refused when it is applied.
+ */
+import { oneOf, type Schema } from "../../base/schema.ts";
+import type { Vm, VmState } from "./vm.ts";
+
+/** The states to which a VM can go when its claim ends, from any state with a claim. */
+const UNCLAIMED_STATES = ["pending", "recovering", "stopped", "epilog", "failed"] as const;
+
+/** From each state, the states a VM may move to next. */
+export const TRANSITIONS: Record<VmState, readonly VmState[]> = {
+  pending: ["prolog", "stopped", "epilog"],
+  prolog: ["boot", "running", "shutdown", "unknown", ...UNCLAIMED_STATES],
+  boot: ["running", "shutdown", "unknown", ...UNCLAIMED_STATES],
+  running: ["paused", "shutdown", "unknown", "migrating", "suspended", ...UNCLAIMED_STATES],
+  paused: ["running", "shutdown", "unknown", "migrating", ...UNCLAIMED_STATES],
+  suspended: ["pending", "stopped", "epilog"],
+  shutdown: ["running", "unknown", ...UNCLAIMED_STATES],
+  epilog: ["deleted"],
+  stopped: ["pending", "epilog"],
+  migrating: ["running", "paused", "shutdown", "unknown", ...UNCLAIMED_STATES],
+  recovering: ["prolog", "stopped", "epilog", "failed"],
+  failed: ["pending", "stopped", "epilog"],
+  unknown: ["prolog", "boot", "running", "paused", "shutdown", ...UNCLAIMED_STATES],
+  deleted: [],
+};
+
+export function canTransition(from: VmState, to: VmState): boolean {
+  return TRANSITIONS[from].includes(to);
+}
+
+/** What a user can ask of a VM (VM-8), as far as it is built. */
+export type VmAction =
+  | "start"
+  | "shutdown"
+  | "force-shutdown"
+  | "delete"
+  | "deploy"
+  | "pause"
+  | "unpause"
+  /** The guest is asked to reboot; `force-restart` resets it. */
+  | "restart"
+  | "force-restart";
+
+export const vmActionSchema: Schema<VmAction> = oneOf(
+  "start",
+  "shutdown",
+  "force-shutdown",
+  "delete",
+  "deploy",
+  "pause",
+  "unpause",
+  "restart",
+  "force-restart",
+);
+
+const ALLOWED_ACTIONS: Record<VmState, readonly VmAction[]> = {
+  pending: ["shutdown", "force-shutdown", "deploy", "delete"],
+  prolog: ["force-shutdown", "delete"],
+  boot: ["shutdown", "force-shutdown", "delete"],
+  running: ["shutdown", "force-shutdown", "pause", "restart", "force-restart", "delete"],
+  paused: ["unpause", "force-shutdown", "delete"],
+  suspended: ["delete"],
+  shutdown: ["force-shutdown", "delete"],
+  epilog: [],
+  stopped: ["start", "deploy", "delete"],
+  migrating: ["force-shutdown", "delete"],
+  recovering: ["force-shutdown", "delete"],
+  failed: ["start", "force-shutdown", "delete"],
+  unknown: ["force-shutdown", "delete"],
+  deleted: [],
+};
+
+export function allowedActions(state: VmState): readonly VmAction[] {
+  return ALLOWED_ACTIONS[state];
+}
+
+/** The reason of a VM whose QEMU process received SIGSTOP. */
+export const STOPPED_BY_SIGNAL = "its process was stopped by a signal (SIGSTOP); on its node, kill -CONT PID lets it continue";
+
+export function isStoppedBySignal({ state, reason }: Vm): boolean {
+  return state === "paused" && reason === STOPPED_BY_SIGNAL;
+}
+
+/** True if the VM is paused, or was paused when its current migration began or its node became unreachable. */
+export function shouldStayPaused({ history }: Vm): boolean {
+  return history.findLast(({ state }) => state !== "migrating" && state !== "unknown")?.state === "paused";
+}

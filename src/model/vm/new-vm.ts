@@ -1,0 +1,72 @@
+/** Makes the row of a new VM. Used when the command is applied, and by code that asks what would become of such a VM. */
+import { LEVEL_5 } from "../cluster/feature-level.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../cluster/cluster.ts";
+import type { Cluster } from "../cluster/cluster.ts";
+import { isOwnDisk } from "../storage/written-disks.ts";
+import type { Vm, VmDefinition } from "./vm.ts";
+
+export interface NewVm {
+  id: string;
+  number: number;
+  definition: VmDefinition;
+  hold: boolean;
+  /** The only node that will do; null for any. */
+  nodeId: string | null;
+  power: "on" | "off";
+  /** Of a domain that is adopted, on the node of `nodeId`. */
+  hardware?: string;
+}
+
+/** @param localPools names of the VM's pools that are local to a node. A VM with such a pool is not under HA unless its definition says so. */
+export function newVm(
+  wish: NewVm,
+  localPools: readonly string[],
+  by: { cluster: Cluster; atMs: number; index: number; actor: string },
+): Vm {
+  const { id, number, definition, hold, nodeId, power, hardware } = wish;
+  const state = power === "on" ? "pending" : "stopped";
+  return {
+    id,
+    number,
+    definition,
+    ...(hardware === undefined || nodeId === null ? {} : { hardware, definedOn: nodeId }),
+    // VMs that were created at an earlier feature level keep one socket per vCPU.
+    ...(hardware === undefined && by.cluster.level >= LEVEL_5 ? { singleSocket: true as const } : {}),
+    createdAtMs: by.atMs,
+    revision: by.index,
+    desired: { power, how: "graceful", deleted: false, hold, nodeId },
+    state,
+    stateSinceMs: by.atMs,
+    reason: hold && power === "on" ? "held: deploy it with `roost vm deploy`" : null,
+    pendingReasons: [],
+    claim: null,
+    generation: by.cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION,
+    // An adopted one has its disks already.
+    homeNodeId: hardware === undefined ? null : nodeId,
+    ...computeHaStatus(definition, localPools),
+    failures: 0,
+    retryAtMs: 0,
+    history: [{ state, atMs: by.atMs, nodeId: null, generation: 0, why: `created by ${by.actor}` }],
+    failover: null,
+  };
+}
+
+/**
+ * Whether HA recovers a VM with this definition.
+ * @param localPools as for a new VM
+ */
+export function computeHaStatus(definition: VmDefinition, localPools: readonly string[]): Pick<Vm, "underHa" | "warnings"> {
+  const { ha } = definition;
+  return {
+    underHa: ha.enabled ?? localPools.length === 0,
+    warnings: localPools.length > 0 && ha.enabled !== false ? [describeUnprotected(definition, localPools)] : [],
+  };
+}
+
+function describeUnprotected({ name, disks }: VmDefinition, localPools: readonly string[]): string {
+  const pools = localPools.join(", ");
+  const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
+    ? `roost vm move-disks ${name} --pool POOL moves its disks to a shared pool`
+    : "it uses a file there in place, and a copy in a shared pool would help";
+  return `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; ${help} (docs/pools.md)`;
+}

@@ -1,0 +1,155 @@
+/** Compares what a definition asks for with what the cluster has. Faults that no waiting can cure are reported when the VM is created. */
+import type { Violation } from "../../base/errors.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
+import { fits, getNodeLimits } from "../placement/capacity.ts";
+import { splitReference } from "./validate.ts";
+import { listIdentifiers, formatExpressionError, parseDynamicName } from "../expression/check.ts";
+import { checkLeasable, findNetworkByName, networkBridgeName } from "../network/network.ts";
+import type { Node } from "../node/node.ts";
+import { getSettings } from "../placement/constraints.ts";
+import type { Settings } from "../settings.ts";
+import type { View } from "../view.ts";
+import type { VmDefinition } from "./vm.ts";
+
+/**
+ * Finds the faults of definitions against the view: unknown pools, and requests for more than any node could give even if it were empty. `onlyNode`
+ * is the node that was asked for by name, if there was one. The nodes are read once for all definitions of a batch.
+ */
+export function createViewValidator(view: View, onlyNode: Node | null): (definition: VmDefinition) => Violation[] {
+  const offer = computeMaxCapacity(view, onlyNode);
+  return (definition) => [
+    ...validatePoolRefs(definition, view),
+    ...validateNetworkRefs(definition, view),
+    ...validateVdcRef(definition, view),
+    ...validateProbeRefs(definition, view),
+    ...(offer === null ? [] : [...validateSize(definition, offer), ...validateArch(definition, offer)]),
+  ];
+}
+
+/** The most that the nodes could give to one VM. */
+interface MaxCapacity {
+  nodes: number;
+  settings: Settings;
+  largest: { node: Node; memoryMib: number };
+  widest: { node: Node; cpus: number };
+  /** Sorted. */
+  archs: string[];
+}
+
+/** Null if it cannot be said what is impossible: there is no node, or one has not reported yet what it has. */
+function computeMaxCapacity(view: View, onlyNode: Node | null): MaxCapacity | null {
+  const nodes = onlyNode === null ? [...view.nodes.values()].filter(canRejoin) : [onlyNode];
+  if (nodes.length === 0 || nodes.some((node) => node.info === null)) return null;
+  const settings = getSettings(view);
+  const limits = nodes.map((node) => ({ node, ...getNodeLimits(node, settings) }));
+  return {
+    nodes: nodes.length,
+    settings,
+    largest: limits.reduce((a, b) => (b.memoryMib > a.memoryMib ? b : a)),
+    widest: limits.reduce((a, b) => (b.cpus > a.cpus ? b : a)),
+    archs: [...new Set(nodes.map((node) => node.info?.arch ?? ""))].toSorted(),
+  };
+}
+
+function canRejoin(node: Node): boolean {
+  return node.state !== "removed";
+}
+
+function validatePoolRefs(definition: VmDefinition, view: View): Violation[] {
+  const faults: Violation[] = [];
+  const need = (field: string, pool: string | undefined): void => {
+    if (pool === undefined || view.poolIdByName.has(pool)) return;
+    const names = [...view.poolIdByName.keys()].toSorted();
+    const known = names.length === 0 ? "there is none yet: roost pool create" : `known: ${names.slice(0, 20).join(", ")}`;
+    faults.push({ field, message: `no pool is named ${JSON.stringify(pool)}${didYouMean(pool, names)}; ${known}` });
+  };
+  if (definition.boot !== null) {
+    need("boot.kernel", splitReference(definition.boot.kernel)?.pool);
+    if (definition.boot.initrd !== null) need("boot.initrd", splitReference(definition.boot.initrd)?.pool);
+  }
+  definition.disks.forEach((disk, i) => {
+    need(`disks[${i}].pool`, disk.pool);
+    const pool = disk.source === null ? undefined : splitReference(disk.source)?.pool;
+    if (pool !== disk.pool) need(`disks[${i}].source`, pool);
+  });
+  return faults;
+}
+
+/** Networks that are not there, and addresses that a VM cannot have in them. */
+function validateNetworkRefs({ nics }: VmDefinition, view: View): Violation[] {
+  return nics.flatMap(({ network: name, ip, bridge }, i) => {
+    if (name === undefined) return [];
+    const network = findNetworkByName(view, name);
+    if (network === null) {
+      const names = [...view.networkIdByName.keys()].toSorted();
+      const known = names.length === 0 ? "there is none yet: roost network create" : `known: ${names.slice(0, 20).join(", ")}`;
+      return [{ field: `nics[${i}].network`, message: `no network is named ${JSON.stringify(name)}${didYouMean(name, names)}; ${known}` }];
+    }
+    const why = ip === undefined ? null : checkLeasable(network, ip);
+    const own = networkBridgeName(network);
+    return [
+      ...(why === null ? [] : [{ field: `nics[${i}].ip`, message: why }]),
+      ...(bridge === "" || bridge === own
+        ? []
+        : [{ field: `nics[${i}].bridge`, message: `expected a network or a bridge: ${name} has ${own}` }]),
+    ];
+  });
+}
+
+function validateVdcRef({ vdc }: VmDefinition, view: View): Violation[] {
+  if (vdc === undefined || view.vdcs.has(vdc)) return [];
+  const names = [...view.vdcs.keys()].toSorted();
+  return [
+    {
+      field: "vdc",
+      message: `no vdc is named ${JSON.stringify(vdc)}${didYouMean(vdc, names)}; an admin makes it: roost vdc create ${vdc}`,
+    },
+  ];
+}
+
+/** Finds misspelt names of probe values, which would keep the VM pending for ever. The values of nodes that are away count too. */
+function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
+  const faults: Violation[] = [];
+  // Collect the known names only if a definition uses a probe value. Most do not, and a batch has hundreds of definitions.
+  let known: Set<string> | null = null;
+  for (const field of ["requirements", "rank"] as const) {
+    const text = definition[field] ?? "";
+    if (text === "") continue;
+    for (const { name, at } of listIdentifiers(text)) {
+      const open = parseDynamicName(name);
+      if (open?.of !== "probe") continue;
+      known ??= new Set([...view.nodes.values()].flatMap((node) => Object.keys(node.info?.values ?? {})));
+      if (known.has(open.key)) continue;
+      const names = [...known].toSorted();
+      const there = names.length === 0 ? "no node has a probe that prints anything" : `there are ${names.slice(0, 20).join(", ")}`;
+      faults.push({
+        field,
+        message: formatExpressionError(text, { at, message: `no node's probes print ${open.key}${didYouMean(open.key, names)}; ${there}` }),
+      });
+    }
+  }
+  return faults;
+}
+
+function validateSize({ memoryMib, cpus }: VmDefinition, { nodes, settings, largest, widest }: MaxCapacity): Violation[] {
+  const faults: Violation[] = [];
+  const where = (node: Node): string => (nodes === 1 ? `node ${node.name} has` : `the largest node, ${node.name}, has`);
+  if (!fits(0, memoryMib, largest.memoryMib)) {
+    const { info } = largest.node;
+    const detail =
+      info === null
+        ? ""
+        : ` (${info.memoryMib} MiB − ${info.reserveMib} MiB reserve, × scheduler.memoryRatio ${settings["scheduler.memoryRatio"]})`;
+    const message = `${memoryMib} MiB can never fit: ${where(largest.node)} ${largest.memoryMib} MiB for VMs${detail}`;
+    faults.push({ field: "memory", message });
+  }
+  if (!fits(0, cpus, widest.cpus)) {
+    const message = `${cpus} vCPUs can never fit: ${where(widest.node)} ${widest.cpus} (scheduler.cpuRatio ${settings["scheduler.cpuRatio"]})`;
+    faults.push({ field: "cpus", message });
+  }
+  return faults;
+}
+
+function validateArch({ arch }: VmDefinition, { archs }: MaxCapacity): Violation[] {
+  return archs.includes(arch) ? [] : [{ field: "arch", message: `no node is ${arch}; there are ${archs.join(", ")}` }];
+}

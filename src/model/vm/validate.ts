@@ -1,0 +1,570 @@
+/**
+ * Checks a VM definition (VM-1, VM-5). From what a user wrote it makes the complete VmDefinition with its defaults, or it returns every fault,
+ * field by field. Pure. validate-in-cluster.ts checks whether pools and nodes exist.
+ */
+import { LEVEL_5 } from "../cluster/feature-level.ts";
+import type { ReceivedDefinition } from "./definition-format.ts";
+import type { Violation } from "../../base/errors.ts";
+import { isPrintable } from "../../base/text/sanitize.ts";
+import { toYamlKey } from "../../base/text/input-shape.ts";
+import { KNOWN_IMAGES } from "../storage/image-catalog.ts";
+import { didYouMean } from "../../base/text/suggest.ts";
+import { hash32 } from "../placement/hash.ts";
+import { DEFAULT_POOL } from "../storage/pool.ts";
+import { checkRank, checkRequirements, formatExpressionError } from "../expression/check.ts";
+import { isUnicastMac } from "../network/mac.ts";
+import { isPcMachineType, isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
+import { validateGuestContext, contextOrDefault } from "./cloud-init.ts";
+import { parseIp } from "../network/ipv4.ts";
+import { isBridgeName, isNetworkBridge } from "../network/network.ts";
+import { listNvramDisks } from "../storage/nvram.ts";
+import type { Volume } from "../storage/volume.ts";
+import { DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
+import type { BootDefinition, ContextDefinition, CpuDefinition, DiskDefinition, HaDefinition, NicDefinition, VmDefinition } from "./vm.ts";
+
+export interface DefinitionContext {
+  /** Id of the VM to be made. MAC addresses that the user does not give are derived from it. */
+  vmId: string;
+  /** Used if the definition names no architecture. */
+  arch: string;
+  /** The network of NICs that name none; absent or null: there is none. */
+  network?: string | null;
+  /** The pool of disks that name none; absent or null: they must name one. */
+  pool?: string | null;
+  /** What the disks of each image are copied from, `POOL/FILE` by name; absent: there are no images. */
+  images?: ReadonlyMap<string, string>;
+  /** Targets of disks that the VM has lost, and whose data are still there. Disks without a target get others. Absent: none. */
+  existingTargets?: readonly string[];
+  /** Finds a volume by its id or `POOL/FILE`. Absent: the disks that name one are complete already. */
+  findVolume?: (text: string) => Volume | undefined;
+}
+
+/** `partial` has everything that was valid, and something legal for the rest. Use it only to find more faults. */
+export type DefinitionResult = { ok: true; definition: VmDefinition } | { ok: false; violations: Violation[]; partial: VmDefinition };
+
+const ARCHS = ["x86_64", "aarch64", "riscv64", "ppc64le", "s390x"] as const;
+
+/** Such as `Skylake-Server-noTSX-IBRS`, `sse4.1`, `xsaveerptr`. */
+const CPU_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._+-]{0,63}$/;
+const MIN_MEMORY_MIB = 16;
+const MAX_CMDLINE = 2_048;
+export const MAX_DISK_BYTES = 2 ** 50;
+const MAX_PRIORITY = 1_000;
+const TARGET_PREFIX: Record<DiskDefinition["bus"], string> = { virtio: "vd", sata: "sd", scsi: "sd", ide: "hd" };
+
+/** What a user may say in one field, and what becomes of it. */
+interface FieldRule<Field extends keyof VmDefinition> {
+  /**
+   * Checks what was said, and returns what the row keeps: a default if nothing was said, or undefined for no field at all, so that older definitions
+   * keep the same bytes. `key` is the field's name as people write it.
+   */
+  check: (said: ReceivedDefinition[Field], key: string, faults: Validator, context: DefinitionContext) => VmDefinition[Field];
+  /**
+   * True: a change holds at once for a VM that runs. False: the VM gets it at its next start. A function, where a part of the field can change at
+   * once: returns what the VM has until then.
+   */
+  live: boolean | ((running: VmDefinition[Field], wanted: VmDefinition[Field]) => VmDefinition[Field]);
+  /** The field came with this level; absent: the oldest. Below it some nodes would not do what it says, so no VM may have it. */
+  level?: number;
+}
+
+/** Every field of a definition. The compiler asks for a line for each field of the API's message. */
+const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]: FieldRule<Field> } = {
+  name: { live: true, check: (said, key, faults) => faults.name(key, said) },
+  description: { live: true, check: validateDescription },
+  cpus: { live: false, check: (said, key, faults) => faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of CPUs") },
+  sockets: {
+    live: false,
+    level: LEVEL_5,
+    check: (said, key, faults) => (said === 0 ? undefined : faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of sockets")),
+  },
+  memoryMib: {
+    live: false,
+    check: (said, key, faults) => faults.integer(key, said, MIN_MEMORY_MIB, VM_LIMITS.memoryMib, "an amount of memory in MiB"),
+  },
+  arch: { live: false, check: (said, key, faults, context) => faults.choice(key, said, ARCHS, context.arch) },
+  boot: { live: false, check: validateBoot },
+  disks: { live: false, check: validateDisks },
+  nics: { live: false, check: validateNics },
+  context: { live: false, check: validateContext },
+  labels: { live: true, check: validateLabelsField },
+  vdc: { live: true, check: (said, key, faults) => (said === "" || said === DEFAULT_VDC ? undefined : faults.name(key, said)) },
+  partition: { live: true, check: (said, key, faults) => (said === "" ? undefined : faults.name(key, said)) },
+  requirements: { live: true, check: (said, key, faults) => faults.expression(key, said, checkRequirements) },
+  rank: { live: true, check: (said, key, faults) => faults.expression(key, said, checkRank) },
+  cpuPinning: {
+    live: false,
+    check: (said, key, faults) => (said === null ? undefined : { numa: faults.choice(`${key}.numa`, said.numa, VM_CHOICES.numa, "any") }),
+  },
+  cpu: { live: false, check: validateCpu },
+  bootOrder: { live: false, check: (said) => (said.length === 0 ? undefined : [...new Set(said)]) },
+  clock: {
+    live: false,
+    check: (said, key, faults) => (faults.choice(key, said, VM_CHOICES.clock, "utc") === "local" ? "local" : undefined),
+  },
+  firmware: {
+    live: false,
+    check: (said, key, faults) => {
+      const firmware = faults.choice(key, said, VM_CHOICES.firmware, "bios");
+      return firmware === "bios" ? undefined : firmware;
+    },
+  },
+  machineType: { live: false, level: LEVEL_5, check: (said) => (said === "" ? undefined : said) },
+  tpm: { live: false, check: (said) => said || undefined },
+  os: {
+    live: false,
+    check: (said, key, faults) => (faults.choice(key, said, VM_CHOICES.os, "other") === "windows" ? "windows" : undefined),
+  },
+  watchdog: { live: false, check: (said) => said || undefined },
+  restart: { live: true, check: (said, key, faults) => faults.choice(key, said, VM_CHOICES.restart, "on-failure") },
+  // Whether the VM has a deadline is promised to its node's keeper, and holds until the VM ends there (HA-1).
+  ha: { live: (running, { priority }) => ({ ...running, priority }), check: validateHa },
+  protected: { live: true, check: (said) => said || undefined },
+};
+
+interface AnyRule {
+  check: (...said: never[]) => unknown;
+  live: boolean | ((...values: never[]) => unknown);
+  level?: number;
+}
+
+const RULES: readonly (readonly [field: string, rule: AnyRule])[] = Object.entries(FIELDS);
+
+/** Checks everything before it returns, so that a user sees all faults at once. Field names are those of the YAML form. */
+export function validateDefinition(input: ReceivedDefinition, context: DefinitionContext): DefinitionResult {
+  const faults = new Validator();
+  const row: Record<string, unknown> = {};
+  const said = { ...input, nics: nicsOrDefault(input, context), context: contextOrDefault(input) };
+  for (const [field, { check }] of RULES) {
+    const kept = check(...([said[field as keyof ReceivedDefinition], toYamlKey(field), faults, context] as never[]));
+    if (kept !== undefined) row[field] = kept;
+  }
+  // FIELDS has a rule for each field, which returns what the row has there.
+  const definition = row as unknown as VmDefinition;
+  validateMachine(definition, faults);
+  const bytes = definitionBytes(definition);
+  if (faults.all.length === 0 && bytes > VM_LIMITS.definitionBytes)
+    faults.add(
+      "",
+      `expected a definition of at most ${VM_LIMITS.definitionBytes} bytes, not ${bytes}: shorten its labels, expressions or cmdline`,
+    );
+  return faults.all.length === 0 ? { ok: true, definition } : { ok: false, violations: faults.all, partial: definition };
+}
+
+/** The fields that a definition has and that came after the oldest level, as people write their names. */
+export function listGatedFields(definition: VmDefinition): { key: string; level: number }[] {
+  return [
+    ...RULES.flatMap(([field, { level }]) =>
+      level !== undefined && Object.hasOwn(definition, field) ? [{ key: toYamlKey(field), level }] : [],
+    ),
+    ...(definition.disks.some(({ volumeId }) => volumeId !== undefined) ? [{ key: "disks.volume-id", level: 5 }] : []),
+  ];
+}
+
+/** What a VM that runs has after a change: the new value where it can take that at once, and elsewhere the old one until its next start. */
+export function applyLiveFields(running: VmDefinition, wanted: VmDefinition): VmDefinition {
+  const row: Record<string, unknown> = {};
+  for (const [name, { live }] of RULES) {
+    const field = name as keyof VmDefinition;
+    const value = typeof live === "function" ? live(...([running[field], wanted[field]] as never[])) : (live ? wanted : running)[field];
+    if (value !== undefined) row[field] = value;
+  }
+  // RULES has every field, and each value is from one of the two definitions.
+  return row as unknown as VmDefinition;
+}
+
+/** The fields in which two definitions differ, as people write their names. */
+export function diffDefinitions(before: VmDefinition, after: VmDefinition): string[] {
+  const has = (definition: VmDefinition, field: string): unknown => definition[field as keyof VmDefinition] ?? null;
+  return RULES.filter(([field]) => !isDeepEqual(has(before, field), has(after, field))).map(([field]) => toYamlKey(field));
+}
+
+/** Compares parts of definitions. The order of keys says nothing. */
+export function isDeepEqual(a: unknown, b: unknown): boolean {
+  if (a === b) return true;
+  const sorted = (_key: string, part: unknown): unknown =>
+    typeof part === "object" && part !== null && !Array.isArray(part)
+      ? Object.fromEntries(Object.entries(part).toSorted(([one], [other]) => (one < other ? -1 : 1)))
+      : part;
+  return JSON.stringify(a, sorted) === JSON.stringify(b, sorted);
+}
+
+/** How many bytes the definition takes in the state, roughly. */
+export function definitionBytes(definition: VmDefinition | undefined): number {
+  return definition === undefined ? 0 : JSON.stringify(definition).length;
+}
+
+/**
+ * True for a name that is also a DNS label (RFC 1123): lower-case letters, digits, and dashes inside. It must not look like an id. Ids are names in
+ * node certificates, and a row that is called like another row's id could never be found.
+ */
+export function isValidName(text: string): boolean {
+  return text.length <= VM_LIMITS.nameLength && /^[a-z0-9](?:[a-z0-9-]*[a-z0-9])?$/.test(text) && !isUuid(text);
+}
+
+function isUuid(text: string): boolean {
+  return /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(text);
+}
+
+export const NAME_RULE = `1 to ${VM_LIMITS.nameLength} lower-case letters, digits and dashes, with no dash at either end`;
+
+/** `POOL/FILE` where FILE stays inside its pool (SEC-4); null if it is anything else. */
+export function splitReference(reference: string): { pool: string; file: string } | null {
+  const slash = reference.indexOf("/");
+  if (slash < 1) return null;
+  const pool = reference.slice(0, slash);
+  const file = reference.slice(slash + 1);
+  const parts = file.split("/");
+  // The same rule as in the storage drivers: no leading dot, and nothing that QEMU reads as a protocol or an option.
+  const good = parts.length <= 4 && parts.every((part) => /^[A-Za-z0-9_][A-Za-z0-9._+@=-]{0,199}$/.test(part));
+  return isValidName(pool) && good ? { pool, file } : null;
+}
+
+class Validator {
+  readonly all: Violation[] = [];
+
+  add(field: string, message: string): void {
+    this.all.push({ field, message });
+  }
+
+  name(field: string, value: string): string {
+    if (!isValidName(value)) this.add(field, `expected ${NAME_RULE}${value === "" ? "" : `, not ${quote(value)}`}`);
+    return value;
+  }
+
+  integer(field: string, value: number, min: number, max: number, what: string): number {
+    if (value === 0 || !Number.isSafeInteger(value) || value < min || value > max) {
+      const got = value === 0 ? "" : `, not ${value}`;
+      this.add(field, `expected ${what} from ${min} to ${max}${got}`);
+      return min;
+    }
+    return value;
+  }
+
+  choice<const T extends string>(field: string, value: string, choices: readonly T[], initial: string): T {
+    if (value === "") return initial as T;
+    const found = choices.find((choice) => choice === value);
+    if (found === undefined) this.add(field, `expected one of ${choices.join(", ")}, not ${quote(value)}${didYouMean(value, choices)}`);
+    return found ?? (initial as T);
+  }
+
+  reference(field: string, value: string): string {
+    if (splitReference(value) === null) {
+      this.add(field, `expected POOL/FILE, a file of a pool, with no \`..\` and no path outside it, not ${quote(value)}`);
+    }
+    return value;
+  }
+
+  /** Undefined if there is none, or a faulty one. */
+  expression(field: string, value: string, check: typeof checkRank): string | undefined {
+    if (value === "") return undefined;
+    const checked = check(value);
+    if (checked.ok) return value;
+    this.add(field, formatExpressionError(value, checked.fault));
+    return undefined;
+  }
+}
+
+function quote(value: string): string {
+  return JSON.stringify(value.length > 80 ? `${value.slice(0, 77)}…` : value);
+}
+
+/** Characters that nobody sees are refused for all texts of a request, before anything is looked at here. */
+function validateDescription(said: string, key: string, faults: Validator): string | undefined {
+  const { descriptionLength } = VM_LIMITS;
+  if (said.length > descriptionLength) faults.add(key, `expected at most ${descriptionLength} characters, not ${said.length}`);
+  return said === "" ? undefined : said;
+}
+
+function validateCpu(cpu: ReceivedDefinition["cpu"], key: string, faults: Validator): CpuDefinition | undefined {
+  if (cpu === null) return undefined;
+  const { model, features } = cpu;
+  if (model !== "" && !CPU_NAME_PATTERN.test(model))
+    faults.add(`${key}.model`, `expected a CPU model as libvirt names it, or host, not ${quote(model)}`);
+  if (features.length > VM_LIMITS.cpuFeatures)
+    faults.add(`${key}.features`, `expected at most ${VM_LIMITS.cpuFeatures} features, not ${features.length}`);
+  features.forEach((feature, i) => {
+    if (!CPU_NAME_PATTERN.test(feature))
+      faults.add(`${key}.features[${i}]`, `expected a CPU feature as libvirt names it, such as avx2, not ${quote(feature)}`);
+  });
+  if (model === "" && features.length === 0) return undefined;
+  return { model: model === "" ? null : model, features: [...new Set(features)].toSorted() };
+}
+
+function validateBoot(boot: ReceivedDefinition["boot"], key: string, faults: Validator): BootDefinition | null {
+  if (boot === null) return null;
+  const { kernel, initrd, cmdline } = boot;
+  if (kernel === "") faults.add(`${key}.kernel`, "expected POOL/FILE of a kernel; leave out boot to boot from the first disk");
+  else faults.reference(`${key}.kernel`, kernel);
+  if (initrd !== "") faults.reference(`${key}.initrd`, initrd);
+  if (cmdline.length > MAX_CMDLINE) faults.add(`${key}.cmdline`, `expected at most ${MAX_CMDLINE} characters, not ${cmdline.length}`);
+  if (!isPrintable(cmdline)) faults.add(`${key}.cmdline`, "expected one line without control characters");
+  return { kernel, initrd: initrd === "" ? null : initrd, cmdline };
+}
+
+/** Whether the VM can have its boot order, firmware and TPM, with everything else that it has. */
+function validateMachine(definition: VmDefinition, faults: Validator): void {
+  const { arch, boot, bootOrder, disks, firmware, cpus, sockets = 1, machineType = LATEST_MACHINE_TYPE } = definition;
+  if (cpus % sockets !== 0) faults.add("sockets", `expected a number that divides cpus (${cpus}), not ${sockets}`);
+  if (machineType !== LATEST_MACHINE_TYPE) {
+    if (!isPcMachineType(machineType) || arch !== "x86_64")
+      faults.add("machine-type", `expected latest or, for x86_64, a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
+    else if (firmware !== undefined && !isQ35(machineType))
+      faults.add("machine-type", `expected a q35 type such as pc-q35-7.2, because the firmware is ${firmware}`);
+    else if (isQ35(machineType) && disks.some(({ bus }) => bus === "ide"))
+      faults.add("machine-type", "expected an i440fx type such as pc-i440fx-7.2, because q35 has no IDE bus");
+  }
+  const bootable = [...disks.map(({ target }) => target), "cdrom"];
+  const unknown = bootOrder?.find((name) => !bootable.includes(name));
+  if (unknown !== undefined) faults.add("boot-order", `expected some of ${bootable.join(", ")}, not ${quote(unknown)}`);
+  if (bootOrder !== undefined && boot !== null) faults.add("boot-order", "has no effect beside boot, which starts a kernel directly");
+  for (const field of ["firmware", "tpm"] as const) {
+    if (definition[field] === undefined) continue;
+    if (arch !== "x86_64") faults.add(field, `cannot be given to a VM for ${arch}: only x86_64 has it`);
+    if (listNvramDisks(definition).length === 0)
+      faults.add(field, "needs a disk that is the VM's own, because its state is kept in the same pool");
+  }
+  if (firmware === undefined) return;
+  if (boot !== null) faults.add("firmware", "expected either a firmware or boot, which starts a kernel without one");
+  disks.forEach(({ bus }, i) => {
+    if (bus === "ide") faults.add(`disks[${i}].bus`, `expected sata: a VM with firmware ${firmware} has no IDE`);
+  });
+}
+
+function validateDisks(disks: ReceivedDefinition["disks"], key: string, faults: Validator, context: DefinitionContext): DiskDefinition[] {
+  if (disks.length > VM_LIMITS.disks) faults.add(key, `expected at most ${VM_LIMITS.disks} disks, not ${disks.length}`);
+  const taken = new Map<string, number>();
+  disks.forEach((disk, i) => {
+    if (disk.target === "") return;
+    const bus = VM_CHOICES.diskBus.find((one) => one === disk.bus) ?? (disk.device === "cdrom" ? "sata" : "virtio");
+    for (const name of new Set([disk.target, targetOnBus(bus, disk.target)])) {
+      const other = taken.get(name);
+      if (other === undefined) taken.set(name, i);
+      else if (disks[other]?.target === disk.target)
+        faults.add(`${key}[${i}].target`, `${quote(disk.target)} is the target of ${key}[${other}] already`);
+      else faults.add(`${key}[${i}].target`, `expected another letter: ${key}[${other}] has this place on bus ${bus}`);
+    }
+  });
+  for (const target of context.existingTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
+  return disks.map((disk, i) => {
+    const from = resolveDiskSource(resolveDiskVolume(disk, `${key}[${i}]`, faults, context), `${key}[${i}]`, faults, context);
+    // The copy of an image stays beside the image, unless there is a pool in which HA protects it.
+    const takesUsual = from.source === "" || (isImageCopy(disk) && context.pool !== DEFAULT_POOL);
+    const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
+    return validateDisk({ ...from, pool }, `${key}[${i}]`, taken, faults);
+  });
+}
+
+export function isImageCopy({ image, device, clone }: DiskInput): boolean {
+  return image !== "" && device !== "cdrom" && clone !== false;
+}
+
+/** A disk that attaches an existing volume takes what it leaves out from the volume's row. */
+function resolveDiskVolume(disk: DiskInput, field: string, faults: Validator, { vmId, findVolume }: DefinitionContext): DiskInput {
+  if (disk.volumeId === "" || findVolume === undefined) return disk;
+  const volume = findVolume(disk.volumeId);
+  if (volume === undefined) {
+    faults.add(`${field}.volume-id`, `volume ${quote(disk.volumeId)} does not exist; see roost volume list`);
+    return disk;
+  }
+  const { id, pool, format, sizeBytes, standalone = false } = volume;
+  if (volume.vmId === vmId && !standalone) return { ...disk, volumeId: id };
+  const known = { pool: disk.pool || pool, format: disk.format || (format ?? ""), sizeBytes: disk.sizeBytes || (sizeBytes ?? 0) };
+  return { ...disk, ...known, volumeId: id };
+}
+
+/** An image is another name for the source. */
+function resolveDiskSource(disk: DiskInput, field: string, faults: Validator, { images = new Map() }: DefinitionContext): DiskInput {
+  if (disk.image === "") return disk;
+  if (disk.source !== "") faults.add(`${field}.image`, "expected either an image or a source");
+  const source = images.get(disk.image);
+  if (source !== undefined) return { ...disk, source };
+  const known =
+    images.size === 0 ? "there is none yet: roost image import" : `there are ${[...images.keys()].toSorted().slice(0, 20).join(", ")}`;
+  const way = KNOWN_IMAGES.has(disk.image)
+    ? `; get it first: roost image import ${disk.image}`
+    : `${didYouMean(disk.image, [...images.keys()])}; ${known}`;
+  faults.add(`${field}.image`, `no image is named ${quote(disk.image)}${way}`);
+  // Something legal, so that nothing else is said about a missing source.
+  return { ...disk, source: [...images.values()][0] ?? "default/unknown" };
+}
+
+function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>, faults: Validator): DiskDefinition {
+  const device = faults.choice(`${field}.device`, disk.device, VM_CHOICES.diskDevice, "disk");
+  const cdrom = device === "cdrom";
+  const { source, sizeBytes: size } = disk;
+  if (source !== "") faults.reference(`${field}.source`, source);
+  const pool = disk.pool !== "" ? disk.pool : (splitReference(source)?.pool ?? "");
+  if (pool === "") faults.add(`${field}.pool`, "expected the name of a pool");
+  else if (!isValidName(pool)) faults.add(`${field}.pool`, `expected the name of a pool, not ${quote(pool)}`);
+  // A read-only medium needs no copy of its own.
+  const clone = disk.clone ?? !cdrom;
+  if (source === "" && cdrom) faults.add(`${field}.source`, "expected POOL/FILE of an image; a cdrom cannot be empty");
+  if (source === "" && !cdrom && disk.clone === false) faults.add(`${field}.source`, "expected POOL/FILE, because clone is false");
+  if (source === "" && !cdrom && size === 0 && disk.volumeId === "")
+    faults.add(`${field}.size`, "expected a size, because the disk has no source");
+  if (source !== "" && !clone && size !== 0)
+    faults.add(`${field}.size`, "cannot be given for a source that is used as it is (clone: false)");
+  if (size < 0 || size > MAX_DISK_BYTES || !Number.isSafeInteger(size)) faults.add(`${field}.size`, "expected a size up to 1024TiB");
+  else if (size % 512 !== 0)
+    faults.add(
+      `${field}.size`,
+      `expected a multiple of 512 bytes, not ${size}B; use a binary unit, such as ${Math.ceil(size / 2 ** 20)}MiB`,
+    );
+  const bus = faults.choice(`${field}.bus`, disk.bus, VM_CHOICES.diskBus, cdrom ? "sata" : "virtio");
+  if (cdrom && bus === "virtio") faults.add(`${field}.bus`, "expected sata, scsi or ide for a cdrom");
+  const format = faults.choice(`${field}.format`, disk.format, VM_CHOICES.diskFormat, cdrom ? "raw" : "qcow2");
+  if (disk.shareable) {
+    if (clone || source === "")
+      faults.add(`${field}.shareable`, "expected a source with clone: false: no other VM can use a disk that belongs to this VM");
+    if (format !== "raw") faults.add(`${field}.shareable`, "expected format: raw: two writers would damage the tables inside a qcow2 file");
+    if (cdrom || disk.readonly) faults.add(`${field}.shareable`, "is only for disks that are written; a read-only disk does not need it");
+  }
+  return {
+    ...(disk.volumeId === "" ? {} : { volumeId: disk.volumeId }),
+    pool,
+    source: source === "" ? null : source,
+    sizeBytes: size === 0 ? null : size,
+    clone,
+    format,
+    target: validateTarget(disk.target, bus, `${field}.target`, taken, faults),
+    bus,
+    device,
+    readonly: cdrom || disk.readonly,
+    ...(disk.shareable ? { shareable: true as const } : {}),
+    cache: faults.choice(`${field}.cache`, disk.cache, VM_CHOICES.diskCache, "default"),
+  };
+}
+
+/**
+ * The place that a disk takes on the bus, as the target that it would have there from the beginning. A disk keeps its target when its bus changes,
+ * because its data are found by that.
+ */
+function targetOnBus(bus: DiskDefinition["bus"], target: string): string {
+  return TARGET_PREFIX[bus] + target.slice(2);
+}
+
+function validateTarget(target: string, bus: DiskDefinition["bus"], field: string, taken: Map<string, number>, faults: Validator): string {
+  const prefix = TARGET_PREFIX[bus];
+  if (target !== "") {
+    if (!/^(?:vd|sd|hd)[a-z]$/.test(target)) faults.add(field, `expected a name such as ${prefix}a, not ${quote(target)}`);
+    return target;
+  }
+  for (let letter = 0; letter < 26; letter++) {
+    const free = prefix + String.fromCharCode(97 + letter);
+    if (taken.has(free)) continue;
+    taken.set(free, -1);
+    return free;
+  }
+  faults.add(field, `expected at most 26 disks on bus ${bus}`);
+  return `${prefix}a`;
+}
+
+function validateContext(said: ReceivedDefinition["context"], key: string, faults: Validator): ContextDefinition | undefined {
+  if (said === null) return undefined;
+  const checked = validateGuestContext(said);
+  for (const { field, message } of checked.faults) faults.add(`${key}.${field}`, message);
+  return checked.context;
+}
+
+type DiskInput = ReceivedDefinition["disks"][number];
+type NicInput = ReceivedDefinition["nics"][number];
+
+/** Who says nothing gets one NIC, where there is a network for it. */
+function nicsOrDefault({ nics, noNics }: ReceivedDefinition, { network = null }: DefinitionContext): NicInput[] {
+  return nics.length > 0 || noNics || network === null ? nics : [{ network, ip: "", bridge: "", mac: "", model: "", script: "" }];
+}
+
+function validateNics(nics: readonly NicInput[], key: string, faults: Validator, context: DefinitionContext): NicDefinition[] {
+  if (nics.length > VM_LIMITS.nics) faults.add(key, `expected at most ${VM_LIMITS.nics} nics, not ${nics.length}`);
+  const seen = new Map<string, number>();
+  return nics.map((nic, i) => {
+    const place = { ...validateNicAttachment(nic, `${key}[${i}]`, faults, context), ...(nic.script === "" ? {} : { script: nic.script }) };
+    if (nic.script !== "" && !isScriptName(nic.script))
+      faults.add(`${key}[${i}].script`, `expected the name of a file in the nodes' folder nic-scripts, not ${quote(nic.script)}`);
+    const model = faults.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
+    // On a network it follows from the address.
+    if (nic.mac === "" && place.network !== undefined) return { ...place, mac: "", model };
+    const mac = nic.mac === "" ? generateMac(context.vmId, i) : nic.mac.toLowerCase();
+    if (!isUnicastMac(mac)) faults.add(`${key}[${i}].mac`, `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
+    const other = seen.get(mac);
+    if (other !== undefined) faults.add(`${key}[${i}].mac`, `${quote(mac)} is the address of ${key}[${other}] already`);
+    seen.set(mac, i);
+    return { ...place, mac, model };
+  });
+}
+
+/** No path, so that it leads out of no folder. */
+export function isScriptName(name: string): boolean {
+  return /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(name);
+}
+
+/** On a virtual network, perhaps with an address in it, or on a bridge of the node. */
+function validateNicAttachment(
+  { network: said, ip, bridge }: NicInput,
+  field: string,
+  faults: Validator,
+  context: DefinitionContext,
+): Pick<NicDefinition, "network" | "ip" | "bridge"> {
+  const network = said === "" && bridge === "" ? (context.network ?? "") : said;
+  if (network !== "") {
+    if (!isValidName(network)) faults.add(`${field}.network`, `expected the name of a network, not ${quote(network)}`);
+    if (ip !== "" && parseIp(ip) === null) faults.add(`${field}.ip`, `expected an IPv4 address such as 10.0.0.7, not ${quote(ip)}`);
+    return { network, ...(ip === "" ? {} : { ip }), bridge };
+  }
+  if (!isBridgeName(bridge))
+    faults.add(`${field}.bridge`, `expected the name of a bridge on the node${bridge === "" ? "" : `, not ${quote(bridge)}`}`);
+  if (isNetworkBridge(bridge))
+    faults.add(`${field}.bridge`, `${bridge} belongs to a virtual network: name that with network (roost network list -o wide)`);
+  if (ip !== "")
+    faults.add(`${field}.ip`, "expected a network too: roost gives addresses on a bridge of the nodes after roost network create --bridge");
+  return { bridge };
+}
+
+/** A locally administered address with 40 bits from the VM's id. Among 10,000 VMs, two get the same one with a probability of 5·10⁻⁵. */
+export function generateMac(vmId: string, index: number): string {
+  const low = hash32(`${vmId}/${index}`);
+  const high = hash32(`${index}/${vmId}`) & 0xff;
+  const hex = high.toString(16).padStart(2, "0") + low.toString(16).padStart(8, "0");
+  return `02:${hex.match(/../g)?.join(":") ?? ""}`;
+}
+
+/** Checks labels of VMs and of nodes: the same rules apply to both. */
+export function validateLabels(labels: Record<string, string>, field: string): Violation[] {
+  const faults: Violation[] = [];
+  const entries = Object.entries(labels);
+  if (entries.length > VM_LIMITS.labels)
+    faults.push({ field, message: `expected at most ${VM_LIMITS.labels} labels, not ${entries.length}` });
+  for (const [key, value] of entries) {
+    if (!/^[a-z0-9](?:[a-z0-9._/-]{0,61}[a-z0-9])?$/.test(key)) {
+      faults.push({
+        field: `${field}.${key.slice(0, 80)}`,
+        message: "expected a key of 1 to 63 lower-case letters, digits, dots, slashes and dashes",
+      });
+    }
+    if (value.length > 255 || !isPrintable(value)) {
+      faults.push({ field: `${field}.${key.slice(0, 80)}`, message: "expected a value of at most 255 characters on one line" });
+    }
+  }
+  return faults;
+}
+
+function validateLabelsField(said: Record<string, string>, key: string, faults: Validator): Record<string, string> {
+  faults.all.push(...validateLabels(said, key));
+  // Sort them, so that the same labels give the same bytes in the replicated state.
+  return Object.fromEntries(Object.entries(said).toSorted(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+function validateHa(said: ReceivedDefinition["ha"], key: string, faults: Validator): HaDefinition {
+  const priority = said?.priority ?? 0;
+  if (!Number.isSafeInteger(priority) || priority < 0 || priority > MAX_PRIORITY) {
+    faults.add(`${key}.priority`, `expected a whole number from 0 to ${MAX_PRIORITY}, not ${priority}`);
+  }
+  // Files of older versions say `stop`.
+  const loss = said?.onQuorumLoss === "stop" ? "" : (said?.onQuorumLoss ?? "");
+  return {
+    enabled: said?.enabled ?? null,
+    priority,
+    onQuorumLoss: loss === "" ? "stop" : faults.choice(`${key}.on-quorum-loss`, loss, VM_CHOICES.onQuorumLoss, "freeze"),
+  };
+}

@@ -1,0 +1,104 @@
+/** Runs the DHCP and DNS servers of a node's networks, and tells them when leases change. */
+import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import type { Clock } from "../base/clock.ts";
+import type { Logger } from "../base/log.ts";
+import { killStaleProcess, SupervisedProcess } from "../base/process/supervised.ts";
+import { type ServerFiles, buildServerFiles } from "./dnsmasq.ts";
+import type { LocalNetwork } from "./fabric.ts";
+import { GUARD_DIRECTORY } from "./flush-guard.ts";
+import { interfaceNames } from "./interface-names.ts";
+
+export interface DhcpEffects {
+  clock: Clock;
+  log: Logger;
+  /** Words before each command, which lead into another network namespace; in tests only. */
+  enter: readonly string[];
+}
+
+interface Server {
+  program: SupervisedProcess;
+  files: ServerFiles;
+  /** MAC addresses by address, of all leases since its start. It remembers those of deleted VMs, too. */
+  given: Map<string, string>;
+}
+
+export class DhcpServers {
+  readonly #dir: string;
+  readonly #effects: DhcpEffects;
+  /** By the bridge that they serve. */
+  readonly #servers = new Map<string, Server>();
+
+  /** @param folder the servers read their files there, as another user than root */
+  constructor(folder: string, effects: DhcpEffects) {
+    this.#dir = folder;
+    this.#effects = effects;
+  }
+
+  /** Each of these networks has its server, and no other has one. */
+  async serve(networks: readonly LocalNetwork[]): Promise<void> {
+    const wanted = new Set(networks.map((network) => interfaceNames(network).bridge));
+    for (const bridge of await this.#listBridges()) if (!wanted.has(bridge) && bridge !== GUARD_DIRECTORY) await this.#stop(bridge);
+    for (const network of networks) await this.#serveOne(network);
+  }
+
+  /** Why the network has no DHCP and DNS now, for people; null if it has. */
+  getProblem(network: LocalNetwork): string | null {
+    return this.#servers.get(interfaceNames(network).bridge)?.program.problem ?? null;
+  }
+
+  async #serveOne(network: LocalNetwork): Promise<void> {
+    const { bridge } = interfaceNames(network);
+    const folder = join(this.#dir, bridge);
+    const files = buildServerFiles(network, folder);
+    const server = this.#servers.get(bridge);
+    if (server !== undefined && !needsRestart(server, files, network)) {
+      for (const { ip, mac } of network.hosts) server.given.set(ip, mac);
+      if (server.files.leases === files.leases && server.files.names === files.names) return;
+      await writeFiles(folder, files);
+      server.files = files;
+      return server.program.reload();
+    }
+    await server?.program.stop();
+    await mkdir(folder, { recursive: true, mode: 0o755 });
+    await writeFiles(folder, files);
+    const program = this.#createProcess(bridge, network.name);
+    this.#servers.set(bridge, { program, files, given: new Map(network.hosts.map(({ ip, mac }) => [ip, mac])) });
+    await program.start();
+  }
+
+  async #stop(bridge: string): Promise<void> {
+    await this.#servers.get(bridge)?.program.stop();
+    this.#servers.delete(bridge);
+    // One that an agent before this one has left.
+    await killStaleProcess(pidFilePath(join(this.#dir, bridge)));
+    await rm(join(this.#dir, bridge), { recursive: true, force: true });
+  }
+
+  #createProcess(bridge: string, name: string): SupervisedProcess {
+    const folder = join(this.#dir, bridge);
+    const [program, ...args] = [...this.#effects.enter, "dnsmasq", "--keep-in-foreground", `--conf-file=${folder}/options`];
+    return new SupervisedProcess(
+      { what: `the DHCP and DNS server of network ${name}`, program, args, pidPath: pidFilePath(folder) },
+      this.#effects,
+    );
+  }
+
+  /** Bridges that have a server, also one of an agent before this one. */
+  async #listBridges(): Promise<string[]> {
+    return [...new Set([...this.#servers.keys(), ...(await readdir(this.#dir).catch(() => []))])];
+  }
+}
+
+/** dnsmasq reads its options once. It also keeps in mind who has an address, and would refuse to give it to another MAC address. */
+function needsRestart({ files, given }: Server, { options }: ServerFiles, { hosts }: LocalNetwork): boolean {
+  return files.options !== options || hosts.some(({ ip, mac }) => (given.get(ip) ?? mac) !== mac);
+}
+
+async function writeFiles(folder: string, files: ServerFiles): Promise<void> {
+  for (const [name, text] of Object.entries(files)) await writeFile(join(folder, name), text as string);
+}
+
+function pidFilePath(folder: string): string {
+  return join(folder, "pid");
+}

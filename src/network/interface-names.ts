@@ -1,0 +1,52 @@
+/** Names and numbers that follow from a network's number. Linux allows 15 characters for an interface. */
+import { formatIp } from "../model/network/ipv4.ts";
+import { networkBridgeName } from "../model/network/network.ts";
+import type { LocalNetwork } from "./fabric.ts";
+
+/** The least VXLAN id that roost takes: other programs on the same hosts begin at 1 or 4096. */
+const FIRST_VXLAN_ID = 0x72_6f_00;
+
+/** 169.254.96.0. Link-local addresses (RFC 3927) are in nobody's way, and clouds use those from 169.254.169.0 on. */
+const FIRST_SERVER_IP = 0xa9_fe_60_00;
+
+/** WireGuard's interface, for all networks. No network has the number 0. */
+export const TUNNEL_INTERFACE = "roost0-wg";
+
+export interface InterfaceNames {
+  bridge: string;
+  /** The way to the other nodes. */
+  vxlan: string;
+  /** The node's own place on the network: the interface that has its address, and its port on the bridge. */
+  own: string;
+  ownPort: string;
+  /** The way to a LAN: the port on the host's bridge, its other end, and the interface that adds the VLAN's tag. */
+  hostPort: string;
+  uplink: string;
+  vlan: string;
+}
+
+export function interfaceNames(network: Pick<LocalNetwork, "number">): InterfaceNames {
+  const bridge = networkBridgeName(network);
+  return {
+    bridge,
+    vxlan: `${bridge}-vx`,
+    own: `${bridge}-ip`,
+    ownPort: `${bridge}-pt`,
+    hostPort: `${bridge}-br`,
+    uplink: `${bridge}-up`,
+    vlan: `${bridge}-vl`,
+  };
+}
+
+/** The address of the network's bridge, from which DHCP answers. On a LAN it takes none of the LAN's addresses. */
+export function bridgeAddress({ lan, gateway, number }: LocalNetwork): string {
+  return lan === undefined && gateway !== null ? gateway : formatIp(FIRST_SERVER_IP + number);
+}
+
+export function isManagedInterface(name: string): boolean {
+  return /^roost\d+(?:-(?:vx|ip|pt|br|up|vl|wg))?$/.test(name);
+}
+
+export function vxlanId({ number }: Pick<LocalNetwork, "number">): number {
+  return FIRST_VXLAN_ID + number;
+}

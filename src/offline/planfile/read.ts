@@ -1,0 +1,35 @@
+/** Reads and checks the texts of plan files. Each fault has its line and column. */
+import { asRoostError, RoostError } from "../../base/errors.ts";
+import { locateInJson, locateInText } from "./error-position.ts";
+import { parsePlanCluster, parsePlanRequest } from "./schema.ts";
+import type { PlanCluster, PlanFileRequest } from "./schema.ts";
+import { isJson, parseClusterText, parseRequestText } from "./text-format.ts";
+
+/** Each fault must be searched for in the text, and nobody reads more of them. */
+const MAX_VIOLATIONS = 100;
+
+export function readCluster(text: string): PlanCluster {
+  const parsed = parseClusterText(text);
+  return withPositions(text, () => parsePlanCluster(parsed));
+}
+
+export function readRequest(text: string): PlanFileRequest {
+  const parsed = parseRequestText(text);
+  return withPositions(text, () => parsePlanRequest(parsed));
+}
+
+function withPositions<T>(text: string, check: () => T): T {
+  try {
+    return check();
+  } catch (thrown) {
+    const { fault, hint } = asRoostError(thrown);
+    if (fault.kind !== "invalid") throw thrown;
+    const more = fault.violations.length - MAX_VIOLATIONS;
+    const violations = fault.violations.slice(0, MAX_VIOLATIONS).map(({ field, message }) => {
+      const { line, column } = isJson(text) ? locateInJson(text, field) : locateInText(text, field);
+      return { field: `${line}:${column} ${field}`.trimEnd(), message };
+    });
+    if (more > 0) violations.push({ field: "", message: `and ${more} more` });
+    throw new RoostError({ kind: "invalid", violations }, hint, { cause: thrown });
+  }
+}

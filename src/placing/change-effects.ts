@@ -1,0 +1,118 @@
+/** Compares the state before a change with the state after it, and says what differs for each VM. It knows no commands, so it holds for all. Pure. */
+import { listFirewallRules } from "../model/network/firewall.ts";
+import { computeHaStatus } from "../model/vm/new-vm.ts";
+import { checkPlacement, findLocalPool } from "../model/placement/constraints.ts";
+import { listVmPolicies } from "../model/placement/policy.ts";
+import { findDiskMoveTask, withDisksInPool } from "../model/storage/disk-move.ts";
+import type { DryRunEffect } from "../base/rpc/dry-run-result.ts";
+import type { Vm } from "../model/vm/vm.ts";
+import type { State } from "../state/state.ts";
+import { definitionObstacle } from "./forecast.ts";
+import { findHaRegressions } from "./ha-verdict.ts";
+
+interface VmInState {
+  state: State;
+  vm: Vm;
+}
+
+/**
+ * VMs with the same effect stand together.
+ * @param after a copy of `before`. Rows that were not changed are the same objects in both.
+ */
+export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => boolean): DryRunEffect[] {
+  const hasOtherRules = before.cluster?.settings !== after.cluster?.settings || diffVm(before.policies, after.policies);
+  const hasOtherFirewalls = diffVm(before.firewalls, after.firewalls);
+  const haLosses = new Map(findHaRegressions(before, after).map(({ vm, reason }) => [vm.id, reason]));
+  const found = [...before.vms.values()].filter(isSeen).flatMap((vm) => {
+    const { name } = vm.definition;
+    const row = after.vms.get(vm.id);
+    if (row === undefined || (row.desired.deleted && !vm.desired.deleted))
+      return [{ name, would: vm.claim === null ? "be deleted" : "be turned off at once, and be deleted" }];
+    const [was, is] = [
+      { state: before, vm },
+      { state: after, vm: row },
+    ];
+    const nodeId = row.claim?.nodeId ?? row.homeNodeId ?? "";
+    const isTouched = row !== vm || before.nodes.get(nodeId) !== after.nodes.get(nodeId);
+    const moved = isTouched ? withDisksMoved(was, is) : null;
+    const haLoss = haLosses.get(vm.id);
+    const all = [
+      ...(moved === null ? [] : [moved.would, describeProtection(was, moved.after)]),
+      ...(isTouched ? [describeRunState(was, is), haLoss === undefined ? describeProtection(was, is) : null, describeDisks(was, is)] : []),
+      haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
+      ...(isTouched || hasOtherRules ? [describeNextStart(was, is), ...describePolicies(was, is)] : []),
+      ...(isTouched || hasOtherFirewalls ? [describeFirewall(was, is)] : []),
+    ];
+    return all.flatMap((would) => (would === null ? [] : [{ name, would }]));
+  });
+  return [...Map.groupBy(found, ({ would }) => would)].map(([action, vms]) => ({ vms: vms.map(({ name }) => name).toSorted(), action }));
+}
+
+function diffVm<Row>(before: ReadonlyMap<string, Row>, after: ReadonlyMap<string, Row>): boolean {
+  return before.size !== after.size || [...before].some(([key, row]) => after.get(key) !== row);
+}
+
+function describeRunState({ vm: was }: VmInState, { state, vm }: VmInState): string | null {
+  const nameOf = (nodeId: string): string => state.nodes.get(nodeId)?.name ?? nodeId;
+  const target = vm.migration?.claim.nodeId;
+  if (target !== undefined && target !== was.migration?.claim.nodeId) return `move to ${nameOf(target)}, and go on running meanwhile`;
+  if (vm.desired.power === "off") return was.desired.power === "on" ? "stop" : null;
+  if (vm.claim !== null) return vm.claim.generation === was.claim?.generation ? null : `start on ${nameOf(vm.claim.nodeId)}`;
+  const waited = was.claim === null && was.desired.power === "on";
+  // Other changes do not concern a VM that waits anyway.
+  if (waited && vm.definition === was.definition && vm.desired === was.desired) return null;
+  const why = vm.pendingReasons.map(({ detail }) => detail).join("; ") || vm.reason || "no node takes it now";
+  return `${waited ? "still " : ""}wait: ${why}`;
+}
+
+function describeProtection(was: VmInState, is: VmInState): string | null {
+  const [before, after] = [definitionObstacle(was.state, was.vm), definitionObstacle(is.state, is.vm)];
+  if ((before === null) === (after === null)) return null;
+  return after === null ? "become eligible for HA" : `no longer be HA-protected: ${after.why}`;
+}
+
+/** A move of disks only begins with its command. What counts is how the VM is when the task is done. */
+function withDisksMoved(was: VmInState, is: VmInState): { would: string; after: VmInState } | null {
+  const [before, task] = [was, is].map(({ state, vm }) =>
+    findDiskMoveTask((state.tasksByObject.get(vm.id) ?? []).map((id) => state.tasks.get(id))),
+  );
+  if (before !== undefined || task?.targetPool === undefined) return null;
+  const { state, vm } = is;
+  const definition = withDisksInPool(vm.definition, task.targetPool);
+  const local = findLocalPool(state, definition);
+  const { underHa } = computeHaStatus(definition, local === null ? [] : [local]);
+  const node = state.nodes.get(task.targetNodeId ?? "")?.name ?? "";
+  const would = `stay off while ${node} copies the disks to pool ${task.targetPool}; the old files then go into the trash`;
+  return { would, after: { state, vm: { ...vm, definition, underHa } } };
+}
+
+function describeDisks(was: VmInState, { state, vm }: VmInState): string | null {
+  const home = state.nodes.get(vm.homeNodeId ?? "");
+  const isRemoved = home?.removing !== undefined && was.state.nodes.get(home.id)?.removing === undefined;
+  return isRemoved && findLocalPool(state, vm.definition) !== null ? `lose the disks that only ${home.name} has` : null;
+}
+
+/** A VM that runs is not sent away by a change. That shows only when it starts again. */
+function describeNextStart(was: VmInState, is: VmInState): string | null {
+  const refusalOf = ({ state, vm }: VmInState): string | null => {
+    const node = state.nodes.get(vm.claim?.nodeId ?? "");
+    if (node === undefined) return null;
+    return checkPlacement(state, { ...vm, definition: vm.nextDefinition ?? vm.definition }, node, { usage: state.usage })?.detail ?? null;
+  };
+  const why = is.vm.claim?.generation === was.vm.claim?.generation ? refusalOf(is) : null;
+  return why === null || why === refusalOf(was) ? null : `go on running, but need another node at the next start: ${why}`;
+}
+
+function describePolicies(was: VmInState, is: VmInState): string[] {
+  const [before = [], after = []] = [was, is].map(({ state, vm }) => listVmPolicies(state, vm.id).map(({ name }) => name));
+  return [
+    ...after.filter((name) => !before.includes(name)).map((name) => `be placed by policy ${name}`),
+    ...before.filter((name) => !after.includes(name)).map((name) => `no longer be placed by policy ${name}`),
+  ];
+}
+
+function describeFirewall(was: VmInState, is: VmInState): string | null {
+  const [before, after] = [was, is].map(({ state, vm }) => listFirewallRules(state, vm.definition)?.join(", "));
+  if (before === after) return null;
+  return after === undefined ? "be open to all" : after === "" ? "let nothing in" : `let in only ${after}`;
+}

@@ -1,0 +1,57 @@
+/**
+ * Plans where running VMs could migrate to, and tells what prevents the others (HA-15). Pure.
+ * Used for a user's migration, a drain and its preview, and the rebalancing.
+ */
+import { computeUsage } from "../model/placement/capacity.ts";
+import { findSourceBlocker } from "../model/placement/migration-blockers.ts";
+import type { View } from "../model/view.ts";
+import { planPlacements } from "../scheduler/plan.ts";
+
+export interface PlannedMigration {
+  vmId: string;
+  nodeId: string;
+  /** Generation of the claim that the VM leaves. */
+  generation: number;
+  /** CPUs of the target that the VM would have for itself. */
+  cpus?: number[];
+}
+
+export interface BlockedMigration {
+  vmId: string;
+  /** Text for people, one entry for each reason: `n2: needs 512 MiB, 200 MiB free of 2048`. */
+  reasons: string[];
+}
+
+/** `only`: the one node that may be the target; any if null or absent. `seed` decides ties. */
+export function planMigrations(
+  view: View,
+  vmIds: readonly string[],
+  options: { seed: string; only?: string | null },
+): { moves: PlannedMigration[]; blocked: BlockedMigration[] } {
+  const blocked: BlockedMigration[] = [];
+  const movable: string[] = [];
+  const vms = new Map(view.vms);
+  for (const id of vmIds) {
+    const vm = view.vms.get(id);
+    if (vm === undefined) continue;
+    const blocker = findSourceBlocker(view, vm);
+    if (blocker !== null) blocked.push({ vmId: id, reasons: [blocker.detail] });
+    else movable.push(id);
+    // Ignore the node that was asked for when the VM was created. That wish was for the first placement only.
+    vms.set(id, { ...vm, desired: { ...vm.desired, nodeId: options.only ?? null } });
+  }
+  if (movable.length === 0) return { moves: [], blocked };
+  const request = { vms: movable, mode: "batch", kind: "migrate", live: true, scoring: null, manual: true } as const;
+  const made = planPlacements({ ...view, vms }, request, options.seed, view.usage ?? computeUsage(view));
+  for (const { vmId, reasons } of made.rejections) {
+    // Leave out the reason why the VM cannot stay on its present node.
+    const source = view.nodes.get(view.vms.get(vmId)?.claim?.nodeId ?? "")?.name ?? "";
+    const details = reasons.map(({ detail }) => detail).filter((detail) => !detail.startsWith(`${source}: `));
+    blocked.push({ vmId, reasons: details.length === 0 ? ["there is no other node"] : details });
+  }
+  const moves = made.placements.flatMap(({ vmId, nodeId, cpus }): PlannedMigration[] => {
+    const generation = view.vms.get(vmId)?.claim?.generation;
+    return generation === undefined ? [] : [{ vmId, nodeId, generation, ...(cpus === undefined ? {} : { cpus: [...cpus] }) }];
+  });
+  return { moves, blocked };
+}

@@ -1,0 +1,45 @@
+/**
+ * Makes LevelDB's journal files longer in advance. An fdatasync of a file that has grown waits until the file system has committed its own
+ * journal. That takes half as long again on an otherwise idle disk, and on a busy one it waits for everybody else who syncs there. LevelDB
+ * ignores zeros at the end of a file, because an early end looks the same to it, and starts another file when one is full.
+ */
+import { readdirSync, statSync, truncateSync } from "node:fs";
+import { join } from "node:path";
+import { listJournals } from "../../base/files/leveldb.ts";
+import type { LogDatabase } from "./database.ts";
+
+/** Look for a new file after this much was written. */
+const CHECK_INTERVAL_BYTES = 128 * 1024;
+
+/**
+ * Returns the same database, whose files are `bytes` long from the beginning. It must be written by one batch at a time, and by nobody
+ * else.
+ * @param path the database's folder.
+ * @param bytes about as much as LevelDB writes to one file, which is its write buffer. Beyond it the file grows as it would without this.
+ */
+export function withPreallocation(db: LogDatabase, path: string, bytes: number): LogDatabase {
+  let unseen = 0;
+  const look = (): void => {
+    unseen = 0;
+    try {
+      const newest = listJournals(readdirSync(path)).at(-1);
+      if (newest === undefined) return;
+      const file = join(path, newest);
+      // No write is under way, so the file cannot have grown beyond the measured size, and this cannot cut anything off.
+      if (statSync(file).size < bytes) truncateSync(file, bytes);
+    } catch {
+      // Without the longer file, syncs only take longer. A disk that refuses this will report its error when the log is written.
+    }
+  };
+  look();
+  return {
+    async batch(operations, options) {
+      await db.batch(operations, options);
+      for (const one of operations) if (one.type === "put") unseen += one.value.length;
+      if (unseen >= CHECK_INTERVAL_BYTES) look();
+    },
+    iterator: () => db.iterator(),
+    rewrite: () => db.rewrite(),
+    close: () => db.close(),
+  };
+}

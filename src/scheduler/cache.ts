@@ -1,0 +1,49 @@
+/**
+ * What a planner keeps from plan to plan, so that it does not read the whole cluster each time: the arena with its trees, and the answers of the
+ * fixed filters by class. It only saves time. The plans are the same without it, byte for byte.
+ */
+import type { Reservation, Usage } from "../model/placement/capacity.ts";
+import type { Node } from "../model/node/node.ts";
+import type { View } from "../model/view.ts";
+import { buildArena, updateArena } from "./arena.ts";
+import type { Arena } from "./arena.ts";
+import type { RequestClass } from "./items.ts";
+
+/** With more classes than this, all are forgotten. There are so many if many VMs each have wishes of their own. */
+const MAX_CLASSES = 256;
+
+export class PlannerCache {
+  private arena: Arena | null = null;
+  private classes = new Map<string, RequestClass>();
+  /** The parts of rows from which the classes were made. */
+  private inputs: readonly unknown[] = [];
+
+  /** The arena of this view, equal to a newly made one. */
+  getArena(view: View, usage: Usage, inFlight: ReadonlyMap<string, Reservation> | undefined): Arena {
+    if (this.arena === null || !updateArena(this.arena, view, usage, inFlight)) {
+      this.arena = buildArena(view, { usage, inFlight });
+      this.inputs = [];
+    }
+    return this.arena;
+  }
+
+  /** The known classes for the arena that was returned last. */
+  getClasses(view: View): Map<string, RequestClass> {
+    const facts = filterInputs(view, this.arena?.nodes ?? []);
+    const same = facts.length === this.inputs.length && facts.every((fact, k) => fact === this.inputs[k]);
+    if (!same || this.classes.size > MAX_CLASSES) this.classes = new Map();
+    this.inputs = facts;
+    return this.classes;
+  }
+}
+
+/**
+ * The parts of rows on which the fixed filters depend; claims and revisions are not among
+ * them. Rows are never changed in place, so equal references mean equal answers.
+ */
+function filterInputs(view: View, nodes: readonly Node[]): unknown[] {
+  const facts: unknown[] = [view.cluster?.settings, ...view.policies.values(), ...view.pools.values(), ...[...view.zoneRoles].flat()];
+  for (const { info, state, stateWhy, labels, partition, zone, name, witness } of nodes)
+    facts.push(info, state, stateWhy, labels, partition, zone, name, witness);
+  return facts;
+}

@@ -1,0 +1,187 @@
+/** Finds out why VMs stay pending (SCH-14). The whole filter chain is asked for every node, with the plan's placements made. */
+import { fits, nodeUsage, computeUsage } from "../../model/placement/capacity.ts";
+import type { Reservation } from "../../model/placement/capacity.ts";
+import type { PinnedCpus } from "../../model/placement/cpu-pinning.ts";
+import type { Node } from "../../model/node/node.ts";
+import type { Rejection } from "../../model/placement/constraints.ts";
+import { listVmPolicies } from "../../model/placement/policy.ts";
+import type { PendingReason, Vm } from "../../model/vm/vm.ts";
+import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH, markArena, rewindArena } from "../arena.ts";
+import type { Arena } from "../arena.ts";
+import { liftItem, restoreItem, assignItem } from "../batch/attempt.ts";
+import type { Attempt } from "../batch/attempt.ts";
+import { FILTERS, runFilters } from "../filters.ts";
+import type { FilterContext } from "../filters.ts";
+import type { Item, RequestClass } from "../items.ts";
+
+const POLICY_FILTERS = FILTERS.filter((filter) => filter.code === "policy" || filter.code === "vm-policy");
+const POLICY_CODES = new Set(POLICY_FILTERS.map((filter) => filter.code));
+/** Filters that refuse a node whether it is up or down. */
+const PERMANENT_FILTERS = FILTERS.filter(({ code }) => ["partition", "architecture", "bridge", "requirements", "policy"].includes(code));
+/** Codes of nodes that were never meant for the VM. They come last: the useful answer is why the node that was meant will not do. */
+const INELIGIBLE_CODES: ReadonlySet<string> = new Set(["requested-node", "home-node", "current-node"]);
+const FILTER_ORDER = new Map(FILTERS.map(({ code }, i) => [code, i + (INELIGIBLE_CODES.has(code) ? FILTERS.length : 0)]));
+
+/** Reasons by VM id, for the items that the attempt did not place. */
+export function computePendingReasons(
+  context: FilterContext,
+  arena: Arena,
+  items: readonly Item[],
+  attempt: Attempt,
+): Map<string, PendingReason[]> {
+  const reasons = new Map<string, PendingReason[]>();
+  if (attempt.node.every((i) => i !== -1)) return reasons;
+  const kind = context.request.kind;
+  const before = markArena(arena);
+  for (const [k, item] of items.entries()) {
+    const i = attempt.node[k]!;
+    if (i === -1) continue;
+    liftItem(arena, item, kind);
+    assignItem(arena, item, i, kind);
+  }
+  const many = new ReasonCache(context, arena);
+  for (const [k, item] of items.entries()) {
+    if (attempt.node[k] !== -1) continue;
+    // VMs share an answer only without claim, policies and own CPUs. A claim is
+    // left out of the sums of its own node, and policies may name single VMs.
+    if (item.vm.claim === null && listVmPolicies(context.view, item.vm.id).length === 0 && item.pinning === null) {
+      reasons.set(item.vm.id, many.get(item));
+      continue;
+    }
+    liftItem(arena, item, kind);
+    reasons.set(item.vm.id, countReasons({ ...context, inFlight: arenaReservations(context, arena, item), where: arena.where }, item.vm));
+    restoreItem(arena, item, kind);
+  }
+  rewindArena(arena, before);
+  return reasons;
+}
+
+/** Answers that many VMs without claim and policies share. The fixed part is made once for each class. Capacity is read from the columns. */
+class ReasonCache {
+  private readonly context: FilterContext;
+  private readonly arena: Arena;
+  /** Node indexes sorted by name. The first node that refuses supplies the example. */
+  private readonly byName: number[];
+  private readonly known = new Map<number, PendingReason[]>();
+  private readonly fixed = new Map<RequestClass, { reasons: PendingReason[]; eligible: Uint8Array }>();
+  private reserved: ReadonlyMap<string, Reservation> | null = null;
+
+  constructor(context: FilterContext, arena: Arena) {
+    this.context = context;
+    this.arena = arena;
+    this.byName = arena.nodes.map((_, i) => i).sort((a, b) => (arena.nodes[a]!.name < arena.nodes[b]!.name ? -1 : 1));
+  }
+
+  get(item: Item): PendingReason[] {
+    let found = this.known.get(item.size);
+    if (found === undefined) this.known.set(item.size, (found = this.compute(item)));
+    return found;
+  }
+
+  private compute(item: Item): PendingReason[] {
+    const { arena } = this;
+    const { reasons, eligible } = this.staticReasons(item);
+    const counts = { memory: 0, cpus: 0 };
+    const example = { memory: -1, cpus: -1 };
+    for (const i of this.byName) {
+      if (eligible[i] === 0) continue;
+      const code = !fits(arena.cells[i * WIDTH + USED_MEMORY]!, item.memory, arena.cells[i * WIDTH + LIMIT_MEMORY]!)
+        ? "memory"
+        : !fits(arena.cells[i * WIDTH + USED_CPUS]!, item.cpus, arena.cells[i * WIDTH + LIMIT_CPUS]!)
+          ? "cpus"
+          : null;
+      if (code === null) continue;
+      if (counts[code]++ === 0) example[code] = i;
+    }
+    this.reserved ??= arenaReservations(this.context, arena, item);
+    const all = [...reasons];
+    for (const code of ["memory", "cpus"] as const) {
+      if (counts[code] === 0) continue;
+      const refusal = runFilters({ ...this.context, inFlight: this.reserved }, item.vm, arena.nodes[example[code]]!);
+      all.push({ code, nodes: counts[code], detail: refusal?.detail ?? "" });
+    }
+    return sortReasons(all, arena.nodes.length);
+  }
+
+  private staticReasons(item: Item): { reasons: PendingReason[]; eligible: Uint8Array } {
+    let found = this.fixed.get(item.class);
+    if (found === undefined) {
+      const eligible = new Uint8Array(this.arena.nodes.length);
+      for (const i of item.class.eligible) eligible[i] = 1;
+      const counted = new Map<string, PendingReason>();
+      for (const i of this.byName) {
+        const refusal = eligible[i] === 1 ? null : firstRejection(this.context, item.vm, this.arena.nodes[i]!);
+        if (refusal === null) continue;
+        const entry = counted.get(refusal.code);
+        if (entry === undefined) counted.set(refusal.code, { code: refusal.code, nodes: 1, detail: refusal.detail });
+        else entry.nodes++;
+      }
+      found = { reasons: [...counted.values()], eligible };
+      this.fixed.set(item.class, found);
+    }
+    return found;
+  }
+}
+
+/** Why the VM cannot be on this node. That the node is down counts only if it would do when it is back. */
+function firstRejection(context: FilterContext, vm: Vm, node: Node): Rejection | null {
+  const first = runFilters(context, vm, node);
+  if (first?.code !== "node-not-ready" || node.witness === true) return first;
+  return PERMANENT_FILTERS.reduce<Rejection | null>((found, filter) => found ?? filter.check(context, vm, node), null) ?? first;
+}
+
+/** Sorts the reasons. The result is never empty, so a VM that stays pending is always told why. */
+function sortReasons(reasons: PendingReason[], nodes: number): PendingReason[] {
+  if (reasons.length === 0 && nodes === 0) return [{ code: "no-nodes", nodes: 0, detail: "the cluster has no nodes" }];
+  if (reasons.length === 0) return [{ code: "no-room", nodes: 0, detail: "the nodes that would do are promised to other VMs" }];
+  return reasons.sort((a, b) => (FILTER_ORDER.get(a.code) ?? 0) - (FILTER_ORDER.get(b.code) ?? 0));
+}
+
+/** The answers of all nodes for this VM, counted by code. The example is the answer of the first node by name. */
+export function countReasons(context: FilterContext, vm: Vm): PendingReason[] {
+  const counted = new Map<string, PendingReason & { example: string }>();
+  const count = (refusal: Rejection | null, node: Node): void => {
+    if (refusal === null) return;
+    const entry = counted.get(refusal.code);
+    if (entry === undefined) counted.set(refusal.code, { code: refusal.code, nodes: 1, detail: refusal.detail, example: node.name });
+    else {
+      entry.nodes++;
+      if (node.name < entry.example) Object.assign(entry, { detail: refusal.detail, example: node.name });
+    }
+  };
+  const nodes = [...context.view.nodes.values()].filter((node) => node.state !== "removed");
+  const first = nodes.map((node) => firstRejection(context, vm, node));
+  for (const [k, node] of nodes.entries()) count(first[k]!, node);
+  // Report a violated policy even if other reasons exclude every node already (SCH-2).
+  if (first.every((refusal) => refusal !== null && !POLICY_CODES.has(refusal.code))) {
+    for (const node of nodes)
+      count(
+        POLICY_FILTERS.reduce<Rejection | null>((found, filter) => found ?? filter.check(context, vm, node), null),
+        node,
+      );
+  }
+  return sortReasons(
+    [...counted.values()].map(({ code, nodes: refused, detail }) => ({ code, nodes: refused, detail })),
+    nodes.length,
+  );
+}
+
+/**
+ * What the arena counts beyond the view's sums: plans that are on their way, and what this plan has placed so far. The checks themselves take the
+ * item's own claim out of the view's sums. If the arena has taken it out too, it is added again here.
+ */
+export function arenaReservations(context: FilterContext, arena: Arena, item: Item): Map<string, Reservation> {
+  const sums = new Map<string, Reservation>();
+  const usage = context.usage ?? computeUsage(context.view);
+  const own = context.request.kind === "migrate" ? null : item.vm.claim;
+  for (const [i, node] of arena.nodes.entries()) {
+    const counted = nodeUsage(usage, node.id);
+    const lifted = own?.nodeId === node.id;
+    const pinned: PinnedCpus[] = [...(context.inFlight?.get(node.id)?.pinned ?? [])];
+    for (const here of arena.pinned.values()) if (here.node === i) pinned.push(here);
+    const memoryMib = arena.cells[i * WIDTH + USED_MEMORY]! - counted.memoryMib + (lifted ? item.memory : 0);
+    const cpus = arena.cells[i * WIDTH + USED_CPUS]! - counted.cpus + (lifted ? item.cpus : 0);
+    if (memoryMib !== 0 || cpus !== 0) sums.set(node.id, { memoryMib, cpus, pinned });
+  }
+  return sums;
+}

@@ -1,0 +1,115 @@
+/**
+ * The score of `consolidate` when VMs are placed one at a time (SCH-10). It estimates from the sizes of the cluster's VMs how much
+ * room a placement wastes. Best fit asks how much room is left over. This score asks whether any VM can use what is left over.
+ * Measured against best fit and similar scores in test/bench/scheduler.bench.ts.
+ */
+import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
+import type { Arena } from "../arena.ts";
+import type { Item } from "../items.ts";
+import { scoreFullEven } from "./scorers.ts";
+import type { Scorer } from "./scorers.ts";
+import { sizeKey, buildWasteTable } from "./waste.ts";
+import type { SizeCount } from "./waste.ts";
+
+/** Cost of using an empty node, in the measure of the waste table. It does not apply if the waiting VMs will need the node anyway. */
+const EMPTY_NODE_COST = 0.02;
+/** Makes the fuller of two equal nodes win. */
+const FULLNESS_BONUS = 1e-4;
+/**
+ * Among how many coming VMs a node can choose, for each √(VMs that the open room
+ * holds). If many VMs are still to come, a node can wait for the right one.
+ */
+const LOOKAHEAD_FACTOR = 0.75;
+/** The waste table is made again when the room that is open, or will be, has changed by this factor. */
+const REBUILD_RATIO = 0.8;
+/** With fewer known VMs than this, their sizes say nothing about the VMs that come. */
+const MIN_SAMPLES = 16;
+
+export class BinPacker {
+  private readonly arena: Arena;
+  /** Sizes of the VMs that have a node, and of those in the request. They predict the sizes of the VMs that come. */
+  private readonly sizes: readonly SizeCount[];
+  private readonly known: number;
+  /** Memory and vCPUs of the VMs that this plan has still to place. */
+  private waitingMemory: number;
+  private waitingCpus: number;
+  private current: Scorer | null = null;
+  private currentOpening = true;
+  private capacityAtBuild = 0;
+
+  /** @param items the VMs that `scorer` will be called for, once each */
+  constructor(arena: Arena, items: readonly Item[]) {
+    this.arena = arena;
+    const counts = new Map(arena.sizes());
+    for (const { memory, cpus } of items) {
+      const key = sizeKey(memory, cpus);
+      counts.set(key, { memory, cpus, count: (counts.get(key)?.count ?? 0) + 1 });
+    }
+    this.sizes = [...counts.values()];
+    this.known = this.sizes.reduce((sum, { count }) => sum + count, 0);
+    this.waitingMemory = items.reduce((sum, item) => sum + item.memory, 0);
+    this.waitingCpus = items.reduce((sum, item) => sum + item.cpus, 0);
+  }
+
+  /** The score for placing `item` now. It is the same function as before, unless the room has changed enough to matter. O(nodes). */
+  scorer(item: Item): Scorer {
+    const room = this.capacity();
+    const opening = this.waitingMemory <= room.openMemory && this.waitingCpus <= room.openCpus;
+    this.waitingMemory -= item.memory;
+    this.waitingCpus -= item.cpus;
+    const expected = opening ? room.openMemory : Math.min(room.memory, Math.max(room.openMemory, this.waitingMemory + item.memory));
+    if (
+      this.current === null ||
+      expected < this.capacityAtBuild * REBUILD_RATIO ||
+      expected > this.capacityAtBuild / REBUILD_RATIO ||
+      opening !== this.currentOpening
+    ) {
+      this.current = this.makeScorer(expected, opening, room);
+      this.currentOpening = opening;
+      this.capacityAtBuild = expected;
+    }
+    return this.current;
+  }
+
+  private makeScorer(expected: number, opening: boolean, room: Capacity): Scorer {
+    if (this.known < MIN_SAMPLES) return scoreFullEven;
+    const mean = this.sizes.reduce((sum, { memory, count }) => sum + memory * count, 0) / this.known;
+    const looks = Math.max(1, LOOKAHEAD_FACTOR * Math.sqrt(expected / Math.max(1, mean)));
+    const table = buildWasteTable(this.sizes, { memory: room.limitMemory, cpus: room.limitCpus }, looks);
+    return (arena, i, memory, cpus) => {
+      const at = i * WIDTH;
+      const freeMemory = arena.cells[at + LIMIT_MEMORY]! - arena.cells[at + USED_MEMORY]!;
+      const freeCpus = arena.cells[at + LIMIT_CPUS]! - arena.cells[at + USED_CPUS]!;
+      return (
+        table.at(freeMemory - memory, freeCpus - cpus) -
+        table.at(freeMemory, freeCpus) +
+        (opening && arena.cells[at + USED_MEMORY] === 0 ? EMPTY_NODE_COST : 0) +
+        FULLNESS_BONUS * ((freeMemory - memory) / arena.cells[at + LIMIT_MEMORY]!)
+      );
+    };
+  }
+
+  private capacity(): Capacity {
+    const { cells, nodes } = this.arena;
+    const room: Capacity = { memory: 0, openMemory: 0, openCpus: 0, limitMemory: 0, limitCpus: 0 };
+    for (let at = 0; at < nodes.length * WIDTH; at += WIDTH) {
+      const free = cells[at + LIMIT_MEMORY]! - cells[at + USED_MEMORY]!;
+      room.memory += free;
+      room.limitMemory = Math.max(room.limitMemory, cells[at + LIMIT_MEMORY]!);
+      room.limitCpus = Math.max(room.limitCpus, cells[at + LIMIT_CPUS]!);
+      if (cells[at + USED_MEMORY] === 0) continue;
+      room.openMemory += free;
+      room.openCpus += cells[at + LIMIT_CPUS]! - cells[at + USED_CPUS]!;
+    }
+    return room;
+  }
+}
+
+/** Free room of all nodes and of the nodes in use (`open…`), and the limits of the largest node; MiB and vCPUs. */
+interface Capacity {
+  memory: number;
+  openMemory: number;
+  openCpus: number;
+  limitMemory: number;
+  limitCpus: number;
+}

@@ -1,0 +1,130 @@
+/** The audit log of changes (USR-3): a row for each command that a user asked for, whether it was applied or refused. */
+import { describeError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { AUDIT_LIMITS, type AuditRow, LOCAL_SOCKET, truncateAuditText } from "../../model/access/audit.ts";
+import { listResources, resourceKey } from "../../model/resource.ts";
+import { findKind } from "../../model/resources.ts";
+import type { Command, Envelope } from "../commands.ts";
+import { eventKey } from "../events.ts";
+import type { Event, Outcome } from "../outcome.ts";
+import type { RowChange, State } from "../state.ts";
+import { Table } from "../table.ts";
+
+/** Keys of rows, oldest first. Rows may go from the middle. */
+class KeyQueue {
+  readonly #keys: string[] = [];
+  #isSorted = true;
+
+  get size(): number {
+    return this.#keys.length;
+  }
+
+  add(key: string): void {
+    // A checkpoint or database may give them in another order.
+    this.#isSorted &&= key > (this.#keys.at(-1) ?? "");
+    this.#keys.push(key);
+  }
+
+  remove(key: string): void {
+    this.#keys.splice(this.#keys.indexOf(key), 1);
+  }
+
+  at(place: number): string {
+    if (!this.#isSorted) this.#keys.sort();
+    this.#isSorted = true;
+    return this.#keys[place] ?? "";
+  }
+}
+
+/** A user counts together with his tokens. */
+const actorUser = (actor: string): string => actor.split("/")[0] ?? actor;
+
+export class AuditRows extends Table<AuditRow> {
+  readonly #all = new KeyQueue();
+  readonly #byUser = new Map<string, KeyQueue>();
+
+  override write(key: string, row: AuditRow | null): void {
+    const before = this.get(key);
+    if (before === undefined && row !== null) {
+      const own = this.#byUser.get(actorUser(row.actor)) ?? new KeyQueue();
+      this.#byUser.set(actorUser(row.actor), own);
+      for (const order of [this.#all, own]) order.add(key);
+    } else if (before !== undefined && row === null) {
+      const own = this.#byUser.get(actorUser(before.actor));
+      for (const order of [this.#all, own]) order?.remove(key);
+      if (own?.size === 0) this.#byUser.delete(actorUser(before.actor));
+    }
+    super.write(key, row);
+  }
+
+  /** @returns undefined if there is none */
+  oldest(after = 0): AuditRow | undefined {
+    return this.get(this.#all.at(after));
+  }
+
+  /** The row that goes when the log is full and the actor adds one. Whoever has much of the log pushes out only his own rows. */
+  nextEviction(actor: string): AuditRow | undefined {
+    const own = this.#byUser.get(actorUser(actor));
+    return own !== undefined && own.size >= AUDIT_LIMITS.rowsOfOne ? this.get(own.at(0)) : this.oldest();
+  }
+}
+
+/** The row of a command. Up to two old ones go for it, until there are few enough and none is too old. */
+export function recordAudit(
+  state: State,
+  envelope: Envelope,
+  revision: number,
+  said: { outcome: Outcome; events: readonly Event[] },
+): RowChange[] {
+  const { actor, atMs, command, via = LOCAL_SOCKET } = envelope;
+  const isAsked = actor.startsWith("user:") || actor === "anonymous";
+  // What benchmarks write, and how far a reader has come, is no change of the cluster.
+  if (!isAsked || state.cluster === null || command.type === "bench.put" || command.type === "subscription.acknowledge") return [];
+  const { outcome, events } = said;
+  const names = [...new Set(events.map(({ subjectName }) => subjectName))];
+  const row: AuditRow = {
+    revision,
+    atMs,
+    actor,
+    from: via,
+    action: command.type.startsWith("resource.") && "kind" in command ? command.type.replace("resource", command.kind) : command.type,
+    subject: truncateAuditText(outcome.ok && names.length > 0 ? formatList(names) : describeSubject(state, command)),
+    done: outcome.ok
+      ? truncateAuditText(
+          events.length === 0 ? "nothing had to be changed" : formatList([...new Set(events.map(({ message }) => message))]),
+        )
+      : "",
+    refused: outcome.ok ? "" : truncateAuditText(describeError(outcome.fault)),
+  };
+  const gone = [state.audit.oldest(0), state.audit.oldest(1)].filter((old) => old !== undefined && atMs - old.atMs > AUDIT_LIMITS.ageMs);
+  if (gone.length === 0 && state.audit.size >= AUDIT_LIMITS.rows) gone.push(state.audit.nextEviction(actor));
+  return [
+    { table: "audit", key: eventKey(revision), row },
+    ...gone.flatMap((old): RowChange[] => (old === undefined ? [] : [{ table: "audit", key: eventKey(old.revision), row: null }])),
+  ];
+}
+
+const SUBJECT_FIELDS = ["vmId", "nodeId", "userId", "volumeId", "policyId", "taskId"] as const;
+
+/** Names of what a command is about. Of its other fields nothing is taken, because some are secrets. */
+function describeSubject(state: State, command: Command): string {
+  if (command.type === "vm.create") return formatList(command.vms.map(({ definition }) => definition.name));
+  if (command.type === "resource.delete") {
+    const kind = findKind(command.kind);
+    return (kind && listResources(kind, state).find((row) => resourceKey(row) === command.key)?.name) ?? command.key;
+  }
+  const fields = command as unknown as Readonly<Record<string, unknown>>;
+  const nameOf = (id: string): string =>
+    state.vms.get(id)?.definition.name ??
+    state.trash.get(id)?.vm.definition.name ??
+    state.nodes.get(id)?.name ??
+    state.users.get(id)?.name ??
+    id;
+  const ids = SUBJECT_FIELDS.flatMap((field) => (typeof fields[field] === "string" ? [nameOf(fields[field])] : []));
+  // `resource.create` has its name in `spec`.
+  const inner = Object.values(fields).flatMap((value) =>
+    typeof value === "object" && value !== null && "name" in value ? [value.name] : [],
+  );
+  const names = [fields["name"], fields["key"], ...inner].filter((value) => typeof value === "string");
+  return formatList([...ids, ...names]);
+}

@@ -1,0 +1,33 @@
+/** Commands for users, the identity provider and vdcs. */
+import { nullable, number, optional, text } from "../../base/schema.ts";
+import { providerSchema } from "../../model/access/identity-provider.ts";
+import { grantChangesSchema, grantsSchema } from "../../model/access/rbac.ts";
+import { apiTokenSchema } from "../../model/access/user.ts";
+import { command } from "../define-command.ts";
+
+// Users, their roles and their API tokens. The node that proposes a command has checked who may ask for it (src/api/services/access/user.ts).
+
+export const USER_COMMANDS = {
+  "user.create": command({ id: text, name: text, description: text, grants: grantsSchema }),
+  /** What is absent stays as it is. */
+  "user.update": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema) }),
+  "user.end-sessions": command({ userId: text }),
+  /** Ends one session, which would otherwise last until `endsMs`. */
+  "session.end": command({ id: text, endsMs: number }, { level: 5 }),
+  /** `hash`: of argon2id, sealed; null: he has no password any more. Sessions end. */
+  "user.set-password": command({ userId: text, hash: nullable(text) }),
+  /** From now on his present password, certificates, tokens and sessions are refused. */
+  "user.revoke": command({ userId: text }),
+  "user.revoke-certificate": command({ userId: text, serial: text }),
+  "user.delete": command({ userId: text }),
+  "user.add-token": command({ userId: text, token: apiTokenSchema }),
+  /** By the token's name. */
+  "user.drop-token": command({ userId: text, name: text }),
+};
+
+export const PROVIDER_COMMANDS = {
+  "provider.set": command({ provider: providerSchema }),
+  "provider.unset": command({}),
+  /** A user has logged in there for the first time, or his claims give other roles than before. */
+  "provider.enter": command({ id: text, name: text, subject: text, grants: grantsSchema }),
+};

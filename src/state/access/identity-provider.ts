@@ -1,0 +1,41 @@
+/** The identity provider, and the users who log in there (USR-2). */
+import { RoostError } from "../../base/errors.ts";
+import { formatGrants } from "../../model/access/rbac.ts";
+import { isActive } from "../../model/access/user.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { requireSealedText } from "../cluster/secrets.ts";
+import { create, update } from "./users.ts";
+import { requireVdcs } from "./vdcs.ts";
+
+export function set(tx: Transaction, { provider }: Command<"provider.set">): CommandResult {
+  const { id } = tx.requireCluster();
+  for (const { vdc, role } of provider.rules) if (vdc !== undefined) requireVdcs(tx, { vdcs: { [vdc]: role } });
+  if (provider.secret !== undefined) requireSealedText(tx, provider.secret);
+  tx.put("provider", "self", { ...provider, revision: tx.index });
+  tx.emit("provider.changed", id, provider.issuer, `users may log in at ${provider.issuer}`);
+  return {};
+}
+
+export function unset(tx: Transaction): CommandResult {
+  const provider = tx.get("provider", "self");
+  if (provider === undefined) throw new RoostError({ kind: "precondition", reason: "no identity provider is set" });
+  tx.put("provider", "self", null);
+  tx.emit("provider.changed", tx.requireCluster().id, provider.issuer, `nobody logs in at ${provider.issuer} any more`);
+  return {};
+}
+
+export function recordLogin(tx: Transaction, { id, name, subject, grants }: Command<"provider.enter">): CommandResult {
+  const [known] = tx.rows("users", (user) => isActive(user) && user.subject === subject);
+  if (known === undefined) {
+    const made = create(tx, { type: "user.create", id, name, description: "", grants });
+    const user = tx.get("users", id);
+    if (user !== undefined) tx.put("users", id, { ...user, subject });
+    return made;
+  }
+  if (formatGrants(known.grants) === formatGrants(grants)) return { ids: [known.id] };
+  const none = Object.fromEntries(Object.keys(known.grants.vdcs ?? {}).map((vdc) => [vdc, "none" as const]));
+  const { role = "none", vdcs = {} } = grants;
+  return update(tx, { type: "user.update", userId: known.id, grants: { role, vdcs: { ...none, ...vdcs } } });
+}

@@ -1,0 +1,179 @@
+/** Users, their roles and their API tokens (USR-1). */
+import { RoostError } from "../../base/errors.ts";
+import { applyGrantChanges, formatGrants, hasRole } from "../../model/access/rbac.ts";
+import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";
+import { requireVdcs } from "./vdcs.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { removeUserSubscriptions } from "../cluster/subscriptions.ts";
+import { requireSealedText } from "../cluster/secrets.ts";
+
+/** No certificate is valid for longer. So after this time nothing of a deleted user is left. */
+const REVOCATION_RETENTION_MS = 5 * 365 * 86_400_000;
+
+function requireUser(tx: Transaction, id: string): User {
+  const user = tx.get("users", id);
+  if (user === undefined || !isActive(user)) throw new RoostError({ kind: "not-found", what: "user", name: user?.name ?? id });
+  return user;
+}
+
+/** Without an admin, only root of a node could give access again. */
+function requireAdmin(tx: Transaction, without: User, after: User | null): void {
+  const isAdmin = (user: User): boolean => hasRole(user.grants, "admin", null);
+  if (!isAdmin(without) || (after !== null && isAdmin(after))) return;
+  if (tx.rows("users", (user) => user.id !== without.id && isActive(user) && isAdmin(user)).length > 0) return;
+  throw new RoostError(
+    { kind: "precondition", reason: `user ${without.name} is the last admin of the cluster` },
+    "make another user admin first: roost user set NAME --role admin",
+  );
+}
+
+export function create(tx: Transaction, { id, name, description, grants }: Command<"user.create">): CommandResult {
+  tx.requireCluster();
+  requireVdcs(tx, grants);
+  const forgotten = tx.rows("users", ({ deletedAtMs = Infinity }) => deletedAtMs + REVOCATION_RETENTION_MS < tx.atMs);
+  for (const { id: old } of forgotten) tx.put("users", old, null);
+  if (tx.get("users", id) !== undefined) throw new RoostError({ kind: "exists", what: "user", name: id });
+  const former = tx.get("users", tx.state.users.idByName.get(name) ?? "");
+  if (former !== undefined && isActive(former))
+    throw new RoostError({ kind: "exists", what: "user", name }, `roost user set ${name} changes the roles`);
+  if (tx.state.users.size - forgotten.length >= USER_LIMITS.users)
+    throw new RoostError({ kind: "exhausted", reason: `there are ${USER_LIMITS.users} users, with those that were deleted` });
+  if (tx.rows("users", isActive).length === 0 && !hasRole(grants, "admin", null)) {
+    throw new RoostError(
+      { kind: "precondition", reason: "the first user has to be an admin: from then on everybody needs a user with a role" },
+      `roost user create ${name} --role admin`,
+    );
+  }
+  if (former !== undefined) tx.put("users", former.id, null);
+  tx.put("users", id, {
+    id,
+    name,
+    ...(description === "" ? {} : { description }),
+    grants,
+    tokens: [],
+    // Certificates that were made for this name before there were users stay valid.
+    credentialsSince: former === undefined ? 0 : tx.index,
+    createdAtMs: tx.atMs,
+    createdBy: tx.envelope.actor,
+    revision: tx.index,
+  });
+  tx.emit("user.created", id, name, formatGrants(grants));
+  return { ids: [id] };
+}
+
+export function update(tx: Transaction, { userId, description, grants }: Command<"user.update">): CommandResult {
+  const user = requireUser(tx, userId);
+  requireVdcs(tx, grants ?? {});
+  const { description: said = "", ...rest } = user;
+  const text = description ?? said;
+  const after: User = {
+    ...rest,
+    ...(text === "" ? {} : { description: text }),
+    grants: applyGrantChanges(user.grants, grants ?? {}),
+    revision: tx.index,
+  };
+  requireAdmin(tx, user, after);
+  tx.put("users", userId, after);
+  const [before, now] = [formatGrants(user.grants), formatGrants(after.grants)];
+  tx.emit("user.changed", userId, user.name, before === now ? "described anew" : `${before} → ${now}`);
+  return { ids: [userId] };
+}
+
+/** How long the record outlives its session, because the clocks of the voters that check it can differ. */
+const CLOCK_SKEW_MS = 3_600_000;
+
+export function endSession(tx: Transaction, { id, endsMs }: Command<"session.end">): CommandResult {
+  const { actor } = tx.envelope;
+  let own = 0;
+  for (const [key, ended] of tx.state.endedSessions) {
+    if (ended.endsMs + CLOCK_SKEW_MS < tx.atMs) tx.put("endedSessions", key, null);
+    else if (ended.by === actor) own += 1;
+  }
+  if (own >= USER_LIMITS.endedSessionsPerUser)
+    throw new RoostError(
+      { kind: "exhausted", reason: `logout limit reached (${USER_LIMITS.endedSessionsPerUser} sessions that have not expired yet)` },
+      "end all your sessions with `roost logout`",
+    );
+  tx.put("endedSessions", id, { by: actor, endsMs });
+  return {};
+}
+
+export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessions">): CommandResult {
+  const user = requireUser(tx, userId);
+  tx.put("users", userId, { ...user, sessionsSince: tx.index, revision: tx.index });
+  tx.emit("user.changed", userId, user.name, "sessions ended");
+  return { ids: [userId] };
+}
+
+export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set-password">): CommandResult {
+  const { passwordHash: _, ...user } = requireUser(tx, userId);
+  if (hash !== null) requireSealedText(tx, hash);
+  const row = { ...user, ...(hash === null ? {} : { passwordHash: hash }), sessionsSince: tx.index, revision: tx.index };
+  tx.put("users", userId, row);
+  tx.emit("user.changed", userId, user.name, hash === null ? "password taken away; sessions ended" : "password set; sessions ended");
+  return { ids: [userId] };
+}
+
+export function revoke(tx: Transaction, { userId }: Command<"user.revoke">): CommandResult {
+  const { passwordHash: _, revokedSerials: __, ...user } = requireUser(tx, userId);
+  tx.put("users", userId, { ...user, tokens: [], credentialsSince: tx.index, revision: tx.index });
+  tx.emit("user.revoked", userId, user.name, "password, certificates, tokens and sessions of before are refused");
+  return { ids: [userId] };
+}
+
+export function revokeCertificate(tx: Transaction, { userId, serial }: Command<"user.revoke-certificate">): CommandResult {
+  const user = requireUser(tx, userId);
+  const revokedSerials = [...new Set([...(user.revokedSerials ?? []), serial])];
+  if (revokedSerials.length > USER_LIMITS.revokedSerials)
+    throw new RoostError(
+      { kind: "exhausted", reason: `${USER_LIMITS.revokedSerials} single certificates of ${user.name} are revoked already` },
+      `revoke all of them: roost user revoke ${user.name}`,
+    );
+  tx.put("users", userId, { ...user, revokedSerials, revision: tx.index });
+  tx.emit("user.revoked", userId, user.name, `the certificate with serial ${serial} is refused`);
+  return { ids: [userId] };
+}
+
+export function remove(tx: Transaction, { userId }: Command<"user.delete">): CommandResult {
+  const user = requireUser(tx, userId);
+  requireAdmin(tx, user, null);
+  const { id, name, createdAtMs, createdBy } = user;
+  const past = { id, name, createdAtMs, createdBy, grants: {}, tokens: [], credentialsSince: tx.index, deletedAtMs: tx.atMs };
+  tx.put("users", userId, { ...past, revision: tx.index });
+  removeUserSubscriptions(tx, name);
+  tx.emit("user.deleted", userId, name, "deleted");
+  return { ids: [userId] };
+}
+
+export function addToken(tx: Transaction, { userId, token }: Command<"user.add-token">): CommandResult {
+  const user = requireUser(tx, userId);
+  const { name } = token;
+  // Tokens that have ended are deleted when a new one is made, so no timer is needed.
+  const tokens = user.tokens.filter(({ expiresAtMs }) => expiresAtMs > tx.atMs);
+  if (tokens.some((other) => other.name === name)) {
+    throw new RoostError(
+      { kind: "exists", what: `token of ${user.name}`, name },
+      `choose another name, or end that one first: roost user token revoke ${name} --user ${user.name}`,
+    );
+  }
+  if (tokens.length >= USER_LIMITS.tokensPerUser) {
+    throw new RoostError(
+      { kind: "exhausted", reason: `user ${user.name} has ${tokens.length} tokens` },
+      `roost user token revoke NAME --user ${user.name} ends one`,
+    );
+  }
+  tx.put("users", userId, { ...user, tokens: [...tokens, token], revision: tx.index });
+  tx.emit("user.token", userId, user.name, `token ${name} made: ${formatGrants(token.grants)}`);
+  return { ids: [userId] };
+}
+
+export function removeToken(tx: Transaction, { userId, name }: Command<"user.drop-token">): CommandResult {
+  const user = requireUser(tx, userId);
+  const tokens = user.tokens.filter((token) => token.name !== name);
+  if (tokens.length === user.tokens.length) throw new RoostError({ kind: "not-found", what: `token of ${user.name}`, name });
+  tx.put("users", userId, { ...user, tokens, revision: tx.index });
+  tx.emit("user.token", userId, user.name, `token ${name} revoked`);
+  return { ids: [userId] };
+}

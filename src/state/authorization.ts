@@ -1,0 +1,84 @@
+/**
+ * What a node may propose (SEC-3, docs/design/019-proposal-authorization.md). Voters are the control plane. Any other node can only report about itself. So a
+ * thief of its key can make it report wrong things about itself, and nothing else.
+ */
+import { invalid, RoostError } from "../base/errors.ts";
+import { formatList } from "../base/text/format-list.ts";
+import { isResponsive, type Node, nodeRemovedError } from "../model/node/node.ts";
+import type { View } from "../model/view.ts";
+import type { CommandType, Envelope } from "./commands.ts";
+import { clusterLevel, LEVEL_5 } from "./feature-levels.ts";
+
+/** Each of these names its node, and its applier refuses it from another one. */
+const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
+  "node.hello",
+  "node.readdress",
+  "node.info",
+  "node.park",
+  // With a join token's secret.
+  "node.readmit",
+  "vm.report",
+  "vm.devices",
+  "vm.unplugs",
+  "guest.addresses",
+  "guest.unquiesced",
+  "task.begin",
+  "task.progress",
+  "task.answer",
+  "fence.report",
+  "digest.report",
+]);
+
+/** An agent says what it sees or has done. */
+export function isNodeReport(type: CommandType): boolean {
+  return NODE_REPORTS.has(type);
+}
+
+const MAX_ID_LENGTH = 256;
+/** The start of the year 9999. */
+const MAX_TIMESTAMP_MS = 253_370_764_800_000;
+
+/** Every replica keeps tens of thousands of answers by their request's id, and refusals quote the ids in a command. */
+function hasLongId(value: unknown, field = ""): boolean {
+  if (typeof value === "string") return value.length > MAX_ID_LENGTH && /^(?:id|run|job)$|Id$/.test(field);
+  return (
+    typeof value === "object" &&
+    value !== null &&
+    !(value instanceof Uint8Array) &&
+    Object.entries(value).some(([name, one]) => hasLongId(one, name))
+  );
+}
+
+/** Why the node may not propose this command; null if it may. */
+export function authorizeProposal(view: View, { origin, actor, requestId, atMs, command }: Envelope): RoostError | null {
+  const node = view.nodes.get(origin);
+  // Its peers may notice a moment later than its row that the node was removed (CLU-9).
+  if (node?.state === "removed") return nodeRemovedError(node.name, node.stateWhy);
+  if (node?.role === "voter" || view.cluster === null) return null;
+  // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/authorize-sender.ts).
+  if (command.type === "cluster.recover") return null;
+  if (NODE_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) {
+    if (hasLongId({ requestId, command })) return invalid("command", `expected ids of at most ${MAX_ID_LENGTH} characters`);
+    // The time goes into rows and events, and every client formats it as a date.
+    if (clusterLevel(view) >= LEVEL_5 && !(atMs >= 0 && atMs <= MAX_TIMESTAMP_MS))
+      return invalid("command", "expected a time between the years 1970 and 9999");
+    return null;
+  }
+  return voterRequiredError(view, origin, "it reports for itself and changes nothing else");
+}
+
+/**
+ * The refusal of a node that does not vote. A client that knows other nodes then calls those.
+ * @param why what such a node does, and what not
+ */
+export function voterRequiredError(view: View, nodeId: string, why: string): RoostError {
+  const names = formatList(listVoters(view).map(({ name, apiAddress }) => `${name} (${apiAddress})`));
+  return new RoostError(
+    { kind: "precondition", reason: `node ${view.nodes.get(nodeId)?.name ?? nodeId} does not vote: ${why}`, elsewhere: true },
+    `from here, \`roost login\` asks for a user's name and password and then calls ${names}; or run \`roost context issue --out FILE\` there, and use that file here: --context FILE`,
+  );
+}
+
+function listVoters(view: View): Node[] {
+  return [...view.nodes.values()].filter((node) => node.role === "voter" && isResponsive(node)).toSorted((a, b) => a.peerId - b.peerId);
+}

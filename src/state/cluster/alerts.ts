@@ -1,0 +1,68 @@
+/** Alerts, and who receives them (OBS-2). */
+import { RoostError } from "../../base/errors.ts";
+import { type Alert, ALERT_LIMITS, type Receiver } from "../../model/health/alert.ts";
+import { LEVEL_5 } from "../../model/cluster/feature-level.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+
+export function change(tx: Transaction, { begin, end }: Command<"alert.change">): CommandResult {
+  for (const id of end) {
+    const alert = tx.get("alerts", id);
+    if (alert === undefined || alert.endedAtMs !== undefined) continue;
+    put(tx, { ...alert, endedAtMs: tx.atMs });
+    tx.emit("alert.ended", id, alert.subject, `${alert.where}: ${alert.subject}: ${alert.code} is over`);
+  }
+  for (const { id, problem } of begin) {
+    put(tx, { ...problem, id, beganAtMs: tx.atMs, told: {}, revision: 0 });
+    tx.emit("alert.began", id, problem.subject, `${problem.where}: ${problem.subject}: ${problem.what}`);
+  }
+  const ended = tx.rows("alerts", ({ endedAtMs }) => endedAtMs !== undefined);
+  const tooMany = ended.toSorted((a, b) => a.endedAtMs! - b.endedAtMs! || (a.id < b.id ? -1 : 1)).slice(0, -ALERT_LIMITS.ended);
+  for (const { id } of tooMany) tx.put("alerts", id, null);
+  return { ids: begin.map(({ id }) => id) };
+}
+
+export function markSent(tx: Transaction, { receiver: name, alertIds, problem }: Command<"alert.sent">): CommandResult {
+  const receiver = requireReceiver(tx, name);
+  if ((receiver.problem ?? null) !== problem) {
+    const { problem: _, ...rest } = receiver;
+    // Its revision stays, because nobody has changed its secret.
+    tx.put("receivers", name, { ...rest, ...(problem === null ? {} : { problem }) });
+  }
+  if (problem !== null) return { ids: [] };
+  for (const id of alertIds) {
+    const alert = tx.get("alerts", id);
+    if (alert === undefined) continue;
+    const told = alert.endedAtMs === undefined ? { atMs: tx.atMs } : { atMs: tx.atMs, end: true as const };
+    put(tx, { ...alert, told: { ...alert.told, [name]: told } });
+  }
+  return { ids: alertIds };
+}
+
+export function pause(tx: Transaction, { name, untilMs }: Command<"receiver.pause">): CommandResult {
+  const { pausedUntilMs: _, ...receiver } = requireReceiver(tx, name);
+  tx.put("receivers", name, { ...receiver, ...(untilMs === null ? {} : { pausedUntilMs: untilMs }) });
+  tx.emit("receiver.changed", name, name, untilMs === null ? "gets alerts again" : "gets no alerts for a while");
+  return { ids: [name] };
+}
+
+/** A new receiver with the same name must not count as notified. */
+export function forgetReceiver(tx: Transaction, { name }: Receiver): void {
+  for (const alert of tx.rows("alerts", ({ told }) => Object.hasOwn(told, name))) {
+    const { [name]: _, ...told } = alert.told;
+    put(tx, { ...alert, told });
+  }
+}
+
+function requireReceiver(tx: Transaction, name: string): Receiver {
+  const receiver = tx.get("receivers", name);
+  // Level 4 stored this hint, although the command has since been renamed.
+  const hint = tx.hasLevel(LEVEL_5) ? "roost receiver list shows them" : "roost alert receivers shows them";
+  if (receiver === undefined) throw new RoostError({ kind: "not-found", what: "receiver", name }, hint);
+  return receiver;
+}
+
+function put(tx: Transaction, alert: Alert): void {
+  tx.put("alerts", alert.id, { ...alert, revision: tx.index });
+}

@@ -1,0 +1,57 @@
+/**
+ * Rows of roost.v1.BenchService. A value of a hundred bytes in an array of its own takes four hundred bytes more, and work of the garbage collector. So
+ * short values are stored as text with one letter for each byte, which V8 stores as bytes (docs/design/008-write-latency.md).
+ */
+import { encodeLatin1, decodeLatin1 } from "../../base/text/latin1.ts";
+import type { BenchRow } from "../../model/cluster/bench.ts";
+import type { RowsSnapshot, TableRows } from "../table.ts";
+
+/** For longer values the array costs little compared with its content. */
+const SHORT_BYTES = 256;
+
+interface CompactRow {
+  letters: string;
+  index: number;
+}
+
+/** Like a Map of rows, but each `get` makes the row again. */
+export class BenchRows implements TableRows<BenchRow> {
+  readonly #rows = new Map<string, CompactRow | BenchRow>();
+
+  get size(): number {
+    return this.#rows.size;
+  }
+
+  get(key: string): BenchRow | undefined {
+    const kept = this.#rows.get(key);
+    return kept === undefined ? undefined : expandRow(kept);
+  }
+
+  write(key: string, row: BenchRow | null): void {
+    if (row === null) {
+      this.#rows.delete(key);
+      return;
+    }
+    const { value, index } = row;
+    const isShort = value instanceof Uint8Array && value.length <= SHORT_BYTES;
+    this.#rows.set(key, isShort ? { letters: decodeLatin1(value), index } : row);
+  }
+
+  keys(): MapIterator<string> {
+    return this.#rows.keys();
+  }
+
+  orderedKeys(): Iterable<string> {
+    return [...this.#rows.keys()].toSorted();
+  }
+
+  /** Each row is made when it is used, because making all at once takes long. */
+  snapshot(): RowsSnapshot<BenchRow> {
+    const kept = [...this.#rows.values()];
+    return { keys: [...this.#rows.keys()], row: (at) => expandRow(kept[at] as CompactRow | BenchRow) };
+  }
+}
+
+function expandRow(kept: CompactRow | BenchRow): BenchRow {
+  return "letters" in kept ? { value: encodeLatin1(kept.letters), index: kept.index } : kept;
+}

@@ -1,0 +1,58 @@
+/** Replaces the cluster's CA while everything runs: first all nodes trust the next one, then it signs, then the one of before is forgotten (SEC-9). */
+import { RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { requireSealedText } from "./secrets.ts";
+import { grantsVote, consumeToken } from "./join-tokens.ts";
+
+export function rotate(tx: Transaction, { certificate, key }: Command<"ca.rotate">): CommandResult {
+  const cluster = tx.requireCluster();
+  if (cluster.nextCa !== undefined || cluster.formerCa !== undefined)
+    throw new RoostError({ kind: "precondition", reason: "the CA is being replaced already" }, "`roost cluster show` says how far it is");
+  requireSealedText(tx, key);
+  tx.put("cluster", "self", { ...cluster, nextCa: { certificate, key } });
+  tx.emit("cluster.ca", cluster.id, cluster.name, "the CA is to be replaced: all nodes learn to trust the next one");
+  return { ids: [cluster.id] };
+}
+
+export function issue(tx: Transaction, { certificate, key }: Command<"ca.issue">): CommandResult {
+  const { nextCa, ...cluster } = tx.requireCluster();
+  if (nextCa?.certificate !== certificate) throw noRotationError();
+  requireSealedText(tx, key);
+  tx.put("cluster", "self", { ...cluster, caCertificate: certificate, caKey: key, formerCa: cluster.caCertificate });
+  tx.emit("cluster.ca", cluster.id, cluster.name, "the new CA signs: all nodes get new certificates");
+  return { ids: [cluster.id] };
+}
+
+export function end(tx: Transaction, { certificate, without }: Command<"ca.end">): CommandResult {
+  const { formerCa, ...cluster } = tx.requireCluster();
+  if (formerCa === undefined || cluster.caCertificate !== certificate) throw noRotationError();
+  tx.put("cluster", "self", cluster);
+  const left = without.map((id) => tx.requireNode(id)).filter(({ state }) => state !== "removed");
+  for (const node of left) tx.putNode({ ...node, lapsed: tx.atMs });
+  const names = left.map(({ name }) => name);
+  const rest = names.length === 0 ? "" : `; ${formatList(names)} ${names.length === 1 ? "needs" : "need"} a join token to come back`;
+  tx.emit("cluster.ca", cluster.id, cluster.name, `the CA of before is not trusted any more${rest}`);
+  return { ids: [cluster.id] };
+}
+
+export function recertify(tx: Transaction, command: Command<"node.recertify">): CommandResult {
+  const { lapsed: _, ...node } = tx.requireNode(command.nodeId);
+  if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
+  const token = consumeToken(tx, command);
+  // The token alone yields this node's identity, and with it the node's vote.
+  if (!grantsVote(tx, token) && (node.nonVoter !== true || node.role === "voter"))
+    throw new RoostError(
+      { kind: "denied", reason: `node ${node.name} may vote, but this join token does not allow voting` },
+      "create a token with `roost token create --voter`",
+    );
+  tx.putNode(node);
+  tx.emit("node.certificate", node.id, node.name, "has a certificate of the present CA, for a join token", node.id);
+  return { ids: [node.id] };
+}
+
+function noRotationError(): RoostError {
+  return new RoostError({ kind: "conflict", reason: "the CA has changed meanwhile" }, "`roost cluster show` says how far it is");
+}

@@ -1,0 +1,198 @@
+/** The cluster's own row: made once, and then its settings. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { MIN_LEVEL } from "../../model/cluster/feature-level.ts";
+import { parseLimit } from "../../model/task/limit-settings.ts";
+import {
+  resolveSettings,
+  defaultSettings,
+  parseSetting,
+  isUnsettable,
+  findSettingsConflict,
+  storedDefaults,
+  validateVdcSetting,
+  SETTING_KEYS,
+  type Settings,
+  type VdcSettings,
+} from "../../model/settings.ts";
+import { LEVEL_5, listNodesBelowLevel } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { newNode } from "../node/node.ts";
+import { moveForwardsOutOfLeases } from "../network/leases.ts";
+import { createResource } from "../resources.ts";
+import type { Command } from "../commands.ts";
+import { reassessHa } from "../vm/transitions.ts";
+import { bindLegacyDisks } from "../storage/volume-attachments.ts";
+
+/** How many limits for single kinds of drivers are kept. This is far more than there are kinds. */
+const MAX_DRIVER_LIMITS = 256;
+
+export function init(tx: Transaction, command: Command<"cluster.init">): CommandResult {
+  if (tx.cluster() !== undefined) throw new RoostError({ kind: "exists", what: "cluster", name: tx.cluster()?.name ?? "" });
+  const { level = MIN_LEVEL } = command;
+  tx.put("cluster", "self", {
+    id: command.clusterId,
+    name: command.name,
+    generation: 1,
+    createdAtMs: tx.atMs,
+    caCertificate: command.caCertificate,
+    caKey: command.caKey,
+    ...(command.keyring === undefined ? {} : { keyring: command.keyring }),
+    settings: storedDefaults(),
+    longestClaimMs: defaultSettings()["ha.claimMs"],
+    // The first node is peer 1. It starts Raft alone.
+    nextPeerId: 2,
+    nextVmNumber: 1,
+    nextTaskNumber: 1,
+    level,
+  });
+  tx.putNode({ ...newNode(tx, command.node, 1, null), role: "voter" });
+  tx.emit("cluster.created", command.clusterId, command.name, `cluster ${command.name} created by node ${command.node.name}`);
+  // The 1 is part of the event in existing logs.
+  emitLevel(tx, 1, level);
+  if (command.network !== undefined) createResource(tx, { kind: "network", spec: command.network });
+  if (command.pool !== undefined) createResource(tx, { kind: "pool", spec: command.pool });
+  return { ids: [command.clusterId], peerId: 1 };
+}
+
+export function updateSetting(tx: Transaction, command: Command<"setting.update">): CommandResult {
+  const cluster = tx.requireCluster();
+  const limit = command.vdc === undefined ? parseLimit(command.key, String(command.value)) : null;
+  if (limit !== null) {
+    if (!limit.ok) throw invalid(command.key, `expected ${limit.expected}`);
+    const before = cluster.limits?.[command.key];
+    if (before === undefined && Object.keys(cluster.limits ?? {}).length >= MAX_DRIVER_LIMITS)
+      throw new RoostError(
+        { kind: "exhausted", reason: `${MAX_DRIVER_LIMITS} limits of single kinds are set` },
+        "take one away with --reset",
+      );
+    tx.put("cluster", "self", { ...cluster, limits: sortKeys({ ...cluster.limits, [command.key]: limit.value }) });
+    tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${before ?? "as the platform's"} → ${limit.value}`);
+    return { ids: [command.key] };
+  }
+  const parsed = parseSetting(command.key, String(command.value), cluster.level);
+  if (!parsed.ok) throw invalid(command.key, `expected ${parsed.expected}`);
+  if (command.vdc !== undefined) {
+    const fault = validateVdcSetting(parsed.key, command.vdc);
+    if (fault !== null) throw invalid(fault.field, fault.message);
+    const before = cluster.vdcSettings?.[command.vdc];
+    const own: VdcSettings = { ...before, [parsed.key]: parsed.value };
+    tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys({ ...cluster.vdcSettings, [command.vdc]: own }) });
+    tx.emit("cluster.setting", cluster.id, command.key, `${command.key} of vdc ${command.vdc}: ${parsed.value}`);
+    return { ids: [command.key] };
+  }
+  if (parsed.key === "network.encryption" && parsed.value === "wireguard") requireWireguard(tx);
+  const settings = { ...cluster.settings, [parsed.key]: parsed.value } as Settings;
+  const conflict = findSettingsConflict(settings);
+  if (conflict !== null) throw invalid(command.key, conflict);
+  tx.put("cluster", "self", { ...cluster, settings, longestClaimMs: Math.max(cluster.longestClaimMs, settings["ha.claimMs"]) });
+  tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${resolveSettings(cluster)[parsed.key]} → ${parsed.value}`);
+  return { ids: [command.key] };
+}
+
+export function applyProfile(tx: Transaction, command: Command<"settings.profile">): CommandResult {
+  const cluster = tx.requireCluster();
+  const settings: Settings = { ...cluster.settings };
+  const changes: string[] = [];
+  for (const [key, value] of Object.entries(command.values)) {
+    const parsed = parseSetting(key, String(value), cluster.level);
+    if (!parsed.ok) throw invalid(key, `expected ${parsed.expected}`);
+    if (settings[parsed.key] !== parsed.value) changes.push(`${key}: ${settings[parsed.key]} → ${parsed.value}`);
+    Object.assign(settings, { [parsed.key]: parsed.value });
+  }
+  const conflict = findSettingsConflict(settings);
+  if (conflict !== null) throw invalid("profile", conflict);
+  tx.put("cluster", "self", { ...cluster, settings, longestClaimMs: Math.max(cluster.longestClaimMs, settings["ha.claimMs"]) });
+  tx.emit("cluster.setting", cluster.id, `profile ${command.profile}`, changes.join(", ") || "as it was");
+  return { ids: Object.keys(command.values) };
+}
+
+export function resetSetting(tx: Transaction, command: Command<"setting.reset">): CommandResult {
+  const cluster = tx.requireCluster();
+  const known = SETTING_KEYS.find((key) => key === command.key);
+  if (command.vdc === "" && known !== undefined && isUnsettable(known)) {
+    const { [known]: value, ...rest } = cluster.settings;
+    if (value === undefined) return { ids: [known] };
+    const next = { ...cluster, settings: rest as Settings };
+    tx.put("cluster", "self", next);
+    tx.emit("cluster.setting", cluster.id, known, `${known}: ${value} → ${resolveSettings(next)[known]}, the default`);
+    return { ids: [known] };
+  }
+  if (command.vdc === "") {
+    const { [command.key]: value, ...rest } = cluster.limits ?? {};
+    if (value === undefined) return { ids: [command.key] };
+    tx.put("cluster", "self", { ...cluster, limits: rest });
+    tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${value} → as the platform's`);
+    return { ids: [command.key] };
+  }
+  const before = cluster.vdcSettings?.[command.vdc];
+  if (before === undefined || !Object.hasOwn(before, command.key)) return { ids: [command.key] };
+  const own = Object.fromEntries(Object.entries(before).filter(([key]) => key !== command.key)) as VdcSettings;
+  const others = Object.entries(cluster.vdcSettings ?? {}).filter(([vdc]) => vdc !== command.vdc);
+  const left = Object.keys(own).length === 0 ? others : [...others, [command.vdc, own] as const];
+  tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys(Object.fromEntries(left)) });
+  tx.emit("cluster.setting", cluster.id, command.key, `${command.key} of vdc ${command.vdc}: as the cluster's`);
+  return { ids: [command.key] };
+}
+
+/** The settings in a fixed order, so that equal rows have equal bytes. */
+function sortKeys<Row>(rows: Record<string, Row>): Record<string, Row> {
+  return Object.fromEntries(Object.entries(rows).toSorted(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+/** From now on commands of the level may be proposed. Checked again, because a node may have joined since the leader looked. */
+export function raiseLevel(tx: Transaction, command: Command<"level.raise">): CommandResult {
+  const cluster = tx.requireCluster();
+  const { level } = cluster;
+  if (command.level <= level) return { ids: [] };
+  const behind = listNodesBelowLevel(tx.state, command.level);
+  if (behind.length > 0)
+    throw new RoostError({
+      kind: "precondition",
+      reason: `${formatList(behind.map(({ name }) => name))} cannot apply level ${command.level}`,
+    });
+  tx.put("cluster", "self", { ...cluster, level: command.level });
+  if (level < LEVEL_5 && command.level >= LEVEL_5) {
+    bindLegacyDisks(tx);
+    moveForwardsOutOfLeases(tx);
+  }
+  // Older levels never gave HA back to a running VM, and counted a read-only image as a local disk.
+  if (level < LEVEL_5 && command.level >= LEVEL_5)
+    for (const vm of tx.rows("vms")) {
+      const row = reassessHa(tx, vm);
+      if (row.underHa !== vm.underHa || row.warnings.join() !== vm.warnings.join()) tx.putVm(row);
+    }
+  emitLevel(tx, level, command.level);
+  return { ids: [cluster.id] };
+}
+
+function emitLevel(tx: Transaction, from: number, to: number): void {
+  const { id, name } = tx.requireCluster();
+  tx.emit("cluster.level", id, name, `level ${from} → ${to}: all nodes can apply it`);
+}
+
+/** The leader says that nothing is in force any more that was granted with an earlier, longer `ha.claimMs`. */
+export function shortenClaims(tx: Transaction, command: Command<"claims.shorten">): CommandResult {
+  const cluster = tx.requireCluster();
+  if (tx.envelope.term !== tx.term)
+    throw new RoostError({ kind: "conflict", reason: `decided in term ${tx.envelope.term}, not in ${tx.term}` });
+  if (cluster.settings["ha.claimMs"] !== command.claimMs)
+    throw new RoostError({ kind: "conflict", reason: "ha.claimMs has changed since" });
+  tx.put("cluster", "self", { ...cluster, longestClaimMs: command.claimMs });
+  return { ids: [cluster.id] };
+}
+
+/** The VMs of a node without WireGuard would be cut off from the others. */
+function requireWireguard(tx: Transaction): void {
+  const connected = tx.rows(
+    "nodes",
+    ({ state, info }) => state !== "removed" && info?.networks?.some(({ mode }) => mode === "bridged") === true,
+  );
+  const without = connected.filter(({ info }) => info?.wireguardKey === undefined).map(({ name }) => name);
+  if (without.length > 0)
+    throw new RoostError(
+      { kind: "precondition", reason: `there is no WireGuard on ${formatList(without)}` },
+      "apt install wireguard-tools there; a node notices it within 30 s",
+    );
+}

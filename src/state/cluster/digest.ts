@@ -1,0 +1,38 @@
+/** Compares the replicas (STA-1). One node asks, all answer for the same index, and a difference is an event. */
+import { type DigestReport, diffDigests } from "../../model/cluster/digest.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { requireOwnNode } from "../node/transitions.ts";
+import type { Command } from "../commands.ts";
+
+/** The replica hashes its tables after this command, not here, because applying must stay short (src/cluster/persistence/digest.ts). */
+export function requestDigest(tx: Transaction, command: Command<"digest.ask">): CommandResult {
+  tx.requireCluster();
+  tx.put("digests", "asked", { kind: "asked", revision: tx.index, atMs: tx.atMs, why: command.why });
+  return { index: tx.index };
+}
+
+export function report(tx: Transaction, command: Command<"digest.report">): CommandResult {
+  const node = requireOwnNode(tx, command.nodeId);
+  const asked = tx.get("digests", "asked");
+  // There is a newer question meanwhile.
+  if (asked?.kind !== "asked" || asked.revision !== command.index) return { ids: [] };
+  const row: DigestReport = { kind: "reported", nodeId: node.id, revision: command.index, tables: command.tables };
+  tx.put("digests", node.id, row);
+  for (const other of tx.rows("digests")) {
+    if (other.kind !== "reported" || other.revision !== asked.revision || other.nodeId === node.id) continue;
+    const [first] = diffDigests(row, other);
+    if (first === undefined) continue;
+    const name = tx.state.nodes.get(other.nodeId)?.name ?? other.nodeId;
+    const where = first.first === "" ? "" : `, first at keys that begin with ${JSON.stringify(first.first)}`;
+    tx.emit(
+      "cluster.diverged",
+      node.id,
+      node.name,
+      `table ${first.table} differs from ${name}'s at revision ${asked.revision}${where}`,
+      node.id,
+    );
+    break;
+  }
+  return { ids: [node.id] };
+}

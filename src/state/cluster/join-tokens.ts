@@ -1,0 +1,80 @@
+/** Join tokens (CLU-3): only hashes are stored. */
+import { RoostError } from "../../base/errors.ts";
+import type { JoinToken } from "../../model/cluster/cluster.ts";
+import { lacksVoters } from "../../model/cluster/membership.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import type { Command } from "../commands.ts";
+
+const MAX_TOKENS = 1_000;
+
+export function create(tx: Transaction, command: Command<"token.create">): CommandResult {
+  tx.requireCluster();
+  // Old tokens are deleted when a new one is made, so no timer is needed.
+  let alive = 0;
+  for (const token of tx.rows("tokens")) {
+    if (token.expiresAtMs < tx.atMs || token.usesLeft <= 0) tx.put("tokens", token.id, null);
+    else alive += 1;
+  }
+  if (alive >= MAX_TOKENS) {
+    throw new RoostError({ kind: "exhausted", reason: `${MAX_TOKENS} join tokens exist` }, "revoke some with `roost token revoke ID`");
+  }
+  const scope = tx.hasLevel(LEVEL_5) ? command.scope : undefined;
+  // A token that was created for a complete cluster must not gain a vote when a voter is removed later.
+  const voter = scope === undefined || (scope.voter === "auto" && !lacksVoters(tx.state)) ? "no" : scope.voter;
+  tx.put("tokens", command.id, {
+    id: command.id,
+    secretHash: command.secretHash,
+    createdAtMs: tx.atMs,
+    expiresAtMs: tx.atMs + command.ttlMs,
+    usesLeft: command.uses,
+    createdBy: tx.envelope.actor,
+    ...(scope === undefined ? {} : { scope: { zone: scope.zone, voter } }),
+  });
+  tx.emit("token.created", command.id, command.id, `join token for ${command.uses} node(s), ${Math.round(command.ttlMs / 1000)} s`);
+  return { ids: [command.id] };
+}
+
+export function revoke(tx: Transaction, command: Command<"token.revoke">): CommandResult {
+  if (tx.token(command.id) === undefined) throw new RoostError({ kind: "not-found", what: "token", name: command.id });
+  tx.put("tokens", command.id, null);
+  tx.emit("token.revoked", command.id, command.id, "revoked");
+  return { ids: [command.id] };
+}
+
+/** A token as somebody shows it. */
+export interface PresentedToken {
+  tokenId: string;
+  secretHash: string;
+}
+
+/** Takes one use of a join token. */
+export function consumeToken(tx: Transaction, shown: PresentedToken): JoinToken {
+  const token = requireUsable(tx.token(shown.tokenId), shown, tx.atMs);
+  tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft - 1 });
+  return token;
+}
+
+/** Returns whether a node that presents this token now may become a voter. */
+export function grantsVote(tx: Transaction, { scope }: JoinToken): boolean {
+  return scope === undefined || scope.voter === "yes" || (scope.voter === "auto" && lacksVoters(tx.state));
+}
+
+/** @throws RoostError `denied` if the token is not valid */
+export function requireUsable(known: JoinToken | undefined, shown: PresentedToken, nowMs: number): JoinToken {
+  const token = requireToken(known, shown);
+  if (token.expiresAtMs < nowMs) throw deniedError("has expired");
+  if (token.usesLeft <= 0) throw deniedError("has been used");
+  return token;
+}
+
+/** The same answer for unknown and wrong tokens, so that nobody can find out which exist. */
+export function requireToken(token: JoinToken | undefined, { secretHash }: PresentedToken): JoinToken {
+  if (token === undefined || token.secretHash !== secretHash) throw deniedError("is not known to the cluster");
+  return token;
+}
+
+function deniedError(why: string): RoostError {
+  return new RoostError({ kind: "denied", reason: `this join token ${why}` }, "make a new one with `roost token create`");
+}

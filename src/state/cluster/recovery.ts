@@ -1,0 +1,69 @@
+/**
+ * The cluster continues from the state of one replica, after its quorum was lost, or from a backup. The node that continues applies this once,
+ * offline (src/offline). All others get the result with the checkpoint. What the state says about the other nodes may be old, and they may still run.
+ * So each is `leftOut` until its own hello or somebody's word accounts for it, and nothing is placed before that
+ * (docs/design/007-state-guarantees.md).
+ */
+import { invalid, RoostError } from "../../base/errors.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { cancelFenceAttempt } from "../node/fencing.ts";
+import { fence, newNode } from "../node/node.ts";
+import { markVmUnknown } from "../vm/transitions.ts";
+import type { Command } from "../commands.ts";
+
+/** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
+const MAX_GENERATION = 2 ** 17 - 1;
+
+export function recover(tx: Transaction, command: Command<"cluster.recover">): CommandResult {
+  const cluster = tx.requireCluster();
+  const { keepNodeId, node: joining, generation, off, why } = command;
+  if (generation <= cluster.generation)
+    throw new RoostError({
+      kind: "conflict",
+      reason: `the cluster is in generation ${cluster.generation} already, not below ${generation}`,
+    });
+  if (!Number.isSafeInteger(generation) || generation > MAX_GENERATION) throw invalid("generation", `expected at most ${MAX_GENERATION}`);
+  const isNew = joining !== null && !tx.state.nodes.has(joining.id);
+  if (isNew && tx.state.nodeIdByName.has(joining.name)) {
+    throw new RoostError(
+      { kind: "exists", what: "node", name: joining.name },
+      `on that very host go on as it: --as ${joining.name}; else choose another --name`,
+    );
+  }
+  tx.put("cluster", "self", { ...cluster, generation, nextPeerId: cluster.nextPeerId + (isNew ? 1 : 0) });
+  for (const node of tx.rows("nodes")) {
+    if (node.state === "removed") continue;
+    if (node.id === keepNodeId) {
+      // The surviving node becomes the only voter, even if its join token did not allow that.
+      const { nonVoter: _, ...survivor } = node;
+      tx.putNode({
+        ...survivor,
+        ...(joining === null ? {} : { apiAddress: joining.apiAddress, peerAddress: joining.peerAddress }),
+        role: "voter",
+        parkedMs: 0,
+        claimRevision: tx.index,
+      });
+      continue;
+    }
+    const reason = `left out by ${why}, generation ${generation}`;
+    if (node.state !== "unreachable") tx.emit("node.state", node.id, node.name, `${node.state} → unreachable: ${reason}`, node.id);
+    // Its keeper may know a claim set of the earlier generation. The first acknowledgement here replaces it (never-twice.md, rule 8).
+    const ours = { claimRevision: tx.index, leftOut: generation, parkedMs: 0 };
+    tx.putNode({ ...node, ...ours, state: "unreachable", stateSinceMs: tx.atMs, stateWhy: reason, role: "none" });
+    for (const vm of tx.listNodeVms(node.id))
+      if (vm.claim?.nodeId === node.id) tx.putVm(markVmUnknown(tx, vm, `node ${node.name} is unreachable`));
+    if (off.includes(node.id)) {
+      fence(tx, {
+        type: "node.fence",
+        nodeId: node.id,
+        proof: { kind: "operator", nodeId: node.id, user: tx.envelope.actor.replace(/^user:/, "") },
+      });
+    }
+  }
+  // No node works on the attempt any more, and it was meant for the earlier cluster.
+  for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, `the cluster went on by ${why}`);
+  if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
+  tx.emit("cluster.recovered", cluster.id, cluster.name, `generation ${cluster.generation} → ${generation}: ${why}`, keepNodeId);
+  return { ids: [keepNodeId], peerId: tx.requireNode(keepNodeId).peerId };
+}

@@ -1,0 +1,95 @@
+/** The key that opens the secrets in the state. A voter has sealed them, and the applier only checks that none is missing. */
+import { RoostError } from "../../base/errors.ts";
+import type { Cluster } from "../../model/cluster/cluster.ts";
+import type { FenceDevice } from "../../model/ha/fencing.ts";
+import {
+  mapClusterSecrets,
+  mapFencingSecrets,
+  isSealedTo,
+  type Keyring,
+  mapProviderSecrets,
+  type Secret,
+  parseSealed,
+  mapUserSecrets,
+} from "../../model/cluster/keyring.ts";
+import { apiNames, resourceKey } from "../../model/resource.ts";
+import { listResourcesWithSecrets, type ResourceTable } from "../../model/resources.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+
+export function seal(tx: Transaction, command: Command<"secrets.seal">): CommandResult {
+  const cluster = tx.requireCluster();
+  if ((cluster.keyring?.publicKey ?? null) !== command.before) throw keyChangedError();
+  // Who seals them must be able to open them again, or perhaps nobody could.
+  if (command.keyring.copies[tx.envelope.origin] === undefined) throw keyChangedError();
+  const { publicKey } = command.keyring;
+  let wasClear = false;
+  const sealed = ({ place, text }: Secret): string => {
+    const found = Object.hasOwn(command.secrets, place) ? (command.secrets[place] ?? "") : "";
+    if (!isSealedTo(publicKey, found)) throw keyChangedError();
+    wasClear ||= parseSealed(text) === null;
+    return found;
+  };
+  for (const fencing of tx.rows("fencing", ({ devices }) => devices.some(({ secrets }) => Object.keys(secrets).length > 0))) {
+    // A password that was set since then would be lost.
+    if (fencing.revision > command.revision) throw keyChangedError();
+    tx.put("fencing", fencing.nodeId, { ...mapFencingSecrets(fencing, sealed), revision: tx.index });
+  }
+  for (const user of tx.rows("users", ({ passwordHash }) => passwordHash !== undefined)) {
+    if (user.revision > command.revision) throw keyChangedError();
+    tx.put("users", user.id, { ...mapUserSecrets(user, sealed), revision: tx.index });
+  }
+  for (const provider of tx.rows("provider", ({ secret }) => secret !== undefined)) {
+    if (provider.revision > command.revision) throw keyChangedError();
+    tx.put("provider", "self", { ...mapProviderSecrets(provider, sealed), revision: tx.index });
+  }
+  for (const { kind, row, mapSecrets } of listResourcesWithSecrets(tx.state)) {
+    if ((row.revision ?? 0) > command.revision) throw keyChangedError();
+    tx.put(apiNames(kind).table as ResourceTable, resourceKey(row), { ...mapSecrets(sealed), revision: tx.index } as never);
+  }
+  const row = mapClusterSecrets(cluster, sealed);
+  const clearUpTo = wasClear ? tx.index : cluster.keyring?.clearUpTo;
+  const { clearUpTo: _, ...keyring } = command.keyring;
+  tx.put("cluster", "self", { ...row, keyring: { ...keyring, ...(clearUpTo === undefined ? {} : { clearUpTo }) } });
+  tx.emit("cluster.secrets", cluster.id, cluster.name, `all secrets are encrypted anew: ${command.why}`);
+  return { ids: [cluster.id] };
+}
+
+export function share(tx: Transaction, command: Command<"secrets.share">): CommandResult {
+  const { cluster, keyring } = requireKeyring(tx, command.publicKey);
+  // A node that has stopped voting meanwhile must not get the key.
+  const copies = Object.entries(command.copies).filter(([nodeId]) => tx.get("nodes", nodeId)?.role === "voter");
+  tx.put("cluster", "self", { ...cluster, keyring: { ...keyring, copies: { ...keyring.copies, ...Object.fromEntries(copies) } } });
+  return { ids: copies.map(([nodeId]) => nodeId) };
+}
+
+export function setRecovery(tx: Transaction, command: Command<"secrets.recovery">): CommandResult {
+  const { cluster, keyring } = requireKeyring(tx, command.publicKey);
+  tx.put("cluster", "self", { ...cluster, keyring: { ...keyring, recovery: command.copy } });
+  tx.emit("cluster.secrets", cluster.id, cluster.name, keyring.recovery === undefined ? "has a recovery key" : "has another recovery key");
+  return { ids: [cluster.id] };
+}
+
+/** Refuses a device if nobody could open its secrets, or if everybody could read them. */
+export function requireSealed(tx: Transaction, { secrets }: FenceDevice): void {
+  for (const secret of Object.values(secrets)) requireSealedText(tx, secret);
+}
+
+export function requireSealedText(tx: Transaction, secret: string): void {
+  const publicKey = tx.cluster()?.keyring?.publicKey;
+  if (publicKey !== undefined && !isSealedTo(publicKey, secret)) throw keyChangedError();
+}
+
+function requireKeyring(tx: Transaction, publicKey: string): { cluster: Cluster; keyring: Keyring } {
+  const cluster = tx.requireCluster();
+  if (cluster.keyring?.publicKey !== publicKey) throw keyChangedError();
+  return { cluster, keyring: cluster.keyring };
+}
+
+function keyChangedError(): RoostError {
+  return new RoostError(
+    { kind: "conflict", reason: "the key of the cluster's secrets, or one of them, has changed meanwhile" },
+    "try again",
+  );
+}

@@ -1,0 +1,241 @@
+/**
+ * Replays the commands in src/state/level-4/commands.ts. Events and errors are part of the replicated state, so their wording and the order of
+ * the checks must stay exactly as level 4 had them.
+ */
+import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { validateReceiver } from "../../model/health/alert.ts";
+import { isValidName, NAME_RULE } from "../../model/vm/validate.ts";
+import { LEVEL_5 } from "../../model/cluster/feature-level.ts";
+import { checkNetworkConflicts } from "../../model/network/conflicts.ts";
+import { validateNetwork } from "../../model/network/validate.ts";
+import { validateFirewall } from "../../model/network/firewall.ts";
+import { validatePortForward, formatPort } from "../../model/network/port-forward.ts";
+import { fixedRange, formatSubnet, type Lease } from "../../model/network/network.ts";
+import { listRequiredPools } from "../../model/placement/constraints.ts";
+import { type Vdc, applyQuotaChanges } from "../../model/access/vdc.ts";
+import { POOL } from "../../model/resources/pool.ts";
+import { VDC } from "../../model/resources/vdc.ts";
+import { DEFAULT_VDC, listDefinitions } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { LEVEL_4_COMMANDS } from "./commands.ts";
+import type { CommandResult, EventKind } from "../outcome.ts";
+import { createResource } from "../resources.ts";
+import type { Rows, TableName } from "../tables.ts";
+import type { Transaction } from "../transaction.ts";
+import { forgetReceiver } from "../cluster/alerts.ts";
+import { writePolicy } from "../vm/policies.ts";
+import { forgetPoolVolumes } from "../storage/pools.ts";
+import { requireSealedText } from "../cluster/secrets.ts";
+import { revokeVdcRoles } from "../access/vdcs.ts";
+
+export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Transaction, command: Command<T>) => CommandResult } = {
+  "firewall.set"(tx, { firewall }) {
+    const { name, vms, labels, allow } = firewall;
+    throwIfInvalid(validateFirewall(firewall));
+    if (!tx.state.firewalls.has(name) && tx.state.firewalls.size >= 1_000)
+      throwExhausted("there are 1000 firewalls: no more are kept", "one can be for many VMs, by a label");
+    tx.put("firewalls", name, { name, vms: vms.toSorted(), labels, allow });
+    return done(tx, "firewall.changed", name, name, `allows ${allow.join(", ") || "nothing"}`);
+  },
+  "firewall.delete"(tx, { name }) {
+    take(tx, "firewalls", "firewall", name, "roost firewall list shows them");
+    return done(tx, "firewall.changed", name, name, "deleted");
+  },
+
+  "forward.add"(tx, { networkId, vmId, forward }) {
+    // The raise to level 5 has moved the port forwards out of the leases, so this one could never be deleted.
+    if (tx.hasLevel(LEVEL_5)) throwPrecondition("the cluster has just been upgraded", "use `roost port-forward create`");
+    const network = tx.get("networks", networkId) ?? throwNotFound("network", networkId);
+    const name = tx.get("vms", vmId)?.definition.name ?? vmId;
+    const addresses = tx.rows("nodes").flatMap(({ apiAddress, peerAddress }) => [apiAddress, peerAddress]);
+    throwIfInvalid(validatePortForward(forward, addresses));
+    const [lease] = tx.rows("leases", (row) => row.vmId === vmId && row.networkId === networkId);
+    if (lease === undefined)
+      throwPrecondition(`vm ${name} has no address in network ${network.name}`, "roost lease list shows its networks");
+    if (network.lan !== undefined)
+      throwPrecondition(
+        `network ${network.name} is on a LAN, which the nodes do not route`,
+        `connect to ${lease.ip} itself, or forward the port at the LAN's router`,
+      );
+    const port = formatPort(forward);
+    const ports = tx.rows("leases").flatMap(listPorts);
+    if (ports.includes(port))
+      throw new RoostError(
+        { kind: "exists", what: "forward", name: port },
+        "choose another port; roost network forward list shows those that are taken",
+      );
+    if (ports.length >= 1_000) throwExhausted("there are 1000 forwards: no more are kept", "remove some, or put the VMs on a LAN");
+    tx.put("leases", lease.ip, { ...lease, forwards: [...(lease.forwards ?? []), forward] });
+    tx.emit("network.forward", networkId, network.name, `${port} leads to port ${forward.vmPort} of vm ${name}`);
+    return { ids: [lease.ip] };
+  },
+  "forward.remove"(tx, command) {
+    const network = tx.get("networks", command.networkId) ?? throwNotFound("network", command.networkId);
+    const port = formatPort(command);
+    const [lease] = tx.rows("leases", (row) => row.networkId === network.id && listPorts(row).includes(port));
+    const { forwards: before = [], ...rest } =
+      lease ?? throwNotFound("forward", port, `roost network forward list ${network.name} shows them`);
+    const forwards = before.filter((forward) => formatPort(forward) !== port);
+    tx.put("leases", rest.ip, forwards.length === 0 ? rest : { ...rest, forwards });
+    tx.emit("network.forward", network.id, network.name, `${port} is no longer forwarded`);
+    return { ids: [rest.ip] };
+  },
+
+  "network.create": (tx, { network }) => createResource(tx, { kind: "network", spec: network }),
+  "network.change"(tx, { networkId, size, fixed, dns }) {
+    const before = tx.get("networks", networkId) ?? throwNotFound("network", networkId);
+    if (size !== undefined && before.fixed !== undefined)
+      throw invalid("size", `network ${before.name} has a list of addresses`, "give the whole new list: --fixed");
+    if (fixed !== undefined && before.fixed === undefined)
+      throw invalid("fixed", `network ${before.name} has a range of addresses`, "change its --size");
+    const { dns: oldServers = [], ...kept } = before;
+    const servers = dns ?? oldServers;
+    const range = { size: size ?? kept.size, ...(fixed && fixedRange(fixed)) };
+    const row = { ...kept, ...range, ...(servers.length > 0 && { dns: servers }), revision: tx.index };
+    throwIfInvalid(validateNetwork(row));
+    checkNetworkConflicts(row, tx.state, before);
+    tx.put("networks", row.id, row);
+    const message = `${row.size} addresses in ${formatSubnet(row)}${servers.length === 0 ? "" : `, DNS ${servers.join(", ")}`}`;
+    return done(tx, "network.changed", row.id, row.name, message);
+  },
+  "network.delete"(tx, { networkId }) {
+    const { name } = take(tx, "networks", "network", networkId);
+    const leases = tx.rows("leases", (lease) => lease.networkId === networkId);
+    const users = new Set(leases.map(({ vmId }) => tx.get("vms", vmId)?.definition.name ?? vmId));
+    if (users.size > 0) throwPrecondition(`network ${name} is used by ${formatList([...users])}`, "delete these VMs first");
+    return done(tx, "network.deleted", networkId, name, "deleted");
+  },
+
+  "policy.create"(tx, { policy }) {
+    tx.requireCluster();
+    if (tx.state.policies.has(policy.id)) throw new RoostError({ kind: "exists", what: "policy", name: policy.id });
+    if (tx.state.policies.size >= 1_000) throwExhausted("there are 1000 policies already", "delete some first");
+    writePolicy(tx, { ...policy, revision: tx.index });
+    return done(tx, "policy.created", policy.id, policy.name, policy.enabled ? "created, on" : "created, off");
+  },
+  "policy.update"(tx, { policy }) {
+    const { enabled } = tx.get("policies", policy.id) ?? throwNotFound("policy", policy.id);
+    writePolicy(tx, { ...policy, enabled, revision: tx.index });
+    return done(tx, "policy.changed", policy.id, policy.name, "changed");
+  },
+  "policy.delete": (tx, { policyId }) => done(tx, "policy.deleted", policyId, take(tx, "policies", "policy", policyId).name, "deleted"),
+
+  "pool.create"(tx, { pool }) {
+    tx.requireCluster();
+    if (tx.state.pools.has(pool.id)) throw new RoostError({ kind: "exists", what: "pool", name: pool.id });
+    if (tx.state.poolIdByName.has(pool.name)) throw new RoostError({ kind: "exists", what: "pool", name: pool.name });
+    const row = { ...pool, createdAtMs: tx.atMs, revision: tx.index };
+    POOL.checkConflicts?.(row, tx.state, undefined);
+    tx.put("pools", pool.id, row);
+    return done(tx, "pool.created", pool.id, pool.name, POOL.summarize?.(row, tx.state) ?? "");
+  },
+  "pool.delete"(tx, { name }) {
+    const pool = take(tx, "pools", "pool", tx.state.poolIdByName.get(name) ?? throwNotFound("pool", name));
+    const vms = tx.rows("vms", (vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name)));
+    const users = vms.map(({ definition }) => definition.name);
+    if (users.length > 0)
+      throwPrecondition(
+        `pool ${name} is used by ${users.slice(0, 5).join(", ")}${users.length > 5 ? ", …" : ""}`,
+        "delete these VMs first",
+      );
+    forgetPoolVolumes(tx, pool);
+    return done(tx, "pool.deleted", pool.id, name, "deleted; its files stay");
+  },
+
+  "receiver.set"(tx, { receiver }) {
+    throwIfInvalid(validateReceiver(receiver));
+    if (receiver.secret !== undefined) requireSealedText(tx, receiver.secret);
+    if (!tx.state.receivers.has(receiver.name) && tx.state.receivers.size >= 20) throwExhausted("there are 20 receivers: no more are kept");
+    tx.put("receivers", receiver.name, { ...receiver, revision: tx.index });
+    return done(tx, "receiver.changed", receiver.name, receiver.name, `gets alerts by ${receiver.by.kind}`);
+  },
+  "receiver.delete"(tx, { name }) {
+    forgetReceiver(tx, take(tx, "receivers", "receiver", name, "roost alert receivers shows them"));
+    return done(tx, "receiver.changed", name, name, "deleted");
+  },
+
+  "subscription.create"(tx, { owner, name }) {
+    const key = `${owner}/${name}`;
+    if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+    if (tx.state.subscriptions.has(key))
+      throw new RoostError({ kind: "exists", what: "subscription", name }, `roost events --subscription ${name} reads it`);
+    if (tx.rows("subscriptions", (row) => row.owner === owner).length >= 32)
+      throwExhausted(`${owner} has 32 subscriptions`, "roost subscription delete removes one");
+    tx.put("subscriptions", key, { owner, name, acknowledged: tx.index, acknowledgedAtMs: tx.atMs, revision: tx.index });
+    return done(tx, "subscription.changed", key, name, "created");
+  },
+  "subscription.delete"(tx, { key }) {
+    const hint = "roost subscription list shows yours; roost subscription create makes one";
+    return done(tx, "subscription.changed", key, take(tx, "subscriptions", "subscription", key, hint).name, "deleted");
+  },
+
+  "vdc.create"(tx, command) {
+    const { name } = command;
+    if (name === DEFAULT_VDC || tx.state.vdcs.has(name))
+      throw new RoostError({ kind: "exists", what: "vdc", name }, `roost vdc quota ${name} changes its limits`);
+    putVdc(tx, undefined, command);
+    return done(tx, "vdc.created", name, name, "created");
+  },
+  "vdc.change"(tx, command) {
+    const { name } = command;
+    putVdc(
+      tx,
+      tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "roost vdc list shows them")),
+      command,
+    );
+    return done(tx, "vdc.changed", name, name, "changed");
+  },
+  "vdc.delete"(tx, { name }) {
+    if (name === DEFAULT_VDC) throwPrecondition(`vdc ${name} is always there`, `roost vdc quota ${name} changes its limits`);
+    const vdc = take(tx, "vdcs", "vdc", name, "roost vdc list shows them");
+    const contents = VDC.usedBy?.(vdc, tx.state).map((user) => user.replace(/^VM/, "vm")) ?? [];
+    if (contents.length > 0) throwPrecondition(`vdc ${name} has ${formatList(contents)}`, "delete what is in it first");
+    revokeVdcRoles(tx, vdc);
+    return done(tx, "vdc.deleted", name, name, "deleted");
+  },
+};
+
+function putVdc(tx: Transaction, before: Vdc | undefined, { name, quota, ...command }: Omit<Command<"vdc.change">, "type">): void {
+  if (before === undefined && tx.state.vdcs.size >= 1_000) throwExhausted("there are 1000 vdcs already", "delete some first");
+  const description = command.description ?? before?.description ?? "";
+  const row = {
+    name,
+    quota: applyQuotaChanges(before?.quota ?? {}, quota),
+    createdAtMs: before?.createdAtMs ?? tx.atMs,
+    revision: tx.index,
+  };
+  tx.put("vdcs", name, description === "" ? row : { ...row, description });
+}
+
+function listPorts({ forwards = [] }: Lease): string[] {
+  return forwards.map(formatPort);
+}
+
+/** Deletes a row and returns it. */
+function take<T extends TableName>(tx: Transaction, table: T, what: string, key: string, hint?: string): Rows[T] {
+  const row = tx.get(table, key) ?? throwNotFound(what, key, hint);
+  tx.put(table, key, null);
+  return row;
+}
+
+function done(tx: Transaction, event: EventKind, id: string, name: string, message: string): CommandResult {
+  tx.emit(event, id, name, message);
+  return { ids: [id] };
+}
+
+function throwIfInvalid(violations: Violation[]): void {
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+}
+
+function throwNotFound(what: string, name: string, hint?: string): never {
+  throw new RoostError({ kind: "not-found", what, name }, hint);
+}
+
+function throwPrecondition(reason: string, hint: string): never {
+  throw new RoostError({ kind: "precondition", reason }, hint);
+}
+
+function throwExhausted(reason: string, hint?: string): never {
+  throw new RoostError({ kind: "exhausted", reason }, hint);
+}

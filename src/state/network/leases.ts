@@ -1,0 +1,134 @@
+/** Gives VMs their addresses when they are created, and takes them back with them (NET-2): no lease is held by nobody. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { formatIp, parseIp } from "../../model/network/ipv4.ts";
+import { checkLeasable, ipToMac, leaseRange, macToIp, type Network, networkBridgeName, subnetRange } from "../../model/network/network.ts";
+import { listResources } from "../../model/resource.ts";
+import { PORT_FORWARD } from "../../model/resources/port-forward.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import type { Transaction } from "../transaction.ts";
+
+/** The VM's definition with an address and a MAC address for each of its NICs on a virtual network. What the definition names already is kept. */
+export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+  if (definition.nics.every(({ network }) => network === undefined)) return definition;
+  return {
+    ...definition,
+    nics: definition.nics.map((nic, i) => allocateLease(tx, { vmId, vdc: getVdcName(definition) }, nic, `nics[${i}]`)),
+  };
+}
+
+/** For a VM that gave its addresses back: the same ones where they are free, others where not. */
+export function reallocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+  const nics = definition.nics.map((nic): NicDefinition => {
+    const network = tx.get("networks", tx.state.networkIdByName.get(nic.network ?? "") ?? "");
+    const { ip, ...rest } = nic;
+    if (network === undefined || ip === undefined) return nic;
+    // The network may have been changed meanwhile.
+    if (checkLeasable(network, ip) !== null || checkMac(network, ip, nic.mac) !== null) return { ...rest, mac: "" };
+    if (tx.get("leases", ip) === undefined) return nic;
+    return { ...rest, mac: nic.mac === (listedMac(network, ip) ?? ipToMac(ip)) ? "" : nic.mac };
+  });
+  return allocateLeases(tx, vmId, { ...definition, nics });
+}
+
+/** For a change of the VM: an address that it has stays with the NIC that names it, and other NICs get theirs. */
+export function updateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+  const kept = new Set<string>();
+  const nics = definition.nics.map((nic, i) => {
+    const held = tx.get("leases", nic.ip ?? "");
+    const network = tx.get("networks", held?.networkId ?? "");
+    const isSame = held?.vmId === vmId && network?.name === nic.network && (nic.mac === "" || nic.mac === held.mac);
+    if (!isSame || network === undefined || kept.has(held.ip))
+      return allocateLease(tx, { vmId, vdc: getVdcName(definition) }, nic, `nics[${i}]`);
+    kept.add(held.ip);
+    return { ...nic, mac: held.mac, bridge: networkBridgeName(network) };
+  });
+  return { ...definition, nics };
+}
+
+/** @param kept the addresses that these name stay the VM's */
+export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefinition[] = []): void {
+  const named = new Set(kept.flatMap(({ nics }) => nics.map(({ ip }) => ip)));
+  for (const { ip = "" } of listDefinitions(vm).flatMap(({ nics }) => nics)) {
+    if (named.has(ip) || tx.get("leases", ip)?.vmId !== vm.id) continue;
+    tx.put("leases", ip, null);
+    for (const { name } of tx.rows("portForwards", (forward) => forward.ip === ip)) {
+      tx.put("portForwards", name, null);
+      tx.emit("port-forward.deleted", name, name, `deleted, because VM ${vm.definition.name} released ${ip}`);
+    }
+  }
+}
+
+/** Part of the raise to level 5. */
+export function moveForwardsOutOfLeases(tx: Transaction): void {
+  for (const forward of listResources(PORT_FORWARD, tx.state)) tx.put("portForwards", forward.name, { ...forward, revision: tx.index });
+  for (const { forwards: _, ...lease } of tx.rows("leases", ({ forwards }) => forwards !== undefined)) tx.put("leases", lease.ip, lease);
+}
+
+function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {
+  if (nic.network === undefined) return nic;
+  const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
+  if (network === undefined) throw invalid(`${field}.network`, `no network is named ${nic.network}`, "`roost network list` shows them");
+  const asked = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
+  const ip = asked === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, asked, { field: `${field}.ip`, vdc });
+  const mac = nic.mac === "" ? (listedMac(network, ip) ?? ipToMac(ip)) : nic.mac;
+  const why = checkMac(network, ip, mac);
+  if (why !== null) throw invalid(`${field}.mac`, why, "leave mac out to get the right one");
+  const same =
+    tx.state.leases.findByMac(network.id, mac) ?? tx.writtenRows("leases").find((row) => row.networkId === network.id && row.mac === mac);
+  if (same !== undefined)
+    throw invalid(`${field}.mac`, `${mac} is the address of ${describeHolder(tx, same.vmId, vdc)} already`, "leave mac out to get another");
+  tx.put("leases", ip, { ip, mac, networkId: network.id, vmId });
+  return { ...nic, ip, mac, bridge: networkBridgeName(network) };
+}
+
+function listedMac(network: Network | undefined, ip: string): string | undefined {
+  return network?.fixed?.find((address) => address.ip === ip)?.mac;
+}
+
+/** Null: a NIC with this address may have this MAC address. */
+function checkMac(network: Network, ip: string, mac: string): string | null {
+  const pair = network.fixed?.find((address) => address.mac !== undefined && (address.ip === ip) !== (address.mac === mac));
+  if (pair !== undefined) return `in network ${network.name}, ${pair.ip} and ${pair.mac} belong together`;
+  // With the MAC address of the gateway or of a node, a VM would get the packets that others send there.
+  const owner = macToIp(mac) ?? "";
+  const number = parseIp(owner) ?? -1;
+  const { first, last } = subnetRange(network);
+  const isKept = network.lan === undefined && number >= first && number <= last && checkLeasable(network, owner) !== null;
+  return isKept ? `${mac} is kept for the nodes of network ${network.name}` : null;
+}
+
+/** @param mac the NIC's own; empty: it takes any */
+function findFreeIp(tx: Transaction, network: Network, mac: string): string {
+  // Another VM may have asked for the MAC address that follows from this address.
+  const isMacFree = (ip: string): boolean =>
+    mac !== "" || tx.get("leases", tx.state.leases.findByMac(network.id, ipToMac(ip))?.ip ?? "") === undefined;
+  const isFree = (ip: string): boolean => tx.get("leases", ip) === undefined && isMacFree(ip);
+  if (network.fixed === undefined) {
+    const { last } = leaseRange(network);
+    for (let ip = tx.state.leases.lowestFree(network); ip <= last; ip++) if (isFree(formatIp(ip))) return formatIp(ip);
+  } else {
+    const free = network.fixed.filter(({ ip }) => isFree(ip));
+    const found = free.find((address) => mac === "" || address.mac === undefined) ?? free[0];
+    if (found !== undefined) return found.ip;
+  }
+  throw new RoostError(
+    { kind: "exhausted", reason: `network ${network.name} has no address left: all ${network.size} are leased` },
+    `roost network set ${network.name} ${network.fixed === undefined ? "--size" : "--fixed"} gives it more; or delete VMs that are not needed`,
+  );
+}
+
+function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc }: { field: string; vdc: string }): string {
+  const why = checkLeasable(network, ip);
+  if (why !== null) throw invalid(field, why);
+  const holder = tx.get("leases", ip);
+  if (holder !== undefined)
+    throw invalid(field, `${ip} is the address of ${describeHolder(tx, holder.vmId, vdc)} already`, "leave ip out to get a free one");
+  return ip;
+}
+
+/** @param vdc of the VM that asks for the address: its people may not know the VMs of other vdcs */
+function describeHolder(tx: Transaction, vmId: string, vdc: string): string {
+  const definition = tx.get("vms", vmId)?.definition;
+  return definition === undefined || getVdcName(definition) === vdc ? `vm ${definition?.name ?? vmId}` : "another vdc's VM";
+}

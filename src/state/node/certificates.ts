@@ -1,0 +1,56 @@
+/** Certificates of nodes (CLU-4): renewed ones, and nodes that were away past the end of theirs. */
+import { RoostError } from "../../base/errors.ts";
+import { formatDuration } from "../../base/units.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { transitionNode, getNotReadyReason, requireOwnNode, reachableState } from "./transitions.ts";
+import { consumeToken } from "../cluster/join-tokens.ts";
+import type { Command } from "../commands.ts";
+
+const LAPSED_REASON = "its certificate ended while it was away: `roost join` there, with a new token, takes it back";
+
+/**
+ * Returns the row, and whether the node has lapsed: it was silent from before the end of its certificate until after it. A node that was heard at the
+ * end renews its certificate by itself, even if late. If the whole cluster was off, all nodes are accepted, because no node was missed by another.
+ * @param node with what it reports about itself now
+ */
+export function markIfLapsed(tx: Transaction, node: Node): Node {
+  const endsMs = node.info?.certificateEndsMs;
+  if (endsMs === undefined) return node;
+  const { lapsed: _, ...row } = node;
+  if (endsMs > tx.atMs) return row;
+  const wasAway = !isResponsive(node) && node.silence !== undefined && node.silence.sinceMs < endsMs;
+  return wasAway ? { ...row, lapsed: endsMs } : node;
+}
+
+/** The state of a node that is heard again. If somebody has disabled it, it stays disabled. */
+export function markReachable(tx: Transaction, before: Node, row: Node, why: string): Node {
+  const state = reachableState(row);
+  if (before.state === "disabled" && state === "disabled" && before.lapsed === row.lapsed) return row;
+  return transitionNode(tx, row, state, row.lapsed !== undefined ? LAPSED_REASON : (getNotReadyReason(row)?.why ?? why));
+}
+
+/** Makes an event if the certificate ends later than the one before. */
+export function recordRenewal(tx: Transaction, before: Node, row: Node): void {
+  const [wasMs, endsMs] = [before.info?.certificateEndsMs, row.info?.certificateEndsMs];
+  if (wasMs === undefined || endsMs === undefined || endsMs <= wasMs) return;
+  tx.emit("node.certificate", row.id, row.name, `certificate renewed, good for ${formatDuration(endsMs - tx.atMs)}`, row.id);
+}
+
+/** A lapsed node shows a token and gets its former state back. Its agent then renews the certificate. */
+export function readmit(tx: Transaction, command: Command<"node.readmit">): CommandResult {
+  const node = markIfLapsed(tx, requireOwnNode(tx, command.nodeId));
+  if (node.lapsed === undefined) {
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} needs no token: its certificate did not end while it was away` },
+      "it renews it by itself",
+    );
+  }
+  consumeToken(tx, command);
+  // Removes its silence, too. Otherwise the next report would count as one after a long silence.
+  const { lapsed: _, silence: __, ...row } = node;
+  tx.emit("node.certificate", node.id, node.name, "let in again with a token", node.id);
+  tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), `let in again by ${tx.envelope.actor}`) : row);
+  return { ids: [node.id] };
+}

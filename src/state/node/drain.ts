@@ -1,0 +1,65 @@
+/** A node that is to be emptied (HA-15). The wish is in its row, and the leader's service (placing/drain.ts) carries it out. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { transitionNode, reachableState } from "./transitions.ts";
+import { cancelMigration } from "../vm/migration.ts";
+import type { Command } from "../commands.ts";
+
+const MAX_TIMEOUT_MS = 7 * 86_400_000;
+const MAX_PARALLEL = 64;
+
+export function drain(tx: Transaction, command: Command<"node.drain">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  const { limitMs, allowRestart, parallel } = command;
+  if (!(limitMs >= 0 && limitMs <= MAX_TIMEOUT_MS))
+    throw invalid("limit_ms", `expected at most ${MAX_TIMEOUT_MS} ms (seven days); 0 for none`);
+  if (!Number.isInteger(parallel) || parallel < 1 || parallel > MAX_PARALLEL) throw invalid("parallel", `expected 1 to ${MAX_PARALLEL}`);
+  if (!isResponsive(node) || node.removing !== undefined)
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} is ${node.removing === undefined ? node.state : "being removed"}` },
+      node.removing === undefined ? "only a node that answers can be emptied; `roost ha show` says what becomes of its VMs" : undefined,
+    );
+  const others = tx.rows("nodes", (other) => other.id !== node.id && other.state === "ready" && other.witness !== true);
+  if (others.length === 0 && tx.listNodeVms(node.id).length > 0)
+    throw new RoostError({ kind: "precondition", reason: `no other node is ready to take what runs on ${node.name}` });
+  const { actor } = tx.envelope;
+  const wishes = { limitMs, allowRestart, parallel };
+  const fresh = { actor, beganMs: tx.atMs, done: false, blocked: [], restarting: [] };
+  const row: Node = { ...node, drain: { ...(node.drain ?? fresh), ...wishes } };
+  tx.putNode(transitionNode(tx, row, reachableState(row), `drained by ${actor}`));
+  return { ids: [node.id] };
+}
+
+/** The leader must start the VMs that were shut down for the drain. They stay in the row until then. */
+export function undrain(tx: Transaction, command: Command<"node.undrain">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  if (node.drain === undefined) return { ids: [node.id] };
+  const { drain: ended, ...rest } = node;
+  for (const vm of tx.listNodeVms(node.id)) {
+    if (vm.claim?.nodeId === node.id && vm.migration?.phase === "incoming") cancelMigration(tx, vm, command.why);
+  }
+  const restarting = [...(node.restarting ?? []), ...ended.restarting];
+  const row: Node = { ...rest, ...(restarting.length === 0 ? {} : { restarting }) };
+  tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), command.why) : row);
+  tx.emit("node.drain", node.id, node.name, `ended: ${command.why}`, node.id);
+  return { ids: [node.id] };
+}
+
+export function report(tx: Transaction, command: Command<"node.drain-report">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  const { done, blocked, restarting } = command;
+  if (node.drain === undefined) {
+    const { restarting: _, ...rest } = node;
+    tx.putNode(restarting.length === 0 ? rest : { ...rest, restarting });
+    return { ids: [node.id] };
+  }
+  const row: Node = { ...node, drain: { ...node.drain, done, blocked, restarting } };
+  if (done && !node.drain.done) tx.emit("node.drain", node.id, node.name, "nothing runs there any more", node.id);
+  const known = new Set(node.drain.blocked.map((one) => one.vmId));
+  for (const { vmId, name, reasons } of blocked)
+    if (!known.has(vmId)) tx.emit("node.drain", node.id, node.name, `vm ${name} cannot leave: ${reasons.join("; ")}`, node.id);
+  tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), done ? "drained" : node.stateWhy) : row);
+  return { ids: [node.id] };
+}

@@ -1,0 +1,422 @@
+/** Nodes: how they join, what they report, and how their rights end. */
+import { canKeeperKill } from "../../model/ha/claim.ts";
+import { invalid, RoostError } from "../../base/errors.ts";
+import { parseAddress } from "../../base/host-port.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../../model/vm/validate.ts";
+import type { JoinToken } from "../../model/cluster/cluster.ts";
+import { eligibleVoters, type Membership, minimumVoters } from "../../model/cluster/membership.ts";
+import { isResponsive, type Node, type NodeInfo, MAX_PARK_MS } from "../../model/node/node.ts";
+import type { AfterRun, JoiningNode } from "./commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { Transaction } from "../transaction.ts";
+import { cancelFenceAttempt } from "./fencing.ts";
+import { forgetNode } from "../vm/policies.ts";
+import { confirmShared } from "../storage/pools.ts";
+import { markReachable, recordRenewal, markIfLapsed } from "./certificates.ts";
+import { endClaims, markVmsUnknown, transitionNode, getNotReadyReason, requireOwnNode, reachableState } from "./transitions.ts";
+import { grantsVote, requireToken, consumeToken } from "../cluster/join-tokens.ts";
+import { markVmUnknown, reassignCleanup } from "../vm/transitions.ts";
+import { type Command } from "../commands.ts";
+
+const MAX_LISTED = 5;
+/** Twice the longest `ha.claimMs`. Every failover waits for the time that a node claims to hold, so a node must not name any time it likes. */
+const MAX_HOLD_MS = 1_200_000;
+
+/** Reported once, in the first hello after the reset. */
+function describeReset(tx: Transaction, before: Node, { bootId, resetFor = [] }: NodeInfo): string {
+  if (resetFor.length === 0 || before.info?.bootId === bootId) return "";
+  const names = resetFor.map((id) => tx.get("vms", id)?.definition.name ?? id);
+  return `; its guardian had reset the host, because VMs or their last writes could not be ended in time: ${formatList(names, MAX_LISTED)}`;
+}
+
+export function newNode(tx: Transaction, joining: JoiningNode, peerId: number, tokenId: string | null): Node {
+  return {
+    ...joining,
+    peerId,
+    state: "joining",
+    stateSinceMs: tx.atMs,
+    stateWhy: tx.envelope.actor,
+    role: "none",
+    joinedAtMs: tx.atMs,
+    tokenId,
+    info: null,
+    parkedMs: 0,
+    parkRevision: 0,
+    claimRevision: 0,
+    revision: tx.index,
+  };
+}
+
+export function join(tx: Transaction, command: Command<"node.join">): CommandResult {
+  const cluster = tx.requireCluster();
+  const { level } = cluster;
+  // The node's id is made from its key and the token's secret. So if the same id asks again, it has not received the answer.
+  const same = tx.get("nodes", command.node.id);
+  if (same?.state === "joining" && same.tokenId === command.tokenId) {
+    requireToken(tx.token(command.tokenId), command);
+    return { ids: [same.id], peerId: same.peerId };
+  }
+  const token = consumeToken(tx, command);
+  if ((command.node.level ?? 1) < level) {
+    throw new RoostError(
+      { kind: "precondition", reason: `the cluster is at level ${level}, this roost can apply level ${command.node.level ?? 1} only` },
+      "install the version that the cluster's nodes run, then join",
+    );
+  }
+  if (tx.state.nodes.has(command.node.id)) throw new RoostError({ kind: "exists", what: "node", name: command.node.id });
+  const namesake = tx.get("nodes", tx.state.nodeIdByName.get(command.node.name) ?? "");
+  if (namesake !== undefined && namesake.state !== "removed") {
+    throw new RoostError({ kind: "exists", what: "node", name: command.node.name }, "choose another name with --name");
+  }
+  requireAddresses(tx, command.node);
+  requireUniqueAddresses(tx, command.node, "choose another with --listen or --advertise");
+  tx.put("cluster", "self", { ...cluster, nextPeerId: cluster.nextPeerId + 1 });
+  tx.putNode(applyTokenScope(tx, token, newNode(tx, command.node, cluster.nextPeerId, token.id)));
+  tx.emit("node.state", command.node.id, command.node.name, "joining");
+  return { ids: [command.node.id], peerId: cluster.nextPeerId };
+}
+
+/** Gives a joining node the zone and the voter eligibility that its token states. */
+function applyTokenScope(tx: Transaction, token: JoinToken, node: Node): Node {
+  if (token.scope === undefined) return node;
+  const { zone } = token.scope;
+  if (node.zone !== "" && node.zone !== zone)
+    throw new RoostError(
+      {
+        kind: "denied",
+        reason: `this join token is for ${zone === "" ? "a node without a zone" : `zone ${zone}`}, not for zone ${node.zone}`,
+      },
+      `join without --zone, or create a token with \`roost token create --zone ${node.zone}\``,
+    );
+  if (grantsVote(tx, token)) return { ...node, zone };
+  if (node.witness === true)
+    throw new RoostError(
+      { kind: "denied", reason: "a witness must vote, but this join token does not allow voting" },
+      "create a token with `roost token create --voter`",
+    );
+  return { ...node, zone, nonVoter: true };
+}
+
+/** Others call what a node names here. With a path they would call a socket of their own host, as root and without TLS. */
+function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Node, "apiAddress" | "peerAddress">): void {
+  if (![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
+    throw invalid("address", "expected host:port");
+  if (tx.hasLevel(LEVEL_5) && [apiAddress, peerAddress].some((address) => parseAddress(address) === null))
+    throw invalid("address", "expected host:port, with a port from 1 to 65535");
+}
+
+/** Two nodes at the same address would receive each other's messages. */
+function requireUniqueAddresses(tx: Transaction, { id, peerAddress }: Pick<Node, "id" | "peerAddress">, hint?: string): void {
+  const [other] = tx.rows("nodes", (node) => node.id !== id && node.state !== "removed" && node.peerAddress === peerAddress);
+  if (other !== undefined)
+    throw new RoostError({ kind: "precondition", reason: `${peerAddress} is the address of node ${other.name} already` }, hint);
+}
+
+export function confirmJoin(tx: Transaction, command: Command<"node.join-confirm">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  // Only confirmed nodes can become voters (src/cluster/membership.ts). If the node was left out, the confirmation means that it begins again without
+  // its old log and state (roost cluster rejoin). Its hello may have come first.
+  const isLeaving = node.state === "removed" || node.removing !== undefined;
+  if (node.role === "none" && !isLeaving) tx.putNode({ ...node, role: "follower", stateWhy: "join confirmed" });
+  return { ids: [node.id], peerId: node.peerId };
+}
+
+export function abortJoin(tx: Transaction, command: Command<"node.join-abort">): CommandResult {
+  const node = tx.get("nodes", command.nodeId);
+  if (node === undefined) return { ids: [] };
+  if (node.state !== "joining" || node.role !== "none")
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} has joined` });
+  tx.put("nodes", node.id, null);
+  if (tx.get("fencing", node.id) !== undefined) tx.put("fencing", node.id, null);
+  forgetNode(tx, node.id);
+  const token = node.tokenId === null ? undefined : tx.token(node.tokenId);
+  if (token !== undefined) tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft + 1 });
+  tx.emit("node.state", node.id, node.name, "join not confirmed in time: undone");
+  return { ids: [node.id] };
+}
+
+export function hello(tx: Transaction, command: Command<"node.hello">): CommandResult {
+  const node = requireOwnNode(tx, command.nodeId);
+  requireAddresses(tx, command);
+  // A hello that was sent before the park may arrive after it. It does not name the park, so it does not end it.
+  const parkedMs = command.parkRevision === node.parkRevision ? 0 : node.parkedMs;
+  const cluster = tx.requireCluster();
+  const { level } = cluster;
+  if ((command.info.level ?? 1) < level) {
+    throw new RoostError(
+      {
+        kind: "precondition",
+        reason: `the cluster is at level ${level}, roost ${command.info.version} on node ${node.name} can apply level ${command.info.level ?? 1} only`,
+      },
+      "install the version that the other nodes run",
+    );
+  }
+  // The node has destroyed everything without a claim (HA-7), so it is known again what runs there.
+  const { leftOut, ...known } = clearGiveUp(node, command.info);
+  // For this long the node may still use what earlier leaders have granted. Expiry waits for it (never-twice.md, rule 7).
+  const heldMs = leftOut === undefined ? 0 : Math.min(command.heldMs ?? 0, tx.hasLevel(LEVEL_5) ? MAX_HOLD_MS : Infinity);
+  if (heldMs > cluster.longestClaimMs) tx.put("cluster", "self", { ...cluster, longestClaimMs: heldMs });
+  const row = markIfLapsed(tx, {
+    ...recordAgentRun(known, command),
+    info: withUniqueKey(tx, node, command.info),
+    apiAddress: command.apiAddress,
+    peerAddress: command.peerAddress,
+    parkedMs,
+  });
+  recordRenewal(tx, node, row);
+  tx.putNode(markReachable(tx, node, row, `agent ${command.info.version} started${describeReset(tx, node, command.info)}`));
+  emitAddressChange(tx, node, command.apiAddress);
+  markVmsUnknown(tx, row);
+  confirmShared(tx, node.id);
+  reassignCleanup(tx);
+  return { ids: [node.id] };
+}
+
+function emitAddressChange(tx: Transaction, { id, name, apiAddress }: Node, to: string, by = ""): void {
+  if (apiAddress !== to) tx.emit("node.edited", id, name, `address ${apiAddress} → ${to}${by}`, id);
+}
+
+/** How many earlier runs are remembered, so that their late reports are recognised. */
+const MAX_PREVIOUS_RUNS = 8;
+
+/**
+ * The node, with this run of its agent as the last one that reported.
+ * @param afterRun the last run that it knew when it reported
+ * @throws RoostError `precondition` for an earlier run, because the present one may have started again what the earlier one saw end; `conflict` for a
+ * run that did not know the last one: it is over, or will look again
+ */
+export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; afterRun?: AfterRun }): Node {
+  if (run === undefined || node.run === run) return node;
+  if (node.formerRuns?.includes(run) === true)
+    throw new RoostError({ kind: "precondition", reason: `run ${run} of the agent on node ${node.name} is over` });
+  if (afterRun !== undefined && afterRun !== (node.run ?? null))
+    throw new RoostError({ kind: "conflict", reason: `another run of the agent on node ${node.name} has spoken before run ${run}` });
+  const former = node.run === undefined ? [] : [node.run];
+  return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-MAX_PREVIOUS_RUNS) };
+}
+
+/** WireGuard knows its peers by their keys. A node that named the key of another one would cut that one off. */
+function withUniqueKey(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
+  const { wireguardKey: key, ...without } = info;
+  if (key === undefined || key === node.info?.wireguardKey) return info;
+  return tx.rows("nodes", (other) => other.state !== "removed" && other.info?.wireguardKey === key).length === 0 ? info : without;
+}
+
+export function report(tx: Transaction, command: Command<"node.info">): CommandResult {
+  const node = requireOwnNode(tx, command.nodeId);
+  const row = markIfLapsed(tx, { ...clearGiveUp(node, command.info), info: withUniqueKey(tx, node, command.info) });
+  recordRenewal(tx, node, row);
+  const isOther = row.lapsed !== node.lapsed || getNotReadyReason(row)?.why !== getNotReadyReason(node)?.why;
+  const why = row.lapsed === node.lapsed ? "VMs can be started again" : "its certificate is good";
+  tx.putNode(isOther && isResponsive(node) ? markReachable(tx, node, row, why) : row);
+  markVmsUnknown(tx, row);
+  confirmShared(tx, node.id);
+  return { ids: [node.id] };
+}
+
+/** The hypervisor's daemon is back, so the node's VMs can move while they run. */
+function clearGiveUp(node: Node, info: NodeInfo): Node {
+  if (node.givesUp === undefined || getNotReadyReason({ ...node, info })?.blind === true) return node;
+  const { givesUp: _, ...rest } = node;
+  return rest;
+}
+
+export function suspect(tx: Transaction, command: Command<"node.suspect">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  const { silentMs, claimsEndInMs = null } = command;
+  const silence = { term: tx.term, sinceMs: tx.atMs - silentMs, claimsEndMs: claimsEndInMs === null ? null : tx.atMs + claimsEndInMs };
+  // Another leader reports a silence that is known already.
+  if (node.state === "unreachable") tx.putNode({ ...node, silence: { ...silence, sinceMs: node.silence?.sinceMs ?? silence.sinceMs } });
+  if (!isResponsive(node)) return { ids: [] };
+  tx.putNode({ ...transitionNode(tx, node, "unreachable", `no heartbeat for ${silentMs} ms`), silence });
+  for (const vm of tx.listNodeVms(node.id))
+    if (vm.claim?.nodeId === node.id) tx.putVm(markVmUnknown(tx, vm, `node ${node.name} is unreachable`));
+  reassignCleanup(tx);
+  return { ids: [node.id] };
+}
+
+export function alive(tx: Transaction, command: Command<"node.alive">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  if (node.state === "unreachable") {
+    tx.putNode(markReachable(tx, node, markIfLapsed(tx, node), "heartbeats again"));
+    reassignCleanup(tx);
+  }
+  cancelFenceAttempt(tx, node.id);
+  return { ids: [node.id] };
+}
+
+export function expire(tx: Transaction, command: Command<"node.expire">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  if (command.proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is of node ${command.proof.nodeId}` });
+  if (tx.envelope.term !== tx.term || command.proof.term !== tx.term) {
+    throw new RoostError({
+      kind: "conflict",
+      reason: `expiry of ${node.name} was decided in term ${command.proof.term}, not in ${tx.term}`,
+    });
+  }
+  if (node.leftOut !== undefined) {
+    throw new RoostError(
+      {
+        kind: "precondition",
+        reason: `node ${node.name} was left out in generation ${node.leftOut}: those of before may still acknowledge it, so time proves nothing`,
+      },
+      "confirm that it is off with `roost node fence`",
+    );
+  }
+  if (node.info !== null && node.info.guardian === null) {
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} has no guardian: expiry proves nothing` },
+      "confirm that it is off with `roost node fence`",
+    );
+  }
+  if (!canKeeperKill(tx.state, node.id)) {
+    throw new RoostError(
+      { kind: "precondition", reason: `the keeper of node ${node.name} cannot kill its VMs: expiry proves nothing` },
+      "confirm that its VMs are off with `roost node fence`",
+    );
+  }
+  if (node.parkedMs > 0 && command.parkRevision !== undefined && command.parkRevision !== node.parkRevision)
+    throw new RoostError({ kind: "conflict", reason: `node ${node.name} was parked before its expiry was applied` });
+  const { lastHeartbeatMs, leaderChanged, suspectMs } = command;
+  endClaims(tx, node, command.proof, { lastHeartbeatMs, leaderChanged, suspectMs }, (vm) => vm.deadline);
+  return { ids: [node.id] };
+}
+
+export function fence(tx: Transaction, command: Command<"node.fence">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  // The node is not off, so its claims do not end by a person's word. It ends its VMs itself, and reports each.
+  if (isResponsive(node) && getNotReadyReason(node)?.blind === true) {
+    tx.putNode({ ...node, givesUp: true });
+    tx.emit("node.state", node.id, node.name, `its VMs are ended there and start elsewhere, by ${tx.envelope.actor}`);
+    return { ids: [node.id] };
+  }
+  // A disabled node answers like a ready one, and its VMs run.
+  if (node.state !== "unreachable" && node.state !== "fenced") {
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} is alive` },
+      "fencing is for nodes that do not answer; use `roost node disable` to keep VMs away",
+    );
+  }
+  endClaims(
+    tx,
+    node,
+    command.proof,
+    { lastHeartbeatMs: node.stateSinceMs, leaderChanged: false, suspectMs: node.stateSinceMs },
+    () => true,
+  );
+  return { ids: [node.id] };
+}
+
+export function park(tx: Transaction, command: Command<"node.park">): CommandResult {
+  const node = requireOwnNode(tx, command.nodeId);
+  if (!(command.durationMs > 0 && command.durationMs <= MAX_PARK_MS)) {
+    throw invalid("park_ms", `expected more than 0 and at most ${MAX_PARK_MS} ms (one hour), not ${command.durationMs}`);
+  }
+  tx.putNode({ ...node, parkedMs: command.durationMs, parkedUntilMs: tx.atMs + command.durationMs, parkRevision: tx.index });
+  tx.emit("node.state", node.id, node.name, `parked for ${Math.round(command.durationMs / 1000)} s: a planned restart`);
+  return { ids: [node.id] };
+}
+
+export function enable(tx: Transaction, command: Command<"node.enable">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  if (node.state === "removed" || node.removing !== undefined)
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} ${node.state === "removed" ? "was" : "is being"} removed` });
+  const isDisabled = node.state === "disabled";
+  const isInUse = node.state === "ready" || node.state === "not-ready";
+  if (command.enabled ? isInUse : isDisabled) return { ids: [node.id] };
+  if (command.enabled && node.lapsed !== undefined)
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name}: ${node.stateWhy}` });
+  if (!isDisabled && !isInUse) {
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} is ${node.state}`, legal: [] },
+      node.drain === undefined
+        ? `only a ${command.enabled ? "disabled" : "ready"} node can become ${command.enabled ? "ready" : "disabled"}`
+        : `roost node undrain ${node.name} takes it back into use`,
+    );
+  }
+  const row = { ...node, disabled: !command.enabled };
+  tx.putNode(
+    transitionNode(tx, row, reachableState(row), (command.enabled ? getNotReadyReason(row)?.why : undefined) ?? tx.envelope.actor),
+  );
+  return { ids: [node.id] };
+}
+
+/** Labels, zone and partition count from the next placement on. VMs that run there stay. */
+export function edit(tx: Transaction, command: Command<"node.edit">): CommandResult {
+  const node = tx.requireNode(command.nodeId);
+  if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
+  const changed = Object.entries({ ...node.labels, ...command.labels }).filter((entry): entry is [string, string] => entry[1] !== null);
+  const labels = Object.fromEntries(changed.toSorted(([a], [b]) => (a < b ? -1 : 1)));
+  const faults = validateLabels(labels, "labels");
+  for (const [field, value] of [
+    ["zone", command.zone],
+    ["partition", command.partition],
+  ] as const) {
+    if (value !== null && value !== "" && !isValidName(value)) faults.push({ field, message: `expected ${NAME_RULE}` });
+  }
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+  const partition = command.partition ?? node.partition ?? "";
+  const strangers = tx
+    .listNodeVms(node.id)
+    .map((vm) => vm.definition)
+    .filter((definition) => (definition.partition ?? "") !== partition)
+    .map((definition) => definition.name);
+  if (partition !== (node.partition ?? "") && strangers.length > 0) {
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} has VMs of another partition: ${strangers.slice(0, 5).join(", ")}` },
+      "a VM of one partition never runs in another: move or stop them first",
+    );
+  }
+  const voter = tx.hasLevel(LEVEL_5) ? command.voter : undefined;
+  tx.putNode({
+    ...(voter === undefined ? node : setVoterEligibility(tx, node, voter)),
+    labels,
+    zone: command.zone ?? node.zone,
+    partition,
+  });
+  const parts = [
+    ...Object.entries(command.labels).map(([key, value]) => (value === null ? `${key} removed` : `${key}=${value}`)),
+    ...(command.zone === null ? [] : [`zone ${command.zone === "" ? "none" : command.zone}`]),
+    ...(command.partition === null ? [] : [`partition ${command.partition === "" ? "none" : command.partition}`]),
+    ...(voter === undefined ? [] : [voter ? "may vote" : "may not vote"]),
+  ];
+  tx.emit("node.edited", node.id, node.name, parts.join(", "), node.id);
+  return { ids: [node.id] };
+}
+
+function setVoterEligibility(tx: Transaction, node: Node, mayVote: boolean): Node {
+  const { nonVoter: _, ...eligible } = node;
+  if (mayVote) return eligible;
+  const others = eligibleVoters(tx.state).filter(({ id }) => id !== node.id);
+  if (node.role === "voter" && others.length < minimumVoters(tx.state))
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} is a voter, and too few other nodes may vote to replace it` },
+      "first allow another node to vote with `roost node set NODE --voter`",
+    );
+  return { ...node, nonVoter: true };
+}
+
+export function readdress(tx: Transaction, { nodeId, apiAddress, peerAddress, by }: Command<"node.readdress">): CommandResult {
+  const node = requireOwnNode(tx, nodeId);
+  requireAddresses(tx, { apiAddress, peerAddress });
+  requireUniqueAddresses(tx, { id: nodeId, peerAddress });
+  if (node.apiAddress === apiAddress && node.peerAddress === peerAddress) return { ids: [nodeId] };
+  tx.putNode({ ...node, apiAddress, peerAddress });
+  emitAddressChange(tx, node, apiAddress, `, by ${by}`);
+  return { ids: [nodeId] };
+}
+
+/** Copies Raft's membership of a configuration entry into the nodes' rows. This is not a command, because it comes from Raft itself. */
+export function mirrorMembership(tx: Transaction, membership: Membership): void {
+  const voters = new Set([...membership.voters, ...membership.outgoing]);
+  const learners = new Set([...membership.learners, ...membership.learnersNext]);
+  for (const node of tx.rows("nodes")) {
+    const other = node.role === "none" ? "none" : "follower";
+    const role = voters.has(node.peerId) ? "voter" : learners.has(node.peerId) ? "learner" : other;
+    if (role === node.role) continue;
+    tx.putNode({ ...node, role });
+    tx.emit("node.role", node.id, node.name, `${node.role} → ${role}`);
+  }
+}

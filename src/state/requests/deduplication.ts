@@ -1,0 +1,242 @@
+/**
+ * Every request is carried out once (STA-2). A repeat gets the first answer. If it is too old for this, it is refused. So an id says when it was
+ * made. Which answers are kept, and what is refused, follows from the log alone, without the clock of a replica
+ * (docs/design/007-state-guarantees.md).
+ *
+ * - `#REVISION.TEXT`, for a node's own proposals: made at a revision of the log, so that a node with a wrong clock can still propose.
+ * - `TEXT@MS` or a UUIDv7 (RFC 9562), for callers: made at a wall-clock time, ms since 1970.
+ */
+import { RoostError } from "../../base/errors.ts";
+import { MAX_CALLER_RESULTS, evictionMarkKey } from "./response-cache.ts";
+import type { Envelope } from "../commands.ts";
+import type { Outcome } from "../outcome.ts";
+import type { RowChange, State } from "../state.ts";
+import type { RowsSnapshot, TableRows } from "../table.ts";
+
+/** Answers to nodes' own proposals are kept for this many revisions. */
+export const NODE_RESULT_REVISIONS = 65_536;
+/** No id in the log may be further ahead of the clock of its node. The API allows much less (src/api/context.ts). */
+export const MAX_CLOCK_AHEAD_MS = 300_000;
+
+/** A node's own proposal that was applied. */
+export interface AppliedRequest {
+  requestId: string;
+  /** Index that applied it. */
+  revision: number;
+  outcome: Outcome;
+}
+
+export type RequestTime = { kind: "own"; revision: number } | { kind: "caller"; madeMs: number };
+
+/** When a request was made, by its id; null if the id does not say. */
+export function requestTime(requestId: string): RequestTime | null {
+  if (requestId.startsWith("#")) {
+    const own = /^#(\d{1,16})\../.exec(requestId);
+    return own === null ? null : { kind: "own", revision: Number(own[1]) };
+  }
+  const named = /^.+@(\d{12,14})$/.exec(requestId);
+  if (named !== null) return { kind: "caller", madeMs: Number(named[1]) };
+  const uuid = /^([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/i.exec(requestId);
+  return uuid === null ? null : { kind: "caller", madeMs: Number.parseInt(`${uuid[1] ?? ""}${uuid[2] ?? ""}`, 16) };
+}
+
+/** The id of a node's own proposal, made when its state was at `revision`. `text` distinguishes it from others of that revision. */
+export function nodeRequestId(revision: number, text: string): string {
+  return `#${revision}.${text}`;
+}
+
+/** A part of an id: the end of the node's own id, so that no other node can use up the id (SEC-7). */
+export function nodeIdSuffix(nodeId: string): string {
+  return `${nodeId.slice(-8)}:`;
+}
+
+/** True if the id belongs to another node. */
+export function isOtherNodesRequest(requestId: string, nodeId: string): boolean {
+  const mark = /^#\d+\.([^:/]*:)/.exec(requestId)?.[1];
+  return mark !== undefined && mark !== nodeIdSuffix(nodeId);
+}
+
+/**
+ * The part of a request that is needed to find its answer. `asked` is a hash of the caller and his request; absent for nodes' own
+ * proposals.
+ */
+export type RequestKey = Pick<Envelope, "requestId" | "asked">;
+
+/** The first answer, if it is kept. If another caller uses the same id, or asks for something else, it is a refusal (SEC-7). */
+export function findCachedOutcome(state: State, { requestId, asked }: RequestKey): Outcome | undefined {
+  const caller = state.callers.get(requestId);
+  if (caller === undefined) return state.requests.get(requestId)?.outcome;
+  return caller.asked === undefined || caller.asked === asked ? (caller.outcome ?? undefined) : ID_CONFLICT;
+}
+
+const ID_CONFLICT: Outcome = {
+  ok: false,
+  fault: { kind: "precondition", reason: "this request id was used for another request, or by somebody else" },
+  hint: "make a new id for each request; only a repeat of the same request has the same id",
+};
+
+/** Why a request without a kept answer must not be executed; null if it is new. */
+export function checkRequestAge(
+  state: State,
+  { requestId, atMs, actor }: Pick<Envelope, "requestId" | "atMs" | "actor">,
+): RoostError | null {
+  const time = requestTime(requestId);
+  if (time === null) {
+    return new RoostError(
+      {
+        kind: "expired",
+        what: `request ${JSON.stringify(requestId)}: its id does not say when it was made, so it cannot be told from a repeat;`,
+      },
+      "use a UUIDv7 or TEXT@UNIX_MS, or leave the request id empty",
+    );
+  }
+  if (time.kind === "own") {
+    return time.revision > state.index - NODE_RESULT_REVISIONS
+      ? null
+      : new RoostError(
+          { kind: "expired", what: `request ${requestId}, made ${state.index - time.revision} revisions ago,` },
+          "propose it anew",
+        );
+  }
+  if (time.madeMs > atMs + MAX_CLOCK_AHEAD_MS) {
+    return new RoostError(
+      {
+        kind: "expired",
+        what: `request ${requestId}: the time in its id is ${Math.round((time.madeMs - atMs) / 1000)} s ahead of the node's clock; it`,
+      },
+      "set the clocks, or leave the request id empty",
+    );
+  }
+  if (!state.callers.mayBeEvicted(actor, time.madeMs)) return null;
+  return new RoostError(
+    { kind: "expired", what: `request ${requestId}: the last ${MAX_CALLER_RESULTS} requests' answers are kept, and this one is older; it` },
+    "look whether it took effect, then ask again with a new request id",
+  );
+}
+
+/**
+ * Nodes' own proposals that were applied, oldest first. There are 65,536 of them, and each write adds one. So they are stored as numbers instead of
+ * objects: most answers say only yes, or yes and the index.
+ */
+export class NodeResults implements TableRows<AppliedRequest> {
+  readonly #results = new Map<string, PlainResult | AppliedRequest>();
+  /** Ids in order of revision. Those before `first` are forgotten, and are removed from the array now and then. */
+  #order: string[] = [];
+  #first = 0;
+
+  get size(): number {
+    return this.#results.size;
+  }
+
+  has(requestId: string): boolean {
+    return this.#results.has(requestId);
+  }
+
+  get(requestId: string): AppliedRequest | undefined {
+    const kept = this.#results.get(requestId);
+    return typeof kept === "number" ? unpackResult([requestId, kept]) : kept;
+  }
+
+  write(requestId: string, row: AppliedRequest | null): void {
+    if (row === null) {
+      this.#results.delete(requestId);
+      return;
+    }
+    this.#results.set(requestId, toPlainResult(row) ?? row);
+    this.#order.push(requestId);
+  }
+
+  /** Forgets the answers of revisions up to this one. */
+  evictUpTo(revision: number): void {
+    for (; this.#first < this.#order.length; this.#first++) {
+      const requestId = this.#order[this.#first] as string;
+      const kept = this.#results.get(requestId);
+      if (kept !== undefined && (typeof kept === "number" ? Math.abs(kept) : kept.revision) > revision) break;
+      this.#results.delete(requestId);
+    }
+    if (this.#first < 8_192) return;
+    this.#order = this.#order.slice(this.#first);
+    this.#first = 0;
+  }
+
+  keys(): MapIterator<string> {
+    return this.#results.keys();
+  }
+
+  orderedKeys(): Iterable<string> {
+    return this.#results.keys();
+  }
+
+  snapshot(): RowsSnapshot<AppliedRequest> {
+    const rows = [...this.#results];
+    return {
+      keys: [...this.#results.keys()],
+      row: (at) => {
+        const [requestId, kept] = rows[at] as [string, PlainResult | AppliedRequest];
+        return typeof kept === "number" ? unpackResult([requestId, kept]) : kept;
+      },
+    };
+  }
+}
+
+/** The revision of an answer that says only yes. Below zero: the answer also contains that index. */
+type PlainResult = number;
+
+/** An answer as it is stored. Many of them are one row of the database. */
+export type PackedResult = [requestId: string, answer: PlainResult] | [requestId: string, revision: number, outcome: Outcome];
+
+export function packResult(row: AppliedRequest): PackedResult {
+  const answer = toPlainResult(row);
+  return answer === null ? [row.requestId, row.revision, row.outcome] : [row.requestId, answer];
+}
+
+export function packedRevision([, answer]: PackedResult): number {
+  return Math.abs(answer);
+}
+
+export function unpackResult(one: PackedResult): AppliedRequest {
+  const [requestId, answer, outcome] = one;
+  const revision = packedRevision(one);
+  return { requestId, revision, outcome: outcome ?? { ok: true, result: answer < 0 ? { index: revision } : {} } };
+}
+
+/** Null: the answer says more. */
+function toPlainResult({ revision, outcome }: AppliedRequest): PlainResult | null {
+  if (!outcome.ok) return null;
+  let answer: PlainResult = revision;
+  for (const [name, value] of Object.entries(outcome.result)) {
+    if (value === undefined) continue;
+    if (name !== "index" || value !== revision) return null;
+    answer = -revision;
+  }
+  return answer;
+}
+
+const MAX_TEXT_LENGTH = 1_000;
+
+/** A refusal may quote what the caller has sent, and tens of thousands of them are kept. */
+function truncateOutcome(refusal: Outcome): Outcome {
+  const cut = (_key: string, value: unknown): unknown =>
+    typeof value === "string" && value.length > MAX_TEXT_LENGTH ? `${value.slice(0, MAX_TEXT_LENGTH).toWellFormed()}…` : value;
+  return JSON.parse(JSON.stringify(refusal, cut)) as Outcome;
+}
+
+/** The rows that keep an answer. */
+export function recordOutcome(state: State, envelope: Envelope, revision: number, whole: Outcome): RowChange[] {
+  const outcome = whole.ok ? whole : truncateOutcome(whole);
+  const { requestId } = envelope;
+  const time = requestTime(requestId);
+  if (time === null) return [];
+  if (time.kind === "own") return [{ table: "requests", key: requestId, row: { requestId, revision, outcome } }];
+  const { actor: by, asked } = envelope;
+  const row = { requestId, madeMs: time.madeMs, outcome, ...(asked === undefined ? {} : { by, asked }) };
+  const changes: RowChange[] = [{ table: "callers", key: requestId, row }];
+  const surplus = state.callers.nextEviction();
+  if (surplus === null) return changes;
+  changes.unshift({ table: "callers", key: surplus.requestId, row: null });
+  if (asked === undefined) return changes;
+  const { by: whose = "", madeMs } = surplus;
+  const key = evictionMarkKey(whose);
+  changes.unshift({ table: "callers", key, row: { requestId: key, madeMs, outcome: null, by: whose } });
+  return changes;
+}

@@ -1,0 +1,26 @@
+/** The commands that all declared resource kinds share. */
+import { object, oneOf, optional, type Schema, text, wholeNumber } from "../base/schema.ts";
+import { LEVEL_5 } from "../model/cluster/feature-level.ts";
+import type { ResourceSpec } from "../model/resource.ts";
+import { RESOURCE_KINDS } from "../model/resources.ts";
+import { command, type CommandSpec } from "./define-command.ts";
+
+interface Write {
+  kind: string;
+  spec: ResourceSpec;
+  /** The command fails with `conflict` unless the row is at this revision. */
+  ifRevision?: number;
+}
+
+const ifRevision = optional(wholeNumber);
+const members = new Map(RESOURCE_KINDS.map(({ name, schema }) => [name, object({ spec: schema, ifRevision })]));
+const write: CommandSpec<Write> = {
+  ...command({}, { level: LEVEL_5 }),
+  fields: { kind: "tagged", tag: "kind", members } as Schema<Write>,
+};
+
+export const RESOURCE_COMMANDS = {
+  "resource.create": write,
+  "resource.update": write,
+  "resource.delete": command({ kind: oneOf<string>(...members.keys()), key: text, ifRevision }, { level: LEVEL_5 }),
+};

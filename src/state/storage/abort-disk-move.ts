@@ -1,0 +1,32 @@
+/** A move of disks that cannot go on must not keep its VM from starting on the old disks. */
+import { isResponsive, type Node } from "../../model/node/node.ts";
+import { findDiskMoveTask } from "../../model/storage/disk-move.ts";
+import type { Volume } from "../../model/storage/volume.ts";
+import type { Task } from "../../model/task/task.ts";
+import { updateTask, enqueue } from "../tasks/queue.ts";
+import { listMoveCopies } from "../tasks/volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { volumeTaskObject } from "./volumes.ts";
+
+/** Ends the moves that are stuck. Their copies are deleted by tasks of their own, for which no VM waits. */
+export function abortStuckDiskMoves(tx: Transaction): void {
+  for (const row of tx.rows("volumes", ({ state, moveGeneration }) => state === "making" && moveGeneration !== undefined)) {
+    const task = findDiskMoveTask(tx.listOpenTasks(volumeTaskObject(row)));
+    const node = tx.get("nodes", task?.targetNodeId ?? "");
+    if (task === undefined || node === undefined || !isStuck(task, node)) continue;
+    for (const copy of task.jobs.some(({ attempt }) => attempt > 0) ? listMoveCopies(tx, task) : []) {
+      const volume: Volume = { ...copy, state: "deleting", revision: tx.index };
+      tx.put("volumes", volume.id, volume);
+      enqueue(tx, { action: "delete-volume", volume, cause: `left by ${task.id}`, targetNodeId: node.id });
+    }
+    const error = { code: "lost", message: `node ${node.name} is ${node.state}`, hint: "the VM has its old disks" };
+    updateTask(tx, task, { kind: "claim-ended", again: false, error });
+  }
+}
+
+/** A node that is only silent may go on in a moment, so a copy waits for it. An undo waits neither for a node nor for a pool that is broken. */
+function isStuck({ state, jobs }: Task, node: Node): boolean {
+  if (state !== "rolling-back") return !isResponsive(node) && node.state !== "unreachable";
+  const hasUndoFailed = jobs.some((job) => job.state === "undo-waiting" && job.retryAtMs > 0);
+  return hasUndoFailed || !isResponsive(node);
+}

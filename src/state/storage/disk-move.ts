@@ -1,0 +1,207 @@
+/**
+ * A VM that is off gets its own disks in another pool (STO-9). The VM stays as it is while a node makes the copies. The command with that node's answer
+ * switches it over, and puts the old files into the trash. Meanwhile each copy of a disk has a row, so it counts for quotas, and its name is taken.
+ */
+import { RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
+import { findDiskMoveTask, formatDiskMoveCommand, listDisksToMove, withDisksInPool } from "../../model/storage/disk-move.ts";
+import { listNvramDisks } from "../../model/storage/nvram.ts";
+import { formatPoolSpace, getSpaceLevel, type Pool } from "../../model/storage/pool.ts";
+import { vmFileName } from "../../model/storage/volume-names.ts";
+import { diskVolumeId, listAttachedVolumes, volumeReference, type Volume } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import type { Task } from "../../model/task/task.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import type { DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import { enqueue } from "../tasks/queue.ts";
+import { newVolumeId } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { redefineVm } from "../vm/transitions.ts";
+import { getVolumePool, checkDisksDeletable } from "./volumes.ts";
+
+export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  const pool = getVolumePool(tx, command);
+  const { definition } = vm;
+  const { name } = definition;
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (!definition.disks.some(isOwnDisk))
+    throw new RoostError(
+      { kind: "precondition", reason: `vm ${name} has no disk of its own: it uses its files in place` },
+      `copy them into pool ${pool.name}, and name the copies: roost vm edit ${name}`,
+    );
+  // If the move is under way or done, this is no error, because scripts repeat requests.
+  const same = findDiskMoveTask(tx.listOpenTasks(vm.id));
+  if (same?.targetPool === pool.name && same.state !== "rolling-back") return { ids: [vm.id], taskIds: [same.id] };
+  requireNoDiskMove(tx, vm);
+  const disks = listDisksToMove(definition, pool.name);
+  if (disks.length === 0) return { ids: [vm.id] };
+  if (vm.claim !== null || vm.migration !== undefined || vm.desired.power === "on")
+    throw new RoostError(
+      { kind: "precondition", reason: `vm ${name} is ${vm.state}: its disks move only while it is off` },
+      formatDiskMoveCommand(name, pool.name, true),
+    );
+  // No node has had the VM, so it has no files yet.
+  if (vm.homeNodeId === null) {
+    if (listAttachedVolumes(tx.state, vm).some(({ standalone }) => standalone === true))
+      throw new RoostError(
+        { kind: "precondition", reason: `VM ${name} has no node yet that could copy its volumes` },
+        `choose one: roost vm migrate ${name} --node NODE`,
+      );
+    switchToCopies(tx, vm, { pool, nodeId: null, copied: [] });
+    return { ids: [vm.id] };
+  }
+  // Another VM would go on with the old file, and nobody would notice.
+  const lent = checkDisksDeletable(tx, vm);
+  if (lent !== null) throw lent;
+  const node = chooseCopyNode(tx, vm, pool, disks);
+  requireNamesFree(tx, { ...vm, homeNodeId: node.id }, withDisksInPool(definition, pool.name));
+  // With a generation of its own the move has a mark of its own in the pool, and a node that is late with an earlier move is turned away.
+  const generation = Math.max(vm.generation, tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION) + 1;
+  const copies = definition.disks
+    .filter((disk) => disks.includes(disk))
+    .map((disk): Volume => {
+      const old = getDiskVolume(tx, vm, disk);
+      const place = { pool: pool.name, nodeId: pool.shared ? null : node.id };
+      const source = `volume:${volumeReference(old)} disk ${disk.target} of vm ${name}`;
+      const copy = secondCopy(tx, vm, old, `move-${generation}`);
+      return { ...copy, ...place, source, state: "making", moveGeneration: generation, createdAtMs: tx.atMs };
+    });
+  for (const copy of copies) tx.put("volumes", copy.id, copy);
+  tx.putVm({ ...vm, generation });
+  const task = enqueue(tx, {
+    action: "move-disks",
+    vm,
+    cause: `to pool ${pool.name}, copied by ${node.name}`,
+    targetNodeId: node.id,
+    targetPool: pool.name,
+    uses: copies.map(({ id }) => ({ kind: "volume", id, access: "exclusive" })),
+  });
+  return { ids: [vm.id], taskIds: [task.id] };
+}
+
+/** The copies are made from the VM as it was when the move began. So it must not start, change or go until the move has ended. */
+export function requireNoDiskMove(tx: Transaction, { id, definition }: Vm): void {
+  const task = findDiskMoveTask(tx.listOpenTasks(id));
+  if (task === undefined) return;
+  const reason = `the disks of vm ${definition.name} are being moved to pool ${task.targetPool ?? ""} (${task.id})`;
+  const ends = task.state === "rolling-back" ? "" : `; or keep the old disks: roost task cancel ${task.id} --wait`;
+  throw new RoostError({ kind: "precondition", reason }, `wait for that: roost task watch ${task.id}${ends}`);
+}
+
+/**
+ * A file of a VM has the same name in every pool. If a move has left one in the trash, no new file of the VM may have its name there: the VM would
+ * use the old data, and the trash would delete them later.
+ */
+export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }: Vm, wanted: VmDefinition): void {
+  const isLegacy = !tx.hasLevel(LEVEL_5);
+  const files = (of: VmDefinition): { reference: string; volumeId: string }[] =>
+    [...of.disks, ...listNvramDisks(of)].filter(isOwnDisk).flatMap((disk) => {
+      const file = disk.volumeId === undefined ? vmFileName(id, disk) : tx.get("volumes", disk.volumeId)?.file;
+      return file === undefined ? [] : { reference: volumeReference({ pool: disk.pool, file }), volumeId: diskVolumeId(id, disk) };
+    });
+  const has = new Set(files(definition).map(({ reference }) => reference));
+  const needed = files(wanted);
+  const twice = needed.find(({ reference }, i) => needed.findIndex((other) => other.reference === reference) < i);
+  if (twice !== undefined && !isLegacy)
+    throw new RoostError(
+      { kind: "precondition", reason: `two disks of VM ${definition.name} would be stored as ${twice.reference}` },
+      `detach one of them first: roost vm set ${definition.name} --remove-disk DISK`,
+    );
+  const taken = needed
+    .flatMap(({ reference, volumeId }) =>
+      has.has(reference)
+        ? []
+        : tx.state.volumes.findByReference(reference).filter((other) => (isLegacy ? other.vmId === null : other.id !== volumeId)),
+    )
+    .filter(({ nodeId }) => nodeId === null || nodeId === homeNodeId);
+  if (taken.length === 0) return;
+  const names = taken.map(volumeReference);
+  throw new RoostError(
+    { kind: "precondition", reason: `earlier files of vm ${definition.name} still have the names that it needs: ${formatList(names)}` },
+    `if nobody needs their data: roost volume delete ${names.join(" ")} --wait`,
+  );
+}
+
+/** The node that makes the copies. If one of the pools is local to a node, only the VM's home can. */
+function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly DiskDefinition[]): Node {
+  const sources = disks.map((disk) => getVolumePool(tx, disk));
+  const pools = [...sources, target];
+  const statusOf = (node: Node, { id }: Pool) => node.info?.pools.find(({ poolId, available }) => poolId === id && available);
+  const whyNot = (node: Node): string | null => {
+    if (!isResponsive(node)) return `node ${node.name} is ${node.state}`;
+    const missing = pools.find((pool) => statusOf(node, pool) === undefined);
+    return missing === undefined ? null : `node ${node.name} cannot reach pool ${missing.name} now`;
+  };
+  const home = tx.requireNode(vm.homeNodeId ?? "");
+  const others = pools.every(({ shared }) => shared) ? tx.rows("nodes").toSorted((a, b) => a.peerId - b.peerId) : [];
+  const node = [home, ...others].find((one) => whyNot(one) === null);
+  const { name } = vm.definition;
+  if (node === undefined) {
+    const elsewhere =
+      !target.shared && sources.every(({ shared }) => shared) ? `; roost vm migrate ${name} --node NODE chooses another node` : "";
+    throw new RoostError(
+      { kind: "precondition", reason: `no node can copy the disks of vm ${name}: ${whyNot(home) ?? ""}` },
+      `roost pool list shows which nodes reach each pool${elsewhere}`,
+    );
+  }
+  const room = statusOf(node, target);
+  if (room !== undefined && getSpaceLevel(room) === "full")
+    throw new RoostError(
+      { kind: "exhausted", reason: `pool ${target.name} is ${formatPoolSpace(room)}` },
+      "free space there, or use another pool",
+    );
+  return node;
+}
+
+/** The row of one of the VM's files. Those of its firmware and TPM have none in the table, so one is made up. */
+function getDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
+  const id = diskVolumeId(vm.id, disk);
+  const row = tx.get("volumes", id);
+  if (row?.vmId === vm.id) return { ...row, revision: tx.index };
+  const { pool, format, sizeBytes } = disk;
+  const file = { id, pool, file: vmFileName(vm.id, disk), nodeId: null, format, sizeBytes, source: "" };
+  return { ...file, vdc: getVdcName(vm.definition), vmId: vm.id, state: "ready", createdAtMs: tx.atMs, revision: tx.index };
+}
+
+/** The row for another copy of the volume. The volume keeps its id wherever its data is stored. */
+function secondCopy(tx: Transaction, vm: Vm, volume: Volume, suffix: string): Volume {
+  const { standalone: _standalone, generation: _generation, ...row } = volume;
+  const key = `${volume.id}-${suffix}`;
+  if (!tx.hasLevel(LEVEL_5)) return { ...row, id: key, vmId: null };
+  return { ...row, id: newVolumeId(tx, key), vmId: null, lastVmId: vm.id, copyOf: volume.id };
+}
+
+/**
+ * All copies are whole.
+ * @param copied targets of the files that the node has found and copied
+ */
+export function onDisksCopied(tx: Transaction, { object, targetPool = "", targetNodeId }: Task, copied: readonly string[]): void {
+  switchToCopies(tx, tx.requireVm(object.id), { pool: getVolumePool(tx, { pool: targetPool }), nodeId: targetNodeId, copied });
+}
+
+function switchToCopies(
+  tx: Transaction,
+  vm: Vm,
+  { pool, nodeId, copied }: { pool: Pool; nodeId: string | null; copied: readonly string[] },
+): void {
+  const { name } = vm.definition;
+  for (const disk of listDisksToMove(vm.definition, pool.name)) {
+    const old = getDiskVolume(tx, vm, disk);
+    if (vm.definition.disks.includes(disk)) tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
+    if (!copied.includes(disk.target)) continue;
+    const copy = secondCopy(tx, vm, old, `old-${vm.generation}`);
+    const place = getVolumePool(tx, old).shared ? null : nodeId;
+    tx.put("volumes", copy.id, { ...copy, nodeId: place, state: "ready", removed: { vm: name, atMs: tx.atMs } });
+  }
+  const definition = withDisksInPool(vm.definition, pool.name);
+  // The rows of its volumes are right already. What is left to do is to say whether HA protects it now.
+  tx.putVm(redefineVm(tx, { ...vm, definition, definitionRevision: tx.index }, { definition }));
+  const trash = copied.length === 0 ? "" : "; the old files are in the trash";
+  tx.emit("vm.disk", vm.id, name, `its disks are in pool ${pool.name} now${trash}`);
+}

@@ -1,0 +1,50 @@
+/** Pools: where volumes lie. */
+import { RoostError } from "../../base/errors.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import { poolLocation, type Pool } from "../../model/storage/pool.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { volumeTaskObject } from "./volumes.ts";
+import type { Command } from "../commands.ts";
+
+/** The node has just reported this pool, and reports of two nodes prove that it is shared. */
+export function confirmShared(tx: Transaction, nodeId: string): void {
+  const has = (id: string, poolId: string): boolean =>
+    tx.get("nodes", id)?.info?.pools.some((status) => status.poolId === poolId && status.available) === true;
+  for (const pool of tx.rows("pools", ({ shared, proven }) => shared && proven !== true)) {
+    if (!has(nodeId, pool.id) || !tx.rows("nodes", ({ id }) => id !== nodeId && has(id, pool.id)).some(isResponsive)) continue;
+    // Its revision stays, because nodes open a pool again when its revision changes.
+    tx.put("pools", pool.id, { ...pool, proven: true });
+  }
+}
+
+/** Forgets the volumes of a deleted pool. Their files stay. */
+export function forgetPoolVolumes(tx: Transaction, { name }: Pool): void {
+  for (const volume of tx.rows("volumes", ({ pool }) => pool === name)) {
+    const trashed = tx.get("trash", volume.vmId ?? "")?.vm.definition.name;
+    if (trashed !== undefined)
+      throw new RoostError(
+        { kind: "precondition", reason: `the disks of vm ${trashed} are in the trash there` },
+        `roost trash empty ${trashed} deletes them now`,
+      );
+    const [task] = tx.listOpenTasks(volumeTaskObject(volume));
+    if (task !== undefined)
+      throw new RoostError(
+        { kind: "precondition", reason: `${task.id} (${task.action} of ${task.object.name}) is not finished` },
+        `roost task cancel ${task.id}, or wait for it`,
+      );
+    tx.put("volumes", volume.id, null);
+  }
+}
+
+/** Its revision stays, because other nodes need not open it again. */
+export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-over">): CommandResult {
+  const pool = tx.get("pools", tx.state.poolIdByName.get(name) ?? "");
+  if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name });
+  const node = tx.requireNode(nodeId);
+  if (node.info?.pools.some((status) => status.poolId === pool.id && status.available) === true)
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} has pool ${name}: there is nothing to take over` });
+  tx.put("pools", pool.id, { ...pool, takeOver: { nodeId, index: tx.index } });
+  tx.emit("pool.taken-over", pool.id, name, `${node.name} is to use ${poolLocation(pool)} as it is`, nodeId);
+  return { ids: [pool.id] };
+}

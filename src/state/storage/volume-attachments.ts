@@ -1,0 +1,146 @@
+/** Binds the disks of a VM to volumes. A volume's row names at most one VM, and only the functions here give it one (docs/design/025-volumes.md). */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatBytes } from "../../base/units.ts";
+import { legacyVmId, legacyVolumeId, vmFileName } from "../../model/storage/volume-names.ts";
+import {
+  inheritVolumeIds,
+  listAttachedVolumes,
+  volumeReference,
+  listVolumeUsers,
+  type Volume,
+  buildVmVolumes,
+} from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { FINISHED_STATES } from "../../model/task/task.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { listDefinitions, type Devices, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { LEVEL_5, checkFeatureLevel } from "../feature-levels.ts";
+import { newVolumeId } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+
+/**
+ * Gives each own disk of `wanted` a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
+ * creates. The caller stores both results.
+ */
+export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isNew = false): { vm: Vm; definition: VmDefinition } {
+  if (!tx.hasLevel(LEVEL_5)) {
+    const notYet = wanted.disks.some((disk) => disk.volumeId !== undefined)
+      ? checkFeatureLevel(tx.state, LEVEL_5, "disks.volume-id")
+      : null;
+    if (notYet !== null) throw notYet;
+    return { vm: before, definition: wanted };
+  }
+  let vm = before;
+  const present = isNew ? [] : listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
+  const disks = inheritVolumeIds(wanted, present).disks.map((disk, i): DiskDefinition => {
+    const field = `disks[${i}].volume-id`;
+    if (disk.volumeId === undefined) return isOwnDisk(disk) ? { ...disk, volumeId: newVolumeId(tx, `${vm.id}/${disk.target}`) } : disk;
+    const volume = tx.get("volumes", disk.volumeId);
+    if (volume?.vdc !== getVdcName(wanted))
+      throw invalid(field, `vdc ${getVdcName(wanted)} has no volume ${disk.volumeId}`, "see roost volume list");
+    const current = present.find(({ target }) => target === disk.target);
+    if (current !== undefined && current.volumeId !== volume.id)
+      throw invalid(field, `${disk.target} already has another volume`, "choose another target, or remove that disk first");
+    if (current === undefined) vm = attach(tx, vm, disk, volume);
+    if (volume.state !== "planned") requireMatch(disk, current, volume, `disks[${i}]`);
+    return disk;
+  });
+  return { vm, definition: { ...wanted, disks } };
+}
+
+/** The scheduler and the agents read the pool and the format from the disk, so it must agree with the row. */
+function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined, volume: Volume, field: string): void {
+  const name = `volume ${volumeReference(volume)}`;
+  if (disk.pool !== volume.pool) throw invalid(`${field}.pool`, `expected ${volume.pool}, the pool of ${name}`);
+  if (disk.format !== volume.format) throw invalid(`${field}.format`, `expected ${volume.format ?? ""}, the format of ${name}`);
+  if (!isOwnDisk(disk) || disk.source !== (current?.source ?? null)) throw invalid(`${field}.source`, `cannot be changed for ${name}`);
+  if (disk.sizeBytes !== null && disk.sizeBytes !== current?.sizeBytes && disk.sizeBytes < (volume.sizeBytes ?? 0))
+    throw invalid(`${field}.size`, `expected ${formatBytes(volume.sizeBytes ?? 0)} or more: a disk can only grow`);
+}
+
+function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): Vm {
+  const obstacle = findObstacle(tx, vm, volume);
+  if (obstacle !== null)
+    throw new RoostError(
+      { kind: "precondition", reason: `cannot attach volume ${volumeReference(volume)}: ${obstacle.why}` },
+      obstacle.hint,
+    );
+  const { removed: _removed, copyOf: _copyOf, ...row } = volume;
+  tx.put("volumes", row.id, { ...row, vmId: vm.id, standalone: true, generation: (row.generation ?? 1) + 1, revision: tx.index });
+  // An earlier disk with this target may have been given up. That must not let a start replace this volume with an empty one.
+  const givenUp = vm.givenUp === undefined ? {} : { givenUp: vm.givenUp.filter((other) => other !== target) };
+  return { ...vm, ...givenUp, homeNodeId: volume.nodeId ?? vm.homeNodeId };
+}
+
+function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; hint: string } | null {
+  const trashed = tx.get("trash", volume.vmId ?? "")?.vm.definition.name;
+  if (trashed !== undefined)
+    return {
+      why: `it is in the trash with VM ${trashed}`,
+      hint: `roost vm undelete ${trashed}, then roost vm delete ${trashed} --keep-volumes`,
+    };
+  if (volume.vmId !== null) {
+    const { name } = (tx.get("vms", volume.vmId) ?? vm).definition;
+    return {
+      why: `it is attached to VM ${name}`,
+      hint: `detach it first, and wait until the guest has released it: roost vm set ${name} --remove-disk DISK`,
+    };
+  }
+  if (volume.image !== undefined || volume.inPlace === true)
+    return { why: "it is an image, or a file that roost does not manage", hint: "use it as the disk's source instead" };
+  const [task] = tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true);
+  if (volume.state !== "ready" || task !== undefined)
+    return { why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`, hint: "see roost task list --open" };
+  const users = listVolumeUsers(tx.state, volume).map(({ definition }) => definition.name);
+  if (users.length > 0) return { why: `it is the source of a disk of ${formatList(users)}`, hint: "remove these disks first" };
+  const vmNodeId = vm.claim?.nodeId ?? vm.homeNodeId ?? vm.desired.nodeId;
+  if (volume.nodeId === null || ((vmNodeId ?? volume.nodeId) === volume.nodeId && vm.migration === undefined)) return null;
+  const node = tx.requireNode(volume.nodeId).name;
+  return { why: `it is local to node ${node}`, hint: `the VM must be on that node: roost vm migrate ${vm.definition.name} --node ${node}` };
+}
+
+/** Lets the VM's volumes outlive it. They stay attached until no node can run the VM any more. */
+export function keepVolumes(tx: Transaction, vm: Vm): void {
+  for (const volume of listAttachedVolumes(tx.state, vm)) {
+    if (volume.standalone === true || volume.state === "planned") continue;
+    if (vm.desired.deleted)
+      throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is already being deleted with its volumes` });
+    tx.put("volumes", volume.id, { ...volume, standalone: true, revision: tx.index });
+  }
+}
+
+/** Stores in the rows what feature level 4 derived from names. Ids and files stay as they are. */
+export function bindLegacyDisks(tx: Transaction): void {
+  for (const volume of tx.rows("volumes", ({ vmId, inPlace }) => vmId === null && inPlace !== true)) {
+    const lastVmId = legacyVmId(volume.file);
+    if (lastVmId !== undefined) tx.put("volumes", volume.id, { ...volume, lastVmId });
+  }
+  const hasOwnDisks = (vm: Vm): boolean => listDefinitions(vm).some(({ disks }) => disks.some(isOwnDisk));
+  for (const vm of tx.rows("vms", hasOwnDisks)) tx.putVm(withLegacyIds(tx, vm));
+  for (const row of tx.rows("trash")) tx.put("trash", row.vm.id, { ...row, vm: withLegacyIds(tx, row.vm) });
+}
+
+function withLegacyIds(tx: Transaction, vm: Vm): Vm {
+  const findId = (disk: DiskDefinition): string => {
+    const legacyId = legacyVolumeId(vm.id, disk.target);
+    const row = tx.get("volumes", legacyId);
+    if (row?.vmId === vm.id && row.file === vmFileName(vm.id, disk) && row.pool === disk.pool) return legacyId;
+    // Level 4 created no row for a disk whose id was taken by another file.
+    const id = `${legacyId}-${disk.format}`;
+    for (const missing of buildVmVolumes({ ...vm, definition: { ...vm.definition, disks: [disk] } }, tx.atMs, tx.index))
+      tx.put("volumes", id, { ...missing, id });
+    return id;
+  };
+  const bind = <T extends Devices>(devices: T): T => ({
+    ...devices,
+    disks: devices.disks.map((disk) => (isOwnDisk(disk) ? { ...disk, volumeId: findId(disk) } : disk)),
+  });
+  const { definition, nextDefinition, plugging } = vm;
+  return {
+    ...vm,
+    definition: bind(definition),
+    ...(nextDefinition === undefined ? {} : { nextDefinition: bind(nextDefinition) }),
+    ...(plugging === undefined ? {} : { plugging: bind(plugging) }),
+  };
+}

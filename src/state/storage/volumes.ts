@@ -1,0 +1,264 @@
+/** Volumes that belong to no VM: copied into a pool, and deleted. */
+import { RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import type { Pool } from "../../model/storage/pool.ts";
+import { groupImageCopies, requireImageNameFree } from "../../model/storage/image.ts";
+import {
+  parseCaptureSource,
+  findLastVmId,
+  listSharedDisks,
+  volumeNodeId,
+  listNodesWithPool,
+  volumeReference,
+  formatSource,
+  listVolumeUsers,
+  type Volume,
+  listVmsWithTrashed,
+} from "../../model/storage/volume.ts";
+import type { ResourceUse } from "../../model/task/task.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { DEFAULT_VDC, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import { updateTask, enqueue } from "../tasks/queue.ts";
+import type { Transaction } from "../transaction.ts";
+
+export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {
+  const reference = volumeReference(volume);
+  const pool = getVolumePool(tx, volume);
+  const node = tx.requireNode(nodeId);
+  if (!listNodesWithPool(tx.rows("nodes"), pool).includes(nodeId))
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} cannot reach pool ${pool.name} now` },
+      "roost pool list or roost node list says why",
+    );
+  if (volume.image !== undefined) requireImageNameFree(tx.state, volume.image);
+  if (volume.image !== undefined && volume.vdc !== DEFAULT_VDC) requireUnreferenced(tx, reference, volume.vdc);
+  const from = parseCaptureSource(volume.source);
+  const { sizeBytes = null, uses = [] } = from === null ? {} : prepareCapture(tx, from.reference, nodeId);
+  const place = pool.shared ? null : nodeId;
+  const rivals = tx.state.volumes.findByReference(reference).filter((other) => other.nodeId === place);
+  if (rivals.length > 0 || tx.get("volumes", volume.id) !== undefined)
+    throw new RoostError({ kind: "exists", what: "volume", name: reference }, "roost volume delete removes it; or choose another name");
+  return startVolumeTask(
+    tx,
+    "import-volume",
+    { ...volume, nodeId: place, sizeBytes },
+    nodeId,
+    `copy of ${formatSource(volume.source)} on ${node.name}`,
+    uses,
+  );
+}
+
+/** A VM goes on naming an image that is gone. If a tenant made one of that name, the VM could read his data, or boot what he has put there. */
+function requireUnreferenced(tx: Transaction, reference: string, vdc: string): void {
+  const names = ({ boot, disks }: VmDefinition): boolean =>
+    [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].includes(reference);
+  if (listVmsWithTrashed(tx.state).some((vm) => getVdcName(vm.definition) !== vdc && listDefinitions(vm).some(names)))
+    throw new RoostError({ kind: "precondition", reason: `VMs of another vdc name ${reference} as a source` }, "choose another name");
+}
+
+/**
+ * Checks that nobody writes to a volume that is to be copied on this node.
+ * @returns its size, which counts for quotas at once, and what the copy needs, so that no VM with the volume starts or goes before it is done
+ */
+function prepareCapture(tx: Transaction, reference: string, nodeId: string): { sizeBytes: number | null; uses: ResourceUse[] } {
+  const source = tx.state.volumes.findByReference(reference).find((one) => [null, nodeId].includes(volumeNodeId(tx.state, one)));
+  if (source === undefined) throw new RoostError({ kind: "not-found", what: `volume on ${tx.requireNode(nodeId).name}`, name: reference });
+  if (!listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, source)).includes(nodeId))
+    throw new RoostError({ kind: "precondition", reason: `node ${tx.requireNode(nodeId).name} cannot reach pool ${source.pool} now` });
+  if (source.state !== "ready" || source.removed !== undefined || tx.state.trash.has(source.vmId ?? ""))
+    throw new RoostError(
+      {
+        kind: "precondition",
+        reason: `volume ${reference} is ${source.state === "ready" ? "in the trash" : `not there yet (${source.state})`}`,
+      },
+      source.state === "planned" ? "a VM's disk is made when the VM starts for the first time" : "roost volume list shows it",
+    );
+  const writers = listVolumeUsers(tx.state, source).filter((vm) => writesTo(vm, source));
+  const running = writers.filter(({ claim, desired }) => claim !== null || desired.power === "on").map((vm) => vm.definition.name);
+  if (running.length > 0)
+    throw new RoostError(
+      { kind: "precondition", reason: `${formatList(running)} can write to volume ${reference} while it is copied` },
+      `roost vm shutdown ${running.join(" ")} --wait`,
+    );
+  return {
+    sizeBytes: source.sizeBytes,
+    uses: [
+      { kind: "volume", id: source.id, access: "exclusive" },
+      ...writers.map(({ id }): ResourceUse => ({ kind: "vm", id, access: "shared" })),
+    ],
+  };
+}
+
+function writesTo({ id, definition }: Vm, volume: Volume): boolean {
+  return volume.vmId === id || definition.disks.some((disk) => disk.source === volumeReference(volume) && !disk.clone && !disk.readonly);
+}
+
+export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"image.copy">): CommandResult {
+  const copies = groupImageCopies(tx.state).get(name) ?? [];
+  const from = copies.find(({ state, nodeId: place }) => state === "ready" && place !== null);
+  if (from === undefined) throw new RoostError({ kind: "precondition", reason: `no node has image ${name} in a pool of its own` });
+  const there = copies.find((volume) => volume.nodeId === nodeId);
+  if (there !== undefined) return { ids: [there.id] };
+  return startVolumeTask(
+    tx,
+    "copy-image",
+    { ...from, id: volumeId, nodeId, sizeBytes: null, copy: true },
+    nodeId,
+    `copy of image ${name} for ${tx.requireNode(nodeId).name}`,
+  );
+}
+
+/** The row of a volume whose data are yet to come, and the task that gets them. */
+function startVolumeTask(
+  tx: Transaction,
+  action: "import-volume" | "copy-image",
+  volume: Omit<Volume, "format" | "vmId" | "state" | "createdAtMs" | "revision">,
+  nodeId: string,
+  cause: string,
+  uses: readonly ResourceUse[] = [],
+): CommandResult {
+  const row: Volume = {
+    ...volume,
+    format: null,
+    vmId: null,
+    state: "making",
+    createdAtMs: tx.atMs,
+    revision: tx.index,
+  };
+  tx.put("volumes", row.id, row);
+  const task = enqueue(tx, { action, volume: row, cause, targetNodeId: nodeId, uses });
+  return { ids: [row.id], taskIds: [task.id] };
+}
+
+export function remove(tx: Transaction, { volumeId, expired = false }: Command<"volume.delete">): CommandResult {
+  const volume = tx.get("volumes", volumeId);
+  if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
+  // The volume may have been attached and detached again since the leader looked.
+  if (expired && tx.hasLevel(LEVEL_5) && tx.atMs - (volume.removed?.atMs ?? Infinity) < tx.settings["trash.keepMs"])
+    throw new RoostError({ kind: "conflict", reason: `${describeVolume(volume)} has not expired` });
+  return removeVolume(tx, volume);
+}
+
+export function removeImage(tx: Transaction, { name }: Command<"image.delete">): CommandResult {
+  const copies = groupImageCopies(tx.state).get(name) ?? [];
+  if (copies.length === 0) throw new RoostError({ kind: "not-found", what: "image", name }, "roost image list shows them");
+  const results = copies.map((volume) => removeVolume(tx, volume));
+  return { ids: results.flatMap(({ ids = [] }) => ids), taskIds: results.flatMap(({ taskIds = [] }) => taskIds) };
+}
+
+function removeVolume(tx: Transaction, volume: Volume): CommandResult {
+  const what = describeVolume(volume);
+  if (volume.vmId !== null) {
+    const trashed = tx.get("trash", volume.vmId)?.vm.definition.name;
+    if (trashed !== undefined)
+      throw new RoostError(
+        { kind: "precondition", reason: `${what} is in the trash with vm ${trashed}` },
+        `roost trash empty ${trashed} deletes it now`,
+      );
+    const name = tx.get("vms", volume.vmId)?.definition.name ?? volume.vmId;
+    const hint =
+      volume.standalone === true ? `detach it first: roost vm set ${name} --remove-disk DISK` : `roost vm delete ${name} deletes both`;
+    throw new RoostError({ kind: "precondition", reason: `${what} is a disk of vm ${name}` }, hint);
+  }
+  // The deletion is under way already. This is no error, because scripts repeat requests.
+  if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.listOpenTasks(volume.id).map(({ id }) => id) };
+  if (volume.state === "making") {
+    const [task] = tx.listOpenTasks(volumeTaskObject(volume));
+    throw new RoostError(
+      { kind: "precondition", reason: `${what} is still being made` },
+      `roost task cancel ${task?.id ?? ""} ends that, and deletes what is there`,
+    );
+  }
+  // A file that VMs use in place belongs to whoever put it there. roost forgets it together with the last VM that uses it.
+  const users = listVolumeUsers(tx.state, volume).map((vm) => vm.definition.name);
+  if (users.length > 0)
+    throw new RoostError(
+      { kind: "precondition", reason: `${what} is in use by ${formatList(users)}` },
+      "delete these VMs first, or take it out of them: roost vm set VM --cdrom none",
+    );
+  const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0];
+  if (targetNodeId === undefined)
+    throw new RoostError({ kind: "precondition", reason: `no node reaches pool ${volume.pool} now` }, "roost pool list says why");
+  const row: Volume = { ...volume, state: "deleting", revision: tx.index };
+  tx.put("volumes", row.id, row);
+  const task = enqueue(tx, { action: "delete-volume", volume: row, cause: "asked", targetNodeId });
+  return { ids: [row.id], taskIds: [task.id] };
+}
+
+/** The refusal to delete the VM's disks, if another VM needs one of them; else null. */
+export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null {
+  const [lent] = listSharedDisks(tx.state, vm);
+  if (lent === undefined) return null;
+  const names = formatList(lent.users.map(({ definition }) => definition.name));
+  return new RoostError(
+    { kind: "precondition", reason: `${volumeReference(lent.volume)}, a disk of vm ${vm.definition.name}, is in use by ${names}` },
+    "take it out of these VMs first: roost vm set VM --remove-disk DISK",
+  );
+}
+
+/** What only this node has, beside the disks of VMs and the trash, for people. */
+export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
+  const isKept = ({ state, nodeId: place }: Volume): boolean =>
+    state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
+  return tx
+    .rows(
+      "volumes",
+      (volume) => volume.nodeId === nodeId && volume.vmId === null && volume.state === "ready" && volume.removed === undefined,
+    )
+    .filter((volume) => !tx.state.volumes.findByReference(volumeReference(volume)).some(isKept))
+    .map(describeVolume);
+}
+
+function describeVolume(volume: Volume): string {
+  return volume.image === undefined ? `volume ${volumeReference(volume)}` : `image ${volume.image}`;
+}
+
+/** The object of the tasks that make or delete the volume. The copy of a disk that moves is made by a task of its VM. */
+export function volumeTaskObject(volume: Volume): string {
+  return volume.state === "making" && volume.moveGeneration !== undefined ? (findLastVmId(volume) ?? volume.id) : volume.id;
+}
+
+export function getVolumePool(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {
+  const pool = tx.get("pools", tx.state.poolIdByName.get(name) ?? "");
+  if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name }, "roost pool list shows them");
+  return pool;
+}
+
+/**
+ * A deletion that was not sent yet goes to a node that answers. One that was sent stays, because a node that comes back late could delete a new
+ * volume with the same name.
+ */
+export function reassignDeletions(tx: Transaction): void {
+  for (const volume of tx.rows("volumes", ({ state, nodeId }) => state === "deleting" && nodeId === null)) {
+    for (const task of tx.listOpenTasks(volume.id)) {
+      const node = tx.get("nodes", task.targetNodeId ?? "");
+      const isSent = task.jobs.some((job) => job.state !== "waiting");
+      if (isSent || (node !== undefined && isResponsive(node))) continue;
+      const targetNodeId = listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume)).find((id) => id !== task.targetNodeId);
+      if (targetNodeId !== undefined) tx.put("tasks", task.id, { ...task, targetNodeId });
+    }
+  }
+}
+
+/** A node was removed for good. The volumes on its own disks are gone with it, and no task waits for it. */
+export function forgetNodeVolumes(tx: Transaction, nodeId: string): void {
+  const error = { code: "lost", message: "its node was removed", hint: "" };
+  for (const volume of tx.rows("volumes")) {
+    for (const task of tx.listOpenTasks(volume.id))
+      if (task.targetNodeId === nodeId) updateTask(tx, task, { kind: "claim-ended", again: false, error });
+    // An attached volume keeps its row, so that its disk is reported as lost and can be replaced.
+    if (volume.nodeId === nodeId) tx.put("volumes", volume.id, volume.vmId === null ? null : { ...volume, nodeId: null });
+  }
+  // VMs in the trash are gone together with these disks.
+  const isLocal = ({ pool }: Volume): boolean => tx.get("pools", tx.state.poolIdByName.get(pool) ?? "")?.shared !== true;
+  for (const { vm } of tx.rows("trash", (row) => row.vm.homeNodeId === nodeId)) {
+    const volumes = tx.rows("volumes", ({ vmId }) => vmId === vm.id);
+    if (!volumes.every(isLocal)) continue;
+    for (const { id } of volumes) tx.put("volumes", id, null);
+    tx.put("trash", vm.id, null);
+  }
+}

@@ -1,0 +1,141 @@
+/** Indexes of the tasks, so that no search needs all rows. They are updated with each write of a row. */
+import { FINISHED_STATES, isDispatched, type Task } from "../../model/task/task.ts";
+import { listReadyJobs } from "../../model/task/flow.ts";
+import { queueKey, conflictingTaskIds, findBlockingTask, listTaskUses, useKey } from "../../model/task/conflicts.ts";
+import { Table } from "../table.ts";
+
+export class TaskRows extends Table<Task> {
+  readonly index = new TaskIndex();
+
+  override write(key: string, row: Task | null): void {
+    this.index.replace(this, this.get(key) ?? null, row);
+    super.write(key, row);
+  }
+}
+
+export class TaskIndex {
+  readonly byObject = new Map<string, string[]>();
+  readonly byUse = new Map<string, Set<string>>();
+  readonly byNode = new Map<string, Set<string>>();
+  readonly due = new Set<string>();
+  readonly slots = new Map<string, number>();
+  /** Finished tasks, in the order in which they ended if `#sorted`. Those before `#first` have been dropped. */
+  #finished: { id: string; number: number; endedRevision: number }[] = [];
+  #first = 0;
+  #sorted = true;
+
+  get finished(): number {
+    return this.#finished.length - this.#first;
+  }
+
+  /** The first `count` that ended. */
+  oldest(count: number): string[] {
+    this.#sort();
+    return this.#finished.slice(this.#first, this.#first + count).map(({ id }) => id);
+  }
+
+  /** @param tasks the table before the write. */
+  replace(tasks: ReadonlyMap<string, Task>, before: Task | null, after: Task | null): void {
+    const task = after ?? before;
+    if (task === null) return;
+    this.#count(before, -1);
+    this.#count(after, 1);
+    if (before !== null && before.endedRevision !== null) this.#drop(before);
+    if (after !== null && after.endedRevision !== null) this.#append(after, after.endedRevision);
+    this.#queue(tasks, task, after !== null && !FINISHED_STATES.has(after.state) ? after : null);
+  }
+
+  #count(task: Task | null, by: 1 | -1): void {
+    for (const job of task?.jobs ?? []) {
+      if (!isDispatched(job) || job.nodeId === null || task === null) continue;
+      if (job.slot !== null) {
+        const used = (this.slots.get(job.slot) ?? 0) + by;
+        if (used === 0) this.slots.delete(job.slot);
+        else this.slots.set(job.slot, used);
+      }
+      const there = this.byNode.get(job.nodeId) ?? new Set<string>();
+      if (by === 1) there.add(task.id);
+      else there.delete(task.id);
+      if (there.size === 0) this.byNode.delete(job.nodeId);
+      else this.byNode.set(job.nodeId, there);
+    }
+  }
+
+  #queue(tasks: ReadonlyMap<string, Task>, task: Task, open: Task | null): void {
+    const key = queueKey(task);
+    const queue = this.byObject.get(key) ?? [];
+    const before = queue[0];
+    const at = queue.indexOf(task.id);
+    if (open === null && at >= 0) queue.splice(at, 1);
+    if (open !== null && at < 0) {
+      let place = queue.length;
+      while (place > 0 && (tasks.get(queue[place - 1] as string)?.number ?? 0) > task.number) place -= 1;
+      queue.splice(place, 0, task.id);
+    }
+    if (queue.length === 0) this.byObject.delete(key);
+    else this.byObject.set(key, queue);
+    for (const use of task.uses ?? []) this.#use(useKey(use), task.id, open !== null);
+    const rowOf = { get: (id: string): Task | undefined => (id === task.id ? (open ?? undefined) : tasks.get(id)) };
+    for (const id of [before, task.id, queue[0]]) if (id !== undefined) this.#updateDue(id, rowOf);
+    // If a task appears or ends, the turn of others may change.
+    if (this.byUse.size === 0 && task.uses === undefined) return;
+    if ((open !== null) === at >= 0) return;
+    for (const use of listTaskUses(task)) for (const id of conflictingTaskIds(use, this.#queues)) this.#updateDue(id, rowOf);
+  }
+
+  #use(key: string, taskId: string, isOpen: boolean): void {
+    const users = this.byUse.get(key) ?? new Set<string>();
+    if (isOpen) users.add(taskId);
+    else users.delete(taskId);
+    if (users.size === 0) this.byUse.delete(key);
+    else this.byUse.set(key, users);
+  }
+
+  /** Whether it is the task's turn, and it has a job to send. */
+  #updateDue(id: string, tasks: Pick<ReadonlyMap<string, Task>, "get">): void {
+    const task = tasks.get(id);
+    const isHead = task !== undefined && this.byObject.get(queueKey(task))?.[0] === id;
+    const isDue =
+      isHead &&
+      listReadyJobs(task).length > 0 &&
+      (this.byUse.size === 0 || findBlockingTask({ tasks, ...this.#queues }, task) === undefined);
+    if (isDue) this.due.add(id);
+    else this.due.delete(id);
+  }
+
+  get #queues() {
+    return { tasksByObject: this.byObject, tasksByUse: this.byUse };
+  }
+
+  #append({ id, number }: Task, endedRevision: number): void {
+    const last = this.#finished.at(-1);
+    if (this.finished > 0 && last !== undefined && !isBefore(last, { number, endedRevision })) this.#sorted = false;
+    this.#finished.push({ id, number, endedRevision });
+  }
+
+  #drop({ id }: Task): void {
+    this.#sort();
+    if (this.#finished[this.#first]?.id === id) this.#first += 1;
+    else this.#finished = this.#finished.slice(this.#first).filter((one) => one.id !== id);
+    if (this.#finished[this.#first - 1]?.id !== id) this.#first = 0;
+    if (this.#first < 1_024) return;
+    this.#finished = this.#finished.slice(this.#first);
+    this.#first = 0;
+  }
+
+  #sort(): void {
+    if (this.#sorted) return;
+    this.#finished = this.#finished.slice(this.#first).sort((a, b) => (isBefore(a, b) ? -1 : 1));
+    this.#first = 0;
+    this.#sorted = true;
+  }
+}
+
+interface FinishedTask {
+  number: number;
+  endedRevision: number;
+}
+
+function isBefore(a: FinishedTask, b: FinishedTask): boolean {
+  return a.endedRevision < b.endedRevision || (a.endedRevision === b.endedRevision && a.number < b.number);
+}

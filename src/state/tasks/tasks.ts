@@ -1,0 +1,207 @@
+/** Tasks: jobs that the orchestrator sends, answers of workers, and cancelling by users. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { listExcludedNodes } from "../../model/node/node.ts";
+import { isStopTask, isStartTask, findJob, canRunGuest, WORKERLESS_JOBS } from "../../model/task/flow.ts";
+import { admitJob, getJobTarget } from "../../model/task/target.ts";
+import { queueKey, findBlockingTask } from "../../model/task/conflicts.ts";
+import { FINISHED_STATES, TASK_LIMITS, type Job, type JobKey, type Step, type Task } from "../../model/task/task.ts";
+import { isVmJob, isWorkerJob, type JobResult, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
+import { clusterLevel, LEVEL_5 } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import { onJobResult, onJobDispatched, releaseIfDue, revertToRunning } from "./effects.ts";
+import { updateTask, enqueue, requireTask } from "./queue.ts";
+import { type JobOutcome, reduce } from "./reduce.ts";
+import { onVolumeCreated } from "./volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { onDisksCopied } from "../storage/disk-move.ts";
+import { requireOwnNode } from "../node/transitions.ts";
+import { recordAgentRun } from "../node/node.ts";
+import { onStartBegun } from "../vm/disks.ts";
+import { onHotplugDone, onHotplugStarted } from "../vm/hotplug.ts";
+import { cancelMigration } from "../vm/migration.ts";
+import { reassignCleanup } from "../vm/transitions.ts";
+import type { Command } from "../commands.ts";
+
+/** Longest text of a step or an error that is kept. */
+const MAX_TEXT_LENGTH = 512;
+
+export function start(tx: Transaction, { vmId, job, params }: Command<"task.start">): CommandResult {
+  const vm = tx.requireVm(vmId);
+  const { name } = vm.definition;
+  if (!isVmJob(job)) throw invalid("job", `there is no job ${JSON.stringify(job)}`, "roost task start --help lists the jobs");
+  const problem = validateJobData(job, "params", params);
+  if (problem !== null) throw invalid("", problem, "roost task start --help lists the parameters");
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (vm.homeNodeId === null)
+    throw new RoostError(
+      { kind: "precondition", reason: `vm ${name} has never been started, so no node can run the job` },
+      `start it first: roost vm start ${name}`,
+    );
+  return { ids: [vm.id], taskIds: [enqueue(tx, { action: job, vm, cause: "asked", params }).id] };
+}
+
+export function dispatch(tx: Transaction, command: Command<"task.dispatch">): CommandResult {
+  if (tx.envelope.term !== tx.term) {
+    throw new RoostError({ kind: "conflict", reason: `decided in term ${tx.envelope.term}, not in ${tx.term}` });
+  }
+  const unsent: NonNullable<CommandResult["unsent"]> = [];
+  const taken = new Map<string, number>();
+  const used = (key: string): number => (tx.state.slots.get(key) ?? 0) + (taken.get(key) ?? 0);
+  for (const send of command.sends) {
+    const detail: string | null = checkDispatch(tx, send, used);
+    if (detail !== null) {
+      unsent.push({ taskId: send.taskId, path: send.path, detail });
+      continue;
+    }
+    if (send.slot !== null) taken.set(send.slot, (taken.get(send.slot) ?? 0) + 1);
+    const task = updateTask(tx, requireTask(tx, send.taskId), { kind: "sent", ...send });
+    const job = findJob(task, send.path);
+    if (job !== undefined) onJobDispatched(tx, task, job, send.undo);
+  }
+  return unsent.length === 0 ? {} : { unsent };
+}
+
+/** Each job is checked again, because the view on which the orchestrator decided may be older. */
+function checkDispatch(tx: Transaction, send: Command<"task.dispatch">["sends"][number], used: (key: string) => number): string | null {
+  const task = tx.get("tasks", send.taskId);
+  if (task === undefined) return "the task is gone";
+  const job = findJob(task, send.path);
+  const vm = tx.get("vms", task.object.id);
+  const node = tx.get("nodes", send.nodeId);
+  if (job === undefined || (vm === undefined && task.object.kind === "vm") || node === undefined)
+    return "the job, its VM or the node is gone";
+  const [head] = tx.listOpenTasks(queueKey(task));
+  const before = head?.id === task.id ? findBlockingTask(tx.state, task) : head;
+  if (before !== undefined || head === undefined) return `task ${before?.id ?? ""} comes first`;
+  const target = getJobTarget(vm, task, job);
+  if (target?.nodeId !== send.nodeId || target.generation !== send.generation) return "the VM's claim is another one";
+  if (canRunGuest(job, send.undo) && listExcludedNodes(tx.state).length > 0)
+    return "nothing starts before it is known what runs on nodes that were left out";
+  const admitted = admitJob(tx.cluster() ?? null, task, job, node, used);
+  if (!admitted.ok) return admitted.why;
+  if ((admitted.slot?.key ?? null) !== send.slot) return "the limits have changed";
+  const reduced = reduce(task, { kind: "sent", ...send }, { atMs: tx.atMs, revision: tx.index });
+  return reduced.ok ? null : reduced.why;
+}
+
+export function begin(tx: Transaction, command: Command<"task.begin">): CommandResult {
+  const { path, attempt, run } = command;
+  // Reports of an earlier run of the agent do not count for what this job starts.
+  const node = tx.requireNode(command.nodeId);
+  const present = recordAgentRun(node, command);
+  if (present !== node) tx.putNode(present);
+  const task = requireWorkerTask(tx, command);
+  const job = findJob(task, path);
+  const unknown = listExcludedNodes(tx.state);
+  // The job was sent before the recover. The other nodes may have ended this claim, and given the VM to another one since.
+  if (job !== undefined && canRunGuest(job, false) && unknown.length > 0) {
+    throw new RoostError(
+      { kind: "precondition", reason: `nothing starts before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
+      "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
+    );
+  }
+  updateTask(tx, task, { kind: "begun", path, attempt, run });
+  const vm = tx.get("vms", task.object.id);
+  if (job?.name === "power-on" && vm !== undefined) onStartBegun(tx, vm);
+  if (job?.name === "reconfigure" && vm !== undefined) onHotplugStarted(tx, vm);
+  return {};
+}
+
+export function progress(tx: Transaction, command: Command<"task.progress">): CommandResult {
+  const { path, attempt } = command;
+  // The source reports how far a migration is. The VM's row says how it ends.
+  updateTask(tx, requireDispatchedTask(tx, command), {
+    kind: "progress",
+    path,
+    attempt,
+    steps: truncateSteps(command.steps),
+    progress: command.progress,
+  });
+  return {};
+}
+
+/** How the result of a job changes other rows. Most results are only stored with their job. */
+const RESULT_APPLIERS: { [Name in WorkerJob]?: (tx: Transaction, task: Task, result: JobResult<Name>) => void } = {
+  "copy-image": (tx, task, { volume }) => onVolumeCreated(tx, task, volume),
+  "copy-disks": (tx, task, { copied = [] }) => void (task.state === "done" && onDisksCopied(tx, task, copied)),
+};
+
+export function recordResult(tx: Transaction, command: Command<"task.answer">): CommandResult {
+  const { path, attempt, volume, copied } = command;
+  const task = requireWorkerTask(tx, command);
+  const job = findJob(task, path);
+  if (job?.generation !== command.generation)
+    throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${task.id} was sent for another generation` });
+  const outcome = checkOutcome(tx, job, command);
+  if (outcome.ok && task.action === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
+  const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps: truncateSteps(command.steps) });
+  if (outcome.ok && job.state === "sent" && isWorkerJob(job.name))
+    RESULT_APPLIERS[job.name]?.(tx, after, (outcome.result ?? { volume, copied }) as never);
+  if (after.action === "move-disks" && after.state !== "done") reassignCleanup(tx);
+  onJobResult(tx, after, path);
+  return { taskIds: [task.id] };
+}
+
+/** Bounds what a node has sent. An invalid result fails the job, because a refused answer would leave it running for ever. */
+function checkOutcome(tx: Transaction, { name }: Job, { outcome, result }: Command<"task.answer">): JobOutcome {
+  if (!outcome.ok) {
+    const { error } = outcome;
+    return { ok: false, error: { ...error, message: error.message.slice(0, MAX_TEXT_LENGTH), hint: error.hint.slice(0, MAX_TEXT_LENGTH) } };
+  }
+  if (result === undefined || !isWorkerJob(name) || clusterLevel(tx.state) < LEVEL_5) return { ok: true };
+  const problem = validateJobData(name, "result", result);
+  if (problem === null) return Object.keys(result).length === 0 ? { ok: true } : { ok: true, result };
+  return { ok: false, error: { code: "invalid", message: `the node sent an invalid ${problem}`.slice(0, MAX_TEXT_LENGTH), hint: "" } };
+}
+
+/** The same as requireDispatchedTask(). In addition, this node must be the one that begins and answers the job. */
+function requireWorkerTask(tx: Transaction, key: JobKey & { nodeId: string }): Task {
+  const task = requireDispatchedTask(tx, key);
+  const job = findJob(task, key.path);
+  if (job === undefined || WORKERLESS_JOBS.has(job.name))
+    throw new RoostError({ kind: "precondition", reason: `job ${key.path} of task ${task.id} is nobody's to answer` });
+  return task;
+}
+
+/** The task of a job that was sent to exactly this node, because no node can report for another (SEC-3). */
+function requireDispatchedTask(tx: Transaction, { taskId, path, nodeId }: JobKey & { nodeId: string }): Task {
+  const node = requireOwnNode(tx, nodeId);
+  const task = requireTask(tx, taskId);
+  if (findJob(task, path)?.nodeId !== nodeId)
+    throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${taskId} was not sent to node ${node.name}` });
+  return task;
+}
+
+function truncateSteps(steps: readonly Step[]): Step[] {
+  return steps
+    .slice(-TASK_LIMITS.stepsPerJob)
+    .map((step) => ({ ...step, name: step.name.slice(0, MAX_TEXT_LENGTH), detail: step.detail.slice(0, MAX_TEXT_LENGTH) }));
+}
+
+export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): CommandResult {
+  const task = requireTask(tx, taskId);
+  if (FINISHED_STATES.has(task.state)) throw new RoostError({ kind: "precondition", reason: `task ${task.id} is ${task.state} already` });
+  const vm = tx.get("vms", task.object.id);
+  if (vm !== undefined && task.action === "migrate") {
+    if (vm.migration?.phase !== "incoming")
+      throw new RoostError({ kind: "precondition", reason: `task ${task.id} has no way back: the VM is handed over` }, "migrate it back");
+    cancelMigration(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
+    return { taskIds: [task.id] };
+  }
+  const after = updateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
+  if (vm === undefined) return { taskIds: [task.id] };
+  // The wanted state of the VM changes as well. Otherwise the restart policy would start again what was just cancelled.
+  if (isStartTask(task)) {
+    const row = { ...vm, desired: { ...vm.desired, power: "off" as const } };
+    tx.putVm(
+      vm.claim === null && vm.state !== "epilog"
+        ? tx.transitionVm({ ...row, pendingReasons: [] }, "stopped", `${task.id} cancelled by ${tx.envelope.actor}`)
+        : row,
+    );
+  } else if (isStopTask(task) && vm.claim !== null) revertToRunning(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
+  // Its node may be silent, and the VM must not wait for it.
+  if (task.action === "move-disks") reassignCleanup(tx);
+  releaseIfDue(tx, after);
+  return { taskIds: [task.id] };
+}

@@ -1,0 +1,162 @@
+/** Commands for VMs and their placement policies. */
+import { flag, list, nullable, number, object, oneOf, optional, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { certificateSchema } from "../../model/placement/plan-record.ts";
+import { zoneRoleSchema } from "../../model/placement/policy.ts";
+import { type DiskIoError, diskIoErrorSchema } from "../../model/storage/io-errors.ts";
+import { vmActionSchema } from "../../model/vm/lifecycle.ts";
+import { machineLayoutSchema } from "../../model/vm/machine-layout.ts";
+import { pendingReasonSchema, vmDefinitionSchema } from "../../model/vm/vm.ts";
+import { command } from "../define-command.ts";
+import { afterRun } from "../node/commands.ts";
+
+/** Changes of a VM that do not come from a job. The answers of jobs report the others. */
+export type VmObservation =
+  /**
+   * The node was unreachable, or somebody has unpaused the VM. `pause`: the VM had been frozen (HA-19), until that time of its node's
+   * boot clock.
+   */
+  | { kind: "running"; pause?: { endedMs: number; lastedMs: number } }
+  /** `signal`: its process got SIGSTOP. */
+  | { kind: "paused"; trouble?: DiskIoError; signal?: true }
+  /** Nothing of this generation runs here any more. This is a release. */
+  | { kind: "gone"; cause: GoneCause; detail: string }
+  /**
+   * From the source of a live migration: everything has arrived, and its own domain is paused and stays so. This is a release, in favour of the
+   * target's generation.
+   */
+  | { kind: "handed-over"; generation: number }
+  /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. Since level 5. */
+  | { kind: "deadline-armed" }
+  /** From either side of a live migration: it is given up. */
+  | { kind: "not-migrated"; detail: string }
+  /** From the target: nothing of what had arrived is left, or will run. */
+  | { kind: "incoming-gone"; detail: string };
+
+/**
+ * `shutdown`: the guest powered off. `host`: the host ended it, for example because it shuts down, and nobody wanted the VM off. `destroyed`:
+ * somebody ended it by force. `crashed`: the guest or its hypervisor's process failed. `failed`, `never-started`: it did not start. `fenced`: the
+ * time of its claim was over.
+ */
+export type GoneCause = "shutdown" | "host" | "destroyed" | "crashed" | "failed" | "fenced" | "never-started";
+
+const vmObservation = tagged<VmObservation, "kind">("kind", {
+  running: { pause: optional(object({ endedMs: number, lastedMs: number })) },
+  paused: { trouble: optional(diskIoErrorSchema), signal: optional(oneOf(true)) },
+  gone: { cause: oneOf("shutdown", "host", "destroyed", "crashed", "failed", "fenced", "never-started"), detail: text },
+  "handed-over": { generation: wholeNumber },
+  "deadline-armed": {},
+  "not-migrated": { detail: text },
+  "incoming-gone": { detail: text },
+});
+
+export const VM_COMMANDS = {
+  /** All VMs or none: if a single name is taken, the whole request is refused. */
+  "vm.create": command({
+    vms: list(
+      object({
+        id: text,
+        definition: vmDefinitionSchema,
+        hold: flag,
+        nodeId: nullable(text),
+        power: oneOf("on", "off"),
+        /** The VM was a domain of that node (`vm.hardware`). */
+        hardware: optional(text),
+      }),
+    ),
+  }),
+  "vm.desire": command({
+    vmId: text,
+    action: vmActionSchema,
+    /** Only for start and deploy: run only on this node. */
+    nodeId: nullable(text),
+    /** Refused if the VM has changed since this revision; absent: not checked. */
+    revision: optional(wholeNumber),
+    /** Only for delete: its disks go into the trash. */
+    keepDisks: optional(flag),
+    /** Only for delete: its volumes are detached and kept. Since level 5. */
+    keepVolumes: optional(flag),
+  }),
+  /** Brings a VM back from the trash. `name`: a new one, because another VM has its name now. */
+  "vm.undelete": command({ vmId: text, name: nullable(text) }),
+  /** `expired`: from the leader, for VMs whose time in the trash is over. */
+  "trash.purge": command({ vmIds: readonlyList(text), expired: flag }),
+  /**
+   * The whole definition that the VM shall have from now on (VM-19). What it cannot take while it runs waits for its next start. `revision`: refused if
+   * somebody has changed the definition since; absent: not checked.
+   */
+  "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(wholeNumber) }),
+  /** A protected VM cannot be deleted (VM-20). */
+  "vm.protect": command({ vmId: text, protected: flag }),
+  /** A VM that is off gets its own disks in this pool (STO-9). */
+  "vm.move-disks": command({ vmId: text, pool: text }),
+  /** Cold migration: a stopped VM gets another home node. */
+  "vm.rehome": command({ vmId: text, nodeId: text }),
+  /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over (HA-8). */
+  "vm.migrate": command({
+    vmId: text,
+    nodeId: text,
+    /** The generation of the claim when it was decided. If the VM was placed since, the command is refused. */
+    generation: wholeNumber,
+    /** As in the claim: CPUs of the target that only this VM uses. */
+    cpus: optional(list(wholeNumber)),
+    /** For people: `drain of n1`; empty if a user asked for it. */
+    why: text,
+    /** As in `Migration`. Since level 5. */
+    force: optional(oneOf(true)),
+  }),
+  /** Gives the present migration up. After the hand-over there is none. */
+  "vm.migrate-abort": command({ vmId: text, why: text }),
+  /** A plan of the scheduler. Each placement is checked again here. Those that do not fit are named in the answer (SCH-20). */
+  "vm.place": command(
+    {
+      /** `claim`: the VM's generation when the plan was made. If the VM was placed since, it is skipped. */
+      placements: list(
+        object({
+          vmId: text,
+          nodeId: text,
+          generation: wholeNumber,
+          /** As in the claim: CPUs that only this VM uses, or why it gets none although it asked. */
+          cpus: optional(list(wholeNumber)),
+          unpinned: optional(text),
+        }),
+      ),
+      rejections: list(object({ vmId: text, generation: wholeNumber, reasons: list(pendingReasonSchema) })),
+      /** How the plan was made, to explain it later. A scheduler outside of the cluster does not give this. */
+      certificate: optional(certificateSchema),
+    },
+    { byLeader: true },
+  ),
+  /** What an agent reports about a VM for which its node has the claim. Reports of other nodes and about older generations are refused. */
+  "vm.report": command({
+    vmId: text,
+    nodeId: text,
+    generation: wholeNumber,
+    /** The run of the agent. Reports of earlier runs are refused, because the present one may have started the VM again. */
+    run: optional(text),
+    afterRun: optional(afterRun),
+    observed: vmObservation,
+  }),
+  /** From the VM's node: the domain's layout, and the disks and NICs of the definition that it lacks. Ignored if the row has changed since `revision`. */
+  "vm.devices": command(
+    { vmId: text, generation: wholeNumber, revision: wholeNumber, missing: readonlyList(text), layout: optional(machineLayoutSchema) },
+    { level: 5 },
+  ),
+  /** From the VM's node: all devices that the guest has been asked to release, or is about to be, and still has. */
+  "vm.unplugs": command({ vmId: text, generation: wholeNumber, devices: readonlyList(text) }, { level: 5 }),
+  /** From the VM's node: what the guest agent says. */
+  "guest.addresses": command({ vmId: text, generation: wholeNumber, addresses: list(object({ mac: text, ip: text })) }),
+  /** The guest's file systems may stand still from now on. Whichever node has the VM after `forMs` lets them go on. */
+  "guest.quiesce": command({ vmId: text, forMs: wholeNumber }),
+  /** From the VM's node: they go on. `index`: of the command that had asked for it. */
+  "guest.unquiesced": command({ vmId: text, generation: wholeNumber, index: wholeNumber, why: oneOf("asked", "expired", "failed") }),
+  /** The pause before the VM's next start is over, or an operator wants it now. */
+  "vm.retry": command({ vmId: text }),
+  /** An operator says that the data of these disks, by target, are lost for good. The next start may make their volumes again. */
+  "vm.replace-disks": command({ vmId: text, targets: readonlyList(text) }),
+};
+
+export const POLICY_COMMANDS = {
+  "policy.enable": command({ policyId: text, enabled: flag }),
+  /** The role of a zone in an active-active cluster; null removes it. */
+  "zone.set": command({ zone: text, role: nullable(zoneRoleSchema) }),
+};

@@ -1,0 +1,42 @@
+/** Divides the scheduler's certificate of a plan among the rows of its VMs (SCH-17). */
+import { type Certificate, MAX_VM_DECISIONS, type VmDecision } from "../../model/placement/plan-record.ts";
+import type { Migration, Vm } from "../../model/vm/vm.ts";
+import type { Transaction } from "../transaction.ts";
+
+/** What to change in each VM's row. VMs that the certificate does not name stay unchanged, and so do all without a certificate. */
+export function createDecisionRecorder(tx: Transaction, certificate: Certificate | undefined): (vm: Vm) => Pick<Vm, "decisions"> {
+  if (certificate === undefined) return () => ({});
+  tx.certificate = certificate;
+  const { nodes, vms, viewIndex, method, proven } = certificate;
+  const found = new Map<string, VmDecision>();
+  for (const [vm, node, score, refused, top] of certificate.decisions) {
+    const vmId = vms[vm];
+    if (vmId === undefined) continue;
+    found.set(vmId, {
+      index: tx.index,
+      viewIndex,
+      atMs: tx.atMs,
+      nodeId: nodes[node] ?? null,
+      score,
+      refused: { ...refused },
+      top: top.map(([one, its]) => ({ nodeId: nodes[one] ?? "", score: its })),
+      method,
+      proven,
+    });
+  }
+  return (vm) => {
+    const decision = found.get(vm.id);
+    return decision === undefined ? {} : appendDecision(vm, decision);
+  };
+}
+
+/** A finished live migration is now the last decision about the VM. It was decided on the view before the command that began it. */
+export function recordMigrationDecision(vm: Vm, nodeId: string, decided: NonNullable<Migration["decided"]>): Pick<Vm, "decisions"> {
+  const { index, atMs } = decided;
+  const none = { score: null, refused: {}, top: [], method: "", proven: false };
+  return appendDecision(vm, { index, viewIndex: index - 1, atMs, nodeId, ...none, moved: decided.for });
+}
+
+function appendDecision(vm: Vm, decision: VmDecision): Pick<Vm, "decisions"> {
+  return { decisions: [...(vm.decisions ?? []), decision].slice(-MAX_VM_DECISIONS) };
+}

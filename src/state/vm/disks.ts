@@ -1,0 +1,51 @@
+/** What a VM's row records about its disks: whether a guest may have written to them, and which data an operator gave up. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { type DiskIoError, formatDiskIoError } from "../../model/storage/io-errors.ts";
+import { isOwnDisk, markAbandoned, unmarkWritten, markWritten } from "../../model/storage/written-disks.ts";
+import type { TaskError } from "../../model/task/task.ts";
+import type { Claim, Vm } from "../../model/vm/vm.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import type { Command } from "../commands.ts";
+import { requireNoDiskMove } from "../storage/disk-move.ts";
+
+/** A node is about to start a guest of this VM. */
+export function onStartBegun(tx: Transaction, vm: Vm): void {
+  if (vm.claim !== null) tx.putVm(markWritten(vm, vm.claim.generation));
+}
+
+/** The start was undone, and nothing of it ran. */
+export function onStartUndone(vm: Vm, claim: Claim): Vm {
+  return unmarkWritten(vm, claim.generation);
+}
+
+/** No other node could start the VM. Somebody must restore the disk or give it up. So the start is not repeated automatically. */
+export function isPermanentError(error: TaskError | null): error is TaskError {
+  return error?.code === "disk-lost";
+}
+
+/** The VM is paused. The row says why, if a disk was the reason. */
+export function onDiskIoError(tx: Transaction, vm: Vm, claim: Claim, trouble: DiskIoError | undefined): Vm | null {
+  if (trouble === undefined) return null;
+  const why = formatDiskIoError(vm, trouble, tx.get("nodes", claim.nodeId)?.name ?? claim.nodeId);
+  return { ...tx.transitionVm(vm, "paused", why, why), diskTrouble: trouble };
+}
+
+/** Nothing is deleted. If a volume exists at the next start, it is used as it is. */
+export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.replace-disks">): CommandResult {
+  const vm = tx.requireVm(vmId);
+  const { name, disks } = vm.definition;
+  const own = disks.filter(isOwnDisk).map(({ target }) => target);
+  for (const target of targets) {
+    if (!own.includes(target))
+      throw invalid("disks", `vm ${name} has no disk ${target} of its own`, `it has: ${own.length === 0 ? "none" : own.join(", ")}`);
+  }
+  if (vm.claim !== null || vm.desired.deleted) {
+    const why = vm.desired.deleted ? "is being deleted" : `is ${vm.state}: its disks are in use`;
+    throw new RoostError({ kind: "precondition", reason: `vm ${name} ${why}` }, `first: roost vm force-shutdown ${name}`);
+  }
+  requireNoDiskMove(tx, vm);
+  tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
+  tx.emit("vm.disk", vm.id, name, `data of ${targets.join(", ")} given up: the next start makes what is missing anew`);
+  return { ids: [vm.id] };
+}

@@ -1,0 +1,53 @@
+/** What is known of running guests (NET-11). */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatDuration } from "../../base/units.ts";
+import { filterGuestAddresses, QUIESCE_MS } from "../../model/vm/guest-agent.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+
+export function recordAddresses(tx: Transaction, command: Command<"guest.addresses">): CommandResult {
+  const vm = requireReportedVm(tx, command);
+  const kept = filterGuestAddresses(vm.definition.nics, command.addresses);
+  const said = kept.length === 0 ? "no address" : formatList(kept.map(({ ip }) => ip));
+  return put(tx, { ...vm, guest: { ...vm.guest, addresses: kept } }, `its guest agent says that it has ${said}`);
+}
+
+export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce">): CommandResult {
+  const vm = tx.requireVm(vmId);
+  const { name } = vm.definition;
+  if (forMs < QUIESCE_MS.least || forMs > QUIESCE_MS.most)
+    throw invalid("for", `expected a time from ${formatDuration(QUIESCE_MS.least)} to ${formatDuration(QUIESCE_MS.most)}`);
+  if (vm.state !== "running") throw new RoostError({ kind: "precondition", reason: `${name} is ${vm.state}` });
+  if (vm.guest?.quiesced !== undefined)
+    throw new RoostError(
+      { kind: "precondition", reason: `${name} is quiesced already, by ${vm.guest.quiesced.owner}` },
+      `roost vm show ${name} says until when`,
+    );
+  const quiesced = { owner: tx.envelope.actor, sinceMs: tx.atMs, forMs, index: tx.index };
+  return put(tx, { ...vm, guest: { ...vm.guest, quiesced } }, `its file systems are being quiesced, for ${formatDuration(forMs)} at most`);
+}
+
+const THAW_REASONS = { asked: "as was asked", expired: "because the time is over", failed: "because they could not be quiesced" };
+
+export function recordThaw(tx: Transaction, command: Command<"guest.unquiesced">): CommandResult {
+  const vm = requireReportedVm(tx, command);
+  const { quiesced, ...guest } = vm.guest ?? {};
+  if (quiesced?.index !== command.index) return { ids: [] };
+  return put(tx, { ...vm, guest }, `its file systems go on, ${THAW_REASONS[command.why]}`);
+}
+
+/** A node speaks only of the guests that it runs. */
+export function requireReportedVm(tx: Transaction, { vmId, generation }: { vmId: string; generation: number }): Vm {
+  const vm = tx.requireVm(vmId);
+  if (vm.claim?.nodeId === tx.envelope.origin && vm.claim.generation === generation) return vm;
+  throw new RoostError({ kind: "precondition", reason: `node ${tx.envelope.origin} does not have the claim of vm ${vm.definition.name}` });
+}
+
+function put(tx: Transaction, vm: Vm, message: string): CommandResult {
+  tx.putVm(vm);
+  tx.emit("vm.guest", vm.id, vm.definition.name, message, vm.claim?.nodeId ?? "");
+  return { ids: [vm.id] };
+}

@@ -1,0 +1,122 @@
+/**
+ * Disks and network cards that a VM gets and loses while it runs (VM-19). Its node does this by the job `reconfigure`. The row says from the sending
+ * on what the VM may have by then, so that nothing of it is given to others or deleted, wherever the job stops.
+ */
+import { invalid } from "../../base/errors.ts";
+import { initWritten, markWritten } from "../../model/storage/written-disks.ts";
+import { isValidLayout } from "../../model/vm/machine-layout.ts";
+import { diffDefinitions, isDeepEqual } from "../../model/vm/validate.ts";
+import type { Devices, DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { enqueue } from "../tasks/queue.ts";
+import { setVolumesPrepared } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { requireReportedVm } from "./guest-agent.ts";
+import { redefineVm } from "./transitions.ts";
+
+/** Asks the VM's node for the devices that the VM shall have, if it has others. Returns the ids of the tasks that do this. */
+export function requestHotplug(tx: Transaction, vm: Vm): string[] {
+  const { definition, nextDefinition = definition, plugging } = vm;
+  if (vm.claim === null || vm.desired.power === "off") return [];
+  const differs = diffDefinitions({ ...definition, ...plugging }, nextDefinition).some((field) => field === "disks" || field === "nics");
+  if (!differs && vm.detachedDevices === undefined) return [];
+  const waiting = tx.listOpenTasks(vm.id).find(({ action, state }) => action === "reconfigure" && state === "waiting");
+  return [(waiting ?? enqueue(tx, { action: "reconfigure", vm, cause: "asked" })).id];
+}
+
+/** The job goes to the node. */
+export function onHotplugDispatched(tx: Transaction, vm: Vm): void {
+  const { disks, nics } = vm.nextDefinition ?? vm.definition;
+  tx.putVm({ ...vm, definition: { ...vm.definition, ...possibleDevices(vm) }, plugging: { disks, nics } });
+  // If the node goes away, it may have made them without telling.
+  setVolumesPrepared(tx, { ...vm, definition: { ...vm.definition, disks } }, true);
+}
+
+/** Also what an earlier job was to give to the VM, if nobody knows how far it came. */
+function possibleDevices({ definition, plugging = definition }: Vm): Devices {
+  const also = <T>(has: readonly T[], more: readonly T[], keyOf: (device: T) => string): T[] => [
+    ...has,
+    ...more.filter((device) => !has.some((one) => keyOf(one) === keyOf(device))),
+  ];
+  return { disks: also(definition.disks, plugging.disks, diskKey), nics: also(definition.nics, plugging.nics, nicKey) };
+}
+
+/** The node has made the new disks, and is about to give them to the guest. */
+export function onHotplugStarted(tx: Transaction, vm: Vm): void {
+  const disks = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])];
+  if (vm.claim !== null) tx.putVm(markWritten(vm, vm.claim.generation, disks));
+}
+
+/** @param left targets and MAC addresses of devices that stayed as they were */
+export function onHotplugDone(tx: Transaction, vmId: string, left: readonly string[]): void {
+  const vm = tx.get("vms", vmId);
+  if (vm?.plugging === undefined) return;
+  const wanted = vm.nextDefinition ?? vm.definition;
+  const definition = { ...vm.definition, ...resolveDevices(vm.definition, vm.plugging, new Set(left)) };
+  const isWhole = diffDefinitions(definition, wanted).length === 0;
+  // The job has reattached or removed every detached device that it did not leave.
+  const row = withDeviceList(vm, "detachedDevices", vm.detachedDevices?.filter((name) => left.includes(name)) ?? []);
+  tx.putVm(redefineVm(tx, row, isWhole ? { definition } : { definition, nextDefinition: wanted }));
+}
+
+/** Disk targets and MAC addresses. */
+export function listDevices({ disks, nics }: Devices): string[] {
+  return [...disks.map(diskKey), ...nics.map(nicKey)];
+}
+
+/** An empty list is stored as an absent field. */
+export function withDeviceList(vm: Vm, field: "pendingUnplugs" | "detachedDevices", devices: string[]): Vm {
+  const { [field]: _, ...rest } = vm;
+  return devices.length === 0 ? rest : { ...vm, [field]: devices };
+}
+
+const diskKey = ({ target }: DiskDefinition): string => target;
+const nicKey = ({ mac }: NicDefinition): string => mac;
+
+function resolveDevices(before: Devices, asked: Devices, left: ReadonlySet<string>): Devices {
+  const mix = <T>(had: readonly T[], wants: readonly T[], keyOf: (device: T) => string): T[] => [
+    ...wants.filter((device) => !left.has(keyOf(device))),
+    ...had.filter((device) => left.has(keyOf(device))),
+  ];
+  return { disks: mix(before.disks, asked.disks, diskKey), nics: mix(before.nics, asked.nics, nicKey) };
+}
+
+// What a node reports about the devices of a VM that it runs.
+
+export function recordUnplugs(tx: Transaction, command: Command<"vm.unplugs">): CommandResult {
+  const vm = requireReportedVm(tx, command);
+  const pending = listDevices(vm.definition).filter((name) => command.devices.includes(name));
+  tx.putVm(withDeviceList(vm, "pendingUnplugs", pending));
+  return { ids: [vm.id] };
+}
+
+export function recordDevices(tx: Transaction, command: Command<"vm.devices">): CommandResult {
+  const vm = requireReportedVm(tx, command);
+  const { layout, generation } = command;
+  if (layout !== undefined && !isValidLayout(layout)) throw invalid("layout", "expected a machine type and distinct PCI addresses");
+  // A hot plug may have run since the node looked. The node checks again whenever the row changes.
+  if (command.revision !== vm.revision) return { ids: [] };
+  const missing = listDevices(vm.definition).filter((name) => command.missing.includes(name));
+  const lost = missing.filter((name) => vm.detachedDevices?.includes(name) !== true);
+  const pending = (vm.pendingUnplugs ?? []).filter((name) => !missing.includes(name));
+  let row: Vm = withDeviceList(withDeviceList(vm, "detachedDevices", missing), "pendingUnplugs", pending);
+  // A detached device keeps its stored address, so that it returns to the same slot.
+  if (layout !== undefined && (missing.length === 0 || vm.layout === undefined)) {
+    const addresses = layout.addresses.map(({ device, address }) => ({ device, address }));
+    row = { ...row, layout: { machineType: layout.machineType, addresses, generation } };
+  }
+  if (isDeepEqual(row, vm)) return { ids: [vm.id] };
+  if (lost.length === 0) {
+    tx.putVm(row);
+    return { ids: [vm.id] };
+  }
+  row = initWritten(row);
+  tx.putVm(row);
+  const wanted = listDevices(vm.nextDefinition ?? vm.definition);
+  for (const name of lost) {
+    const next = wanted.includes(name) ? "reattaching it, because the VM's definition has it" : "completing its removal";
+    tx.emit("vm.device-released", vm.id, vm.definition.name, `the guest released ${name}; ${next}`, tx.envelope.origin);
+  }
+  return { ids: [vm.id], taskIds: requestHotplug(tx, row) };
+}

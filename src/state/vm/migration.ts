@@ -1,0 +1,159 @@
+/**
+ * Live migration in the replicated state (HA-8). Two commands decide it, and the log orders them. The source's `handed-over` moves the claim, and
+ * `not-migrated`, from anybody, gives the migration up. After one of them the other has no effect. So the two sides never both believe that they may
+ * run the VM (docs/design/014-live-migration.md).
+ */
+import { formatGeneration } from "../../base/units.ts";
+import { RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { hasDeadline } from "../../model/ha/claim.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { listExcludedNodes } from "../../model/node/node.ts";
+import { findSourceBlocker, findTargetBlocker } from "../../model/placement/migration-blockers.ts";
+import { verifyPlacement } from "../../model/placement/constraints.ts";
+import type { Proof } from "../../model/ha/proof.ts";
+import type { Claim, Migration, Vm } from "../../model/vm/vm.ts";
+import type { VmObservation } from "./commands.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import { recordMigrationDecision } from "./decisions.ts";
+import { JOBS } from "../../model/task/definitions.ts";
+import { isDispatched, type TaskError } from "../../model/task/task.ts";
+import { updateTask } from "../tasks/queue.ts";
+import { startMigrationTask, cancelMigrationTask, recordHandover, findMigrationTask } from "../tasks/migration.ts";
+import type { Transaction } from "../transaction.ts";
+import { abandonMigration, withoutMigration } from "./transitions.ts";
+import type { Command } from "../commands.ts";
+
+export function migrate(tx: Transaction, command: Command<"vm.migrate">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  const target = tx.requireNode(command.nodeId);
+  // The migration is under way or done. A repeated request must not fail.
+  if (vm.claim?.nodeId === target.id) return migrationResult(tx, vm);
+  if (vm.migration?.phase === "incoming" && vm.migration.claim.nodeId === target.id) return migrationResult(tx, vm);
+  const unknown = listExcludedNodes(tx.state);
+  if (unknown.length > 0) {
+    throw new RoostError(
+      { kind: "precondition", reason: `nothing moves before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
+      "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
+    );
+  }
+  const blocker = findSourceBlocker(tx.state, vm);
+  if (blocker !== null || vm.claim === null) throw new RoostError({ kind: "precondition", reason: blocker?.detail ?? "" });
+  if (vm.claim.generation !== command.generation)
+    throw new RoostError({ kind: "conflict", reason: `vm ${vm.definition.name} was placed anew since this was decided` });
+  // The state in which the migration begins decides whether the guest runs afterwards.
+  if (vm.state === "paused" && tx.listOpenTasks(vm.id).some(({ action }) => action === "pause" || action === "unpause"))
+    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being paused or unpaused` }, "try again in a moment");
+  const { cpus } = command;
+  const force = command.force === true && tx.hasLevel(LEVEL_5) ? { force: true as const } : {};
+  const free: Vm = { ...vm, desired: { ...vm.desired, nodeId: null } };
+  const refusal = verifyPlacement(tx.state, free, target, { cpus }, { usage: tx.state.usage }) ?? findTargetBlocker(tx.state, vm, target);
+  if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail });
+  const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
+  const generation = Math.max(vm.generation, floor) + 1;
+  const claim: Claim = {
+    nodeId: target.id,
+    generation,
+    deadline: hasDeadline(tx.state, vm, command.nodeId),
+    sinceMs: tx.atMs,
+    ...(cpus === undefined ? {} : { cpus }),
+  };
+  const from = tx.get("nodes", vm.claim.nodeId)?.name ?? vm.claim.nodeId;
+  const why = command.why === "" ? `by ${tx.envelope.actor}` : command.why;
+  tx.emit(
+    "vm.migration",
+    vm.id,
+    vm.definition.name,
+    `from ${from} to ${target.name}, generation ${formatGeneration(generation)}`,
+    target.id,
+  );
+  tx.putVm(
+    tx.transitionVm(
+      {
+        ...vm,
+        generation,
+        migration: { phase: "incoming", claim, why: null, ...force, decided: { index: tx.index, atMs: tx.atMs, for: why } },
+      },
+      "migrating",
+      `live to ${target.name}, ${why}`,
+    ),
+  );
+  tx.touchClaims(target.id);
+  const task = startMigrationTask(tx, vm, vm.claim, claim, command.why === "" ? "asked" : command.why);
+  return { ids: [vm.id], taskIds: [task.id] };
+}
+
+function migrationResult(tx: Transaction, vm: Vm): CommandResult {
+  const task = findMigrationTask(tx, vm.id);
+  return { ids: [vm.id], taskIds: task === undefined ? [] : [task.id] };
+}
+
+export function abort(tx: Transaction, command: Command<"vm.migrate-abort">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  const { taskIds = [] } = migrationResult(tx, vm);
+  if (vm.migration?.phase === "incoming") cancelMigration(tx, vm, command.why);
+  return { ids: [vm.id], taskIds };
+}
+
+/** Somebody gives the migration up. This is possible until the hand-over. */
+export function cancelMigration(tx: Transaction, vm: Vm, why: string): void {
+  cancelMigrationTask(tx, vm.id);
+  tx.putVm(abandonMigration(tx, vm, why));
+}
+
+/**
+ * The source hands the VM over: from now on the claim belongs to the target.
+ * @param claim the source's; the caller has checked that the report comes from it
+ */
+export function onHandover(tx: Transaction, vm: Vm, claim: Claim, generation: number): Vm {
+  const { migration } = vm;
+  if (migration?.phase !== "incoming" || migration.claim.generation !== generation) {
+    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name}: this migration was given up before` });
+  }
+  const target = migration.claim.nodeId;
+  const name = tx.get("nodes", target)?.name ?? target;
+  tx.emit("vm.migration", vm.id, vm.definition.name, `handed over, goes on on ${name}`, target);
+  tx.touchClaims(claim.nodeId);
+  tx.touchClaims(target);
+  recordHandover(tx, vm.id, claim, migration.claim);
+  // The target now does the jobs that were sent to the source. A job that cannot be repeated ends here. The source may die before it answers, and
+  // then the later tasks of the VM would wait for ever.
+  const error: TaskError = { code: "lost", message: "the VM moved to another node before it was done", hint: "ask again" };
+  for (const task of tx.listOpenTasks(vm.id)) {
+    for (const job of task.jobs) {
+      if (!isDispatched(job) || job.nodeId !== claim.nodeId) continue;
+      if (JOBS[job.name].repeatable) updateTask(tx, task, { kind: "recalled", path: job.path });
+      else updateTask(tx, task, { kind: "claim-ended", again: false, error });
+    }
+  }
+  // The VM is still migrating. It is paused until the target reports that it runs.
+  const row = { ...withoutMigration(vm), claim: { ...migration.claim, sinceMs: tx.atMs }, homeNodeId: target, reason: null };
+  const { decided } = migration;
+  return decided === undefined ? row : { ...row, ...recordMigrationDecision(vm, target, decided) };
+}
+
+/** What the target reports about the arriving VM. */
+export function observeIncoming(tx: Transaction, vm: Vm, migration: Migration, observed: VmObservation): Vm {
+  switch (observed.kind) {
+    case "not-migrated":
+      return abandonMigration(tx, vm, observed.detail);
+    case "incoming-gone": {
+      const { nodeId, generation } = migration.claim;
+      tx.touchClaims(nodeId);
+      return endIncoming(tx, abandonMigration(tx, vm, observed.detail), { kind: "release", nodeId, generation });
+    }
+    default:
+      throw new RoostError({
+        kind: "precondition",
+        reason: `vm ${vm.definition.name}: ${observed.kind} of what is still arriving, generation ${formatGeneration(migration.claim.generation)}`,
+      });
+  }
+}
+
+/** Nothing of what was arriving runs, or ever will. If the VM has lost its source too, it may be placed again, by both proofs. */
+export function endIncoming(tx: Transaction, vm: Vm, proof: Proof): Vm {
+  const ended = withoutMigration(abandonMigration(tx, vm, `${proof.kind} of its target`));
+  if (ended.state !== "recovering" || ended.failover === null) return ended;
+  return { ...ended, reason: null, failover: { ...ended.failover, incomingProof: proof } };
+}

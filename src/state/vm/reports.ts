@@ -1,0 +1,176 @@
+/** What a report of an agent changes in a VM's row. */
+import { formatDuration } from "../../base/units.ts";
+import { hasDeadline, releaseProof } from "../../model/ha/claim.ts";
+import { shouldStayPaused, STOPPED_BY_SIGNAL } from "../../model/vm/lifecycle.ts";
+import { isDispatched } from "../../model/task/task.ts";
+import { type Claim, type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
+import type { VmObservation } from "./commands.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { Transaction } from "../transaction.ts";
+import { completeMigrationTask } from "../tasks/migration.ts";
+import { getNotReadyReason } from "../node/transitions.ts";
+import { onHandover } from "./migration.ts";
+import { onDiskIoError } from "./disks.ts";
+import { releaseVm, abandonMigration } from "./transitions.ts";
+
+/** If a VM ran at least this long before it died, its earlier failures do not count any more. */
+const STABLE_UPTIME_MS = 60_000;
+
+const LOCKED_RETRY_MIN_MS = 1_000;
+const LOCKED_RETRY_MAX_MS = 5_000;
+
+const BACKOFF_MIN_MS = 1_000;
+const BACKOFF_MAX_MS = 60_000;
+/** The longest pause, as in Kubernetes for containers that crash again and again: 12 starts an hour. */
+const CRASH_LOOP_MAX_MS = 300_000;
+
+/** @param claim the VM's claim; the caller has checked that the report is about its generation and comes from its node */
+export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed: Exclude<VmObservation, { kind: "incoming-gone" }>): Vm {
+  switch (observed.kind) {
+    case "running":
+      completeMigrationTask(tx, vm);
+      return recordFreeze(tx, onSeenRunning(tx, vm), claim, observed);
+    case "paused":
+      completeMigrationTask(tx, vm);
+      if (vm.state === "migrating" && vm.migration?.phase !== "incoming" && shouldStayPaused(vm) && tx.hasLevel(LEVEL_5))
+        return tx.transitionVm(vm, "paused", vm.reason ?? "still paused after its migration", vm.reason);
+      if (vm.state !== "running" && vm.state !== "unknown") return vm;
+      if (observed.signal === true) return tx.transitionVm(vm, "paused", STOPPED_BY_SIGNAL, STOPPED_BY_SIGNAL);
+      return onDiskIoError(tx, vm, claim, observed.trouble) ?? tx.transitionVm(vm, "paused", "its CPUs are stopped");
+    case "deadline-armed":
+      if (claim.deadline || !hasDeadline(tx.state, vm, claim.nodeId) || !tx.hasLevel(LEVEL_5)) return vm;
+      tx.emit("vm.changed", vm.id, vm.definition.name, "HA is active again", claim.nodeId);
+      return { ...vm, claim: { ...claim, deadline: true } };
+    case "gone":
+      return onVmGone(tx, vm, claim, observed);
+    case "handed-over":
+      return onHandover(tx, vm, claim, observed.generation);
+    case "not-migrated":
+      return abandonMigration(tx, vm, observed.detail);
+  }
+}
+
+/** The guest stood still, and its clock did, too. */
+function recordFreeze(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { pause }: VmObservation & { kind: "running" }): Vm {
+  if (pause === undefined) return vm;
+  if (vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs) return vm;
+  const node = tx.get("nodes", nodeId)?.name ?? nodeId;
+  const why = `stood still for ${formatDuration(pause.lastedMs)}, as ${node} had no quorum; its clock is late by that until it is set`;
+  tx.emit("vm.frozen", vm.id, vm.definition.name, why, nodeId);
+  const entry = { state: vm.state, atMs: tx.atMs, nodeId, generation, why };
+  const history = [...vm.history, entry].slice(-VM_LIMITS.historyEntries);
+  return { ...vm, history, frozen: { generation, endedMs: pause.endedMs } };
+}
+
+/** The node was unreachable, or somebody has unpaused the VM. Starts and stops that are under way are reported by their jobs' answers. */
+function onSeenRunning(tx: Transaction, vm: Vm): Vm {
+  if (vm.state === "paused")
+    return tx.transitionVm(vm, "running", vm.diskTrouble === undefined ? "its CPUs go on" : "its disk can be used again");
+  // The node where the VM stays, or where it has arrived.
+  if (vm.state === "migrating" && vm.migration?.phase !== "incoming") return onMigrationArrived(tx, vm);
+  if (vm.state !== "unknown") return vm;
+  const sent = tx.listOpenTasks(vm.id)[0]?.jobs.find((job) => isDispatched(job) || (job.state === "waiting" && job.attempt > 0))?.name;
+  if (sent === "power-on") return vm;
+  const ending = sent === "shutdown" || sent === "wait-for-power-off" || sent === "power-off";
+  return tx.transitionVm(vm, ending ? "shutdown" : "running", "seen again");
+}
+
+function onMigrationArrived(tx: Transaction, vm: Vm): Vm {
+  // The VM is back from a migration that was given up. It is not known yet why it is paused.
+  return tx.transitionVm(vm, "running", vm.reason ?? "runs", vm.reason);
+}
+
+export function markVmStarted(tx: Transaction, vm: Vm): Vm {
+  if (vm.failover === null || vm.failover.plannedMs === null || vm.failover.startedMs !== null) return vm;
+  tx.emit("failover.started", vm.id, vm.definition.name, "its domain is being started", vm.claim?.nodeId ?? "");
+  return { ...vm, failover: { ...vm.failover, startedMs: tx.atMs } };
+}
+
+export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
+  const { heldTries: _, definedOn: _before, ...rest } = vm;
+  // The VM runs on the node that was asked for. From now on it may be recovered elsewhere.
+  const row = rest.desired.nodeId === null ? rest : { ...rest, desired: { ...rest.desired, nodeId: null } };
+  const moved = tx.transitionVm(markVmStarted(tx, row), "running", vm.state === "unknown" ? "seen again" : "runs");
+  const { failover } = moved;
+  if (failover === null || failover.toNodeId !== claim.nodeId || failover.runningMs !== null) return moved;
+  tx.emit("failover.running", vm.id, vm.definition.name, `${tx.atMs - failover.lastHeartbeatMs} ms after the last heartbeat`, claim.nodeId);
+  return { ...moved, failover: { ...failover, runningMs: tx.atMs } };
+}
+
+function onVmGone(tx: Transaction, vm: Vm, claim: Claim, observed: VmObservation & { kind: "gone" }): Vm {
+  const detail = observed.detail === "" ? "" : `: ${observed.detail}`;
+  // Read from the history, because its present state may be `unknown` or `shutdown` although it ran before.
+  const ranSinceMs = vm.history.findLast((entry) => entry.state === "running" && entry.generation === claim.generation)?.atMs;
+  const ranWell = ranSinceMs !== undefined && tx.atMs - ranSinceMs > STABLE_UPTIME_MS;
+  const failed = ranWell ? 1 : vm.failures + 1;
+  const recover = {
+    to: "recover",
+    proof: releaseProof(claim),
+    lastHeartbeatMs: tx.atMs,
+    leaderChanged: false,
+    suspectMs: tx.atMs,
+  } as const;
+  switch (observed.cause) {
+    case "shutdown": {
+      const why = "the guest shut down";
+      if (vm.mayStillObey === true) return releaseVm(tx, vm, { to: "stop", why: `${why}, as it had been asked to` });
+      if (vm.definition.restart !== "always") return releaseVm(tx, vm, { to: "stop", why });
+      const { row, retryAtMs, times } = applyCrashBackoff(tx, vm, ranWell);
+      return releaseVm(tx, row, { to: "restart", why: `${why}${times}`, retryAtMs, failures: 0 });
+    }
+    case "host": {
+      const why = `ended by its host${detail}`;
+      if (vm.mayStillObey === true || (!vm.underHa && vm.definition.restart === "never")) return releaseVm(tx, vm, { to: "stop", why });
+      const { row, retryAtMs, times } = applyCrashBackoff(tx, vm, ranWell);
+      if (vm.underHa) return releaseVm(tx, row, { ...recover, why: `${why}${times}`, retryAtMs });
+      return releaseVm(tx, row, { to: "restart", why: `${why}${times}`, retryAtMs, failures: vm.failures });
+    }
+    case "fenced":
+      return releaseVm(tx, vm, recover);
+    case "destroyed":
+    case "crashed":
+      if (vm.definition.restart === "never") return releaseVm(tx, vm, { to: "stop", why: `${observed.cause}${detail}` });
+      return scheduleRetry(tx, vm, failed, `${observed.cause}${detail}`);
+    case "failed":
+    case "never-started":
+      // This is no failure of the VM. It starts elsewhere at once. A recovery stays a recovery.
+      if (getNotReadyReason(tx.requireNode(claim.nodeId)) !== null)
+        return releaseVm(tx, vm, { to: "wait", why: `could not start${detail}`, retryAtMs: 0 });
+      return scheduleRetry(tx, vm, failed, `could not start${detail}`);
+  }
+}
+
+/**
+ * The VM starts again: the first time at once, and later each time after a longer pause if it ends soon after its start. roost never gives it up,
+ * because nothing has failed.
+ */
+function applyCrashBackoff(tx: Transaction, vm: Vm, ranWell: boolean): { row: Vm; retryAtMs: number; times: string } {
+  const times = ranWell ? 1 : (vm.endedSoon ?? 0) + 1;
+  const waitMs = backoffMs(times, CRASH_LOOP_MAX_MS);
+  return {
+    row: { ...vm, endedSoon: times },
+    retryAtMs: tx.atMs + waitMs,
+    times: times < 2 ? "" : `, ${times} times in a row soon after its start`,
+  };
+}
+
+/** No pause after the first time, then it doubles. */
+function backoffMs(times: number, mostMs: number): number {
+  return times <= 1 ? 0 : Math.min(mostMs, BACKOFF_MIN_MS * 2 ** Math.min(times - 2, 30));
+}
+
+/** Back to `pending` after a pause, or failed for good (HA-12). The first retry after a good run is at once. */
+export function scheduleRetry(tx: Transaction, vm: Vm, failures: number, why: string): Vm {
+  if (failures >= tx.settings["ha.maxFailures"]) {
+    const row = releaseVm(tx, vm, { to: "fail", why: `${why}; given up after ${failures} failures` });
+    return row.state === "failed" ? { ...row, failures } : row;
+  }
+  return releaseVm(tx, vm, { to: "restart", why, retryAtMs: tx.atMs + backoffMs(failures, BACKOFF_MAX_MS), failures });
+}
+
+/** Another node has its disk open. This is no failure of the VM, which only waits (HA-6). */
+export function markDiskLocked(tx: Transaction, vm: Vm, why: string): Vm {
+  const tries = (vm.heldTries ?? 0) + 1;
+  const retryAtMs = tx.atMs + Math.min(LOCKED_RETRY_MAX_MS, LOCKED_RETRY_MIN_MS * tries);
+  return releaseVm(tx, { ...vm, heldTries: tries }, { to: "wait", why, retryAtMs });
+}

@@ -1,0 +1,226 @@
+/** Changes of a VM that several commands make: its node becomes unreachable, or its claim ends. */
+import { formatGeneration } from "../../base/units.ts";
+import { assert, RoostError } from "../../base/errors.ts";
+import { endClaim, releaseProof, type UnclaimedVm } from "../../model/ha/claim.ts";
+import { computeHaStatus } from "../../model/vm/new-vm.ts";
+import type { Node } from "../../model/node/node.ts";
+import { listPersistentPools, listRequiredPools } from "../../model/placement/constraints.ts";
+import type { Proof } from "../../model/ha/proof.ts";
+import { isOwnDisk, forgetDisks } from "../../model/storage/written-disks.ts";
+import { listDefinitions, type VmSpec, type Vm } from "../../model/vm/vm.ts";
+import { releaseLeases } from "../network/leases.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import { onClaimEnded } from "../tasks/claim-ended.ts";
+import { failMigrationTask } from "../tasks/migration.ts";
+import { updateTask } from "../tasks/queue.ts";
+import { forgetVolumes, setVolumesPrepared } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { abortStuckDiskMoves } from "../storage/abort-disk-move.ts";
+import { reassignDeletions } from "../storage/volumes.ts";
+
+/** It is not known whether the VM runs. In `prolog` nothing of its generation has run yet. */
+export function markVmUnknown(tx: Transaction, vm: Vm, why: string): Vm {
+  // During a hand-over the state `migrating` says more. What happened is known when one of the two nodes is back.
+  const handedOver = vm.state === "migrating" && vm.migration?.phase !== "incoming";
+  if (vm.state === "running" || vm.state === "paused" || vm.state === "boot" || vm.state === "shutdown" || handedOver) {
+    return tx.transitionVm(vm, "unknown", why, why);
+  }
+  return vm;
+}
+
+/** From now on the VM stays with its source. The target must destroy what has arrived. */
+export function abandonMigration(tx: Transaction, vm: Vm, why: string): Vm {
+  const { migration } = vm;
+  if (migration?.phase !== "incoming") return vm;
+  tx.emit("vm.migration", vm.id, vm.definition.name, `given up${why === "" ? "" : `: ${why}`}`, migration.claim.nodeId);
+  const to = tx.get("nodes", migration.claim.nodeId)?.name ?? migration.claim.nodeId;
+  const reason = `not migrated to ${to}${why === "" ? "" : `: ${why}`}`;
+  failMigrationTask(tx, vm.id, reason);
+  return { ...vm, reason, migration: { ...migration, phase: "aborting", why } };
+}
+
+export function withoutMigration(vm: Vm): Vm {
+  const { migration: _, ...rest } = vm;
+  return rest;
+}
+
+/** All except `recover` follow a report of the node with the claim. This report is the proof. */
+export type ReleaseOutcome =
+  /** Run the VM elsewhere, with proof that it runs nowhere: its node is gone, or what `why` says. `retryAtMs` absent: at once. */
+  | { to: "recover"; proof: Proof; lastHeartbeatMs: number; leaderChanged: boolean; suspectMs: number; why?: string; retryAtMs?: number }
+  /** Run it again on any node, not before `retryAtMs`. */
+  | { to: "restart"; why: string; retryAtMs: number; failures: number }
+  /** The same as `restart`, if it was not a failure. A failover that is under way stays one. */
+  | { to: "wait"; why: string; retryAtMs: number }
+  | { to: "stop"; why: string }
+  | { to: "fail"; why: string };
+
+/**
+ * The VM without its claim. The user's wish comes first: a deleted VM goes to `epilog`, and one that shall be off to `stopped`, whatever `afterwards`
+ * says.
+ */
+export function releaseVm(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
+  const after = applyRelease(tx, vm, afterwards);
+  const max = tx.settings["ha.maxFailures"];
+  const proof = after.failover?.proof;
+  if (afterwards.to === "recover") {
+    const cause = `proof: ${proof?.kind ?? ""} of ${tx.get("nodes", afterwards.proof.nodeId)?.name ?? afterwards.proof.nodeId}`;
+    onClaimEnded(tx, after, afterwards.why ?? "its claim ended: its node is gone", cause);
+  } else {
+    const attempt = after.failures > 0 ? `attempt ${after.failures + 1} of ${max} after: ` : "";
+    onClaimEnded(tx, after, afterwards.why, `${attempt}${afterwards.why}`);
+  }
+  return after;
+}
+
+function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
+  assert(vm.claim !== null, `vm ${vm.id}: no claim ends`);
+  const { mayStillObey: _, pendingUnplugs: _pending, detachedDevices: _detached, renews, ...ended } = vm;
+  // A node that is gone may have made disks without telling.
+  if (afterwards.to === "recover") setVolumesPrepared(tx, vm, true);
+  const unclaimed = endClaim(
+    abandonMigration(tx, ended, "the VM ended at its source"),
+    afterwards.to === "recover" ? afterwards.proof : releaseProof(vm.claim),
+  );
+  const released =
+    vm.definitionRevision === undefined && (vm.plugging === undefined || !tx.hasLevel(LEVEL_5))
+      ? unclaimed
+      : redefineVm(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
+  if (vm.desired.deleted) return tx.transitionVm(released, "epilog", "to be deleted");
+  if (vm.desired.power === "off")
+    return tx.transitionVm(
+      { ...released, failures: 0, retryAtMs: 0 },
+      "stopped",
+      afterwards.to === "recover" ? "its node is gone" : "shut down",
+    );
+  if (renews === true && afterwards.to !== "recover")
+    return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", "restarts with its changed definition");
+  switch (afterwards.to) {
+    case "recover": {
+      const { proof, lastHeartbeatMs, leaderChanged, suspectMs } = afterwards;
+      const failover = {
+        fromNodeId: proof.nodeId,
+        toNodeId: null,
+        proof,
+        lastHeartbeatMs,
+        leaderChanged,
+        suspectMs,
+        proofMs: tx.atMs,
+        plannedMs: null,
+        startedMs: null,
+        runningMs: null,
+      };
+      const from = tx.get("nodes", proof.nodeId)?.name ?? proof.nodeId;
+      tx.emit(
+        "failover.proof",
+        vm.id,
+        vm.definition.name,
+        `${proof.kind} of ${from}, generation ${formatGeneration(vm.generation)}`,
+        proof.nodeId,
+      );
+      const arriving = tx.get("nodes", released.migration?.claim.nodeId ?? "")?.name;
+      const waits = arriving === undefined ? null : `waits for ${arriving} to show that nothing is left of what was arriving there`;
+      const { why = `proof: ${proof.kind} of ${from}`, retryAtMs = 0 } = afterwards;
+      return tx.transitionVm({ ...released, failover, retryAtMs }, "recovering", why, waits ?? afterwards.why ?? null);
+    }
+    case "restart":
+      return tx.transitionVm(
+        { ...released, retryAtMs: afterwards.retryAtMs, failures: afterwards.failures },
+        "pending",
+        afterwards.why,
+        afterwards.why,
+      );
+    case "wait": {
+      const recovers = vm.failover !== null && vm.failover.runningMs === null;
+      const { why, retryAtMs } = afterwards;
+      return tx.transitionVm({ ...released, retryAtMs }, recovers ? "recovering" : "pending", why, why);
+    }
+    case "stop":
+      return tx.transitionVm({ ...released, desired: { ...vm.desired, power: "off" } }, "stopped", afterwards.why);
+    case "fail":
+      return tx.transitionVm({ ...released, desired: { ...vm.desired, power: "off" } }, "failed", afterwards.why, afterwards.why);
+  }
+}
+
+/** The VM with another shape. It gives back the addresses and files that it does not name any more. Its own disks go into the trash. */
+export function redefineVm(tx: Transaction, vm: Vm, shape: VmSpec): Vm {
+  const { nextDefinition: _, plugging: _plugging, ...rest } = vm;
+  const row: Vm = { ...rest, ...shape };
+  releaseLeases(tx, vm, listDefinitions(row));
+  forgetVolumes(tx, vm, row);
+  const own = (one: Vm): string[] => listDefinitions(one).flatMap(({ disks }) => disks.filter(isOwnDisk).map(({ target }) => target));
+  const kept = forgetDisks(
+    row,
+    own(vm).filter((target) => !own(row).includes(target)),
+  );
+  return reassessHa(tx, kept);
+}
+
+/**
+ * Recomputes `underHa` and the warnings from the VM's definition. A VM with a claim can gain HA, and its node then arms the claim's deadline. It
+ * loses HA only when the claim ends, because a deadline is never disarmed.
+ */
+export function reassessHa(tx: Transaction, vm: Vm): Vm {
+  const { underHa, warnings } = computeHaStatus(vm.definition, listLocalPools(tx, vm));
+  if (vm.claim === null) return { ...vm, warnings, underHa };
+  return { ...vm, warnings, underHa: vm.underHa || (underHa && tx.hasLevel(LEVEL_5)) };
+}
+
+/** True if every file and disk of the VM lies in a shared pool. */
+export function isRecoverable(tx: Transaction, vm: Pick<Vm, "definition">): boolean {
+  return listLocalPools(tx, vm).length === 0;
+}
+
+/** Names of the VM's pools that are local to a node. */
+export function listLocalPools(tx: Transaction, vm: Pick<Vm, "definition">): string[] {
+  const names = listPersistentPools(vm.definition, tx.requireCluster().level);
+  return names.filter((name) => tx.get("pools", tx.state.poolIdByName.get(name) ?? "")?.shared !== true);
+}
+
+/**
+ * Deletes a VM without a claim: at once if it never had volumes, otherwise by the agent of a node that reaches them (`epilog` on `homeNodeId`).
+ * Returns null if the row can be deleted now.
+ */
+export function startCleanup(tx: Transaction, vm: UnclaimedVm): Vm | null {
+  if (vm.homeNodeId === null) return null;
+  const home = tx.get("nodes", vm.homeNodeId);
+  // Its disks are gone together with their node.
+  if (home?.state === "removed" && findCleanupNode(tx, vm) === vm.homeNodeId) return null;
+  const homeNodeId = home !== undefined && !isUnavailable(home) ? vm.homeNodeId : findCleanupNode(tx, vm);
+  return tx.transitionVm({ ...vm, homeNodeId }, "epilog", "to be deleted", homeNodeId === vm.homeNodeId ? null : vm.reason);
+}
+
+function isUnavailable(node: Node): boolean {
+  return node.state === "fenced" || node.state === "unreachable" || node.state === "removed";
+}
+
+/**
+ * Some VMs, and volumes without a VM, wait for an absent node to delete them. They move to another node that reaches their pools, if there is one
+ * now.
+ */
+export function reassignCleanup(tx: Transaction): void {
+  abortStuckDiskMoves(tx);
+  reassignDeletions(tx);
+  for (const vm of tx.rows("vms", (row) => row.state === "epilog" && row.claim === null)) {
+    if (vm.homeNodeId === null) continue;
+    const home = tx.get("nodes", vm.homeNodeId);
+    const away = home === undefined || isUnavailable(home);
+    const homeNodeId = away ? findCleanupNode(tx, vm) : vm.homeNodeId;
+    if (homeNodeId === vm.homeNodeId) continue;
+    tx.putVm({ ...vm, homeNodeId });
+    for (const task of tx.listOpenTasks(vm.id))
+      for (const job of task.jobs)
+        if (job.name === "unconfigure" && job.state === "sent") updateTask(tx, task, { kind: "recalled", path: job.path });
+  }
+}
+
+/** A ready node that reaches all of the VM's pools. For local volumes this is the node that has them. */
+function findCleanupNode(tx: Transaction, vm: Vm): string {
+  if (vm.homeNodeId === null) throw new RoostError({ kind: "internal", reason: `vm ${vm.id} has no home to clean` });
+  if (!isRecoverable(tx, vm)) return vm.homeNodeId;
+  const pools = listRequiredPools(vm.definition).map((name) => tx.state.poolIdByName.get(name));
+  const reaches = (node: Node): boolean =>
+    node.info !== null && pools.every((id) => node.info?.pools.some((pool) => pool.poolId === id && pool.available));
+  const candidates = tx.rows("nodes", (node) => node.state === "ready" && reaches(node));
+  return candidates.toSorted((a, b) => a.peerId - b.peerId)[0]?.id ?? vm.homeNodeId;
+}

@@ -1,0 +1,119 @@
+/**
+ * The trash: deleted VMs whose disks are kept for a while (VM-20). Both bringing a VM back and deleting it for good begin by taking its row out of
+ * the trash, so only one of them can happen. The final deletion is the same as for a VM that is off: a node that reaches its disks deletes them.
+ */
+import { RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { isUnclaimed } from "../../model/ha/claim.ts";
+import { groupNicsByMac } from "../../model/network/mac.ts";
+import type { TrashedVm } from "../../model/storage/trash.ts";
+import { VM_LIMITS, type Vm } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { releaseLeases, reallocateLeases } from "../network/leases.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import { removeVm } from "../tasks/effects.ts";
+import { updateTask, tryUpdateTask, enqueue } from "../tasks/queue.ts";
+import { addVolumes } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { forgetVm } from "./policies.ts";
+import { startCleanup, reassessHa } from "./transitions.ts";
+import { checkDisksDeletable } from "../storage/volumes.ts";
+
+/**
+ * When the claim of a deleted VM has ended, for whatever reason, and only its disks are left, it goes into the trash, unless its owner wanted them
+ * deleted.
+ */
+export function collectDeletedVms(tx: Transaction): void {
+  for (const vm of tx.writtenRows("vms"))
+    if (vm.desired.keepDisks === true && vm.state === "epilog" && vm.claim === null && vm.migration === undefined) moveToTrash(tx, vm);
+}
+
+function moveToTrash(tx: Transaction, vm: Vm): void {
+  const { keepDisks: _, ...desired } = vm.desired;
+  const task = tx.listOpenTasks(vm.id).findLast(({ action }) => action === "delete");
+  for (const one of tx.listOpenTasks(vm.id)) tryUpdateTask(tx, one, { kind: "already-off", cleaned: true });
+  const by = task?.actor ?? tx.envelope.actor;
+  if (task !== undefined) {
+    const end = { state: "deleted" as const, atMs: tx.atMs, nodeId: vm.homeNodeId, generation: vm.generation, why: `delete by ${by}` };
+    tx.put("tasks", task.id, { ...(tx.get("tasks", task.id) ?? task), vmHistory: [...vm.history, end] });
+  }
+  const policyIds = tx.rows("policies", ({ members }) => members.includes(vm.id)).map(({ id }) => id);
+  forgetVm(tx, vm.id);
+  releaseLeases(tx, vm);
+  tx.put("trash", vm.id, { vm: { ...vm, desired: { ...desired, deleted: false } }, policyIds, atMs: tx.atMs, by });
+  tx.put("vms", vm.id, null);
+  tx.emit("vm.deleted", vm.id, vm.definition.name, "deleted; its disks are in the trash");
+}
+
+/** The VM out of the trash, off. */
+function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
+  const row = tx.get("trash", vmId);
+  if (row === undefined)
+    throw new RoostError({ kind: "not-found", what: "deleted vm", name: vmId }, "roost trash list shows those that can be brought back");
+  tx.put("trash", vmId, null);
+  const { vm } = row;
+  const entry = { state: "stopped" as const, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };
+  const off = { state: "stopped" as const, stateSinceMs: tx.atMs, reason: null, failures: 0, retryAtMs: 0 };
+  return { ...row, vm: { ...vm, ...off, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) } };
+}
+
+/** Brings the VM back, off, with its definition, disks, addresses and policies. */
+export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">): CommandResult {
+  const { vm, policyIds } = takeFromTrash(tx, vmId, `brought back by ${tx.envelope.actor}`);
+  const definition = reallocateLeases(tx, vmId, { ...vm.definition, name: name ?? vm.definition.name });
+  if (tx.state.vmIdByName.has(definition.name))
+    throw new RoostError(
+      { kind: "exists", what: "vm", name: definition.name },
+      `bring it back under another name: roost vm undelete ${vmId} --name NAME`,
+    );
+  const present = [...tx.state.vms.values()].map((other) => other.definition);
+  const cards = groupNicsByMac([...present, definition]);
+  const rivals = definition.nics
+    .flatMap(({ mac }) => (cards.get(mac) ?? []).map((card) => card.vm))
+    .filter((other) => other !== definition.name);
+  if (rivals.length > 0)
+    throw new RoostError(
+      { kind: "precondition", reason: `${formatList(rivals)} has its MAC address by now` },
+      "delete that VM first, or leave this one in the trash",
+    );
+  // It may have been deleted at a level with other rules for HA.
+  const row: Vm = tx.hasLevel(LEVEL_5) ? reassessHa(tx, { ...vm, definition }) : { ...vm, definition };
+  tx.putVm(row);
+  addVolumes(tx, row);
+  for (const id of policyIds) {
+    const policy = tx.get("policies", id);
+    if (policy !== undefined) tx.put("policies", id, { ...policy, members: [...policy.members, vmId], revision: tx.index });
+  }
+  tx.emit("vm.created", vmId, definition.name, "brought back from the trash, stopped");
+  return { ids: [vmId] };
+}
+
+/** Deletes the disks for good. With `expired`, VMs that were brought back meanwhile, that have more time now, or whose disks others use, are left alone. */
+export function purge(tx: Transaction, { vmIds, expired }: Command<"trash.purge">): CommandResult {
+  const taskIds: string[] = [];
+  for (const vmId of vmIds) {
+    const row = tx.get("trash", vmId);
+    if (expired && (row === undefined || tx.atMs - row.atMs < tx.settings["trash.keepMs"])) continue;
+    const refusal = row === undefined ? null : checkDisksDeletable(tx, row.vm);
+    if (refusal !== null && expired) continue;
+    if (refusal !== null) throw refusal;
+    taskIds.push(enqueuePurge(tx, takeFromTrash(tx, vmId, "out of the trash").vm).id);
+  }
+  return { ids: [...vmIds], taskIds };
+}
+
+function enqueuePurge(tx: Transaction, vm: Vm): ReturnType<typeof enqueue> {
+  // The VM gets another name, because another VM may have its name, or take it while this one waits for a node.
+  const definition = { ...vm.definition, name: `${vm.definition.name}-deleted-${vm.id.slice(0, 8)}` };
+  const row: Vm = { ...vm, definition, desired: { ...vm.desired, power: "off", how: "force", deleted: true } };
+  tx.putVm(row);
+  const task = enqueue(tx, { action: "delete", vm: row, cause: "out of the trash" });
+  const cleaning = isUnclaimed(row) ? startCleanup(tx, row) : null;
+  if (cleaning === null) {
+    removeVm(tx, row, task);
+    return task;
+  }
+  tx.putVm(cleaning);
+  return updateTask(tx, task, { kind: "already-off", cleaned: false });
+}

@@ -1,0 +1,163 @@
+/** Users change what a VM is (VM-19). What a running VM cannot take at once waits in its row until its claim ends (`redefined` in transitions.ts). */
+import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatBytes } from "../../base/units.ts";
+import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
+import { checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
+import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
+import { listNvramDisks } from "../../model/storage/nvram.ts";
+import { diskVolumeId, volumeReference, listVolumeUsers, type Volume } from "../../model/storage/volume.ts";
+import { isOwnDisk, listRemovedDisks, initWritten } from "../../model/storage/written-disks.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import type { DiskDefinition, VmSpec, Vm, VmDefinition } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import { updateLeases } from "../network/leases.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import { addVolumes, resizeVolumes } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { requireNoDiskMove, requireNamesFree } from "../storage/disk-move.ts";
+import { onVmRenamed } from "../network/firewalls.ts";
+import { requestHotplug } from "./hotplug.ts";
+import { redefineVm } from "./transitions.ts";
+import { bindDisks } from "../storage/volume-attachments.ts";
+
+export function change(tx: Transaction, { vmId, definition: asked, revision }: Command<"vm.change">): CommandResult {
+  const vm = tx.requireVm(vmId);
+  const { name } = vm.definition;
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (revision !== undefined && revision < (vm.definitionRevision ?? 0)) {
+    const reason = `somebody else has changed vm ${name} since you looked at it (revision ${revision}, now ${vm.definitionRevision})`;
+    throw new RoostError({ kind: "conflict", reason }, "look at it again, and repeat your change");
+  }
+  if (asked.name !== name && tx.state.vmIdByName.has(asked.name)) throw new RoostError({ kind: "exists", what: "vm", name: asked.name });
+  if (getVdcName(asked) !== getVdcName(vm.definition)) throw invalid("vdc", `expected ${getVdcName(vm.definition)}: a VM stays in its vdc`);
+  const missing = listRequiredPools(asked).find((pool) => !tx.state.poolIdByName.has(pool));
+  if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
+  requireDisksKept(tx, vm, asked);
+  requireProtectionKept(vm, asked);
+  requireNvramKept(vm, asked);
+  const { vm: bound, definition: wanted } = bindDisks(tx, vm, updateLeases(tx, vm.id, asked));
+  const changed = diffDefinitions(vm.nextDefinition ?? vm.definition, wanted);
+  // The guest may let go of a device now that it did not let go of before.
+  if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
+  requireNoDiskMove(tx, vm);
+  requireNamesFree(tx, vm, wanted);
+  if (vm.claim !== null) requirePlaceable(tx, vm, wanted);
+
+  const now = vm.claim === null ? wanted : applyLiveFields(vm.definition, wanted);
+  // While its devices are being changed, the row says what they shall be in the end.
+  const isWhole = vm.plugging === undefined && diffDefinitions(now, wanted).length === 0;
+  const shape: VmSpec = {
+    definition: now,
+    ...(isWhole ? {} : { nextDefinition: wanted }),
+    ...(vm.plugging === undefined ? {} : { plugging: vm.plugging }),
+  };
+  const row = redefineVm(tx, { ...initWritten(bound), definitionRevision: tx.index }, shape);
+  tx.putVm(row);
+  // Its new disks are made when it gets them.
+  addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });
+  resizeVolumes(tx, { ...row, definition: wanted });
+  if (wanted.name !== name) onVmRenamed(tx, name, wanted.name);
+  const taskIds = requestHotplug(tx, row);
+  const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || (field !== "disks" && field !== "nics"));
+  const waits = later.length === 0 ? "" : `; waits for a restart: ${later.join(", ")}`;
+  tx.emit("vm.changed", vm.id, wanted.name, `changed: ${changed.join(", ")}${waits}`, vm.claim?.nodeId ?? "");
+  return { ids: [vm.id], taskIds };
+}
+
+export function protect(tx: Transaction, command: Command<"vm.protect">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  const { name, protected: before = false } = vm.definition;
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (before === command.protected) return { ids: [vm.id] };
+  const set = (whole: VmDefinition): VmDefinition => {
+    const { protected: _, ...definition } = whole;
+    return command.protected ? { ...definition, protected: true } : definition;
+  };
+  tx.putVm({
+    ...vm,
+    definition: set(vm.definition),
+    ...(vm.nextDefinition === undefined ? {} : { nextDefinition: set(vm.nextDefinition) }),
+    // Whoever edits the definition meanwhile must not take this back without knowing.
+    definitionRevision: tx.index,
+  });
+  tx.emit("vm.changed", vm.id, name, command.protected ? "protected: it cannot be deleted" : "not protected any more");
+  return { ids: [vm.id] };
+}
+
+/** A disk that was made may have the only copy of some data. So it can only grow, and nothing else takes its place. */
+function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+  const data = ({ pool, source, clone, format }: DiskDefinition): string => JSON.stringify([pool, source, clone, format]);
+  const faults = wanted.disks.flatMap((after, index): Violation[] => {
+    const { target } = after;
+    const field = `disks[${index}]`;
+    const before = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].find((disk) => disk.target === target);
+    const volume = tx.get("volumes", diskVolumeId(vm.id, before ?? after));
+    if (before === undefined || !isOwnDisk(before)) {
+      if (tx.hasLevel(LEVEL_5)) return [];
+      // At level 4 the row and the file of an own disk are named after its target. The row of a file that only this VM uses goes at once if the VM is off.
+      if (volume === undefined || volume.vmId === vm.id || !isOwnDisk(after) || isFreedImmediately(tx, vm, wanted, volume)) return [];
+      const whose = volume.removed === undefined ? "which is in use" : "which was removed and is in the trash";
+      return [{ field: `${field}.target`, message: `${target} is kept for ${volumeReference(volume)}, ${whose}: choose another target` }];
+    }
+    if (vm.claim === null && volume?.state === "planned") return [];
+    if (after.pool !== before.pool && data({ ...after, pool: before.pool }) === data(before)) {
+      const move = formatDiskMoveCommand(vm.definition.name, after.pool, vm.desired.power === "on");
+      return [{ field, message: `${target} exists already in pool ${before.pool}: name that pool, or move the VM's disks first: ${move}` }];
+    }
+    if (data(after) !== data(before))
+      return [{ field, message: `${target} exists already: its pool, source, format and clone cannot be changed` }];
+    if (after.sizeBytes === before.sizeBytes) return [];
+    const least = before.sizeBytes ?? volume?.sizeBytes ?? 0;
+    if (after.sizeBytes !== null && after.sizeBytes >= least) return [];
+    return [{ field: `${field}.size`, message: `expected ${formatBytes(least)} or more: a disk can only grow` }];
+  });
+  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was changed");
+}
+
+function isFreedImmediately(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {
+  if (vm.claim !== null || volume.inPlace !== true || wanted.disks.some(({ source }) => source === volumeReference(volume))) return false;
+  return listVolumeUsers(tx.state, volume).every(({ id }) => id === vm.id);
+}
+
+/** An old file has neither the protection nor the disks that came later. So the protection counts that the VM has before the change. */
+function requireProtectionKept(vm: Vm, wanted: VmDefinition): void {
+  const { name, disks, protected: isProtected } = vm.nextDefinition ?? vm.definition;
+  const lost = listRemovedDisks(disks, wanted.disks).map(({ target }) => target);
+  if (isProtected !== true || lost.length === 0) return;
+  throw new RoostError(
+    { kind: "precondition", reason: `vm ${name} is protected, and would lose its disk ${lost.join(", ")}` },
+    `nothing was changed; roost vm unprotect ${name} allows it`,
+  );
+}
+
+/** The NVRAM lies beside the first own disk. If that were one in another pool, a running VM could not move, and the next start would find new settings. */
+function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
+  if (vm.homeNodeId === null) return;
+  const wish = listNvramDisks(wanted);
+  const moved = listNvramDisks(vm.nextDefinition ?? vm.definition).find(({ target, pool }) =>
+    wish.some((after) => after.target === target && after.pool !== pool),
+  );
+  if (moved === undefined) return;
+  throw invalid(
+    "disks",
+    `the files of its firmware or TPM lie in pool ${moved.pool}, so the first of its own disks has to be there, and not in ${wish[0]?.pool ?? ""}`,
+    "nothing was changed; name the disks in another order",
+  );
+}
+
+/** A change must not keep a running VM from starting again. If no node takes the VM as it is either, the change is not the reason. */
+function requirePlaceable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+  const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
+  const refusals = (definition: VmDefinition): string[] => {
+    const free: Vm = { ...vm, definition, desired: { ...vm.desired, nodeId: null } };
+    return nodes.flatMap((node) => checkPlacement(tx.state, free, node, { usage: tx.state.usage })?.detail ?? []);
+  };
+  const reasons = refusals(wanted);
+  if (reasons.length < nodes.length || refusals(vm.definition).length === nodes.length) return;
+  throw new RoostError(
+    { kind: "precondition", reason: `no node could start vm ${vm.definition.name} after this change: ${formatList(reasons)}` },
+    "nothing was changed; make room first, or ask for less",
+  );
+}

@@ -1,0 +1,382 @@
+/** VMs: what users want, what the scheduler decides, and what agents report. */
+import { grantClaim, hasDeadline, isUnclaimed } from "../../model/ha/claim.ts";
+import { formatGeneration } from "../../base/units.ts";
+import { invalid, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { newVm } from "../../model/vm/new-vm.ts";
+import { listExcludedNodes } from "../../model/node/node.ts";
+import { verifyPlacement, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
+import type { Reservation } from "../../model/placement/capacity.ts";
+import { localPoolHint } from "../../model/storage/disk-move.ts";
+import { hasDataToKeep, MAX_TRASHED_VMS } from "../../model/storage/trash.ts";
+import { numaMemoryMib } from "../../model/placement/cpu-pinning.ts";
+import type { Task } from "../../model/task/task.ts";
+import { type Claim, type Vm } from "../../model/vm/vm.ts";
+import { allocateLeases } from "../network/leases.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { cancelVmTasks, removeVm, findStartTask } from "../tasks/effects.ts";
+import { updateTask, enqueue } from "../tasks/queue.ts";
+import { addVolumes } from "../tasks/vm-volumes.ts";
+import { requireNoDiskMove } from "../storage/disk-move.ts";
+import { recordAgentRun } from "../node/node.ts";
+import { requireNoShutdown } from "../cluster/shutdown.ts";
+import { createDecisionRecorder } from "./decisions.ts";
+import { startCleanup, listLocalPools } from "./transitions.ts";
+import { observeIncoming } from "./migration.ts";
+import { applyObservation } from "./reports.ts";
+import { bindDisks, keepVolumes } from "../storage/volume-attachments.ts";
+import { checkDisksDeletable } from "../storage/volumes.ts";
+import type { Command } from "../commands.ts";
+
+const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
+
+export function create(tx: Transaction, command: Command<"vm.create">): CommandResult {
+  const cluster = tx.requireCluster();
+  if (command.vms.some(({ power }) => power === "on")) requireNoShutdown(tx);
+  const names = new Set<string>();
+  let number = cluster.nextVmNumber;
+  const taskIds: string[] = [];
+  for (const { id, definition: asked, hold, nodeId, power, hardware } of command.vms) {
+    if (tx.get("vms", id) !== undefined) throw new RoostError({ kind: "exists", what: "vm", name: id });
+    // An adopted VM brings its id along. When the one in the trash is deleted for good, it would take the new one's row and disks.
+    const trashed = tx.get("trash", id)?.vm.definition.name;
+    if (trashed !== undefined)
+      throw new RoostError({ kind: "precondition", reason: `vm ${trashed} is in the trash` }, `roost vm undelete ${id} brings it back`);
+    if (tx.state.vmIdByName.has(asked.name) || names.has(asked.name))
+      throw new RoostError({ kind: "exists", what: "vm", name: asked.name });
+    if (nodeId !== null) tx.requireNode(nodeId);
+    names.add(asked.name);
+    const definition = allocateLeases(tx, id, asked);
+    const local = listLocalPools(tx, { definition });
+    const missing = listRequiredPools(definition).find((name) => !tx.state.poolIdByName.has(name));
+    if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
+    const by = { cluster, atMs: tx.atMs, index: tx.index, actor: tx.envelope.actor };
+    const wish = { id, number: number++, definition, hold, nodeId, power, ...(hardware === undefined ? {} : { hardware }) };
+    const created = newVm(wish, local, by);
+    const bound = bindDisks(tx, created, definition, true);
+    const row = { ...bound.vm, definition: bound.definition };
+    tx.putVm(row);
+    // A local volume gives the VM a home node before its other disks exist.
+    addVolumes(tx, { ...row, homeNodeId: created.homeNodeId });
+    tx.emit("vm.created", id, definition.name, `created, ${row.state}`);
+    if (power === "on") taskIds.push(enqueue(tx, { action: "deploy", vm: row, cause: "asked" }).id);
+  }
+  tx.put("cluster", "self", { ...tx.requireCluster(), nextVmNumber: number });
+  return { ids: command.vms.map((vm) => vm.id), taskIds };
+}
+
+export function setDesired(tx: Transaction, command: Command<"vm.desire">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  checkPreconditions(vm, command);
+  if (command.action === "start" || command.action === "deploy") requireNoShutdown(tx);
+  if (command.action === "delete" && command.keepVolumes === true && tx.hasLevel(LEVEL_5)) keepVolumes(tx, vm);
+  const legal = allowedActions(vm.state);
+  if (!legal.includes(command.action)) {
+    // If the wanted state is reached already, or on its way, this is no error, because scripts repeat requests.
+    if (isNoOp(vm, command.action)) {
+      if (!STOP_ACTIONS.has(command.action)) cancelShutdown(tx, vm);
+      return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
+    }
+    throw new RoostError({
+      kind: "precondition",
+      reason: `vm ${vm.definition.name} is ${vm.state}: cannot ${command.action}`,
+      legal: [...legal],
+    });
+  }
+  requireNoDiskMove(tx, vm);
+  if (vm.desired.deleted && command.action === "delete") return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being deleted`, legal: [] });
+  if (vm.desired.power === "off" && vm.claim !== null && !STOP_ACTIONS.has(command.action))
+    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being shut down`, legal: [...STOP_ACTIONS] });
+  if (command.nodeId !== null) tx.requireNode(command.nodeId);
+  tx.emit("vm.desired", vm.id, vm.definition.name, command.action, vm.claim?.nodeId ?? "");
+  const task = enqueueAction(tx, vm, command);
+  return { ids: [vm.id], taskIds: [task.id] };
+}
+
+/** Checked here and not where it was asked, because somebody may have protected or changed the VM first (VM-20). */
+function checkPreconditions({ definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
+  const { name } = definition;
+  if (command.revision !== undefined && command.revision !== revision) {
+    const reason = `vm ${name} has changed since it was looked at (revision ${command.revision}, now ${revision})`;
+    throw new RoostError({ kind: "conflict", reason }, "look at it again");
+  }
+  if (command.action === "delete" && definition.protected === true && !desired.deleted)
+    throw new RoostError({ kind: "precondition", reason: `vm ${name} is protected` }, `roost vm unprotect ${name} lets it be deleted`);
+}
+
+/** The node that was named for a VM that was created stopped or held, if this is its first start. */
+function initialNodeId(tx: Transaction, { desired, history }: Vm): string | null {
+  const isFirst = desired.hold || history.every(({ state }) => state === "stopped");
+  return isFirst && tx.state.nodes.has(desired.nodeId ?? "") ? desired.nodeId : null;
+}
+
+/** @returns the task that does it. */
+function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = false }: Command<"vm.desire">): Task {
+  const who = tx.envelope.actor;
+  const same = tx.listOpenTasks(vm.id).at(-1);
+  switch (action) {
+    case "start":
+    case "deploy": {
+      if (nodeId !== null) requireImportNode(tx, vm, nodeId);
+      const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId ?? initialNodeId(tx, vm) };
+      const { endedSoon: _, ...before } = vm;
+      const row = tx.transitionVm({ ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] }, "pending", `${action} by ${who}`);
+      tx.putVm(row);
+      return findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: `${action} asked` });
+    }
+    case "shutdown":
+    case "force-shutdown": {
+      const isAsked = same?.action === action && same.cancel === null;
+      if (isAsked && vm.renews !== true) return same;
+      const { renews: _, ...kept } = vm;
+      const row: Vm = { ...kept, desired: { ...vm.desired, power: "off", how: action === "force-shutdown" ? "force" : "graceful" } };
+      tx.putVm(row);
+      // It was to start again after that, and now stays off.
+      if (isAsked) return same;
+      const task = enqueue(tx, { action, vm: row, cause: "asked" });
+      if (action === "shutdown" && vm.claim !== null) return task;
+      cancelVmTasks(tx, vm.id, `${task.id} (${action} by ${who})`, task);
+      if (vm.claim !== null) return task;
+      tx.putVm(tx.transitionVm({ ...row, pendingReasons: [] }, "stopped", `${action} by ${who}`));
+      return updateTask(tx, task, { kind: "already-off", cleaned: false });
+    }
+    case "delete": {
+      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm);
+      if (keeps) requireTrashSpace(tx);
+      const refusal = keeps ? null : checkDisksDeletable(tx, vm);
+      if (refusal !== null) throw refusal;
+      const desired = { ...vm.desired, power: "off" as const, how: "force" as const, deleted: true };
+      const row: Vm = { ...vm, desired: keeps ? { ...desired, keepDisks: true } : desired };
+      tx.putVm(row);
+      const task = enqueue(tx, { action, vm: row, cause: "asked" });
+      cancelVmTasks(tx, vm.id, `${task.id} (${action} by ${who})`, task);
+      if (!isUnclaimed(row)) return task;
+      const cleaning = startCleanup(tx, row);
+      if (cleaning === null) {
+        removeVm(tx, row, task);
+        return task;
+      }
+      tx.putVm(cleaning);
+      return updateTask(tx, task, { kind: "already-off", cleaned: false });
+    }
+    case "pause":
+    case "unpause":
+      if (same?.action === action && same.cancel === null) return same;
+      return enqueue(tx, { action, vm, cause: "asked" });
+    case "restart":
+    case "force-restart":
+      cancelShutdown(tx, vm);
+      if (vm.nextDefinition === undefined) return enqueue(tx, { action, vm, cause: "asked" });
+      // A guest that reboots keeps its hypervisor's process, and with it what the VM was started with.
+      tx.putVm({ ...tx.requireVm(vm.id), renews: true });
+      return enqueue(tx, {
+        action: action === "restart" ? "shutdown" : "force-shutdown",
+        vm,
+        cause: `${action} with changes`,
+        restarts: true,
+      });
+  }
+}
+
+function requireTrashSpace(tx: Transaction): void {
+  if (tx.state.trash.size < MAX_TRASHED_VMS) return;
+  throw new RoostError(
+    { kind: "exhausted", reason: `the trash has ${tx.state.trash.size} VMs: no more are kept` },
+    "roost trash empty makes room; roost vm delete --now keeps nothing",
+  );
+}
+
+/** An earlier request to shut down does not count any more, even if the guest still follows it. */
+function cancelShutdown(tx: Transaction, vm: Vm): void {
+  const { mayStillObey, renews, ...row } = vm;
+  if (mayStillObey !== undefined || renews !== undefined) tx.putVm(row);
+}
+
+export function place(tx: Transaction, command: Command<"vm.place">): CommandResult {
+  const placed: string[] = [];
+  const refused: NonNullable<CommandResult["refused"]> = [];
+  const inFlight = new Map<string, Reservation>();
+  const touched = new Set<string>();
+  const decided = createDecisionRecorder(tx, command.certificate);
+  const unknown = listExcludedNodes(tx.state);
+  if (command.placements.length > 0 && unknown.length > 0) {
+    throw new RoostError(
+      { kind: "precondition", reason: `nothing is placed before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
+      "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
+    );
+  }
+  const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
+  for (const { vmId, nodeId, generation, cpus, unpinned } of command.placements) {
+    const vm = tx.get("vms", vmId);
+    const node = tx.get("nodes", nodeId);
+    const waits =
+      vm !== undefined &&
+      (vm.state === "pending" || vm.state === "recovering") &&
+      vm.claim === null &&
+      vm.migration === undefined &&
+      vm.desired.power === "on";
+    if (!waits || vm.generation !== generation || !isUnclaimed(vm)) {
+      refused.push({ vmId, code: "not-waiting", detail: "the VM changed since the plan was made" });
+      continue;
+    }
+    if (node === undefined) {
+      refused.push({ vmId, code: "node-unknown", detail: "the node is gone" });
+      continue;
+    }
+    const refusal = verifyPlacement(tx.state, vm, node, { cpus, unpinned }, { usage: tx.state.usage, inFlight });
+    if (refusal !== null) {
+      refused.push({ vmId, code: refusal.code, detail: refusal.detail });
+      continue;
+    }
+    const held = inFlight.get(nodeId) ?? { memoryMib: 0, cpus: 0 };
+    inFlight.set(nodeId, {
+      memoryMib: held.memoryMib + vm.definition.memoryMib,
+      cpus: held.cpus + vm.definition.cpus,
+      pinned: [...(held.pinned ?? []), ...(cpus === undefined ? [] : [{ cpus, memoryMib: numaMemoryMib(vm) }])],
+    });
+    touched.add(nodeId);
+    placed.push(vmId);
+    // Higher than any generation that the other nodes may have given without this state knowing.
+    const next = Math.max(vm.generation, floor) + 1;
+    const claim: Claim = {
+      nodeId,
+      generation: next,
+      deadline: hasDeadline(tx.state, vm, nodeId),
+      sinceMs: tx.atMs,
+      ...(cpus === undefined ? {} : { cpus }),
+      ...(unpinned === undefined ? {} : { unpinned }),
+    };
+    const failover =
+      vm.state === "recovering" && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
+    const row = grantClaim({ ...vm, ...decided(vm), homeNodeId: nodeId, pendingReasons: [], failover }, claim);
+    if (vm.state === "recovering")
+      tx.emit("failover.planned", vm.id, vm.definition.name, `to ${node.name}, generation ${formatGeneration(next)}`, nodeId);
+    tx.emit("vm.placed", vm.id, vm.definition.name, `on ${node.name}, generation ${formatGeneration(next)}`, nodeId);
+    tx.putVm(tx.transitionVm(row, "prolog", `placed on ${node.name}`));
+    // Every waiting VM has a start task. A cluster that was written as a file has no tasks.
+    const start = findStartTask(tx, vmId) ?? enqueue(tx, { action: "deploy", vm: row, cause: "placed" });
+    updateTask(tx, start, { kind: "placed", nodeId, generation: next, prepared: start.action === "recover" && hasRun(vm) });
+  }
+  for (const nodeId of touched) tx.touchClaims(nodeId);
+  for (const { vmId, generation, reasons } of command.rejections) {
+    const vm = tx.get("vms", vmId);
+    if (vm === undefined || vm.generation !== generation || (vm.state !== "pending" && vm.state !== "recovering")) continue;
+    tx.putVm({ ...vm, ...decided(vm), pendingReasons: reasons });
+    tx.emit("vm.pending", vm.id, vm.definition.name, reasons.map((reason) => reason.detail).join("; "));
+  }
+  return { ids: placed, refused };
+}
+
+/**
+ * If the disks were prepared under the VM's present generation and not deleted since, configure has nothing to do. Power-on looks at them again
+ * anyway.
+ */
+function hasRun({ history, generation }: Vm): boolean {
+  return history.some((entry) => entry.state === "running" && entry.generation === generation);
+}
+
+export function report(tx: Transaction, command: Command<"vm.report">): CommandResult {
+  const vm = tx.get("vms", command.vmId);
+  if (tx.envelope.origin !== command.nodeId) {
+    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report for node ${command.nodeId}` });
+  }
+  // If the row is gone, the late report changes nothing.
+  if (vm === undefined) return { ids: [] };
+  const { migration } = vm;
+  if (migration?.claim.nodeId === command.nodeId && migration.claim.generation === command.generation) {
+    tx.putVm(observeIncoming(tx, vm, migration, command.observed));
+    return { ids: [vm.id] };
+  }
+  const { observed } = command;
+  const node = tx.requireNode(command.nodeId);
+  const present = recordAgentRun(node, command);
+  if (present !== node) tx.putNode(present);
+  if (
+    observed.kind === "incoming-gone" ||
+    vm.claim === null ||
+    vm.claim.nodeId !== command.nodeId ||
+    vm.claim.generation !== command.generation
+  ) {
+    throw new RoostError({
+      kind: "precondition",
+      reason: `vm ${vm.definition.name}: generation ${formatGeneration(command.generation)} on this node is not its claim (generation ${formatGeneration(vm.generation)})`,
+    });
+  }
+  tx.putVm(applyObservation(tx, vm, vm.claim, observed));
+  if (observed.kind === "gone") tx.touchClaims(command.nodeId);
+  return { ids: [vm.id] };
+}
+
+export function retry(tx: Transaction, command: Command<"vm.retry">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  if (vm.state === "pending" || vm.state === "recovering") tx.putVm({ ...vm, retryAtMs: 0 });
+  return { ids: [vm.id] };
+}
+
+/** Only for a VM that is off. One that runs moves by live migration. */
+export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandResult {
+  const vm = tx.requireVm(command.vmId);
+  const node = tx.requireNode(command.nodeId);
+  const { name } = vm.definition;
+  if (vm.state !== "stopped" || vm.claim !== null) {
+    throw new RoostError(
+      {
+        kind: "precondition",
+        reason: `vm ${name} is ${vm.state}: only a stopped VM moves by cold migration`,
+        legal: [...allowedActions(vm.state)],
+      },
+      "shut it down first",
+    );
+  }
+  if (vm.homeNodeId === node.id) return { ids: [vm.id] };
+  requireNoDiskMove(tx, vm);
+  requireImportNode(tx, vm, node.id);
+  const refusal = checkPlacement(tx.state, { ...vm, desired: { ...vm.desired, nodeId: null } }, node, { usage: tx.state.usage });
+  if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail }, rejectionHint(tx, vm, refusal));
+  tx.putVm({ ...vm, homeNodeId: node.id });
+  tx.emit("vm.rehomed", vm.id, name, `at home on ${node.name}`, node.id);
+  return { ids: [vm.id] };
+}
+
+function rejectionHint(tx: Transaction, { definition }: Vm, { code }: { code: string }): string | undefined {
+  return code === "home-node" ? localPoolHint(tx.state, definition, false) : undefined;
+}
+
+/** If another node had the VM, the hypervisor that it is from could start it as well. */
+function requireImportNode(tx: Transaction, { definedOn, definition }: Vm, nodeId: string): void {
+  if (definedOn === undefined || definedOn === nodeId) return;
+  const name = tx.get("nodes", definedOn)?.name ?? definedOn;
+  throw new RoostError(
+    { kind: "precondition", reason: `vm ${definition.name} was adopted on ${name}, and must run there once before it can be elsewhere` },
+    `roost vm start ${definition.name} starts it there`,
+  );
+}
+
+function listActiveTaskIds(tx: Transaction, vm: Vm): string[] {
+  return tx.listOpenTasks(vm.id).map((task) => task.id);
+}
+
+function isNoOp(vm: Vm, action: Command<"vm.desire">["action"]): boolean {
+  switch (action) {
+    case "start":
+    case "deploy":
+      // A paused VM does not run, and a start would not change this. So the refusal names unpause.
+      return vm.desired.power === "on" && !vm.desired.deleted && vm.state !== "paused";
+    case "shutdown":
+      return vm.desired.power === "off";
+    case "force-shutdown":
+      return vm.state === "stopped";
+    case "delete":
+      return vm.desired.deleted;
+    case "pause":
+    case "unpause":
+    case "restart":
+    case "force-restart":
+      return false;
+  }
+}

@@ -1,0 +1,73 @@
+/**
+ * Which folders of this host users of the API may reach (SEC-10). The host's owner decides this with the node's own options. If every folder could
+ * become a pool, a guest could read and write the host's own files.
+ */
+import { realpath } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { RoostError } from "../../base/errors.ts";
+import { errorCode } from "./errors.ts";
+import { isWithin } from "./mount.ts";
+
+export interface HostDirs {
+  /** The option `pool-folders`. */
+  allowed: readonly string[];
+  /** The node's data folder, links resolved. Its keys, state and logs are there. */
+  data: string;
+}
+
+/** The part of the data folder in which pools may be. */
+const VOLUMES_DIR = "volumes";
+const DISKS_DIR = "disks";
+/** All parts of the data folder that hold disks of VMs. */
+export const POOL_DIRS: readonly string[] = [VOLUMES_DIR, DISKS_DIR];
+
+/** The folder of the pool `default`. Users cannot name it, so no other pool can lie in it or around it. */
+export function defaultPoolPath({ data }: Pick<HostDirs, "data">): string {
+  return join(data, DISKS_DIR);
+}
+
+/** Why the API may not reach the path, for people; null if it may. Links are resolved first, so that none leads out. */
+export async function checkPathAllowed(path: string, { allowed, data }: HostDirs): Promise<string | null> {
+  const real = await resolveRealPath(path);
+  const volumes = join(data, VOLUMES_DIR);
+  if (isWithin(real, volumes)) return null;
+  const named = real === path ? path : `${path}, which is ${real},`;
+  if (isWithin(real, data) || isWithin(data, real))
+    return `${named} is where this node keeps its own keys and state (${data}); inside of it only ${volumes} is for pools`;
+  if (allowed.some((folder) => isWithin(real, folder))) return null;
+  return `${named} is in none of the folders that this node allows for pools: ${allowed.join(", ")}`;
+}
+
+/** The command that allows one more folder on the node. */
+export function allowPathHint(path: string, { allowed }: HostDirs): string {
+  return `if the folder is the right one, allow it on each node: roost down && roost up --pool-folders ${[...allowed, path].join(",")}`;
+}
+
+/** The error if the API may not make a pool there; null if it may. */
+export async function checkPoolPath(path: string, folders: HostDirs): Promise<RoostError | null> {
+  const message = await checkPathAllowed(path, folders);
+  return message === null
+    ? null
+    : new RoostError({ kind: "invalid", violations: [{ field: "path", message }] }, allowPathHint(path, folders));
+}
+
+/** @throws RoostError `denied` with what to do */
+export async function requirePathAllowed(path: string, folders: HostDirs): Promise<void> {
+  const why = await checkPathAllowed(path, folders);
+  if (why === null) return;
+  const volumes = join(folders.data, VOLUMES_DIR);
+  throw new RoostError(
+    { kind: "denied", reason: why },
+    `on this node, copy the file into ${volumes} (make the folder if there is none), and import the copy; or use roost image import without --node: it sends a file from the machine where you type`,
+  );
+}
+
+/** The path with links resolved, as far as it exists. */
+async function resolveRealPath(path: string): Promise<string> {
+  try {
+    return await realpath(path);
+  } catch (error) {
+    if (errorCode(error) !== "ENOENT" || dirname(path) === path) throw error;
+    return join(await resolveRealPath(dirname(path)), basename(path));
+  }
+}

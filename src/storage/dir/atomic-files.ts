@@ -1,0 +1,95 @@
+/** Writes files so that a crash at any point leaves either the complete file or none, and never replaces another file. */
+import { link, open, readdir, stat, unlink, writeFile } from "node:fs/promises";
+import { randomBytes } from "node:crypto";
+import { join } from "node:path";
+import { nullIfMissing } from "../../base/errors.ts";
+import { errorCode } from "./errors.ts";
+import type { FilePart } from "../pool.ts";
+
+const TEMP_PREFIX = ".roost-tmp.";
+/** Unfinished files on which this process works. All others of this node are left over from a crash. */
+const active = new Set<string>();
+
+/** Makes a new empty file of this node in the folder, readable only by its owner. Release it with `removeTemp`. */
+export async function createTemp(folder: string, nodeId: string): Promise<string> {
+  const path = join(folder, `${TEMP_PREFIX}${nodeId}.${randomBytes(8).toString("hex")}`);
+  active.add(path);
+  try {
+    await (await open(path, "wx", 0o600)).close();
+  } catch (error) {
+    active.delete(path);
+    throw error;
+  }
+  return path;
+}
+
+export async function removeTemp(path: string): Promise<void> {
+  try {
+    await unlinkIfExists(path);
+  } finally {
+    active.delete(path);
+  }
+}
+
+/** Deletes unfinished files of an earlier process of this node that was killed. Files of other nodes may still be in use, and stay. */
+export async function sweepTemps(folder: string, nodeId: string): Promise<void> {
+  for (const name of await readdir(folder)) {
+    const path = join(folder, name);
+    if (!name.startsWith(`${TEMP_PREFIX}${nodeId}.`) || active.has(path)) continue;
+    await unlinkIfExists(path);
+  }
+}
+
+/**
+ * Gives a finished temporary file its name, durably. Returns false if the name is taken. It uses a link instead of a rename, because a rename would
+ * replace the file of a node that was faster.
+ */
+export async function publish(temp: string, path: string, folder: string): Promise<boolean> {
+  await syncPath(temp);
+  try {
+    await link(temp, path);
+  } catch (error) {
+    if (errorCode(error) !== "EEXIST") throw error;
+    // NFS may repeat a link if the answer was lost, and then reports its own success as EEXIST. If the inode is the same, the file is ours.
+    const [ours, theirs] = await Promise.all([stat(temp), stat(path)]);
+    if (ours.ino !== theirs.ino || ours.dev !== theirs.dev) return false;
+  }
+  await syncPath(folder);
+  return true;
+}
+
+/** Makes the bytes of a file, or the names in a folder, durable. */
+export async function syncPath(path: string): Promise<void> {
+  await using handle = await open(path, "r");
+  await handle.sync();
+}
+
+/** Writes a small new file, completely or not at all. Returns false if there is one with that name. */
+export async function writeExclusive(folder: string, name: string, text: string, nodeId: string): Promise<boolean> {
+  const temp = await createTemp(folder, nodeId);
+  try {
+    await writeFile(temp, text, { flag: "r+" });
+    return await publish(temp, join(folder, name), folder);
+  } finally {
+    await removeTemp(temp);
+  }
+}
+
+const PART_BYTES = 2 ** 20;
+
+/** The bytes of a file from a position on. */
+export async function* readParts(path: string, from: number, signal: AbortSignal): AsyncGenerator<FilePart> {
+  await using handle = await open(path, "r");
+  const { size: totalBytes } = await handle.stat();
+  for (let at = from; at < totalBytes && !signal.aborted;) {
+    const { buffer, bytesRead } = await handle.read(Buffer.allocUnsafe(PART_BYTES), 0, PART_BYTES, at);
+    if (bytesRead === 0) return;
+    at += bytesRead;
+    yield { data: buffer.subarray(0, bytesRead), totalBytes };
+  }
+}
+
+/** False if it was not there. */
+export async function unlinkIfExists(path: string): Promise<boolean> {
+  return (await nullIfMissing(unlink(path))) !== null;
+}

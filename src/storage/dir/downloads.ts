@@ -1,0 +1,306 @@
+/**
+ * Downloads images into the folder of a pool. What has arrived is kept in a file of this node, so that a download goes on where it stopped, also after
+ * the agent was killed. curl does the work and not this process: a dead storage server would take the few threads that all file calls here share.
+ */
+import { createHash } from "node:crypto";
+import { appendFile, readFile, stat, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { writeDurably } from "../../base/files/atomic-write.ts";
+import { asRoostError, isRetryable, RoostError, precondition, unavailable } from "../../base/errors.ts";
+import { ProgramError } from "../../base/process/run.ts";
+import { verifyChecksum } from "../images/checksum.ts";
+import { curl, describeCurlError } from "../images/curl.ts";
+import { errorCode } from "./errors.ts";
+import { unlinkIfExists } from "./atomic-files.ts";
+import { inspectImage, verifyImage } from "../images/header.ts";
+import type { Downloads, FilePart, CreateVolumeOptions, VolumeLocation } from "../pool.ts";
+
+/** The pool, as far as downloads and uploads need it. */
+export interface PoolDir {
+  path: string;
+  nodeId: string;
+  /** Does work on files there, after a check that the folder is the pool. */
+  withPool<T>(work: string, act: () => Promise<T>): Promise<T>;
+  /** Throws `exhausted` if this much more would leave too little space. */
+  requireSpace(bytes: number, work: string): Promise<void>;
+}
+
+/** How often progress and free space are checked. */
+const POLL_MS = 500;
+const SPACE_CHECK_BYTES = 64 * 2 ** 20;
+/** A connection that brings nothing for this long is replaced. */
+const STALL_SECONDS = 30;
+const RETRY_MIN_MS = 250;
+const RETRY_MAX_MS = 30_000;
+/** Tries in a row that bring nothing. An address that never worked is probably wrong. After that the link may be down for some minutes. */
+const MAX_EMPTY_ATTEMPTS = { atFirst: 3, later: 30 };
+
+/** How often a download may start over because the server cannot resume it. */
+const MAX_RESTARTS = 3;
+
+const CHECKSUM_HINT = "nothing was imported; compare with the list of checksums beside the image: it changes with each release";
+
+const CORRUPT_COPY_HINT = "the other node's disk may have changed it: delete the image and import it again";
+
+/** In place of the version, if the server names none. The download may go on all the same if it has a checksum, which would show a change. */
+const NO_VERSION = "unnamed";
+
+/** Exit codes of curl, see its man page. */
+const CURL_EXIT = { httpError: 22, cannotWrite: 23, cannotResume: 33 };
+/** Cannot resolve or connect, cut off, too slow, no TLS, nothing sent, cannot send or receive, HTTP/2 stream broken. */
+const TRANSIENT_EXIT_CODES: readonly unknown[] = [5, 6, 7, 16, 18, 28, 35, 52, 55, 56, 92];
+const RANGE_NOT_SATISFIABLE = 416;
+const TRANSIENT_STATUSES = [408, 425, 429, 500, 502, 503, 504];
+
+export class DirDownloads implements Downloads {
+  readonly #dir: PoolDir;
+
+  constructor(folder: PoolDir) {
+    this.#dir = folder;
+  }
+
+  async get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation> {
+    const work = `downloading ${from.url}`;
+    const path = this.#path(key);
+    await this.#retryUntilComplete(path, work, options, (soFar) => this.#attempt(path, { ...from, ...soFar }, work, options));
+    if (from.checksum !== null) await verifyChecksum(path, { name: from.url, checksum: from.checksum, hint: CHECKSUM_HINT }, options);
+    return await verifyImage(await this.#dir.withPool(work, () => inspectImage(path, from.url)), from.url, {
+      ...options,
+      isVerified: from.checksum !== null,
+    });
+  }
+
+  async receive(
+    key: string,
+    { name, checksum, read }: { name: string; checksum: string | null; read: (from: number) => AsyncIterable<FilePart> },
+    options?: CreateVolumeOptions,
+  ): Promise<VolumeLocation> {
+    const work = `copying ${name} from another node`;
+    const path = this.#path(key);
+    await this.#retryUntilComplete(path, work, options, async ({ before }) => {
+      if (before === 0)
+        await this.#dir.withPool(work, () => writeDurably(versionPath(path), name).then(() => writeFile(path, "", { mode: 0o600 })));
+      let size = before;
+      let total: number | null = null;
+      let checkedAt = -Infinity;
+      for await (const { data, totalBytes } of wrapInterruptions(read(before), work)) {
+        total = totalBytes;
+        if (size - checkedAt >= SPACE_CHECK_BYTES) {
+          await this.#dir.requireSpace(total - size, work);
+          checkedAt = size;
+        }
+        await this.#dir.withPool(work, () => appendFile(path, data));
+        size += data.length;
+        options?.progress?.(size, total);
+        options?.signal?.throwIfAborted();
+      }
+      // Nothing comes if all of it was here.
+      if (total !== null && size < total) throw new InterruptedError(`${work}: it ended after ${size} of ${total} bytes`, false);
+    });
+    if (checksum !== null) await verifyChecksum(path, { name, checksum, hint: CORRUPT_COPY_HINT }, options);
+    return await this.#dir.withPool(work, () => inspectImage(path, name));
+  }
+
+  async drop(key: string): Promise<void> {
+    await this.#clear(this.#path(key), "deleting a download");
+  }
+
+  async #clear(path: string, work: string): Promise<void> {
+    await this.#dir.withPool(work, async () => {
+      await unlinkIfExists(path);
+      await unlinkIfExists(versionPath(path));
+    });
+  }
+
+  /** The name begins with a dot, so it is no volume. It does not begin like those of unfinished copies, which the next process deletes. */
+  #path(key: string): string {
+    const name = createHash("sha256").update(key).digest("hex").slice(0, 32);
+    return join(this.#dir.path, `.roost-download.${this.#dir.nodeId}.${name}`);
+  }
+
+  /** Repeats `attempt`, which adds to the file, as long as that helps. */
+  async #retryUntilComplete(
+    path: string,
+    work: string,
+    options: CreateVolumeOptions | undefined,
+    attempt: (soFar: { before: number; version: string | null }) => Promise<void>,
+  ): Promise<void> {
+    let fruitless = 0;
+    let restarts = 0;
+    for (;;) {
+      const { bytes: before, version } = await this.#dir.withPool(work, () => readPartial(path));
+      try {
+        return await attempt({ before, version });
+      } catch (thrown) {
+        if (options?.signal?.aborted === true || !(thrown instanceof InterruptedError)) throw thrown;
+        if (thrown.isOther) await this.#clear(path, work);
+        // Each restart brings bytes again, so it would count as progress forever.
+        if (thrown.isOther && ++restarts > MAX_RESTARTS)
+          throw precondition(
+            `${work}: the connection broke ${restarts} times, and the server cannot resume the download`,
+            "use another mirror, or download the image yourself and upload it: roost image import NAME FILE",
+          );
+        const { bytes } = await this.#dir.withPool(work, () => readPartial(path));
+        fruitless = bytes > before ? 0 : fruitless + 1;
+        if (fruitless >= (bytes > 0 ? MAX_EMPTY_ATTEMPTS.later : MAX_EMPTY_ATTEMPTS.atFirst)) throw thrown;
+        await sleep(Math.min(RETRY_MAX_MS, RETRY_MIN_MS * 2 ** fruitless), undefined, { signal: options?.signal });
+      }
+    }
+  }
+
+  /** One connection. Throws Broken if another one may bring the rest. */
+  async #attempt(
+    path: string,
+    { url, checksum, version, before }: { url: string; checksum: string | null; version: string | null; before: number },
+    work: string,
+    options: CreateVolumeOptions | undefined,
+  ): Promise<void> {
+    const answer = new ResponseHeaders();
+    const full = new AbortController();
+    const signal = options?.signal === undefined ? full.signal : AbortSignal.any([options.signal, full.signal]);
+    const look = async (): Promise<void> => {
+      const { size } = await this.#dir.withPool(work, () => stat(path));
+      const total = answer.totalBytes ?? answer.bytes;
+      await this.#dir.requireSpace(Math.max(0, (total ?? size) - size), work);
+      if (total !== null) options?.progress?.(size, total);
+    };
+    const stopLooking = startPolling(look, (thrown) => {
+      if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") full.abort(thrown);
+    });
+    const resume =
+      before === 0 ? [] : ["--continue-at", String(before), ...(version === NO_VERSION ? [] : ["--header", `If-Range: ${version}`])];
+    let kept = version;
+    let keeping = Promise.resolve();
+    const keep = (now: string): void => {
+      kept = now;
+      // If it cannot be kept, the next try begins from the start.
+      keeping = keeping.then(() => this.#dir.withPool(work, () => writeDurably(versionPath(path), now))).catch(() => {});
+    };
+    try {
+      await curl(url, ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), "--dump-header", "-", "--output", path, ...resume], {
+        what: work,
+        signal,
+        onOutput: (part) => {
+          answer.add(part);
+          const now = answer.version ?? (answer.status === 200 && checksum !== null ? NO_VERSION : null);
+          if (now !== null && now !== kept) keep(now);
+        },
+      });
+    } catch (thrown) {
+      if (!(thrown instanceof ProgramError) || thrown.exit === null) throw thrown;
+      // There is nothing after the bytes that are here already.
+      if (answer.status === RANGE_NOT_SATISFIABLE && answer.totalBytes === before) return;
+      const isPassing =
+        thrown.exit === CURL_EXIT.httpError ? TRANSIENT_STATUSES.includes(answer.status) : TRANSIENT_EXIT_CODES.includes(thrown.exit);
+      const isOther = thrown.exit === CURL_EXIT.cannotResume || answer.status === RANGE_NOT_SATISFIABLE;
+      const reason = `${work}: ${describeCurlError(thrown)}`;
+      if (isPassing || isOther) throw new InterruptedError(reason, isOther);
+      if (thrown.exit === CURL_EXIT.cannotWrite) throw unavailable(reason, "roost pool list says what is wrong there");
+      throw precondition(reason, "check the address: curl -LI ADDRESS, typed on the node, shows what the server says");
+    } finally {
+      stopLooking();
+      await keeping;
+    }
+    // curl also succeeds if the server sends only a part of the range, or closes a response that has no length.
+    const { size } = await this.#dir.withPool(work, () => stat(path));
+    if (size < (answer.totalBytes ?? 0)) throw new InterruptedError(`${work}: it ended after ${size} of ${answer.totalBytes} bytes`, false);
+    if (!answer.endsOnClose || checksum !== null || size % 512 === 0) return;
+    // qcow2 files may have any length, and qemu-img checks them.
+    if ((await this.#dir.withPool(work, () => inspectImage(path, url))).format === "raw")
+      throw precondition(
+        `${work}: it is cut short or not a disk image: the server sent no length, and stopped mid-sector after ${size} bytes`,
+        "try again, or give the image's checksum with --checksum",
+      );
+  }
+}
+
+/** The connection broke, or the server has other data now. */
+class InterruptedError extends RoostError {
+  readonly isOther: boolean;
+
+  constructor(reason: string, isOther: boolean) {
+    super({ kind: "unavailable", reason }, "check the address, and that the node reaches it");
+    this.isOther = isOther;
+  }
+}
+
+/** The same parts. What passes by itself, such as a node that does not answer, is a broken connection. */
+async function* wrapInterruptions(parts: AsyncIterable<FilePart>, work: string): AsyncGenerator<FilePart> {
+  try {
+    yield* parts;
+  } catch (thrown) {
+    const { fault, message } = asRoostError(thrown);
+    throw isRetryable(fault) ? new InterruptedError(`${work}: ${message}`, false) : thrown;
+  }
+}
+
+/** The headers of a server's answer. After a redirect those of the last one count. */
+class ResponseHeaders {
+  status = 0;
+  /** Length of what it sends. */
+  bytes: number | null = null;
+  /** Length of the data from their beginning, where it differs. */
+  totalBytes: number | null = null;
+  /** Names these very data. The server sends the rest of them only if it still has the same. */
+  version: string | null = null;
+  /** The response has neither a length nor chunks, so a broken connection looks like its end. */
+  endsOnClose = false;
+  #text = "";
+
+  add(part: string): void {
+    this.#text += part;
+    const lines = this.#text.split("\r\n");
+    this.#text = lines.pop() ?? "";
+    for (const line of lines) this.#read(line);
+  }
+
+  #read(line: string): void {
+    const status = /^HTTP\/\S+ (\d{3})/.exec(line)?.[1];
+    if (status !== undefined) {
+      this.status = Number(status);
+      this.bytes = null;
+      this.totalBytes = null;
+      this.version = null;
+      this.endsOnClose = line.startsWith("HTTP/1");
+      return;
+    }
+    const [, name = "", value = ""] = /^([^:]+):\s*(.*?)\s*$/.exec(line) ?? [];
+    if (name.toLowerCase() === "content-range") this.totalBytes = Number(value.split("/")[1]);
+    if (this.status !== 200 && this.status !== 206) return;
+    if (name.toLowerCase() === "content-length") this.bytes = Number(value);
+    if (/^(content-length|content-range|transfer-encoding)$/i.test(name)) this.endsOnClose = false;
+    // A weak tag also names data that only mean the same.
+    if (name.toLowerCase() === "etag" && !value.startsWith("W/")) this.version = value;
+    if (name.toLowerCase() === "last-modified") this.version ??= value;
+  }
+}
+
+function versionPath(path: string): string {
+  return `${path}.version`;
+}
+
+/** What earlier tries have brought. Without knowing which version it is of, nothing can be added to it. */
+async function readPartial(path: string): Promise<{ bytes: number; version: string | null }> {
+  try {
+    const { size } = await stat(path);
+    const version = await readFile(versionPath(path), "utf8");
+    return { bytes: size, version };
+  } catch (error) {
+    if (errorCode(error) !== "ENOENT") throw error;
+    return { bytes: 0, version: null };
+  }
+}
+
+/** Repeats a look until it is stopped. One that fails is only lost. */
+function startPolling(look: () => Promise<void>, failed: (thrown: unknown) => void): () => void {
+  let asking = false;
+  const timer = setInterval(() => {
+    if (asking) return;
+    asking = true;
+    void look()
+      .catch(failed)
+      .finally(() => (asking = false));
+  }, POLL_MS);
+  return () => clearInterval(timer);
+}

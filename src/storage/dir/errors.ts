@@ -1,0 +1,77 @@
+/** Turns errors of files and image tools into messages that say where the problem is and what to do. */
+import { asRoostError, RoostError } from "../../base/errors.ts";
+import { lastOutputLine, ProgramError } from "../../base/process/run.ts";
+import { type Pool, poolLocation } from "../../model/storage/pool.ts";
+
+/** Turns any error of work in a pool into a RoostError that names the pool, the path and the work. RoostErrors stay as they are. */
+export function toPoolError(thrown: unknown, pool: Pool, work: string): RoostError {
+  const tool = thrown instanceof ProgramError && thrown.exit !== null ? thrown : null;
+  if (thrown instanceof RoostError && tool === null) return thrown;
+  const where = `pool ${JSON.stringify(pool.name)} (${poolLocation(pool)})`;
+  const say = (kind: "exhausted" | "unavailable" | "conflict" | "denied", what: string, hint: string): RoostError =>
+    new RoostError({ kind, reason: `${work}: ${where} ${what}` }, hint, { cause: thrown });
+
+  switch (classifyError(thrown)) {
+    case "full":
+      return say("exhausted", "is full", "free space there (roost trash empty deletes what deleted VMs have left), or use another pool");
+    case "read-only":
+      return say(
+        "unavailable",
+        "is mounted read-only",
+        "mount it writable; after disk errors a file system turns read-only by itself: look into dmesg",
+      );
+    case "permission":
+      return say("denied", "does not let the agent write", "run the agent as root, or give its user the folder (on NFS: no_root_squash)");
+    case "stale":
+      return say("unavailable", "has lost its mount or its disk", "mount it again; look into dmesg");
+    case "locked":
+      return say(
+        "conflict",
+        "holds it open elsewhere: another process writes to it",
+        "stop what uses it; the lock goes when its process is gone",
+      );
+    case "other":
+      break;
+  }
+  const said = tool === null ? asRoostError(thrown).message : lastOutputLine(tool.stderr);
+  return new RoostError({ kind: "internal", reason: `${work}: ${where}: ${said}` }, undefined, { cause: thrown });
+}
+
+type Cause = "full" | "read-only" | "permission" | "stale" | "locked" | "other";
+
+function classifyError(thrown: unknown): Cause {
+  if (thrown instanceof ProgramError) {
+    if (isLockMessage(thrown.stderr)) return "locked";
+    if (/No space left on device|Disk quota exceeded/.test(thrown.stderr)) return "full";
+    if (/Read-only file system/.test(thrown.stderr)) return "read-only";
+    if (/Permission denied|Operation not permitted/.test(thrown.stderr)) return "permission";
+    if (/Stale file handle|Input\/output error|Transport endpoint/.test(thrown.stderr)) return "stale";
+    return "other";
+  }
+  switch (errorCode(thrown)) {
+    case "ENOSPC":
+    case "EDQUOT":
+      return "full";
+    case "EROFS":
+      return "read-only";
+    case "EACCES":
+    case "EPERM":
+      return "permission";
+    case "ESTALE":
+    case "EIO":
+    case "ENOTCONN":
+      return "stale";
+    default:
+      return "other";
+  }
+}
+
+/** True for qemu-img's message that another process has the image open for writing. */
+export function isLockMessage(text: string): boolean {
+  return /Failed to get (shared )?"[a-z ]+" lock/.test(text);
+}
+
+/** The `code` of a Node error, else "". */
+export function errorCode(thrown: unknown): string {
+  return thrown instanceof Error && "code" in thrown && typeof thrown.code === "string" ? thrown.code : "";
+}

@@ -1,0 +1,50 @@
+/**
+ * Finds out whether another process has an image open, by QEMU's own image locks (HA-6). `qemu-img info` is not enough, because it does not notice
+ * writers of a raw image. The check takes some ms, changes no byte, and breaks no lock.
+ */
+import { ProgramError, runProgram } from "../../base/process/run.ts";
+import { RoostError } from "../../base/errors.ts";
+import { isLockMessage } from "./errors.ts";
+
+/** `writers`: fails if another process writes to the image. `anyone`: also if it only reads. */
+export type LockScope = "writers" | "anyone";
+
+/**
+ * Throws `conflict` while another process uses the image. Without qemu-io (package qemu-utils) this cannot be found out, and nothing is thrown.
+ * QEMU's own locks still refuse a second writer at the start.
+ */
+export async function requireUnlocked(
+  path: string,
+  users: LockScope,
+  options: { work: string; timeoutMs: number; signal?: AbortSignal | undefined },
+): Promise<void> {
+  // QEMU's option syntax: a comma in a value is written twice.
+  const filename = path.replaceAll(",", ",,");
+  // To notice readers, ask to write. To notice writers, refuse to share writing, for which only the debug filter has an option.
+  const args =
+    users === "anyone"
+      ? ["--image-opts", `driver=raw,file.driver=file,file.filename=${filename}`, "-c", "length"]
+      : ["-r", "--image-opts", `driver=blkdebug,unshare-child-perms.0=write,image.driver=file,image.filename=${filename}`, "-c", "length"];
+  try {
+    await runProgram("qemu-io", args, {
+      what: `${options.work}: looking at its lock`,
+      timeoutMs: options.timeoutMs,
+      signal: options.signal,
+    });
+  } catch (error) {
+    if (error instanceof ProgramError && error.exit !== null) {
+      // Other errors, such as missing permissions, are reported by the work that follows.
+      if (!isLockMessage(error.stderr)) return;
+      throw new RoostError(
+        {
+          kind: "conflict",
+          reason: `${options.work}: ${path} is held: another process ${users === "writers" ? "writes to it" : "has it open"}`,
+        },
+        "stop what uses it; the lock goes when its process is gone, and is never broken by force",
+        { cause: error },
+      );
+    }
+    if (error instanceof RoostError && error.fault.kind === "unavailable" && options.signal?.aborted !== true) return;
+    throw error;
+  }
+}

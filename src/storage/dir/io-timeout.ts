@@ -1,0 +1,63 @@
+/**
+ * Does work on a pool's files with a time limit. If an NFS server is dead, file calls hang for ever, and each of them takes one of the few threads
+ * that all file calls of the process share.
+ */
+import { RoostError, unavailable } from "../../base/errors.ts";
+
+/** If this many calls hang in a folder, further ones are refused at once. */
+const MAX_STUCK_PER_DIR = 1;
+/** The same for the whole process. The Raft log uses the same threads, and must never wait for a mount. There are 4, unless configured otherwise. */
+const maxStuckCalls = (): number => Math.floor(Number(process.env["UV_THREADPOOL_SIZE"] ?? 4) / 2);
+
+/** Calls that hang now, by folder. They also count if the same pool is opened again. */
+const stuckCalls = new Map<string, number>();
+
+/** Runs file work with a time limit. While too many calls hang, further ones fail with `unavailable` at once. */
+export class FileGuard {
+  readonly #timeoutMs: number;
+  readonly #where: string;
+  readonly #path: string;
+
+  constructor(options: { limitMs: number; where: string; path: string }) {
+    this.#timeoutMs = options.limitMs;
+    this.#where = options.where;
+    this.#path = options.path;
+  }
+
+  /** `work` must release what it has opened. After a time-out nobody else receives its result. */
+  async run<T>(what: string, work: () => Promise<T>, limitMs = this.#timeoutMs): Promise<T> {
+    if ((stuckCalls.get(this.#path) ?? 0) >= MAX_STUCK_PER_DIR) {
+      throw unavailable(`${this.#where} does not answer: an earlier file operation still hangs`, "check the storage server and the mount");
+    }
+    if ([...stuckCalls.values()].reduce((sum, count) => sum + count, 0) >= maxStuckCalls()) {
+      throw unavailable(
+        `${this.#where} is not looked at: file operations hang in ${[...stuckCalls.keys()].join(", ")}`,
+        "check the storage servers and the mounts there",
+      );
+    }
+    const done = work();
+    let timer: NodeJS.Timeout | undefined;
+    const late = new Promise<never>((_, reject) => {
+      timer = setTimeout(() => {
+        stuckCalls.set(this.#path, (stuckCalls.get(this.#path) ?? 0) + 1);
+        const release = (): void => {
+          const left = stuckCalls.get(this.#path)! - 1;
+          if (left > 0) stuckCalls.set(this.#path, left);
+          else stuckCalls.delete(this.#path);
+        };
+        done.then(release, release);
+        reject(
+          new RoostError(
+            { kind: "timeout", what: `${what} in ${this.#where}`, afterMs: limitMs },
+            "check the storage server and the mount",
+          ),
+        );
+      }, limitMs);
+    });
+    try {
+      return await Promise.race([done, late]);
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+}

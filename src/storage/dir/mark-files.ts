@@ -1,0 +1,176 @@
+/**
+ * Marks of generations beside volumes (HA-6): files `OWNER.generation-N`, one for each generation. With a new file for each generation no lock is
+ * needed. Each node first adds its own mark, and then looks. If two nodes do this at the same time, at least the one with the lower generation sees
+ * the higher one, and gives up.
+ */
+import { readdir, readFile, rename, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { RoostError, nullIfMissing } from "../../base/errors.ts";
+import { parseJsonFields } from "../../base/text/input-shape.ts";
+import { removeTemp, createTemp, syncPath, unlinkIfExists, writeExclusive } from "./atomic-files.ts";
+import type { GenerationMarks, Mark, VolumeRecord } from "../generation-marks.ts";
+import { checkVolumeName } from "../names.ts";
+
+interface MarkDir {
+  folder: string;
+  poolName: string;
+  nodeId: string;
+}
+
+interface MarkFile {
+  nodeId: string;
+  volumes: string[];
+  making: Record<string, string>;
+}
+
+/** @param guard runs file operations with the pool's checks and timeout. `what` names them in errors. */
+export function createFileMarks(at: MarkDir, guard: <T>(what: string, act: () => Promise<T>) => Promise<T>): GenerationMarks {
+  const run = async <T>(verb: string, owner: string, act: () => Promise<T>): Promise<T> => {
+    checkVolumeName(owner);
+    return await guard(`${verb} the generation mark of ${owner}`, act);
+  };
+  return {
+    add: (owner, generation, abandonedUpTo) => run("adding", owner, () => addMark(at, owner, generation, abandonedUpTo)),
+    check: (owner, generation, need) => run("checking", owner, () => checkMark(at, owner, generation, need)),
+    read: (owner, generation) => run("reading", owner, () => getMark(at, owner, generation)),
+    record: (owner, generation, record) => run("updating", owner, () => recordVolumes(at, owner, generation, record)),
+    remove: (owner, generation) => run("removing", owner, () => removeMarks(at, owner, generation)),
+  };
+}
+
+/**
+ * Adds this node's mark. Throws `conflict` if its generation is too old. The mark of one earlier generation is kept for messages.
+ * @param abandonedUpTo marks above `generation` and up to this one are removed (see `GenerationMarks.add`)
+ */
+async function addMark(at: MarkDir, owner: string, generation: number, abandonedUpTo = generation): Promise<Mark> {
+  const before = (await listGenerations(at, owner)).filter((n) => n !== generation);
+  requireCurrent(at, owner, Math.max(generation, abandonedUpTo), before);
+  const abandoned = before.filter((n) => n > generation);
+  const below = before.findLast((n) => n < generation);
+  const last = below === undefined ? null : await readMark(at, owner, below);
+  // A second abandoned migration has pruned this node's own mark, so only the abandoned marks still list the volumes.
+  const newest = abandoned.at(-1);
+  const inherited = newest === undefined ? last : await readMark(at, owner, newest);
+  const fresh: MarkFile = { nodeId: at.nodeId, volumes: inherited?.volumes ?? [], making: {} };
+  await writeExclusive(at.folder, markName(owner, generation), formatMark(fresh), at.nodeId);
+  for (const n of abandoned) await unlinkIfExists(join(at.folder, markName(owner, n)));
+
+  const all = await listGenerations(at, owner);
+  requireCurrent(at, owner, generation, all);
+  const own = await readMark(at, owner, generation);
+  if (own === null) throw staleError(`the mark of generation ${generation} of ${owner} was taken away`);
+  if (own.nodeId !== at.nodeId)
+    throw staleError(`generation ${generation} of ${owner} is marked by node ${own.nodeId} in pool ${JSON.stringify(at.poolName)}`);
+  for (const old of all) {
+    if (below !== undefined && old < below) await unlinkIfExists(join(at.folder, markName(owner, old)));
+  }
+  return {
+    owner,
+    generation,
+    nodeId: at.nodeId,
+    volumes: [...new Set([...own.volumes, ...(last?.volumes ?? [])])],
+    making: own.making,
+    previous: below === undefined || last === null ? null : { generation: below, nodeId: last.nodeId },
+  };
+}
+
+/** Throws `conflict` if there is a mark of a higher generation; with `own` also if there is none of this one. */
+async function checkMark(at: MarkDir, owner: string, generation: number, need: "own" | "none above"): Promise<void> {
+  const all = await listGenerations(at, owner);
+  requireCurrent(at, owner, generation, all);
+  if (need === "own" && !all.includes(generation))
+    throw staleError(`generation ${generation} of ${owner} is no longer marked in pool ${JSON.stringify(at.poolName)}`);
+}
+
+/** The mark as it is; null if there is none. */
+async function getMark(at: MarkDir, owner: string, generation: number): Promise<Mark | null> {
+  const own = await readMark(at, owner, generation);
+  if (own === null) return null;
+  const below = (await listGenerations(at, owner)).findLast((n) => n < generation);
+  const last = below === undefined ? null : await readMark(at, owner, below);
+  return { owner, generation, ...own, previous: below === undefined || last === null ? null : { generation: below, nodeId: last.nodeId } };
+}
+
+/** Replaces the lists in this node's own mark. No other node writes this file. */
+async function recordVolumes(at: MarkDir, owner: string, generation: number, { volumes, making }: VolumeRecord): Promise<void> {
+  await checkMark(at, owner, generation, "own");
+  const now = await readMark(at, owner, generation);
+  const next = formatMark({ nodeId: at.nodeId, volumes: [...volumes], making: { ...making } });
+  if (now !== null && formatMark(now) === next) return;
+  const temp = await createTemp(at.folder, at.nodeId);
+  try {
+    await writeFile(temp, next, { flag: "r+", flush: true });
+    await rename(temp, join(at.folder, markName(owner, generation)));
+    await syncPath(at.folder);
+  } finally {
+    await removeTemp(temp);
+  }
+}
+
+/** Deletes the owner's marks up to this generation. Throws `conflict` if there is a higher one. */
+async function removeMarks(at: MarkDir, owner: string, generation: number): Promise<void> {
+  const all = await listGenerations(at, owner);
+  requireCurrent(at, owner, generation, all);
+  for (const n of all) await unlinkIfExists(join(at.folder, markName(owner, n)));
+  if (all.length > 0) await syncPath(at.folder);
+}
+
+function markName(owner: string, generation: number): string {
+  return `${owner}.generation-${generation}`;
+}
+
+/** True for the file names of marks, which are not volumes. */
+export function isMarkName(name: string): boolean {
+  return /\.generation-\d+$/.test(name);
+}
+
+/** Ascending. */
+async function listGenerations(at: MarkDir, owner: string): Promise<number[]> {
+  const prefix = `${owner}.generation-`;
+  const found: number[] = [];
+  for (const name of await readdir(at.folder)) {
+    if (!name.startsWith(prefix)) continue;
+    const text = name.slice(prefix.length);
+    if (/^\d{1,16}$/.test(text)) found.push(Number(text));
+  }
+  return found.sort((a, b) => a - b);
+}
+
+async function readMark(at: MarkDir, owner: string, generation: number): Promise<MarkFile | null> {
+  const path = join(at.folder, markName(owner, generation));
+  const text = await nullIfMissing(readFile(path, "utf8"));
+  if (text === null) return null;
+  const parsed = parseMark(text);
+  if (parsed === null)
+    throw new RoostError({ kind: "damaged", what: `the generation mark ${path}` }, "look who runs the VM; then remove the file by hand");
+  return parsed;
+}
+
+/** Names and stamps are stored separately, because older agents know only the names. */
+function formatMark({ nodeId, volumes, making }: MarkFile): string {
+  return JSON.stringify({ nodeId, volumes, making: Object.keys(making), stamps: Object.values(making) });
+}
+
+function parseMark(text: string): MarkFile | null {
+  const { nodeId, volumes, making, stamps: stored } = parseJsonFields(text);
+  if (typeof nodeId !== "string" || !isStringArray(volumes) || !isStringArray(making)) return null;
+  const stamps = isStringArray(stored) ? stored : [];
+  // Without its stamp it is not known whether a volume is still the one that was made. So it is never deleted by an undo.
+  return { nodeId, volumes, making: Object.fromEntries(making.map((name, i) => [name, stamps[i] ?? ""])) };
+}
+
+function isStringArray(value: unknown): value is string[] {
+  return Array.isArray(value) && value.every((name) => typeof name === "string");
+}
+
+function requireCurrent(at: MarkDir, owner: string, generation: number, all: readonly number[]): void {
+  const highest = all.at(-1);
+  if (highest === undefined || highest <= generation) return;
+  throw staleError(
+    `generation ${highest} of ${owner} is marked in pool ${JSON.stringify(at.poolName)}; this node still works on generation ${generation}`,
+  );
+}
+
+function staleError(reason: string): RoostError {
+  return new RoostError({ kind: "conflict", reason }, "the VM has been placed again since; this node's claim on it is void");
+}

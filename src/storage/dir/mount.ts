@@ -1,0 +1,69 @@
+/** What the kernel knows about the file system of a folder. Reads only files in /proc, which can be read even while the file system hangs. */
+import { readFile } from "node:fs/promises";
+import type { PoolMount } from "../../model/storage/mount.ts";
+
+/**
+ * @param path absolute, links resolved
+ * @returns null if no mount is found for it
+ */
+export async function readMount(path: string, procPath = "/proc/self"): Promise<PoolMount | null> {
+  const mount = findMount(await readFile(`${procPath}/mountinfo`, "utf8"), path);
+  if (mount?.type !== "nfs4") return mount;
+  // Kernels without statistics of mounts do not tell the lease.
+  const leaseMs = findLease(await readFile(`${procPath}/mountstats`, "utf8").catch(() => ""), mount.at);
+  return leaseMs === null ? mount : { ...mount, leaseMs };
+}
+
+/**
+ * Null, unless the folder belongs to a file system that should be mounted but is not. Then it returns why the folder must not be used, for people:
+ * the mount would later hide what was written there, and the data in the file system would seem to be lost.
+ * @param path absolute
+ */
+export async function checkMounted(path: string, fstabPath = "/etc/fstab", procPath = "/proc/self"): Promise<string | null> {
+  const fstab = await readFile(fstabPath, "utf8").catch(() => "");
+  const places = fstab.split("\n").flatMap((line) => {
+    const at = unescapeOctal(/^\s*[^#\s]\S*\s+(\/\S+)/.exec(line)?.[1] ?? "").replace(/\/$/, "");
+    return at !== "" && isWithin(path, at) ? [at] : [];
+  });
+  if (places.length === 0) return null;
+  const at = places.reduce((longest, place) => (place.length > longest.length ? place : longest));
+  const mount = findMount(await readFile(`${procPath}/mountinfo`, "utf8"), path);
+  if (mount !== null && isWithin(mount.at, at)) return null;
+  return `${path} lies on the file system that /etc/fstab has for ${at}, and that is not mounted on this node: mount ${at}`;
+}
+
+/** True if the path is the folder, or is inside it. Both are absolute. */
+export function isWithin(path: string, folder: string): boolean {
+  return path === folder || path.startsWith(folder === "/" ? folder : `${folder}/`);
+}
+
+/** If there are several mounts at one place, the last one in the list counts. Format: proc_pid_mountinfo(5). */
+function findMount(mountinfo: string, path: string): PoolMount | null {
+  let found: PoolMount | null = null;
+  for (const line of mountinfo.split("\n")) {
+    const [before, after] = line.split(" - ");
+    const at = unescapeOctal(before?.split(" ")[4] ?? "");
+    const [type, source, options] = after?.split(" ") ?? [];
+    if (type === undefined || source === undefined || options === undefined) continue;
+    if (isWithin(path, at) && at.length >= (found?.at.length ?? 0)) found = { type, source: unescapeOctal(source), at, options };
+  }
+  return found;
+}
+
+/** `nfsv4: bm0=…,lease_time=90,lease_expired=0` in the part of that mount, which begins `device SOURCE mounted on PLACE with fstype nfs4`. */
+function findLease(mountstats: string, at: string): number | null {
+  let leaseMs: number | null = null;
+  let isHere = false;
+  for (const line of mountstats.split("\n")) {
+    const place = /^device .* mounted on (\S+) with fstype /.exec(line)?.[1];
+    if (place !== undefined) isHere = unescapeOctal(place) === at;
+    const seconds = isHere ? /^\s+nfsv4:.*\blease_time=(\d+)/.exec(line)?.[1] : undefined;
+    if (seconds !== undefined) leaseMs = Number(seconds) * 1_000;
+  }
+  return leaseMs;
+}
+
+/** Blanks and similar characters are written in octal: `\040`. */
+function unescapeOctal(text: string): string {
+  return text.replaceAll(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
+}

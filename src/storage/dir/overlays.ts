@@ -1,0 +1,57 @@
+/**
+ * Snapshots that other tools have made of a volume: `virsh snapshot-create-as --disk-only`, and backup tools that use it. Such a snapshot is a qcow2
+ * file on top of the volume, and from then on the guest writes to it. If somebody opened the volume itself again, everything that was written since
+ * would be lost, and the snapshot would be useless.
+ */
+import { readdir, realpath, stat } from "node:fs/promises";
+import { dirname, isAbsolute, join } from "node:path";
+import { precondition } from "../../base/errors.ts";
+import { errorCode } from "./errors.ts";
+import { readBackingName } from "../images/header.ts";
+import type { VolumeFormat } from "../pool.ts";
+
+/** Volumes of VMs, as roost makes them, are complete files. Most files of a pool are such volumes and need not be read. */
+const VM_VOLUME_PATTERN = /^(?:vm|vol)-[0-9a-f-]{36}(?:-[a-z]+)?\.(?:raw|qcow2)$/;
+
+/**
+ * Throws `precondition` if the volume's newest data are in an overlay. The header of an unrecorded file may be forged, for example by a guest that roost
+ * does not manage, so the hint never advises a command that writes to the volume.
+ * @param rawPaths real paths of the files that are recorded as raw
+ */
+export async function requireNoOverlay(
+  { path, format }: { path: string; format: VolumeFormat },
+  rawPaths: ReadonlySet<string>,
+  work: string,
+): Promise<void> {
+  const overlay = await findNewerOverlay(path, rawPaths);
+  if (overlay === null) return;
+  throw precondition(
+    `${work}: the newest data are not in ${path}, but in ${overlay}, a snapshot that something else than roost made`,
+    `if you took that snapshot, flatten it into a new file (qemu-img convert -f qcow2 -O ${format} ${overlay} NEW_FILE), move both old files out of the pool, and give the new file the volume's name. If you did not, it may be another guest's disk with a forged header: do not merge it, and move it out of this directory`,
+  );
+}
+
+/**
+ * The file in the same folder that has newer data than the volume at `path`; null if there is none. A file that is older than the volume was already
+ * merged into it.
+ */
+async function findNewerOverlay(path: string, rawPaths: ReadonlySet<string>): Promise<string | null> {
+  const folder = dirname(path);
+  const { mtimeMs } = await stat(path);
+  for (const entry of await readdir(folder, { withFileTypes: true })) {
+    // A guest decides how a raw disk begins, and could imitate the header of a snapshot.
+    if (!entry.isFile() || entry.name.startsWith(".") || entry.name.endsWith(".raw") || VM_VOLUME_PATTERN.test(entry.name)) continue;
+    const other = join(folder, entry.name);
+    try {
+      if (other === path || rawPaths.has(other) || (await stat(other)).mtimeMs < mtimeMs) continue;
+      const backing = await readBackingName(other);
+      if (backing === null) continue;
+      // The name is untrusted. One that cannot be resolved is not this volume's.
+      if ((await realpath(isAbsolute(backing) ? backing : join(folder, backing)).catch(() => null)) === path) return other;
+    } catch (error) {
+      // The file has disappeared meanwhile.
+      if (errorCode(error) !== "ENOENT") throw error;
+    }
+  }
+  return null;
+}

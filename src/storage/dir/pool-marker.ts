@@ -1,0 +1,99 @@
+/**
+ * The marker file in a pool's folder. It distinguishes this folder from an empty mount point, from another pool, and, for shared pools, from a folder
+ * with the same name on another file system.
+ */
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { writeDurably } from "../../base/files/atomic-write.ts";
+import { parseJsonFields } from "../../base/text/input-shape.ts";
+import type { Pool } from "../../model/storage/pool.ts";
+import type { OpenOptions } from "../pool.ts";
+import { errorCode } from "./errors.ts";
+import { writeExclusive } from "./atomic-files.ts";
+
+export const MARKER_NAME = ".roost-pool";
+
+/** A pool whose driver was given a folder. */
+export type PoolWithPath = Pool & { path: string };
+
+interface Marker {
+  poolId: string;
+  shared: boolean;
+  /** The node to which the folder belongs, if the pool is not shared. */
+  nodeId?: string;
+}
+
+/** The node that looks, and the other nodes of the cluster. */
+export type MarkerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName">;
+
+export interface MarkerProblem {
+  /** For people, with what to do. */
+  text: string;
+  /** No known node or pool uses the folder, so an operator may give it to this pool. */
+  isFree: boolean;
+}
+
+/** Null if the folder belongs to this pool. */
+export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Promise<MarkerProblem | null> {
+  const { nodeId } = viewer;
+  const nodeName = viewer.nodeName ?? ((id: string): string => id);
+  const poolName = viewer.poolName ?? ((id: string): string => id);
+  const takeOver = `roost pool take-over ${pool.name}${pool.shared ? "" : ` --node ${nodeName(nodeId) ?? nodeId}`}`;
+  const free = (text: string): MarkerProblem => ({ text, isFree: true });
+  const taken = (text: string): MarkerProblem => ({ text, isFree: false });
+  let text: string;
+  try {
+    text = await readFile(join(pool.path, MARKER_NAME), "utf8");
+  } catch (error) {
+    if (errorCode(error) !== "ENOENT") throw error;
+    const question = pool.shared
+      ? "is it the same folder on each node, and mounted here?"
+      : `is its disk mounted? If the disk is a new one: ${takeOver}`;
+    return free(`${pool.path} holds no marker of pool ${JSON.stringify(pool.name)}: ${question}`);
+  }
+  const marker = parseMarker(text);
+  if (marker === null) return free(`${join(pool.path, MARKER_NAME)} is damaged: if the folder is the right one: ${takeOver}`);
+  if (marker.poolId !== pool.id) {
+    const other = poolName(marker.poolId);
+    if (other !== null) return taken(`${pool.path} belongs to pool ${JSON.stringify(other)}: give each pool a folder of its own`);
+    return free(
+      `${pool.path} belongs to a pool that this cluster does not have (${marker.poolId}): one that was deleted, or another cluster's. If nobody else uses it: ${takeOver}`,
+    );
+  }
+  if (marker.shared !== pool.shared) {
+    return taken(
+      `${pool.path} was made as a ${marker.shared ? "shared" : "local"} pool, but ${JSON.stringify(pool.name)} is ${pool.shared ? "shared" : "local"} now`,
+    );
+  }
+  if (!pool.shared && marker.nodeId !== nodeId) {
+    const other = nodeName(marker.nodeId ?? "");
+    if (other !== null)
+      return taken(`${pool.path} is in use by node ${other}: if the nodes see the same folder, the pool must be created as shared`);
+    return free(
+      `${pool.path} was used by a node that is not in the cluster any more (${marker.nodeId ?? "?"}), and may hold disks of its VMs. To use the folder here, with all that is in it: ${takeOver}`,
+    );
+  }
+  return null;
+}
+
+/** Marks the folder for this pool, if nobody has marked it. `checkMarker` then says to whom it belongs. */
+export async function writeMarker(pool: PoolWithPath, nodeId: string): Promise<void> {
+  await writeExclusive(pool.path, MARKER_NAME, formatMarker(pool, nodeId), nodeId);
+}
+
+/** Gives the folder with its contents to this pool, unless a known node or pool uses it. */
+export async function takeOver(pool: PoolWithPath, viewer: MarkerContext): Promise<void> {
+  if ((await checkMarker(pool, viewer))?.isFree === true)
+    await writeDurably(join(pool.path, MARKER_NAME), formatMarker(pool, viewer.nodeId));
+}
+
+function formatMarker(pool: PoolWithPath, nodeId: string): string {
+  const marker: Marker = pool.shared ? { poolId: pool.id, shared: true } : { poolId: pool.id, shared: false, nodeId };
+  return `${JSON.stringify(marker)}\n`;
+}
+
+function parseMarker(text: string): Marker | null {
+  const { poolId, shared, nodeId } = parseJsonFields(text);
+  if (typeof poolId !== "string" || typeof shared !== "boolean") return null;
+  return typeof nodeId === "string" ? { poolId, shared, nodeId } : { poolId, shared };
+}

@@ -1,0 +1,531 @@
+/**
+ * Pool driver `dir`: qcow2 and raw files in a folder, also on a shared mount such as NFS (STO-2). The volumes that it makes are complete copies and
+ * never overlays, because an overlay breaks as soon as its template changes.
+ */
+import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
+import { isAbsolute, join, sep } from "node:path";
+import { assert, denied, invalid, nullIfMissing, RoostError, unavailable } from "../../base/errors.ts";
+import { isCanonicalPath } from "../../base/text/sanitize.ts";
+import { runProgram } from "../../base/process/run.ts";
+import { formatBytes } from "../../base/units.ts";
+import type { PoolStatus } from "../../model/node/node.ts";
+import { formatDiskAddress, type FileAddress } from "../../model/storage/disk.ts";
+import type { RawFile } from "../../model/storage/raw-files.ts";
+import { type PoolSpace, getSpaceLevel, formatPoolSpace } from "../../model/storage/pool.ts";
+import { requireEqual } from "../images/checksum.ts";
+import { type PoolDir, DirDownloads } from "./downloads.ts";
+import { FileGuard } from "./io-timeout.ts";
+import { errorCode, toPoolError } from "./errors.ts";
+import { removeTemp, createTemp, publish, sweepTemps, syncPath, unlinkIfExists } from "./atomic-files.ts";
+import { type HostDirs, allowPathHint, defaultPoolPath, checkPathAllowed } from "./allowed-paths.ts";
+import type { GenerationMarks } from "../generation-marks.ts";
+import { requireUsableImage } from "../images/header.ts";
+import { requireUnlocked, type LockScope } from "./image-locks.ts";
+import { checkMarker, type PoolWithPath, takeOver, type MarkerContext, writeMarker } from "./pool-marker.ts";
+import { createFileMarks, isMarkName } from "./mark-files.ts";
+import { readMount, checkMounted } from "./mount.ts";
+import { checkFileName, checkVolumeName } from "../names.ts";
+import { requireNoOverlay } from "./overlays.ts";
+import {
+  type CallOptions,
+  checkSize,
+  type DeleteOptions,
+  MAX_LISTED_VOLUMES,
+  type CreateVolumeOptions,
+  type PoolDriver,
+  type PoolLimits,
+  type ResolvedOpenOptions,
+  type StoragePool,
+  unsupportedError,
+  type VolumeFormat,
+  type VolumeInfo,
+  type VolumeLocation,
+} from "../pool.ts";
+import { DirUploads } from "./uploads.ts";
+import { type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
+
+const FULL_RULE = "nothing new is made where less than 5 % would be left, for guests need room to write";
+const FULL_HINT = "free space there: roost trash list shows what deleted VMs still take, roost trash empty frees it; or use another pool";
+
+/** How often the progress of a copy is checked. */
+const COPY_POLL_MS = 500;
+
+export const DIR_DRIVER: PoolDriver = {
+  about: "qcow2 and raw files in a folder, also on a shared mount such as NFS",
+  settings: {
+    path: {
+      about: "the folder, the same on each node, such as /srv/roost",
+      validate: (path) => (isCanonicalPath(path) ? null : "expected an absolute path on one line without `.` or `..`, such as /srv/roost"),
+    },
+  },
+  open(pool, options) {
+    if (pool.path !== undefined) return DirPool.open({ ...pool, path: pool.path }, options);
+    // No user of the API has chosen this folder, so nobody has to allow it.
+    const { folders, ...others } = options;
+    return DirPool.open({ ...pool, path: folders === undefined ? "" : defaultPoolPath(folders) }, others);
+  },
+};
+
+export class DirPool implements StoragePool {
+  readonly pool: PoolWithPath;
+  readonly marks: GenerationMarks;
+  readonly downloads: DirDownloads;
+  readonly uploads: DirUploads;
+  readonly #nodeId: string;
+  readonly #viewer: MarkerContext;
+  readonly #limits: PoolLimits;
+  readonly #guard: FileGuard;
+  readonly #allowedDirs: HostDirs | undefined;
+  readonly #rawFiles: () => readonly RawFile[];
+  #swept = false;
+  /** A status call that has not returned. The next caller waits for the same one, so that no second thread hangs. */
+  #pendingStatus: Promise<PoolStatus> | null = null;
+
+  private constructor(pool: PoolWithPath, options: ResolvedOpenOptions) {
+    this.pool = pool;
+    this.marks = createFileMarks({ folder: pool.path, poolName: pool.name, nodeId: options.nodeId }, (what, act) =>
+      this.#withPool(what, act),
+    );
+    this.#nodeId = options.nodeId;
+    this.#viewer = options;
+    this.#limits = options.limits;
+    this.#allowedDirs = options.folders;
+    this.#rawFiles = options.rawFiles ?? (() => []);
+    this.#guard = new FileGuard({
+      limitMs: options.limits.fileMs,
+      where: `pool ${JSON.stringify(pool.name)} (${pool.path})`,
+      path: pool.path,
+    });
+    const folder: PoolDir = {
+      path: pool.path,
+      nodeId: options.nodeId,
+      withPool: (work, act) => this.#withPool(work, act),
+      requireSpace: (bytes, work) => this.#requireSpace(bytes, work),
+    };
+    this.downloads = new DirDownloads(folder);
+    this.uploads = new DirUploads(folder);
+  }
+
+  static async open(pool: PoolWithPath, options: ResolvedOpenOptions): Promise<DirPool> {
+    // The node's name is between dots in the names of unfinished files. If it contained a dot, a node could delete the files of another.
+    assert(/^[A-Za-z0-9_-]+$/.test(options.nodeId), `node id ${JSON.stringify(options.nodeId)} fits in a file name`);
+    const self = new DirPool(pool, options);
+    if (!isAbsolute(pool.path)) return self;
+    try {
+      await self.#guard.run("opening", async () => {
+        if ((await self.#checkAccess()) !== null) return;
+        // Not for shared pools, where a missing folder means that the mount is missing.
+        if (options.mayInitialise && !pool.shared) await mkdir(pool.path, { recursive: true });
+        if (options.mayInitialise) await writeMarker(pool, options.nodeId);
+        if (options.takeOver === true) await takeOver(pool, options);
+        if ((await self.#checkHealth()) === null) await self.#sweep();
+      });
+    } catch {
+      // Every call of `status` checks again, and says what is wrong.
+    }
+    return self;
+  }
+
+  async status(): Promise<PoolStatus> {
+    this.#pendingStatus ??= this.#readStatus().finally(() => (this.#pendingStatus = null));
+    return await this.#pendingStatus;
+  }
+
+  async #readStatus(): Promise<PoolStatus> {
+    const status = { poolId: this.pool.id, available: false, problem: "", totalBytes: 0, freeBytes: 0 };
+    const work = async (): Promise<PoolStatus> => {
+      const problem = await this.#checkHealth();
+      if (problem !== null) return { ...status, problem };
+      const { pool } = this;
+      await access(pool.path, constants.W_OK);
+      const mount = pool.shared ? await readMount(await realpath(pool.path)) : null;
+      const outside =
+        pool.confined === true || this.#allowedDirs === undefined ? null : await checkPathAllowed(pool.path, this.#allowedDirs);
+      return {
+        ...status,
+        available: true,
+        ...(await this.#readSpace()),
+        ...(mount === null ? {} : { mount }),
+        ...(outside === null || this.#allowedDirs === undefined
+          ? {}
+          : { outside: { why: outside, todo: allowPathHint(pool.path, this.#allowedDirs) } }),
+      };
+    };
+    try {
+      return await this.#guard.run("looking at the pool", work, this.#limits.statusMs);
+    } catch (error) {
+      const told = toPoolError(error, this.pool, "looking at the pool");
+      return { ...status, problem: told.hint === undefined ? told.message : `${told.message}: ${told.hint}` };
+    }
+  }
+
+  /** Counted like `df` does: space that is reserved for root is neither free nor part of the total. */
+  async #readSpace(): Promise<PoolSpace> {
+    const { bsize, blocks, bfree, bavail } = await statfs(this.pool.path);
+    return { totalBytes: (blocks - bfree + bavail) * bsize, freeBytes: bavail * bsize };
+  }
+
+  /** Checks that this much more leaves enough space for the guests that write there. Throws `exhausted` if there is not enough already. */
+  async #hasSpace(bytes: number, work: string): Promise<boolean> {
+    const room = await this.#withPool(work, () => this.#readSpace());
+    if (getSpaceLevel(room) === "full") throw this.#poolFullError(work, room);
+    return getSpaceLevel({ ...room, freeBytes: room.freeBytes - bytes }) !== "full";
+  }
+
+  async #requireSpace(bytes: number, work: string): Promise<void> {
+    if (await this.#hasSpace(bytes, work)) return;
+    throw this.#poolFullError(work, await this.#withPool(work, () => this.#readSpace()), `, and ${formatBytes(bytes)} more are to come`);
+  }
+
+  #poolFullError(work: string, room: PoolSpace, more = ""): RoostError {
+    const where = `pool ${JSON.stringify(this.pool.name)} (${this.pool.path})`;
+    return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${formatPoolSpace(room)}${more}: ${FULL_RULE}` }, FULL_HINT);
+  }
+
+  /** Why nothing may be read or written there, whatever the folder contains; null: it may. */
+  async #checkAccess(): Promise<string | null> {
+    const { path, confined } = this.pool;
+    const unmounted = await checkMounted(path);
+    if (unmounted !== null || confined !== true || this.#allowedDirs === undefined) return unmounted;
+    const why = await checkPathAllowed(path, this.#allowedDirs);
+    return why === null ? null : `${why}; ${allowPathHint(path, this.#allowedDirs)}`;
+  }
+
+  /** Null if the folder exists and belongs to this pool. */
+  async #checkHealth(): Promise<string | null> {
+    const { path } = this.pool;
+    if (!isAbsolute(path)) return `the path of pool ${JSON.stringify(this.pool.name)}, ${JSON.stringify(path)}, must begin with /`;
+    const barred = await this.#checkAccess();
+    if (barred !== null) return barred;
+    try {
+      if (!(await stat(path)).isDirectory()) return `${path} is no folder`;
+    } catch (error) {
+      if (errorCode(error) !== "ENOENT") throw error;
+      return `the folder ${path} of pool ${JSON.stringify(this.pool.name)} does not exist on this node: make it, or mount the share there`;
+    }
+    return (await checkMarker(this.pool, this.#viewer))?.text ?? null;
+  }
+
+  /** Deletes unfinished files of an earlier process of this node that was killed. */
+  async #sweep(): Promise<void> {
+    await sweepTemps(this.pool.path, this.#nodeId);
+    await this.uploads.sweep();
+    this.#swept = true;
+  }
+
+  /** Does work on files in the pool, after a check that the folder is the pool. `work` names it in errors. */
+  async #withPool<T>(work: string, act: () => Promise<T>, limitMs?: number): Promise<T> {
+    try {
+      return await this.#guard.run(
+        work,
+        async () => {
+          const problem = await this.#checkHealth();
+          if (problem !== null) throw unavailable(`${work}: ${problem}`);
+          return await act();
+        },
+        limitMs,
+      );
+    } catch (error) {
+      throw toPoolError(error, this.pool, work);
+    }
+  }
+
+  /** Runs a tool on files of the pool. */
+  async #runTool(
+    work: string,
+    tool: string,
+    args: readonly string[],
+    options: CallOptions | undefined,
+    timeoutMs = this.#limits.toolMs,
+  ): Promise<string> {
+    try {
+      const what = `${work} in pool ${JSON.stringify(this.pool.name)}`;
+      const { stdout } = await runProgram(tool, args, { what, timeoutMs, signal: options?.signal, package: "qemu-utils" });
+      return stdout;
+    } catch (error) {
+      throw toPoolError(error, this.pool, work);
+    }
+  }
+
+  async list(): Promise<VolumeInfo[]> {
+    return await this.#withPool("listing volumes", async () => {
+      const found: VolumeInfo[] = [];
+      const rawPaths = await this.#rawPaths();
+      for (const entry of (await readdir(this.pool.path, { withFileTypes: true })).sort((a, b) => (a.name < b.name ? -1 : 1))) {
+        if (!entry.isFile() || isMarkName(entry.name)) continue;
+        const info = await this.#statOrNull(entry.name, rawPaths);
+        if (info === null) continue;
+        if (found.length === MAX_LISTED_VOLUMES)
+          throw new RoostError({
+            kind: "exhausted",
+            reason: `pool ${JSON.stringify(this.pool.name)} holds more than ${MAX_LISTED_VOLUMES} volumes`,
+          });
+        found.push(info);
+      }
+      return found;
+    });
+  }
+
+  async #statOrNull(name: string, rawPaths: ReadonlySet<string>): Promise<VolumeInfo | null> {
+    try {
+      return toVolumeInfo(name, await this.#find(name, rawPaths));
+    } catch (error) {
+      // Leaves out names that are not volume names, other files, and files that have disappeared meanwhile.
+      if (error instanceof RoostError && ["not-found", "invalid"].includes(error.fault.kind)) return null;
+      throw error;
+    }
+  }
+
+  async stat(name: string): Promise<VolumeInfo | null> {
+    checkFileName(name);
+    return await this.#withPool(`looking at ${name}`, async () => {
+      try {
+        return toVolumeInfo(name, await this.#find(name));
+      } catch (error) {
+        if (error instanceof RoostError && error.fault.kind === "not-found") return null;
+        throw error;
+      }
+    });
+  }
+
+  async create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: CreateVolumeOptions): Promise<VolumeInfo> {
+    checkSize(want.sizeBytes);
+    await this.#hasSpace(0, `making ${name}`);
+    return await this.#createAtomically(name, `making ${name}`, options, async (temp) => {
+      if (want.format === "raw") await this.#withPool(`making ${name}`, () => truncate(temp, want.sizeBytes));
+      else await this.#runTool(`making ${name}`, "qemu-img", ["create", "-q", "-f", want.format, temp, String(want.sizeBytes)], options);
+    });
+  }
+
+  async clone(
+    source: VolumeLocation,
+    name: string,
+    want: { format: VolumeFormat; sizeBytes: number | null },
+    options?: CreateVolumeOptions,
+  ): Promise<VolumeInfo> {
+    const work = `copying ${formatDiskAddress(source)} to ${name}`;
+    if (source.kind === "network")
+      throw unsupportedError(this.pool, `a copy of ${formatDiskAddress(source)}, which is no file or device here,`);
+    if (want.sizeBytes !== null) checkSize(want.sizeBytes);
+    const from = await this.#withPool(work, () => inspectVolumeFile(source.path, source.path, source.format === "raw"));
+    const usable = requireUsableImage(source.path, from.header, source.format);
+    if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) {
+      throw invalid(
+        "sizeBytes",
+        `${want.sizeBytes} is smaller than the source ${source.path}, which has ${usable.sizeBytes}`,
+        "give at least the source's size, or none to take it",
+      );
+    }
+    await this.#requireUnused(source.path, "writers", work, options);
+    const fits = await this.#hasSpace(from.allocatedBytes, work);
+    const tooLarge = async (): Promise<RoostError> =>
+      this.#poolFullError(
+        work,
+        await this.#withPool(work, () => this.#readSpace()),
+        `, and the copy takes ${formatBytes(from.allocatedBytes)}`,
+      );
+    if (!fits && source.format !== want.format) throw await tooLarge();
+    return await this.#createAtomically(name, work, options, async (temp) => {
+      // `cp` shares blocks if the file system can (XFS, btrfs, NFS 4.2), which takes no space, and keeps holes. qemu-img is needed only for another
+      // format.
+      const [tool, ...args]: [string, ...string[]] =
+        source.format === want.format
+          ? ["cp", ...(fits ? ["--reflink=auto", "--sparse=always"] : ["--reflink=always"]), "--", source.path, temp]
+          : ["qemu-img", "convert", "-q", "-f", source.format, "-O", want.format, source.path, temp];
+      const stopWatching = this.#watchCopy(temp, from.allocatedBytes, options);
+      try {
+        await this.#runTool(work, tool, args, options, this.#limits.copyMs);
+      } catch (error) {
+        throw fits || options?.signal?.aborted === true ? error : await tooLarge();
+      } finally {
+        stopWatching();
+      }
+      const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
+      if (options?.compare === true) await requireEqual(source.path, temp, limit);
+      if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
+      // Without such a name the content says the format, and a guest may have written the content.
+      if (want.format !== "raw" || name.endsWith(".raw")) return;
+      const { header } = await this.#withPool(work, () => inspectVolumeFile(temp, name, false));
+      if (header.format !== "raw")
+        throw invalid(
+          "format",
+          `${source.path} is raw, but begins like an image of another format`,
+          "copy it to a volume whose name ends in .raw",
+        );
+    });
+  }
+
+  /** Reports the progress of a copy, by the space that it takes so far. Returns a function that stops this. */
+  #watchCopy(temp: string, totalBytes: number, options: CreateVolumeOptions | undefined): () => void {
+    const tell = options?.progress;
+    if (tell === undefined) return () => {};
+    let asking = false;
+    const timer = setInterval(() => {
+      if (asking) return;
+      asking = true;
+      this.#guard
+        .run("looking at a copy", () => stat(temp))
+        .then(({ blocks }) => tell(Math.min(blocks * 512, totalBytes), totalBytes))
+        .catch(() => {}) // the copy itself fails, too, or goes on: only this look is lost
+        .finally(() => (asking = false));
+    }, COPY_POLL_MS);
+    return () => clearInterval(timer);
+  }
+
+  /** Fills a temporary file, and then gives it its name. So the name never refers to an incomplete volume, wherever this stops. */
+  async #createAtomically(
+    name: string,
+    work: string,
+    options: CreateVolumeOptions | undefined,
+    fill: (temp: string) => Promise<void>,
+  ): Promise<VolumeInfo> {
+    checkVolumeName(name);
+    const folder = this.pool.path;
+    const path = join(folder, name);
+    const taken = (): RoostError => new RoostError({ kind: "exists", what: `volume in pool ${JSON.stringify(this.pool.name)}`, name });
+    const temp = await this.#withPool(work, async () => {
+      if (!this.#swept) await this.#sweep();
+      if (await pathExists(path)) throw taken();
+      return await createTemp(folder, this.#nodeId);
+    });
+    try {
+      await fill(temp);
+      // Syncing writes what the copy has left in memory, so it may take as long as the copy.
+      const stamp = await this.#withPool(work, () => syncPath(temp).then(() => fileStamp(temp)), this.#limits.copyMs);
+      await options?.confirm?.(stamp);
+      const published = await this.#withPool(work, () => publish(temp, path, folder));
+      if (!published) throw taken();
+      return await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
+    } finally {
+      await this.#guard
+        .run(work, () => removeTemp(temp))
+        .catch(() => {
+          // The next process of this node deletes the file. The first error is the one that matters.
+        });
+    }
+  }
+
+  async resize(name: string, sizeBytes: number, options?: CallOptions): Promise<VolumeInfo> {
+    checkSize(sizeBytes);
+    const work = `resizing ${name}`;
+    const at = await this.attach(name, { format: null, exclusive: true }, options);
+    const now = await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
+    if (sizeBytes < now.sizeBytes) {
+      throw invalid(
+        "sizeBytes",
+        `${name} has ${now.sizeBytes} bytes and cannot shrink to ${sizeBytes}`,
+        "shrinking cuts data off: make a new, smaller volume and copy inside the guest",
+      );
+    }
+    if (sizeBytes > now.sizeBytes) {
+      await this.#grow(at.path, at.format, sizeBytes, work, options);
+      await this.#withPool(work, () => syncPath(at.path));
+    }
+    return await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
+  }
+
+  async #grow(path: string, format: VolumeFormat, sizeBytes: number, work: string, options: CallOptions | undefined): Promise<void> {
+    if (format === "raw") await this.#withPool(work, () => truncate(path, sizeBytes));
+    else await this.#runTool(work, "qemu-img", ["resize", "-q", "-f", format, path, String(sizeBytes)], options);
+  }
+
+  async delete(name: string, options?: DeleteOptions): Promise<boolean> {
+    checkFileName(name);
+    const work = `deleting ${name}`;
+    const path = await this.#withPool(work, async () => {
+      try {
+        return await this.#resolve(name);
+      } catch (error) {
+        if (error instanceof RoostError && error.fault.kind === "not-found") return null;
+        // This deletes only the link, not the file to which it leads. So a VM can be deleted even if somebody has moved its disk elsewhere.
+        const path = join(this.pool.path, name);
+        const isLinkHere = !name.includes("/") && (await lstat(path)).isSymbolicLink();
+        if (error instanceof RoostError && error.fault.kind === "denied" && isLinkHere) return path;
+        throw error;
+      }
+    });
+    if (path === null) return false;
+    await this.#requireUnused(path, "anyone", work, options);
+    return await this.#withPool(work, async () => {
+      if (options?.stamp !== undefined && (await fileStamp(path)) !== options.stamp) return false;
+      // The path of the name itself, not of the file to which a link leads.
+      const deleted = await unlinkIfExists(join(this.pool.path, name));
+      if (deleted) await syncPath(this.pool.path);
+      return deleted;
+    });
+  }
+
+  async attach(
+    name: string,
+    want: { format: VolumeFormat | null; exclusive: boolean },
+    options?: CallOptions,
+  ): Promise<FileAddress & { format: VolumeFormat }> {
+    checkFileName(name);
+    const work = `opening ${name}`;
+    const found = await this.#withPool(work, () => this.#find(name));
+    const { format } = requireUsableImage(name, found.header, want.format);
+    const location = { kind: "file" as const, path: found.path, format };
+    if (!want.exclusive) return location;
+    await this.#requireUnused(found.path, "anyone", work, options);
+    await this.#withPool(work, async () => requireNoOverlay(location, await resolveFiles(this.pool.path, this.#rawFiles()), work));
+    return location;
+  }
+
+  async file(name: string): Promise<string> {
+    checkFileName(name);
+    return await this.#withPool(`opening ${name}`, () => this.#resolve(name));
+  }
+
+  /** A file needs no login, and QEMU's lock ends with its process. */
+  async detach(): Promise<void> {}
+
+  /** The real path of a file of the pool. Throws `not-found`, or `denied` if a link leads out of the pool. */
+  async #resolve(name: string): Promise<string> {
+    const root = await realpath(this.pool.path);
+    let path: string;
+    try {
+      path = await realpath(join(this.pool.path, name));
+    } catch (error) {
+      if (["ENOENT", "ENOTDIR"].includes(errorCode(error))) throw this.#notFoundError(name);
+      throw error;
+    }
+    if (!path.startsWith(root.endsWith(sep) ? root : root + sep)) {
+      throw denied(`${name} is a link that leads out of pool ${JSON.stringify(this.pool.name)}`, "copy the file into the pool");
+    }
+    if (!(await stat(path)).isFile()) throw invalid("name", `${name} in pool ${JSON.stringify(this.pool.name)} is no regular file`);
+    return path;
+  }
+
+  #notFoundError(name: string): RoostError {
+    return new RoostError(
+      { kind: "not-found", what: `file in pool ${JSON.stringify(this.pool.name)} (${this.pool.path})`, name },
+      `copy it to ${join(this.pool.path, name)}`,
+    );
+  }
+
+  async #find(name: string, rawPaths?: ReadonlySet<string>): Promise<VolumeFile> {
+    checkFileName(name);
+    const path = await this.#resolve(name);
+    return await inspectVolumeFile(path, name, (rawPaths ?? (await this.#rawPaths())).has(path));
+  }
+
+  #rawPaths(): Promise<Set<string>> {
+    const confirmed = this.#rawFiles().filter(({ isConfirmed }) => isConfirmed);
+    return resolveFiles(this.pool.path, confirmed);
+  }
+
+  async #requireUnused(path: string, users: LockScope, work: string, options: CallOptions | undefined): Promise<void> {
+    await requireUnlocked(path, users, { work, timeoutMs: this.#limits.toolMs, signal: options?.signal });
+  }
+}
+
+/** Identifies the file, and when it was last written. */
+async function fileStamp(path: string): Promise<string> {
+  const { ino, mtimeNs, size } = await stat(path, { bigint: true });
+  return `${ino} ${mtimeNs} ${size}`;
+}
+
+/** The name is taken, even if only by a link that leads nowhere. */
+async function pathExists(path: string): Promise<boolean> {
+  return (await nullIfMissing(lstat(path))) !== null;
+}

@@ -1,0 +1,115 @@
+/**
+ * Keeps in the folder of a pool what users upload, until an import has made an image of it. An upload that gets no more bytes is deleted after a day.
+ */
+import { createHash } from "node:crypto";
+import { appendFile, readdir, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { RoostError, nullIfMissing } from "../../base/errors.ts";
+import { formatBytes } from "../../base/units.ts";
+import { verifyChecksum } from "../images/checksum.ts";
+import type { PoolDir } from "./downloads.ts";
+import { unlinkIfExists } from "./atomic-files.ts";
+import { inspectImage, verifyImage } from "../images/header.ts";
+import type { CallOptions, Uploads, VolumeLocation } from "../pool.ts";
+
+const RETENTION_MS = 86_400_000;
+/** Time stamps of files are coarser than clocks. */
+const MTIME_SLACK_MS = 1_000;
+const NAME = "the uploaded file";
+
+/** The last work on each file, by path. */
+const pendingByPath = new Map<string, Promise<number>>();
+
+export class DirUploads implements Uploads {
+  readonly #dir: PoolDir;
+  #nextSweep: NodeJS.Timeout | undefined;
+
+  constructor(folder: PoolDir) {
+    this.#dir = folder;
+  }
+
+  async add(name: string, { offset, data }: { offset: number; data: Uint8Array }): Promise<number> {
+    const path = this.#path(name);
+    // A caller whose connection broke asks again while his first call may still be writing.
+    const before = pendingByPath.get(path) ?? Promise.resolve(0);
+    const work = before.catch(() => 0).then(() => this.#add(path, offset, data));
+    pendingByPath.set(path, work);
+    try {
+      return await work;
+    } finally {
+      if (pendingByPath.get(path) === work) pendingByPath.delete(path);
+    }
+  }
+
+  async #add(path: string, offset: number, data: Uint8Array): Promise<number> {
+    const work = "receiving an upload";
+    const size = await this.#dir.withPool(work, () => fileSize(path));
+    if (data.length === 0 || offset !== size) return size;
+    await this.#dir.requireSpace(data.length, work);
+    return await this.#dir.withPool(work, async () => {
+      await appendFile(path, data, { mode: 0o600 });
+      if (offset === 0) {
+        // So nobody sends gigabytes for nothing.
+        await inspectImage(path, NAME).catch(async (thrown: unknown) => {
+          await unlinkIfExists(path);
+          throw thrown;
+        });
+        await this.sweep();
+      }
+      return offset + data.length;
+    });
+  }
+
+  async get(name: string, { bytes, checksum }: { bytes: number; checksum: string | null }, options?: CallOptions): Promise<VolumeLocation> {
+    const path = this.#path(name);
+    const work = "opening an upload";
+    const size = await this.#dir.withPool(work, () => fileSize(path));
+    if (size !== bytes)
+      throw new RoostError(
+        { kind: "precondition", reason: `${formatBytes(size)} of ${NAME} are here, not ${formatBytes(bytes)}` },
+        "upload it again; what is here is not sent twice",
+      );
+    if (checksum !== null)
+      await verifyChecksum(path, { name: NAME, checksum, hint: "it changed while it was sent: upload it again" }, options);
+    return await verifyImage(await this.#dir.withPool(work, () => inspectImage(path, NAME)), NAME, options);
+  }
+
+  async drop(name: string): Promise<void> {
+    await this.#dir.withPool("deleting an upload", () => unlinkIfExists(this.#path(name)));
+  }
+
+  /** Deletes what got no bytes for a day, and comes back for the others. The caller has checked that the folder is the pool. */
+  async sweep(): Promise<void> {
+    let nextMs = Infinity;
+    for (const name of await readdir(this.#dir.path)) {
+      if (!name.startsWith(this.#prefix())) continue;
+      const path = join(this.#dir.path, name);
+      const leftMs = (await modifiedMs(path)) + RETENTION_MS - Date.now();
+      if (leftMs <= 0) await unlinkIfExists(path);
+      else nextMs = Math.min(nextMs, leftMs);
+    }
+    clearTimeout(this.#nextSweep);
+    if (nextMs === Infinity) return;
+    const again = (): void => void this.#dir.withPool("deleting old uploads", () => this.sweep()).catch(() => {});
+    this.#nextSweep = setTimeout(again, nextMs + MTIME_SLACK_MS).unref();
+  }
+
+  /** The name begins with a dot, so it is no volume. Each node deletes only its own. */
+  #prefix(): string {
+    return `.roost-upload.${this.#dir.nodeId}.`;
+  }
+
+  #path(name: string): string {
+    return join(this.#dir.path, this.#prefix() + createHash("sha256").update(name).digest("hex").slice(0, 32));
+  }
+}
+
+/** 0 if nothing has arrived. */
+async function fileSize(path: string): Promise<number> {
+  return (await nullIfMissing(stat(path)))?.size ?? 0;
+}
+
+/** Of a file that has just disappeared it is now. */
+async function modifiedMs(path: string): Promise<number> {
+  return (await nullIfMissing(stat(path)))?.mtimeMs ?? Date.now();
+}

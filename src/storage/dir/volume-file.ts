@@ -1,0 +1,45 @@
+/**
+ * Reads the format and size of a file in a directory pool. A guest controls every byte of a raw disk and can forge any header, so a file that is known
+ * to be raw, by its name or from the cluster's records, is never probed.
+ */
+import { open, realpath } from "node:fs/promises";
+import { join } from "node:path";
+import { invalid, RoostError, nullIfMissing } from "../../base/errors.ts";
+import { errorCode } from "./errors.ts";
+import { type ImageHeader, rawHeader, readImageHeader } from "../images/header.ts";
+import type { VolumeInfo } from "../pool.ts";
+
+/** A regular file inside the pool, links resolved. */
+export interface VolumeFile {
+  path: string;
+  header: ImageHeader;
+  allocatedBytes: number;
+}
+
+/** Returns the real paths of those files that exist, so that a symbolic link cannot give a raw disk a second, unrecorded name. */
+export async function resolveFiles(directory: string, files: readonly { name: string }[]): Promise<Set<string>> {
+  const paths = new Set<string>();
+  for (const { name } of files) {
+    try {
+      paths.add(await realpath(join(directory, name)));
+    } catch (error) {
+      if (!["ENOENT", "ENOTDIR", "ELOOP", "ENAMETOOLONG", "EACCES"].includes(errorCode(error))) throw error;
+    }
+  }
+  return paths;
+}
+
+/** @param name for messages */
+export async function inspectVolumeFile(path: string, name: string, isRaw: boolean): Promise<VolumeFile> {
+  await using handle = await nullIfMissing(open(path, "r"));
+  if (handle === null) throw new RoostError({ kind: "not-found", what: "file", name });
+  const { blocks, size } = await handle.stat();
+  const header = isRaw || path.endsWith(".raw") ? rawHeader(size) : await readImageHeader(handle, size);
+  return { path, header, allocatedBytes: blocks * 512 };
+}
+
+export function toVolumeInfo(name: string, found: VolumeFile): VolumeInfo {
+  const { header, allocatedBytes } = found;
+  if (header.format === "foreign") throw invalid("name", `${name} is ${header.name}, which is no volume format`);
+  return { name, format: header.format, sizeBytes: header.sizeBytes, allocatedBytes };
+}

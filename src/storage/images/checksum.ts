@@ -1,0 +1,54 @@
+/** Verifies images by checksum or by comparison. Host programs do the work, because a large file would block this process. */
+import { invalid, RoostError } from "../../base/errors.ts";
+import { runProgram } from "../../base/process/run.ts";
+import type { CallOptions } from "../pool.ts";
+
+// Checksums of images. A program of the host makes them, because this process would be busy with a large file for seconds.
+
+const CHECKSUM_TIMEOUT_MS = 3_600_000;
+
+/** @returns in hex */
+export async function computeChecksum(
+  path: string,
+  kind: "sha256" | "sha512",
+  what: string,
+  options: CallOptions | undefined,
+): Promise<string> {
+  const { stdout } = await runProgram(`${kind}sum`, ["--", path], { what, timeoutMs: CHECKSUM_TIMEOUT_MS, signal: options?.signal });
+  return stdout.split(" ", 1)[0] ?? "";
+}
+
+/**
+ * Throws `invalid` if the file has another checksum.
+ * @param name of the file, for people
+ * @param checksum sha256 or sha512 in hex, which its length says
+ */
+export async function verifyChecksum(
+  path: string,
+  { name, checksum, hint }: { name: string; checksum: string; hint: string },
+  options: CallOptions | undefined,
+): Promise<void> {
+  const kind = checksum.length === 128 ? "sha512" : "sha256";
+  const actual = await computeChecksum(path, kind, `checking ${name}`, options);
+  if (actual !== checksum) throw invalid("checksum", `${name} has the ${kind} checksum ${actual}, not ${checksum}`, hint);
+}
+
+// Compares a copy with its source. Programs of the host do it, because this process would be busy with large files for minutes.
+
+/** Throws `unavailable` if a byte differs. The copy is synced and read anew from its storage. Holes are not read. */
+export async function requireEqual(
+  source: string,
+  copy: string,
+  limit: { what: string; timeoutMs: number; signal: AbortSignal | undefined },
+): Promise<void> {
+  await runProgram("sync", ["--", copy], limit);
+  // This drops the file from the kernel's cache. Otherwise the comparison would only see what was meant to be written.
+  await runProgram("dd", [`if=${copy}`, "iflag=nocache", "count=0", "status=none"], limit);
+  const args = ["compare", "-f", "raw", "-F", "raw", source, copy];
+  const { code, stdout } = await runProgram("qemu-img", args, { ...limit, okExitCodes: [0, 1], package: "qemu-utils" });
+  if (code === 0) return;
+  throw new RoostError(
+    { kind: "unavailable", reason: `${limit.what}: the copy differs from its source: ${stdout.trim()}` },
+    "something has written to the source meanwhile, or the storage loses data: look into the node's dmesg",
+  );
+}

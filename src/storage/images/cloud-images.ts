@@ -1,0 +1,89 @@
+/** Finds a well-known cloud image in the list that its makers publish, and checks their signature of that list (STO-7). */
+import { existsSync } from "node:fs";
+import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { RoostError } from "../../base/errors.ts";
+import type { KnownImage } from "../../model/storage/image-catalog.ts";
+import { lastOutputLine, ProgramError, type RunLimit, runProgram } from "../../base/process/run.ts";
+import { curl, describeCurlError } from "./curl.ts";
+
+export interface PublishedImage {
+  /** Address of the image. */
+  source: string;
+  /** sha256 or sha512, in hex. */
+  checksum: string;
+  /** Why the checksum is believed, for people. */
+  trust: string;
+}
+
+const ARCHES: Readonly<Record<string, string>> = { x86_64: "amd64", aarch64: "arm64" };
+
+/** The lists have some 10 KiB. */
+const MAX_LIST_BYTES = 2 ** 20;
+
+/** Exit codes of gpgv(1): a good signature, a bad one, and one that it cannot check. */
+const GPGV_EXIT_CODES = [0, 1, 2];
+
+/**
+ * @param arch of the nodes: x86_64, aarch64
+ * @param limit of each program that is run
+ * @throws RoostError `precondition` if a file cannot be got or the signature is wrong; `not-found` if the list does not have the image
+ */
+export async function findPublished(image: KnownImage, arch: string, limit: RunLimit): Promise<PublishedImage> {
+  const { folder, list } = image;
+  const name = image.file(ARCHES[arch] ?? arch);
+  const scratch = await mkdtemp(join(tmpdir(), "roost-list-"));
+  const get = (file: string): Promise<string> => download(`${folder}${file}`, join(scratch, file), limit);
+  try {
+    const listPath = await get(list);
+    const trust = await verifyListSignature(image, listPath, get, limit);
+    // `HASH  FILE`, or `HASH *FILE` if the hash was made of the bytes as they are.
+    const lines = (await readFile(listPath, "utf8")).split("\n").map((line) => line.trim().split(/\s+\*?/));
+    const checksum = lines.find(([, listed]) => listed === name)?.[0];
+    if (checksum === undefined) throw new RoostError({ kind: "not-found", what: `image in ${folder}${list}`, name });
+    return { source: `${folder}${name}`, checksum, trust };
+  } finally {
+    await rm(scratch, { recursive: true, force: true });
+  }
+}
+
+/** A node that has the makers' keys takes no list without their signature. */
+async function verifyListSignature(
+  { maker, folder, list, signed }: KnownImage,
+  listPath: string,
+  get: (file: string) => Promise<string>,
+  limit: RunLimit,
+): Promise<string> {
+  const from = `the checksum is from ${maker}'s list`;
+  if (signed === undefined) return `${from}, read by https; ${maker} does not sign it`;
+  const { keyring, signature, package: keys } = signed;
+  if (!existsSync(keyring))
+    return `${from}, read by https; its signature was not checked, because the node lacks ${keyring} (package ${keys})`;
+  const words = ["--keyring", keyring, await get(signature), listPath];
+  const { code, stderr } = await runProgram("gpgv", words, {
+    ...limit,
+    what: "checking a signature",
+    package: "gpgv",
+    okExitCodes: GPGV_EXIT_CODES,
+  });
+  if (code === 0) return `${from}, which has ${maker}'s signature`;
+  throw new RoostError(
+    { kind: "precondition", reason: `${folder}${list} has no good signature of ${maker}: ${lastOutputLine(stderr)}` },
+    `nothing was imported. ${maker} may have a new key: upgrade the package ${keys} on the node. Else somebody has changed the list`,
+  );
+}
+
+/** Returns `path`. */
+async function download(url: string, path: string, limit: RunLimit): Promise<string> {
+  try {
+    await curl(url, ["--max-filesize", String(MAX_LIST_BYTES), "--output", path], { ...limit, what: `reading ${url}` });
+    return path;
+  } catch (thrown) {
+    if (!(thrown instanceof ProgramError)) throw thrown;
+    throw new RoostError(
+      { kind: "precondition", reason: thrown.exit === null ? thrown.message : `the node cannot read ${url}: ${describeCurlError(thrown)}` },
+      thrown.hint ?? "if the nodes do not reach the internet, get the image yourself and send it: roost image import NAME FILE",
+    );
+  }
+}

@@ -1,0 +1,174 @@
+/**
+ * Reads from its header what a disk image is. `qemu-img info` is not used, because it lets the file choose its format, and a qcow2 header can name a
+ * backing or data file anywhere on the node. A copy would then contain that file (SEC-4). Source of the layout: QEMU docs/interop/qcow2.txt.
+ */
+import { type FileHandle, open, realpath, stat } from "node:fs/promises";
+import { invalid, notFound } from "../../base/errors.ts";
+import { lastOutputLine, runProgram } from "../../base/process/run.ts";
+import { MAX_DISK_BYTES } from "../../model/vm/validate.ts";
+import { errorCode } from "../dir/errors.ts";
+import { type HostDirs, requirePathAllowed } from "../dir/allowed-paths.ts";
+import { rejectNonImage, rejectText, rejectTruncated, SAMPLE_BYTES } from "./validate-content.ts";
+import type { CallOptions, VolumeFormat, VolumeLocation } from "../pool.ts";
+
+export type ImageHeader =
+  | { format: VolumeFormat; sizeBytes: number; trouble: string | null }
+  /** A format that roost does not use for volumes, such as `vmdk`. */
+  | { format: "foreign"; name: string };
+
+const HEADER_BYTES = 104;
+const INCOMPATIBLE_CORRUPT = 1n << 1n;
+const INCOMPATIBLE_DATA_FILE = 1n << 2n;
+
+const OTHER_FORMATS: [magic: string, name: string][] = [
+  ["KDMV", "vmdk"],
+  ["# Disk DescriptorFile", "vmdk"],
+  ["vhdxfile", "vhdx"],
+  ["conectix", "vhd"],
+  ["QED\0", "qed"],
+  ["<<< ", "vdi"],
+];
+
+/** `trouble` says why a qcow2 file must not be used, for people; null if it may. A file without a known magic number is raw. */
+export async function readImageHeader(file: FileHandle, fileBytes: number): Promise<ImageHeader> {
+  const bytes = Buffer.alloc(HEADER_BYTES);
+  const { bytesRead } = await file.read(bytes, 0, HEADER_BYTES, 0);
+  const text = bytes.toString("latin1", 0, bytesRead);
+  if (text.startsWith("QFI\xfb")) return readQcow2(bytes, bytesRead);
+  const foreign = OTHER_FORMATS.find(([magic]) => text.startsWith(magic));
+  if (foreign !== undefined) return { format: "foreign", name: foreign[1] };
+  return rawHeader(fileBytes);
+}
+
+/** The backing file that the header of a qcow2 image names. Null if there is none, or if the file is not a qcow2 image. */
+export async function readBackingName(path: string): Promise<string | null> {
+  await using file = await open(path, "r");
+  const header = Buffer.alloc(20);
+  const { bytesRead } = await file.read(header, 0, header.length, 0);
+  if (bytesRead < header.length || header.toString("latin1", 0, 4) !== "QFI\xfb") return null;
+  // The format allows no longer one.
+  const name = Buffer.alloc(Math.min(header.readUInt32BE(16), 1023));
+  const at = Number(header.readBigUInt64BE(8));
+  if (at === 0 || !Number.isSafeInteger(at) || name.length === 0) return null;
+  const read = await file.read(name, 0, name.length, at);
+  return name.toString("utf8", 0, read.bytesRead);
+}
+
+/** The file is the disk. */
+export function rawHeader(fileBytes: number): ImageHeader {
+  return { format: "raw", sizeBytes: fileBytes, trouble: null };
+}
+
+function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
+  if (bytesRead < 72) return { format: "qcow2", sizeBytes: 0, trouble: "its header is cut short" };
+  const version = bytes.readUInt32BE(4);
+  const features = version >= 3 && bytesRead >= 80 ? bytes.readBigUInt64BE(72) : 0n;
+  const sizeBytes = Number(bytes.readBigUInt64BE(24));
+  let trouble: string | null = null;
+  if (version !== 2 && version !== 3) trouble = `its qcow2 version ${version} is unknown`;
+  else if (bytes.readBigUInt64BE(8) !== 0n) trouble = "it has a backing file";
+  else if (bytes.readUInt32BE(32) !== 0) trouble = "it is encrypted";
+  else if ((features & INCOMPATIBLE_DATA_FILE) !== 0n) trouble = "its data is in another file";
+  else if ((features & INCOMPATIBLE_CORRUPT) !== 0n) trouble = "it is marked as corrupt";
+  else if (sizeBytes > MAX_DISK_BYTES) trouble = "it says that it is larger than 1024TiB";
+  return { format: "qcow2", sizeBytes, trouble };
+}
+
+/**
+ * An image file of this node that is to be copied into a pool. Throws `denied` if the API may not reach it, `not-found`, or `invalid` if it is not a
+ * regular file.
+ */
+export async function openHostImage(path: string, folders: HostDirs): Promise<VolumeLocation> {
+  await requirePathAllowed(path, folders);
+  let info;
+  try {
+    info = await stat(path);
+  } catch (error) {
+    if (!["ENOENT", "ENOTDIR"].includes(errorCode(error))) throw error;
+    throw notFound("file", path, "the path is one of the node that copies it; --node names another");
+  }
+  // Opening a pipe would wait until somebody writes to it.
+  if (!info.isFile()) throw invalid("file", `${path} is no regular file`);
+  return await verifyImage(await inspectImage(path, path), path);
+}
+
+const CHECK_TIMEOUT_MS = 5 * 60_000;
+/** Exit codes of `qemu-img check`. Leaked clusters only waste space. */
+const CHECK_EXIT = { failed: 1, corrupt: 2, leaks: 3 };
+
+/**
+ * Refuses a complete file that is truncated or damaged, or only text. QEMU would silently read zeros where data is missing. A qcow2 image that cannot
+ * be checked is refused too.
+ * @param name for people
+ * @param options `isVerified`: the file matches its publisher's checksum, so it is complete whatever its partition table says
+ */
+export async function verifyImage(
+  image: VolumeLocation,
+  name: string,
+  options?: CallOptions & { isVerified?: boolean },
+): Promise<VolumeLocation> {
+  // The owner of a file named *.raw vouches for its content.
+  if (image.kind !== "file" || image.path.endsWith(".raw")) return image;
+  const file = await open(image.path, "r");
+  try {
+    const { size } = await file.stat();
+    if (image.format === "raw") {
+      const { buffer, bytesRead } = await file.read(Buffer.alloc(SAMPLE_BYTES), 0, SAMPLE_BYTES, 0);
+      const sample = buffer.subarray(0, bytesRead);
+      rejectText(name, sample, size);
+      if (options?.isVerified !== true) rejectTruncated(name, sample, size);
+      return image;
+    }
+    // qemu-img would open the other files that a header names.
+    requireUsableImage(name, await readImageHeader(file, size), "qcow2");
+  } finally {
+    await file.close();
+  }
+  const { code, stderr } = await runProgram("qemu-img", ["check", "-q", "-f", "qcow2", image.path], {
+    what: `checking ${name}`,
+    timeoutMs: CHECK_TIMEOUT_MS,
+    signal: options?.signal,
+    package: "qemu-utils",
+    okExitCodes: [0, ...Object.values(CHECK_EXIT)],
+  });
+  const hint = "get it again; qemu-img check -f qcow2 FILE says what is wrong with it";
+  if (code === CHECK_EXIT.corrupt) throw invalid("file", `${name} is cut short or damaged`, hint);
+  if (code === CHECK_EXIT.failed)
+    throw invalid("file", `${name} could not be checked: ${lastOutputLine(stderr)}`, `stop any VM that is using it, or ${hint}`);
+  return image;
+}
+
+/** Checks that an image may be used as a disk of this format, null: of its own. Throws `invalid` with what to do. */
+export function requireUsableImage(
+  name: string,
+  header: ImageHeader,
+  format: VolumeFormat | null,
+): { format: VolumeFormat; sizeBytes: number } {
+  const actual = header.format === "foreign" ? header.name : header.format;
+  // Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition.
+  const convert = `if you trust its origin, convert it to a new file: qemu-img convert -f ${actual === "vhd" ? "vpc" : actual} -O qcow2 FILE NEW_FILE`;
+  if (header.format === "foreign") throw invalid("format", `${name} is ${actual}, which cannot be used as a disk`, convert);
+  if (format !== null && format !== header.format)
+    throw invalid(
+      "format",
+      `${name} is ${actual}, not ${format}`,
+      actual === "raw"
+        ? "say format: raw"
+        : "say format: qcow2. If it is a raw disk whose guest wrote that header, rename it to end in .raw",
+    );
+  if (header.trouble !== null) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
+  return { format: header.format, sizeBytes: header.sizeBytes };
+}
+
+/** Finds out what an image file is. Throws `invalid`, with `name` for people, if it is clearly no disk, or one that roost cannot use. */
+export async function inspectImage(path: string, name: string): Promise<VolumeLocation> {
+  await using file = await open(path, "r");
+  const { size } = await file.stat();
+  // The owner of the file says so by its name.
+  const isRaw = path.endsWith(".raw");
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(512), 0, 512, 0);
+  if (size === 0) throw invalid("file", `${name} is empty`);
+  if (!isRaw) rejectNonImage(name, buffer.subarray(0, bytesRead));
+  const { format } = requireUsableImage(name, isRaw ? rawHeader(size) : await readImageHeader(file, size), null);
+  return { kind: "file", path: await realpath(path), format };
+}

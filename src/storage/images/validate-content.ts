@@ -1,0 +1,98 @@
+/** Any file is a valid raw image. These checks catch the files that would be imported as one and then fail to boot. Each throws `invalid`. */
+import { invalid } from "../../base/errors.ts";
+
+const SECTOR_BYTES = 512;
+/** Where ISO 9660 has its primary volume descriptor (ECMA-119, 8.4). */
+const ISO_DESCRIPTOR = 32_768;
+/** How much of a file's beginning the checks need. */
+export const SAMPLE_BYTES = ISO_DESCRIPTOR + 2_048;
+
+const COMPRESSORS: [magic: string, program: string][] = [
+  ["\xfd7zXZ\0", "xz"],
+  ["\x1f\x8b", "gzip"],
+  ["BZh", "bzip2"],
+  ["\x28\xb5\x2f\xfd", "zstd"],
+  ["\x04\x22\x4d\x18", "lz4"],
+  ["\x89LZO\0", "lzop"],
+  ["LZIP", "lzip"],
+];
+
+const ARCHIVES: [magic: string, type: string][] = [
+  ["PK\x03\x04", "zip"],
+  ["7z\xbc\xaf\x27\x1c", "7z"],
+  ["Rar!\x1a\x07", "RAR"],
+  ["!<arch>\n", "ar"],
+  ["07070", "cpio"],
+  ["MSCF\0", "cabinet"],
+  ["MSWIM\0", "WIM"],
+  ["\xed\xab\xee\xdb", "RPM"],
+];
+
+const CHECK_URL_HINT = "use the URL of the image itself, and check that it needs no login and has not expired";
+
+function detectFileType(sample: Buffer): { what: string; hint: string } | null {
+  const start = sample.toString("latin1");
+  const program = COMPRESSORS.find(([magic]) => start.startsWith(magic))?.[1];
+  if (program !== undefined) return { what: `compressed by ${program}`, hint: `unpack it with ${program} -d, and import what comes out` };
+  if (start.startsWith("VMA\0"))
+    return { what: "a Proxmox VE backup (VMA)", hint: "run `vma extract FILE DIRECTORY` on a Proxmox VE host, and import the raw disks" };
+  const isTar = start.startsWith("ustar", 257);
+  if (isTar && start.slice(0, 100).includes(".ovf\0"))
+    return { what: "an OVA archive", hint: "extract it with `tar -xf FILE`, convert its disks to qcow2, and import those" };
+  const archive = isTar ? "tar" : ARCHIVES.find(([magic]) => start.startsWith(magic))?.[1];
+  if (archive !== undefined) return { what: `an archive (${archive})`, hint: "unpack it, and import the image in it" };
+  if (!isText(sample)) return null;
+  const text = sample.toString("utf8").trimStart();
+  if (/^(<!--[^]*?-->\s*)?<(!doctype\s+html|html|head|body)\b/i.test(text))
+    return { what: "a web page", hint: "use the address of the image itself, not of the page that leads to it" };
+  if (/^<[?!a-z]/i.test(text)) return { what: "an XML document, such as an error page", hint: CHECK_URL_HINT };
+  if (/^(\{\s*["}]|\[\s*[{"\]])/.test(text)) return { what: "a JSON document, such as an error response", hint: CHECK_URL_HINT };
+  if (text.startsWith("version https://git-lfs")) return { what: "a Git LFS pointer", hint: "fetch the image with `git lfs pull`" };
+  return null;
+}
+
+function isText(sample: Buffer): boolean {
+  return sample.every((byte) => byte >= 0x20 || byte === 0x09 || byte === 0x0a || byte === 0x0d);
+}
+
+/** Recognises archives, compressed files and documents by their first 512 bytes. */
+export function rejectNonImage(name: string, sample: Buffer): void {
+  const found = detectFileType(sample);
+  if (found !== null) throw invalid("file", `${name} is no disk image: it is ${found.what}`, found.hint);
+}
+
+/** Plain text has no magic number. It is refused if it is shorter than the sample and not a whole number of sectors, like "403 Forbidden". */
+export function rejectText(name: string, sample: Buffer, fileBytes: number): void {
+  if (fileBytes < SAMPLE_BYTES && fileBytes % SECTOR_BYTES !== 0 && isText(sample))
+    throw invalid("file", `${name} is no disk image: it is ${fileBytes} bytes of plain text, such as an error message`, CHECK_URL_HINT);
+}
+
+/** Refuses a raw image that is shorter than its partition table or ISO 9660 descriptor says. */
+export function rejectTruncated(name: string, sample: Buffer, fileBytes: number): void {
+  const declared = readDeclaredSize(sample);
+  if (declared === null || declared.bytes <= fileBytes) return;
+  throw invalid(
+    "file",
+    `${name} is cut short: it has ${fileBytes} bytes, but its ${declared.by} needs ${declared.bytes}`,
+    `get it again. If it was trimmed on purpose, extend it first: truncate -s ${declared.bytes} FILE`,
+  );
+}
+
+/** Layouts: UEFI specification, 5.2 (MBR) and 5.3 (GPT). */
+function readDeclaredSize(sample: Buffer): { bytes: number; by: string } | null {
+  // This comes first, because the partition table of a hybrid ISO may cover padding that the file lacks.
+  if (sample.length >= SAMPLE_BYTES && sample.toString("latin1", ISO_DESCRIPTOR, ISO_DESCRIPTOR + 6) === "\x01CD001")
+    return { bytes: sample.readUInt32LE(ISO_DESCRIPTOR + 80) * sample.readUInt16LE(ISO_DESCRIPTOR + 128), by: "ISO 9660 file system" };
+  if (sample.length < SECTOR_BYTES || sample.readUInt16LE(510) !== 0xaa55) return null;
+  const by = "partition table";
+  // A GPT header is in the second sector, and names the last one, which holds its backup.
+  for (const sectorBytes of [SECTOR_BYTES, 4_096])
+    if (sample.length >= sectorBytes + 40 && sample.toString("latin1", sectorBytes, sectorBytes + 8) === "EFI PART")
+      return { bytes: (Number(sample.readBigUInt64LE(sectorBytes + 32)) + 1) * sectorBytes, by };
+  const entries = [446, 462, 478, 494].map((at) => sample.subarray(at, at + 16));
+  // A boot sector without a partition table has code or text here, which shows as an invalid boot flag.
+  if (entries.some((entry) => entry[0] !== 0 && entry[0] !== 0x80)) return null;
+  // Type 0 is unused. Type 0xee protects a GPT, and its size may be a placeholder.
+  const ends = entries.map((entry) => (entry[4] === 0 || entry[4] === 0xee ? 0 : entry.readUInt32LE(8) + entry.readUInt32LE(12)));
+  return { bytes: Math.max(...ends) * SECTOR_BYTES, by };
+}

@@ -1,0 +1,36 @@
+/** A service on the leader that removes VMs and disks for good when they have been in the trash for long enough. */
+import type { Clock } from "../base/clock.ts";
+import type { LeaderService } from "../cluster/leadership.ts";
+import type { Store } from "../cluster/store.ts";
+import { getSettings } from "../model/placement/constraints.ts";
+import { listSharedDisks, listVolumeUsers } from "../model/storage/volume.ts";
+import { clusterLevel, LEVEL_5 } from "../state/feature-levels.ts";
+
+/** Most VMs in one command, and most disks at once. The others follow with the next run. */
+const MAX_BATCH = 50;
+
+export function trashService(store: Store, { clock }: { clock: Clock }): LeaderService {
+  return {
+    name: "trash",
+    intervalMs: 10_000,
+    onChange: false,
+    async run(term) {
+      const view = store.view();
+      const keepMs = getSettings(view)["trash.keepMs"];
+      const nowMs = clock.wallMs();
+      const vmIds: string[] = [];
+      for (const { vm, atMs } of view.trash.values())
+        if (vmIds.length < MAX_BATCH && nowMs - atMs >= keepMs && listSharedDisks(view, vm).length === 0) vmIds.push(vm.id);
+      if (vmIds.length > 0) await store.propose({ type: "trash.purge", vmIds, expired: true }, { actor: "trash", term });
+      const disks = [...view.volumes.values()].filter(
+        (volume) => volume.removed !== undefined && nowMs - volume.removed.atMs >= keepMs && volume.state === "ready",
+      );
+      const unused = disks.slice(0, MAX_BATCH).filter((volume) => listVolumeUsers(view, volume).length === 0);
+      const expired = clusterLevel(view) >= LEVEL_5 ? { expired: true } : {};
+      // One that no node reaches now is tried again with the next run, and keeps no others.
+      await Promise.allSettled(
+        unused.map(({ id }) => store.propose({ type: "volume.delete", volumeId: id, ...expired }, { actor: "trash", term })),
+      );
+    },
+  };
+}

@@ -1,0 +1,160 @@
+/** Small parts that every page uses. */
+import { signal, useSignal } from "@preact/signals";
+import type { ComponentChildren, JSX } from "preact";
+import type { Role } from "../../model/access/rbac.ts";
+import type { ApiError } from "../client/api.ts";
+import { query } from "../router.ts";
+import { hasQuorum, hasRole, canViewCluster } from "../client/store.ts";
+import { formatAge } from "../format/text.ts";
+
+/** run: all is well. go: on its way. wait: waits. off: off or left over. bad: broken. */
+export type Shape = "run" | "go" | "wait" | "off" | "bad";
+
+/** A shape with its word. The shape never stands alone. */
+export function StatusBadge({ shape, children }: { shape: Shape; children: ComponentChildren }): JSX.Element {
+  return <span class={`st ${shape}`}>{children}</span>;
+}
+
+export interface ActionProps {
+  children: ComponentChildren;
+  onClick: () => void;
+  /** Why it is not possible now. The button keeps the focus and says it; null: it is possible. */
+  blocked?: string | null;
+  kind?: "main" | undefined;
+  /** True for what only reads: it also works without a majority. */
+  reads?: boolean;
+  /** The role that the API asks for, and the vdc in which it is enough. Whoever has less does not see the button. */
+  role?: Role;
+  vdc?: string | null;
+}
+
+/** A button that changes something. Without a majority nothing can be changed, and it says so. */
+export function Action({
+  children,
+  onClick,
+  blocked = null,
+  kind,
+  reads = false,
+  role = "operator",
+  vdc = null,
+}: ActionProps): JSX.Element | null {
+  if (!reads && !hasRole(role, vdc)) return null;
+  const why = !reads && !hasQuorum.value ? "needs a majority of the voters" : blocked;
+  return (
+    <button
+      type="button"
+      class={kind}
+      title={why ?? undefined}
+      aria-disabled={why === null ? undefined : true}
+      onClick={why === null ? onClick : undefined}
+    >
+      {children}
+      {why !== null && <span class="hear">, not now: {why}</span>}
+    </button>
+  );
+}
+
+/** Says what did not happen, why, and the way out. */
+export function ErrorMessage({ what, refusal }: { what: string; refusal: ApiError | null }): JSX.Element | null {
+  if (refusal === null) return null;
+  return (
+    <p class="note bad" role="alert">
+      <b class="st bad">{what}</b>{" "}
+      <span>{[refusal.message, refusal.hint].filter(Boolean).join(/[.?]$/.test(refusal.message) ? " " : "; ")}</span>
+    </p>
+  );
+}
+
+/** A node's name, with a link for those who see its page. */
+export function NodeName({ name }: { name: string }): JSX.Element {
+  return canViewCluster() ? <a href={`/nodes/${encodeURIComponent(name)}`}>{name}</a> : <>{name}</>;
+}
+
+/** The time now, each second, for what is told as an age. */
+export const clock = signal(Date.now());
+setInterval(() => (clock.value = Date.now()), 1_000);
+
+/** A screen reader does not read each new second out. */
+export function Since({ ms }: { ms: number }): JSX.Element {
+  return <span aria-live="off">{formatAge(clock.value - ms)}</span>;
+}
+
+/** One line of a `dl`. */
+export function DetailRow({ name, value }: { name: string; value: ComponentChildren }): JSX.Element {
+  return (
+    <>
+      <dt>{name}</dt>
+      <dd>{value}</dd>
+    </>
+  );
+}
+
+/** Grey lines where the text will be. */
+export function Skeleton({ lines = 3 }: { lines?: number }): JSX.Element {
+  return (
+    <div class="stack" aria-busy="true">
+      {Array.from({ length: lines }, (_, line) => (
+        <span key={line} class="ghost" />
+      ))}
+    </div>
+  );
+}
+
+/** Text to be copied as it is. */
+export function Code({ text }: { text: string }): JSX.Element {
+  const copied = useSignal(false);
+  const copy = async (): Promise<void> => {
+    await navigator.clipboard.writeText(text);
+    copied.value = true;
+    setTimeout(() => (copied.value = false), 2_000);
+  };
+  return (
+    <pre class="code" tabIndex={0}>
+      {text}
+      <button type="button" onClick={() => void copy()}>
+        {copied.value ? "Copied" : "Copy"}
+      </button>
+    </pre>
+  );
+}
+
+/** What a form does, as lines for a shell. */
+export function EquivalentCommand({ texts, hasYaml = false }: { texts: readonly string[]; hasYaml?: boolean }): JSX.Element {
+  return (
+    <details>
+      <summary>The same as a command{hasYaml && " and as YAML"}</summary>
+      <div class="stack">
+        {texts.map((text) => (
+          <Code key={text} text={text} />
+        ))}
+      </div>
+    </details>
+  );
+}
+
+/** Tabs that stand in the address (`?tab=where`), so that a link opens the same one. The first is open without it. */
+export function Tabs({ label, tabs, name = "tab" }: { label: string; tabs: Record<string, string>; name?: string }): JSX.Element {
+  const open = activeTab(tabs, name);
+  return (
+    <nav class="tabs" aria-label={label}>
+      {Object.entries(tabs).map(([key, text]) => (
+        <a key={key} href={hrefWith(name, key)} aria-current={key === open ? "page" : undefined}>
+          {text}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+export function activeTab(tabs: Record<string, string>, name = "tab"): string {
+  const asked = query.value.get(name) ?? "";
+  return Object.hasOwn(tabs, asked) ? asked : (Object.keys(tabs)[0] ?? "");
+}
+
+/** The present address with one parameter changed; null removes it. */
+export function hrefWith(name: string, value: string | null): string {
+  const next = new URLSearchParams(query.value);
+  if (value === null) next.delete(name);
+  else next.set(name, value);
+  return `?${next}`;
+}

@@ -1,0 +1,193 @@
+/** A VM drawn into every node: where it fits, where it sticks out and by how much, why it is where it is, and the smallest change that would do. */
+import { Table } from "../table.tsx";
+import type { JSX } from "preact";
+import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../../gen/roost/v1/scheduler.ts";
+import { nodeBadge } from "../../view-models/node-state.ts";
+import { type Node, nodes, useQuery, type VmRow } from "../../client/store.ts";
+import { pluralize, formatNumber, convertToGib, formatShortfall, formatTime, formatFree } from "../../format/text.ts";
+import { isPending } from "../../view-models/vm-state.ts";
+import { Skeleton, ErrorMessage } from "../basics.tsx";
+import { RemedyButton } from "../remedy.tsx";
+import { capacityMib, freeMemoryMib, vmMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
+
+/** More than these are not drawn: the ones that are nearest to taking it are. */
+const MAX_NODES = 12;
+
+export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
+  const { value, error } = useQuery<ExplainVmResponse__Output>(`/vms/${vm.id}/explain?whyNot=all`, [
+    "node",
+    "vm",
+    "policy",
+    "cluster.setting",
+  ]).value;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Nobody can say why." refusal={error} />;
+  const answers = value.whyNot;
+  const easiest = answers.find((answer) => !answer.fits && answer.possible);
+  const verdicts = isPending(vm) ? value.verdictsNow : value.verdicts;
+  return (
+    <div class="stack gap">
+      <section class="stack">
+        <h2>{isPending(vm) ? "Where it could run" : "If it had to move now"}</h2>
+        <PlacementChart vm={vm} answers={answers} verdicts={value.verdictsNow} />
+      </section>
+      <div class="two">
+        {verdicts.length > 0 && <Decision vm={vm} answer={value} verdicts={verdicts} />}
+        {easiest !== undefined && (isPending(vm) || answers.every((answer) => !answer.fits || answer.node === vm.node)) && (
+          <SuggestedChange answer={easiest} />
+        )}
+      </div>
+    </div>
+  );
+}
+
+function PlacementChart({
+  vm,
+  answers,
+  verdicts,
+}: {
+  vm: VmRow;
+  answers: readonly WhyNot__Output[];
+  verdicts: readonly NodeVerdict__Output[];
+}): JSX.Element {
+  const byName = new Map(nodes.value.map((node) => [node.name, node]));
+  const all = answers.flatMap((answer) => {
+    const node = byName.get(answer.node);
+    return node === undefined || node.witness ? [] : [{ answer, node }];
+  });
+  const fitting = all
+    .filter(({ answer, node }) => answer.fits && node.name !== vm.node)
+    .sort((a, b) => freeMemoryMib(b.node) - freeMemoryMib(a.node));
+  const here = all.filter(({ node }) => node.name === vm.node);
+  const rows = [...here, ...fitting, ...all.filter(({ answer }) => !answer.fits)].slice(0, MAX_NODES);
+  const largest = Math.max(1, ...rows.map(({ node }) => capacityMib(node)));
+  // The bars leave as much room at their end as the VM would stick out.
+  const longest = Math.max(largest, ...rows.map(({ node }) => otherVmsMib(node, vm) + vmMemoryMib(vm)));
+  return (
+    <>
+      <ul class="map over" style={sizeStyle({ "--max": largest, "--fit": `${Math.floor((largest / longest) * 98)}%` })}>
+        {rows.map(({ answer, node }) => (
+          <NodeFit key={node.id} vm={vm} node={node} answer={answer} verdict={verdicts.find((verdict) => verdict.nodeId === node.id)} />
+        ))}
+      </ul>
+      {all.length > MAX_NODES && (
+        <p class="soft">
+          {MAX_NODES} of {all.length} nodes:{" "}
+          {fitting.length < MAX_NODES ? "those nearest to taking it" : `it fits on ${fitting.length}, and these have most room`}.
+        </p>
+      )}
+    </>
+  );
+}
+
+/** Memory of a node that other VMs have, MiB. */
+function otherVmsMib(node: Node, vm: VmRow): number {
+  return Math.max(0, node.memoryUsedMib - (vm.node === node.name ? vmMemoryMib(vm) : 0));
+}
+
+interface NodeFitProps {
+  vm: VmRow;
+  node: Node;
+  answer: WhyNot__Output;
+  verdict: NodeVerdict__Output | undefined;
+}
+
+function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
+  const size = vmMemoryMib(vm);
+  const isHere = vm.node === node.name;
+  const busy = otherVmsMib(node, vm);
+  const free = capacityMib(node) - busy;
+  const kind = isHere ? "old" : answer.fits ? "new" : "need";
+  const shortMib = size - free;
+  const why =
+    verdict?.refusals.map(({ detail }) => stripNodePrefix(detail, node.name))[0] ??
+    answer.changes[0]?.text ??
+    (answer.exact ? "no change that is known would help" : "a rule keeps it away");
+  const [word, detail] = isHere
+    ? ["here", "now"]
+    : answer.fits
+      ? ["fits", `${formatFree(free)} free`]
+      : node.state !== "ready"
+        ? [nodeBadge(node).word, ""]
+        : shortMib > 0
+          ? ["too full", `${formatFree(free)} free, ${formatShortfall(shortMib)} short`]
+          : ["refuses:", convertToGib(why)];
+  return (
+    <li>
+      <a class="clip" href={`/nodes/${encodeURIComponent(node.name)}`} title={node.name}>
+        {node.name}
+      </a>
+      <div class="bar" style={sizeStyle({ "--of": Math.max(1, capacityMib(node)) })}>
+        <span class="busy" style={sizeStyle({ "--m": busy })} />
+        <span class={kind} style={sizeStyle({ "--m": size })}>
+          {vm.name}
+        </span>
+      </div>
+      <span class="verdict">
+        <b>{word}</b> <span class="soft">{detail}</span>
+      </span>
+    </li>
+  );
+}
+
+function Decision({
+  vm,
+  answer,
+  verdicts,
+}: {
+  vm: VmRow;
+  answer: ExplainVmResponse__Output;
+  verdicts: readonly NodeVerdict__Output[];
+}): JSX.Element {
+  const fitted = verdicts.filter((verdict) => verdict.refusals.length === 0).length;
+  const hasScores = verdicts.some((verdict) => typeof verdict.score === "number" && verdict.refusals.length === 0);
+  type Verdict = (typeof verdicts)[number];
+  const verdictOf = ({ chosen, refusals, node }: Verdict): JSX.Element | string =>
+    chosen ? <b>chosen</b> : refusals.map(({ detail }) => stripNodePrefix(detail, node)).join("; ") || "fitted";
+  const score = ["Score", (verdict: Verdict) => (verdict.refusals.length === 0 ? verdict.score?.toFixed(2) : "–"), "n"] as const;
+  return (
+    <section class="stack">
+      <div>
+        <h2>{isPending(vm) ? "Each node's reason" : `Why it came to ${answer.decision?.node || answer.node}`}</h2>
+        <p class="soft">
+          {formatNumber(fitted)} of {pluralize(verdicts.length, "node")} {isPending(vm) ? "fit" : "fitted"}
+          {hasScores ? "; the lowest score won" : ""}
+          {isPending(vm) || answer.decision === null ? "" : `, ${formatTime(answer.decision.atMs)}`}.
+        </p>
+      </div>
+      <Table
+        rows={verdicts.slice(0, MAX_NODES)}
+        rowKey={(verdict) => verdict.nodeId}
+        columns={[["Node", (verdict) => verdict.node], ["Verdict", verdictOf, "text"], ...(hasScores ? [score] : [])]}
+      />
+    </section>
+  );
+}
+
+/** `n1: needs …` in the row of n1. */
+function stripNodePrefix(text: string, node: string): string {
+  return convertToGib(text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text);
+}
+
+function SuggestedChange({ answer }: { answer: WhyNot__Output }): JSX.Element {
+  return (
+    <section class="stack">
+      <div>
+        <h2>What would make {answer.node} take it</h2>
+        <p class="soft">{answer.exact ? "No smaller change does." : "There may be a smaller change."}</p>
+      </div>
+      <ul class="list">
+        {[answer, ...answer.alternatives].flatMap(({ changes }, i) =>
+          changes.map(({ text, remedy }, k) => (
+            <li key={`${i} ${text}`} class="head">
+              <span class={i === 0 ? undefined : "soft"}>
+                {k > 0 ? "And: " : i > 0 && "Or: "}
+                {convertToGib(text)}
+              </span>
+              <RemedyButton remedy={remedy} />
+            </li>
+          )),
+        )}
+      </ul>
+    </section>
+  );
+}

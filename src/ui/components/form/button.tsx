@@ -1,0 +1,46 @@
+/** A button that opens one of the forms of ../forms. */
+import { effect, signal } from "@preact/signals";
+import type { JSX } from "preact";
+import { ApiError } from "../../client/api.ts";
+import type * as Forms from "../../forms/all.ts";
+import type { Form } from "../../forms/form.ts";
+import { path } from "../../router.ts";
+import { Action, type ActionProps, ErrorMessage } from "../basics.tsx";
+
+/** The frame draws it. So it stays when an event takes its button away. */
+export const openForm = signal<JSX.Element | null>(null);
+effect(() => void (path.value, (openForm.value = null)));
+
+type FormSelector = (forms: typeof Forms) => Form | Promise<Form>;
+
+type FormButtonProps = Omit<ActionProps, "onClick"> & { form: FormSelector };
+
+export function FormButton({ form, ...action }: FormButtonProps): JSX.Element {
+  return <Action {...action} onClick={() => void showForm(form)} />;
+}
+
+/** @param what for those who hear the page: `image debian` */
+export function DeleteButton({ what, ...props }: Omit<FormButtonProps, "children"> & { what: string }): JSX.Element {
+  return (
+    <FormButton {...props}>
+      Delete<span class="hear"> {what}</span>
+    </FormButton>
+  );
+}
+
+export async function showForm(choose: FormSelector): Promise<void> {
+  try {
+    const forms = await import("../../forms/all.ts").catch(() => {
+      throw new ApiError(0, "The node does not answer, or has another version now.", { hint: "Load the page again." });
+    });
+    const form = await choose(forms);
+    const closed = (): void => {
+      if (openForm.value === dialog) openForm.value = null;
+    };
+    const dialog = <forms.FormDialog key={form} form={form} closed={closed} />;
+    openForm.value = dialog;
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    openForm.value = <ErrorMessage what="The form could not be opened." refusal={error} />;
+  }
+}

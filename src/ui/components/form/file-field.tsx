@@ -1,0 +1,73 @@
+/** Takes a file that is dropped or chosen, and shows how much of it was sent. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import type { TransferRate } from "../../../base/async/transfer-rate.ts";
+import { formatAge, formatMemory } from "../../format/text.ts";
+
+export interface UploadProgress {
+  bytes: number;
+  speed: ReturnType<TransferRate["estimate"]>;
+}
+
+interface FileFieldProps {
+  /** What is wanted: `an image file`. */
+  what: string;
+  file: File | null;
+  onFile: (file: File) => void;
+  /** Null: it is not being sent. */
+  sent: UploadProgress | null;
+}
+
+export function FileField({ what, file, onFile, sent }: FileFieldProps): JSX.Element {
+  const isOver = useSignal(false);
+  const take = (files: FileList | null): void => {
+    const first = files?.[0];
+    if (first !== undefined && sent === null) onFile(first);
+  };
+  return (
+    <div
+      class={isOver.value ? "drop over" : "drop"}
+      onDragOver={(event) => {
+        event.preventDefault();
+        isOver.value = true;
+      }}
+      onDragLeave={() => (isOver.value = false)}
+      onDrop={(event) => {
+        event.preventDefault();
+        isOver.value = false;
+        const files = event.dataTransfer?.files ?? null;
+        const input = event.currentTarget.querySelector("input");
+        // So it shows the file's name, as if it had been chosen there.
+        if (input !== null && sent === null) input.files = files;
+        take(files);
+      }}
+    >
+      <label for="file">{file === null ? `Drop ${what} here, or choose one` : `${file.name}, ${formatFileSize(file.size)}`}</label>
+      <input
+        id="file"
+        type="file"
+        disabled={sent !== null}
+        ref={(input) => {
+          // The page has forgotten the file, and only this can make the browser forget it.
+          if (input !== null && file === null) input.value = "";
+        }}
+        onChange={(event) => take(event.currentTarget.files)}
+      />
+      {file !== null && sent !== null && (
+        <>
+          <progress value={sent.bytes} max={file.size} aria-label={`${file.name} is sent`} />
+          <span class="soft">{formatProgress(file.size, sent)}</span>
+        </>
+      )}
+    </div>
+  );
+}
+
+function formatProgress(total: number, { bytes, speed }: UploadProgress): string {
+  const share = `${formatFileSize(bytes)} of ${formatFileSize(total)}`;
+  return speed === null ? share : `${share}, ${formatFileSize(speed.bytesPerSecond)} per second, ${formatAge(speed.leftMs)} left`;
+}
+
+function formatFileSize(bytes: number): string {
+  return formatMemory(bytes / 2 ** 20);
+}

@@ -1,0 +1,61 @@
+/** Inputs that look like what they choose, and one for a number. */
+import type { JSX } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { FieldError, Field, type FieldProps } from "./fields.tsx";
+
+export function RadioGroup({ label, fault, children }: Omit<FieldProps, "id">): JSX.Element {
+  return (
+    <fieldset class="field">
+      <legend class="small">{label}</legend>
+      <div class="pick even">{children}</div>
+      <FieldError text={fault} />
+    </fieldset>
+  );
+}
+
+export function RadioOption({
+  group,
+  checked,
+  pick,
+  text,
+  small,
+}: {
+  group: string;
+  checked: boolean;
+  pick: () => void;
+  text: string;
+  small: string;
+}): JSX.Element {
+  return (
+    <label>
+      <input type="radio" name={group} checked={checked} onChange={pick} />
+      <span>{text}</span>
+      {small !== "" && <small class="small">{small}</small>}
+    </label>
+  );
+}
+
+export function NumberInput({
+  id,
+  label,
+  value,
+  say,
+  fault,
+}: {
+  id: string;
+  label: string;
+  value: number;
+  say: (value: number) => void;
+  fault?: string | undefined;
+}): JSX.Element {
+  // What is typed stays as it is: "0." and an empty field are on their way to a number.
+  const input = useRef<HTMLInputElement>(null);
+  useLayoutEffect(() => {
+    if (input.current !== null && (input.current.valueAsNumber || 0) !== value) input.current.valueAsNumber = value;
+  }, [value]);
+  return (
+    <Field id={id} label={label} fault={fault}>
+      <input ref={input} id={id} type="number" min="0" step="any" onInput={(event) => say(event.currentTarget.valueAsNumber || 0)} />
+    </Field>
+  );
+}

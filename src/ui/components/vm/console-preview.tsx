@@ -1,0 +1,35 @@
+/** The last lines of a VM's serial console, as they were when its page was opened or its state changed. A panic or a full disk often stands there. */
+import type { JSX } from "preact";
+import type { CreateConsoleTicketResponse__Output } from "../../../gen/roost/v1/console.ts";
+import { send } from "../../client/api.ts";
+import { lastLines } from "../../console/lines.ts";
+import { hasQuorum, hasRole, useLoader, getVdcName, type Vm } from "../../client/store.ts";
+
+const LINES = 14;
+
+async function readOutput({ id }: Vm, left: AbortSignal): Promise<string> {
+  const wish = { kind: "serial", noFollow: true };
+  const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", `/vms/${id}/console-tickets`, wish, left);
+  const socket = new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`);
+  // A browser complains about one that is closed before it is open.
+  socket.addEventListener("open", () => (left.aborted ? socket.close() : left.addEventListener("abort", () => socket.close())));
+  const parts: Blob[] = [];
+  socket.addEventListener("message", ({ data }: MessageEvent<string | Blob>) => void (typeof data === "string" || parts.push(data)));
+  await new Promise((done) => socket.addEventListener("close", done));
+  return lastLines(await new Blob(parts).text(), LINES);
+}
+
+export function LastOutput({ vm }: { vm: Vm }): JSX.Element | null {
+  const isReadable =
+    hasQuorum.value && vm.state !== "unknown" && hasRole("operator", getVdcName(vm)) && vm.history.some(({ node }) => node !== "");
+  const text = useLoader(isReadable ? `${vm.id} ${vm.state}` : "", [], (left) => readOutput(vm, left)).value.value;
+  if (text === null || text === "") return null;
+  return (
+    <section class="stack">
+      <h2>What it printed last</h2>
+      <pre class="screen" tabIndex={0}>
+        {text}
+      </pre>
+    </section>
+  );
+}

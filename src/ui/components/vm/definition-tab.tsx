@@ -1,0 +1,136 @@
+/** A VM's definition as YAML. It can be changed here; what would happen is said before. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import { useEffect } from "preact/hooks";
+import type { UpdateVmResponse__Output } from "../../../gen/roost/v1/vm.ts";
+import { ApiError, send } from "../../client/api.ts";
+import { type Vm, getVdcName } from "../../client/store.ts";
+import { Action, Code, Skeleton, ErrorMessage, StatusBadge } from "../basics.tsx";
+
+/** The plan follows the text after this pause. */
+const DEBOUNCE_MS = 300;
+
+export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
+  const yaml = useSignal<string | null>(null);
+  const isOpen = useSignal(false);
+  useEffect(() => {
+    void import("../../format/definition.ts").then(
+      ({ exportDefinition, desiredDefinition, toYaml }) => (yaml.value = toYaml(exportDefinition(desiredDefinition(vm)))),
+    );
+  }, [vm.revision]);
+  if (yaml.value === null) return <Skeleton />;
+  if (isOpen.value) return <Editor vm={vm} before={yaml.value} close={() => (isOpen.value = false)} />;
+  return (
+    <div class="stack">
+      <Code text={yaml.value} />
+      <div class="acts">
+        <Action vdc={getVdcName(vm)} onClick={() => (isOpen.value = true)}>
+          Change it
+        </Action>
+        <span class="soft">The same as: roost vm export {vm.name}</span>
+      </div>
+    </div>
+  );
+}
+
+interface DryRunState {
+  plan: UpdateVmResponse__Output | null;
+  /** `memory: 1GiB → 2GiB, after a restart`, one for each value that differs. */
+  changes: string[];
+  refusal: ApiError | null;
+}
+
+const EMPTY_STATE: DryRunState = { plan: null, changes: [], refusal: null };
+
+function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => void }): JSX.Element {
+  const text = useSignal(before);
+  const answer = useSignal<DryRunState>(EMPTY_STATE);
+  // What the VM was when the text was opened: the API refuses the change if somebody else has changed it since.
+  const revision = useSignal(vm.revision);
+  const change = async (plan: boolean): Promise<DryRunState> => {
+    const { describeChanges, parseDefinitionYaml } = await import("../../format/definition.ts");
+    const { input, violations } = parseDefinitionYaml(text.value);
+    if (violations.length > 0) return { ...EMPTY_STATE, refusal: new ApiError(400, "The text is wrong.", { violations }) };
+    try {
+      const body = { definition: input, revision: revision.value, dryRun: plan };
+      const answer = await send<UpdateVmResponse__Output>("PUT", `/vms/${vm.id}`, body);
+      return { plan: answer, changes: answer.vm === null ? [] : describeChanges(vm, answer.vm), refusal: null };
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      return { ...EMPTY_STATE, refusal: error };
+    }
+  };
+  useEffect(() => {
+    if (text.value === before) return;
+    let isOld = false;
+    const timer = setTimeout(() => void change(true).then((next) => isOld || (answer.value = next)), DEBOUNCE_MS);
+    return () => {
+      isOld = true;
+      clearTimeout(timer);
+    };
+  }, [text.value]);
+  const apply = async (): Promise<void> => {
+    const done = await change(false);
+    if (done.refusal === null) close();
+    else answer.value = done;
+  };
+  const { refusal } = answer.value;
+  const blocked = text.value === before ? "nothing is changed yet" : refusal !== null ? "something is wrong" : null;
+  return (
+    <div class="two">
+      <div class="stack">
+        <textarea
+          class="code"
+          aria-label={`Definition of ${vm.name}`}
+          spellcheck={false}
+          rows={before.split("\n").length + 2}
+          value={text.value}
+          onInput={(event) => (text.value = event.currentTarget.value)}
+        />
+        <div class="acts">
+          <Action kind="main" vdc={getVdcName(vm)} blocked={blocked} onClick={() => void apply()}>
+            Change {vm.name}
+          </Action>
+          <button type="button" onClick={close}>
+            Not now
+          </button>
+        </div>
+      </div>
+      <section class="stack" aria-live="polite">
+        <h2>What would happen</h2>
+        {text.value === before ? <p class="soft">Change the text, and it is said here.</p> : <Outcome answer={answer.value} />}
+      </section>
+    </div>
+  );
+}
+
+function Outcome({ answer: { plan, changes, refusal } }: { answer: DryRunState }): JSX.Element {
+  if (refusal !== null)
+    return refusal.fields.length === 0 ? (
+      <ErrorMessage what="This is not possible." refusal={refusal} />
+    ) : (
+      <ul class="stack">
+        {refusal.fields.map(({ field, message }) => (
+          <li key={`${field} ${message}`}>
+            <StatusBadge shape="bad">{field.replace(/^definition\.?/, "")}</StatusBadge>: {message}
+          </li>
+        ))}
+      </ul>
+    );
+  if (plan === null) return <Skeleton lines={1} />;
+  return (
+    <>
+      {changes.length === 0 && <p>Nothing: the text says what the VM is already.</p>}
+      <ul class="stack">
+        {changes.map((text) => (
+          <li key={text}>{text}</li>
+        ))}
+      </ul>
+      {plan.warnings.map((warning) => (
+        <p key={warning} class="soft">
+          {warning}
+        </p>
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,25 @@
+/** Definitions as people write them, by the same code as `roost vm export` and `vm apply`. A file of its own, because the first page does not need it. */
+import { stringify } from "yaml";
+import { type DefinitionInput, readDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
+export { EXPORT_NOTE, exportDefinition } from "../../model/vm/definition-format.ts";
+export { describeChanges, desiredDefinition } from "../../model/vm/definition-diff.ts";
+import { RoostError, type Violation } from "../../base/errors.ts";
+import { readYaml } from "../../base/text/yaml.ts";
+
+export function definitionYaml(definition: DefinitionInput): string {
+  return toYaml(writeDefinition(definition));
+}
+
+export function toYaml(plain: Record<string, unknown>): string {
+  return stringify(plain, { lineWidth: 0, aliasDuplicateObjects: false });
+}
+
+/** Reads it back, with the faults of the text. What the values mean is checked by the API. */
+export function parseDefinitionYaml(text: string): { input: DefinitionInput; violations: Violation[] } {
+  try {
+    return readDefinition(readYaml("line", text, ""));
+  } catch (error) {
+    if (error instanceof RoostError && error.fault.kind === "invalid") return { input: {}, violations: error.fault.violations };
+    throw error;
+  }
+}

@@ -1,0 +1,188 @@
+/** Images, from which VMs are made. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import { deriveImageName, KNOWN_IMAGES } from "../../../model/storage/image-catalog.ts";
+import { TransferRate } from "../../../base/async/transfer-rate.ts";
+import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts";
+import type { ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.ts";
+import type { GetTaskResponse__Output } from "../../../gen/roost/v1/task.ts";
+import { send } from "../../client/api.ts";
+import { Action, EquivalentCommand, StatusBadge } from "../../components/basics.tsx";
+import { FileField, type UploadProgress } from "../../components/form/file-field.tsx";
+import { Field, TextField, useSubmit } from "../../components/form/fields.tsx";
+import { DeleteButton } from "../../components/form/button.tsx";
+import { Table } from "../../components/table.tsx";
+import { TaskLine } from "../../components/tasks.tsx";
+import { formatCurl, roost } from "../../format/shell-commands.ts";
+import { hasRole, hasRoleAnywhere, PERIODIC, useQuery } from "../../client/store.ts";
+import { formatSize, pluralize, formatNames } from "../../format/text.ts";
+import { upload } from "../../client/upload.ts";
+
+const STATES = { making: ["go", "arrives"], ready: ["run", "ready"], deleting: ["go", "is deleted"] } as const;
+
+function renderState({ state }: Image__Output): JSX.Element {
+  const [shape, word] = STATES[state as keyof typeof STATES] ?? (["off", state] as const);
+  return <StatusBadge shape={shape}>{word}</StatusBadge>;
+}
+
+export function Images(): JSX.Element {
+  const { value, error } = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
+  return (
+    <>
+      <h1>
+        {value === null ? "Images" : value.images.length === 0 ? "There is no image yet." : `${pluralize(value.images.length, "image")}.`}
+      </h1>
+      <Table
+        rows={value?.images}
+        refusal={error}
+        rowKey={({ name }) => name}
+        searchTerms={({ name, pool }) => [name, pool]}
+        columns={[
+          ["Name", ({ name }) => name],
+          ["State", renderState],
+          ["Where", ({ pool, nodes }) => (nodes.length === 0 ? pool : `${pool} on ${formatNames(nodes)}`), "lo"],
+          ["Needed by", ({ usedBy }) => formatNames(usedBy) || "–", "lo"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n"],
+        ]}
+        actions={(image) => (
+          <>
+            {hasRoleAnywhere("operator") && image.state === "ready" && (
+              <a class="btn" href={`/create?image=${encodeURIComponent(image.name)}`}>
+                Create a VM<span class="hear"> from {image.name}</span>
+              </a>
+            )}
+            <DeleteButton
+              what={`image ${image.name}`}
+              vdc={image.vdc === "default" ? null : image.vdc}
+              form={(forms) => forms.deleteImage(image)}
+            />
+          </>
+        )}
+      />
+      {hasRole("admin", null) && <Import />}
+    </>
+  );
+}
+
+function Import(): JSX.Element {
+  const name = useSignal("");
+  const source = useSignal("");
+  const checksum = useSignal("");
+  const file = useSignal<File | null>(null);
+  const sent = useSignal<UploadProgress | null>(null);
+  const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
+  const pool = useSignal("");
+  // An import that fails leaves no image. Only its task says why.
+  const begun = useSignal({ taskId: "", verification: "" });
+  const { taskId, verification: trust } = begun.value;
+  const task = useQuery<GetTaskResponse__Output>(taskId && `/tasks/${taskId}`, [PERIODIC, "task", "job"]).value.value?.task;
+  const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
+  const { run, refused } = useSubmit();
+  const sendFile = async (image: string, one: File): Promise<string> => {
+    const speed = new TransferRate();
+    sent.value = { bytes: 0, speed: null };
+    try {
+      return await upload(one, { image, checksum: body.checksum, pool: body.pool }, (bytes) => {
+        sent.value = { bytes, speed: speed.estimate({ done: bytes, total: one.size }, Date.now()) };
+      });
+    } finally {
+      sent.value = null;
+    }
+  };
+  const submit = async (): Promise<void> => {
+    const isTaken = await run(`${body.name} is not imported.`, async () => {
+      begun.value =
+        file.value === null
+          ? await send<ImportImageResponse__Output>("POST", "/images", body)
+          : { taskId: await sendFile(body.name, file.value), verification: "" };
+    });
+    if (!isTaken) return;
+    name.value = source.value = checksum.value = "";
+    file.value = null;
+  };
+  const hasSource = file.value !== null || source.value.trim() !== "";
+  const blocked =
+    sent.value !== null ? "it is being sent" : name.value.trim() === "" || !hasSource ? "it needs a name, and a file or an address" : null;
+  return (
+    <section class="stack">
+      <div>
+        <h2>Import one</h2>
+        <p class="soft">A cloud image of any distribution, raw or qcow2. Two nodes keep a copy.</p>
+      </div>
+      <form
+        class="stack"
+        onSubmit={(event) => {
+          event.preventDefault();
+          if (blocked === null) void submit();
+        }}
+      >
+        <FileField
+          what="an image file"
+          file={file.value}
+          sent={sent.value}
+          onFile={(one) => {
+            file.value = one;
+            source.value = "";
+            if (name.value === "") name.value = deriveImageName(one.name);
+          }}
+        />
+        <div class="even gapped">
+          <TextField id="name" label="Name" placeholder="debian" value={name} />
+          <Field id="source" label="Or its address, or a well-known name">
+            <input
+              id="source"
+              list="known-images"
+              autocomplete="off"
+              placeholder="debian-13, or https://…/debian.qcow2"
+              value={source.value}
+              disabled={sent.value !== null}
+              onInput={(event) => {
+                source.value = event.currentTarget.value;
+                file.value = null;
+                if (name.value === "" && KNOWN_IMAGES.has(source.value)) name.value = source.value;
+              }}
+            />
+            <datalist id="known-images">
+              {[...KNOWN_IMAGES.keys()].map((known) => (
+                <option key={known} value={known} />
+              ))}
+            </datalist>
+          </Field>
+          <TextField id="checksum" label="Its sha256 or sha512, if you know it" value={checksum} />
+          {pools.length > 1 && (
+            <Field id="pool" label="Into pool">
+              <select id="pool" value={pool.value} onChange={(event) => (pool.value = event.currentTarget.value)}>
+                <option value="">the usual one</option>
+                {pools.map((one) => (
+                  <option key={one.id}>{one.name}</option>
+                ))}
+              </select>
+            </Field>
+          )}
+        </div>
+        {refused}
+        <div class="acts">
+          <Action kind="main" role="admin" blocked={blocked} onClick={() => void submit()}>
+            Import {name.value.trim() || "it"}
+          </Action>
+          <input type="submit" hidden />
+        </div>
+        {task && (
+          <ul class="list">
+            <TaskLine task={task} />
+            {trust !== "" && <li class="soft">{trust}</li>}
+          </ul>
+        )}
+        <EquivalentCommand
+          texts={[
+            roost(["image", "import", body.name, file.value === null ? body.source : `./${file.value.name}`], {
+              checksum: body.checksum || false,
+              pool: body.pool || false,
+            }),
+            ...(file.value === null ? [formatCurl("POST", "/images", body)] : []),
+          ]}
+        />
+      </form>
+    </section>
+  );
+}

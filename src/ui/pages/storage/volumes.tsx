@@ -1,0 +1,72 @@
+/** The data of all disks: whose they are, and which of them nobody needs. */
+import type { JSX } from "preact";
+import { IMAGE_PREFIX } from "../../../model/storage/image-catalog.ts";
+import type { ListVolumesResponse__Output, Volume__Output } from "../../../gen/roost/v1/volume.ts";
+import { type Shape, StatusBadge } from "../../components/basics.tsx";
+import { FormButton, DeleteButton } from "../../components/form/button.tsx";
+import { Table } from "../../components/table.tsx";
+import { readAll, useLoader } from "../../client/store.ts";
+import { formatSize, pluralize, formatNames } from "../../format/text.ts";
+
+const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
+  planned: ["off", "planned"],
+  making: ["go", "is made"],
+  trash: ["off", "in the trash"],
+  deleting: ["go", "is deleted"],
+};
+
+function volumeBadge({ file, state, usedBy }: Volume__Output): readonly [Shape, string] {
+  return BADGES[state] ?? (file.startsWith(IMAGE_PREFIX) ? ["run", "an image"] : usedBy.length > 0 ? ["run", "in use"] : ["off", "unused"]);
+}
+
+function renderUsers({ usedBy, vm }: Volume__Output): JSX.Element | string {
+  const [only = ""] = usedBy;
+  return usedBy.length === 1 ? <a href={`/vms/${encodeURIComponent(only)}`}>{only}</a> : formatNames(usedBy) || vm || "–";
+}
+
+export function Volumes(): JSX.Element {
+  const { value, error } = useLoader("volumes", ["volume", "task", "vm.changed", "vm.created", "vm.deleted"], () =>
+    readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes),
+  ).value;
+  const rows = value?.rows;
+  const size = formatSize(rows?.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) ?? 0);
+  return (
+    <>
+      <div class="head">
+        <div>
+          <h1>
+            {rows === undefined
+              ? "Volumes"
+              : rows.length === 0
+                ? "There is no volume yet."
+                : `${pluralize(rows.length, "volume")} with ${size}.`}
+          </h1>
+          <p class="soft">The data of disks and images. A VM's page adds, grows and removes its disks.</p>
+        </div>
+        <FormButton role="admin" form={(forms) => forms.importVolume()}>
+          Import a volume
+        </FormButton>
+      </div>
+      <Table
+        rows={rows}
+        refusal={error}
+        rowKey={({ id }) => id}
+        searchTerms={(volume) => [volume.name, volume.node, volume.vm, volume.vdc, volumeBadge(volume)[1], ...volume.usedBy]}
+        columns={[
+          ["Name", ({ name }) => <span title={name}>{name.replace(/(?<=-[0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}/, "…")}</span>, "text"],
+          ["VM", renderUsers],
+          ["State", (volume) => <StatusBadge shape={volumeBadge(volume)[0]}>{volumeBadge(volume)[1]}</StatusBadge>, "lo"],
+          ["Where", ({ node }) => node || "all nodes", "lo"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n size"],
+        ]}
+        actions={(volume) =>
+          volume.usedBy.length === 0 &&
+          !volume.inPlace &&
+          !volume.file.startsWith(IMAGE_PREFIX) && (
+            <DeleteButton what={volume.name} vdc={volume.vdc} form={(forms) => forms.deleteVolume(volume)} />
+          )
+        }
+      />
+    </>
+  );
+}

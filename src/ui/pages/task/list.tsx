@@ -1,0 +1,76 @@
+/** What is being done, what waits for its turn, and what was done. */
+import type { JSX } from "preact";
+import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
+import { Skeleton, ErrorMessage } from "../../components/basics.tsx";
+import { Table, Timestamp } from "../../components/table.tsx";
+import { FINISHED_QUERY, TaskLine, describeTask } from "../../components/tasks.tsx";
+import { PERIODIC, useQuery } from "../../client/store.ts";
+import { pluralize, formatAge, formatSeconds } from "../../format/text.ts";
+
+const MAX_OPEN = 50;
+const MAX_FINISHED = 500;
+const FIELDS = ["id", "action", "objectName", "state", "actor", "createdAtMs", "endedAtMs", "targetNode", "summary", "waits"];
+
+export function TaskList(): JSX.Element {
+  const { value, error } = useQuery<ListTasksResponse__Output>(`/tasks?states=open&pageSize=${MAX_OPEN}`, [
+    PERIODIC,
+    "task",
+    "job",
+    "vm",
+  ]).value;
+  const open = value?.tasks ?? [];
+  const many = `${value?.nextPageToken ? "More than " : ""}${pluralize(open.length, "task")} ${open.length === 1 ? "is" : "are"} open.`;
+  return (
+    <>
+      <h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "Nothing is being done." : many}</h1>
+      <ErrorMessage what="The tasks could not be read." refusal={error} />
+      {value === null && error === null && <Skeleton />}
+      {open.length > 0 && (
+        <ul class="list">
+          {open.map((task) => (
+            <TaskLine key={task.id} task={task} />
+          ))}
+        </ul>
+      )}
+      <FinishedTasks />
+    </>
+  );
+}
+
+function FinishedTasks(): JSX.Element | null {
+  const path = `/tasks?${FINISHED_QUERY}&pageSize=${MAX_FINISHED}&fields=nextPageToken,${FIELDS.map((field) => `tasks.${field}`).join()}`;
+  const { value, error } = useQuery<ListTasksResponse__Output>(path, ["task"]).value;
+  if (value?.tasks.length === 0) return null;
+  return (
+    <section class="stack">
+      <h2>{value?.nextPageToken ? `The last ${MAX_FINISHED} that ended` : "Ended"}</h2>
+      <Table
+        rows={value?.tasks}
+        refusal={error}
+        rowKey={({ id }) => id}
+        searchTerms={(task) => [task.id, describeTask(task), task.state, task.actor]}
+        columns={[
+          ["When", (task) => <Timestamp ms={task.endedAtMs || task.createdAtMs} />],
+          [
+            "What",
+            (task) => (
+              <>
+                <a class={task.state === "failed" || task.state === "unknown" ? "st bad" : undefined} href={`/tasks/${task.id}`}>
+                  {describeTask(task)}
+                </a>
+                {task.summary !== "" && <div class="soft">{task.summary}</div>}
+              </>
+            ),
+            "text",
+          ],
+          ["By", ({ actor }) => actor, "lo"],
+          ["Took", ({ createdAtMs, endedAtMs }) => formatElapsed(Math.max(0, endedAtMs - createdAtMs)), "n"],
+        ]}
+      />
+    </section>
+  );
+}
+
+function formatElapsed(ms: number): string {
+  return ms < 10_000 ? formatSeconds(ms) : formatAge(ms);
+}

@@ -1,0 +1,27 @@
+/** How much memory VMs and nodes have, MiB, and how that becomes the width of what is drawn. */
+import type { CSSProperties } from "preact";
+import { isNodeDown } from "./node-state.ts";
+import type { Node, VmRow } from "../client/store.ts";
+
+/** Custom properties of base.css, in MiB: `--m` a VM's memory, `--of` its node's, `--max` the largest node's, `--free` what is left on the node. */
+export function sizeStyle(values: Record<`--${string}`, number | string>): CSSProperties {
+  return values as CSSProperties;
+}
+
+/** What VMs can have of a node's memory, MiB. */
+export function capacityMib(node: Node): number {
+  return Math.max(0, node.memoryMib - node.reserveMib);
+}
+
+/** Nobody can have the memory of a node that is gone. */
+export function freeMemoryMib(node: Node): number {
+  return isNodeDown(node) ? 0 : capacityMib(node) - node.memoryUsedMib;
+}
+
+export function vmMemoryMib(vm: VmRow | undefined): number {
+  return vm?.definition?.memoryMib ?? 0;
+}
+
+export function totalMemoryMib(vms: readonly VmRow[]): number {
+  return vms.reduce((sum, vm) => sum + vmMemoryMib(vm), 0);
+}

@@ -1,0 +1,72 @@
+/** Errors as problem documents (RFC 9457). The members after `detail` are the same as in gRPC's ErrorDetail. */
+import { describeError, type ErrorInfo, RoostError } from "../base/errors.ts";
+import { toDetail } from "../base/rpc/error-details.ts";
+
+const HTTP_STATUS: Record<ErrorInfo["kind"], number> = {
+  invalid: 400,
+  "not-found": 404,
+  exists: 409,
+  precondition: 409,
+  exhausted: 429,
+  unavailable: 503,
+  timeout: 504,
+  conflict: 409,
+  denied: 403,
+  unsupported: 501,
+  expired: 410,
+  damaged: 500,
+  internal: 500,
+};
+
+const TITLES: Record<ErrorInfo["kind"], string> = {
+  invalid: "The request is wrong",
+  "not-found": "There is no such thing",
+  exists: "The name is taken",
+  precondition: "This is not possible now",
+  exhausted: "A limit is reached",
+  unavailable: "The cluster cannot answer now",
+  timeout: "It took too long",
+  conflict: "Something else changed it at the same time",
+  denied: "You may not do this",
+  unsupported: "This is not supported",
+  expired: "The request is too old",
+  damaged: "Data are damaged",
+  internal: "A bug of roost",
+};
+
+/** An error for which a protocol demands another HTTP status than that of its kind. */
+export class HttpError extends RoostError {
+  readonly status: number;
+
+  constructor(status: number, { fault, hint }: RoostError) {
+    super(fault, hint);
+    this.status = status;
+  }
+}
+
+/** The address exists, but not for this HTTP method. */
+export class MethodNotAllowedError extends HttpError {
+  /** `GET, POST`: for the header that says so. */
+  readonly allow: string;
+
+  constructor(verb: string | undefined, pathname: string, allow: string) {
+    super(405, new RoostError({ kind: "unsupported", what: `${verb} ${pathname}` }, `use ${allow}`));
+    this.allow = allow;
+  }
+}
+
+export interface ProblemDetails {
+  title: string;
+  status: number;
+  detail: string;
+  [member: string]: unknown;
+}
+
+/** @param isKnown false: nobody knows who the caller is, so that logging in may help */
+export function toProblemDetails(error: RoostError, isKnown: boolean): ProblemDetails {
+  const { fault, hint } = error;
+  const { message: _message, ...all } = toDetail(fault, hint);
+  const members = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== "" && value !== 0));
+  const status = error instanceof HttpError ? error.status : fault.kind === "denied" && !isKnown ? 401 : HTTP_STATUS[fault.kind];
+  return { title: TITLES[fault.kind], status, detail: describeError(fault), ...members };
+}

@@ -1,0 +1,93 @@
+/** The files of the web page (src/ui). The build embeds them in the binary; when the sources run as they are, they are read from dist/. */
+import { createHash } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { getAsset } from "node:sea";
+import { gunzipSync } from "node:zlib";
+import { notFound } from "../base/errors.ts";
+import type { Exchange } from "./exchange.ts";
+import { MethodNotAllowedError } from "./problem-details.ts";
+
+// Replaced by text at build time (scripts/bundle.ts); absent when the sources run as they are.
+declare const __ROOST_VERSION__: string | undefined;
+
+export interface UiAsset {
+  type: string;
+  /** Compressed by gzip: send it with `content-encoding: gzip`. Every browser can read that. */
+  body: Buffer;
+  /** Changes with the contents. */
+  etag: string;
+}
+
+/** Among the binary's assets and in dist/: all files by path, each compressed by gzip, in base64. Made by scripts/ui.ts. */
+export const UI_BUNDLE = "ui.json";
+
+/** The licences of all packages in the binary. Only the build makes this file. */
+export const LICENSES_PATH = "/licenses.txt";
+
+const CONTENT_TYPES: Readonly<Record<string, string>> = {
+  html: "text/html; charset=utf-8",
+  js: "text/javascript; charset=utf-8",
+  css: "text/css; charset=utf-8",
+  svg: "image/svg+xml",
+  txt: "text/plain; charset=utf-8",
+};
+
+export function contentType(path: string): string {
+  return CONTENT_TYPES[path.split(".").at(-1) ?? ""] ?? "application/octet-stream";
+}
+
+let cachedAssets: ReadonlyMap<string, UiAsset> | null = null;
+
+function loadAssets(): ReadonlyMap<string, UiAsset> {
+  // Read when the first browser comes, so that other agents need no memory for it.
+  cachedAssets ??= new Map(
+    Object.entries(JSON.parse(readBundle()) as Record<string, string>).map(([name, base64]) => [name, toAsset(name, base64)]),
+  );
+  return cachedAssets;
+}
+
+/**
+ * What to answer for a path outside of the API. Paths that are no file are places in the page, such as `/vms/web1`, and get index.html.
+ * @throws RoostError `not-found` if the sources run as they are and the page was not built
+ */
+export function findUiAsset(path: string): UiAsset {
+  const file = loadAssets().get(path) ?? loadAssets().get("/index.html");
+  if (file === undefined) throw new Error(`${UI_BUNDLE} has no index.html`);
+  return file;
+}
+
+/** @throws RoostError `not-found` if the sources run as they are: then each package has its licence in its own folder */
+export function readLicenses(): string {
+  const file = typeof __ROOST_VERSION__ === "undefined" ? undefined : loadAssets().get(LICENSES_PATH);
+  if (file !== undefined) return gunzipSync(file.body).toString("utf8");
+  throw notFound("file", LICENSES_PATH, "only the built program has it: npm run build");
+}
+
+/** Answers with a file of the page. The browser keeps it, and asks each time whether it is still the same. */
+export function sendUiAsset({ request, response, url }: Pick<Exchange, "request" | "response" | "url">): void {
+  const { method = "" } = request;
+  if (method !== "GET" && method !== "HEAD") throw new MethodNotAllowedError(method, url.pathname, "GET, HEAD");
+  const { type, body, etag } = findUiAsset(url.pathname);
+  const headers = { "content-type": type, "cache-control": "no-cache", etag };
+  if (request.headers["if-none-match"] === etag) response.writeHead(304, headers).end();
+  else
+    response
+      .writeHead(200, { ...headers, "content-encoding": "gzip", "content-length": body.length })
+      .end(method === "HEAD" ? undefined : body);
+}
+
+function toAsset(name: string, base64: string): UiAsset {
+  const body = Buffer.from(base64, "base64");
+  const etag = `"${createHash("sha256").update(body).digest("base64url").slice(0, 16)}"`;
+  return { type: contentType(name), body, etag };
+}
+
+function readBundle(): string {
+  if (typeof __ROOST_VERSION__ !== "undefined") return getAsset(UI_BUNDLE, "utf8");
+  try {
+    return readFileSync(join(import.meta.dirname, "../../dist", UI_BUNDLE), "utf8");
+  } catch {
+    throw notFound("file", `dist/${UI_BUNDLE}`, "build the page: node scripts/ui.ts");
+  }
+}

@@ -1,0 +1,165 @@
+/** A node and the agent of its guest, which may be absent, slow or hostile (NET-11). test/e2e/debian.long.test.ts has a real one. */
+import { setImmediate } from "node:timers/promises";
+import t from "tap";
+import { GuestManager } from "../../../src/agent/guest-agents/guests.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import { GuestAgentError, type GuestAgents } from "../../../src/hypervisor/guest-agents.ts";
+import { type GuestAddress, listDisplayAddresses } from "../../../src/model/vm/guest-agent.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { CommandLog } from "../../state/log.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
+
+const mac = "52:54:00:00:00:01";
+
+class World {
+  readonly log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["br0"] });
+  readonly clock = new ManualClock();
+  guests: GuestManager;
+  trouble: GuestAgentError["trouble"] | null = null;
+  says = (): GuestAddress[] => [];
+  hasQuorum = true;
+  isQuiesced = false;
+  clockSets = 0;
+  proposals = 0;
+
+  constructor() {
+    this.log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+    this.log.running("web", "n1", { nics: [{ bridge: "br0", mac, model: "virtio" }] });
+    this.guests = this.start();
+  }
+
+  start(): GuestManager {
+    const answer = async <T>(work: () => T): Promise<T> => {
+      if (this.trouble !== null) throw new GuestAgentError(this.trouble);
+      return work();
+    };
+    const agents: GuestAgents = {
+      addresses: () => answer(this.says),
+      setClock: () => answer(() => void this.clockSets++),
+      setPassword: () => new Promise(() => {}),
+      changeKeys: () => answer(() => {}),
+      quiesce: () => answer(() => void (this.isQuiesced = true)),
+      unquiesce: () =>
+        answer(() => {
+          const was = this.isQuiesced;
+          this.isQuiesced = false;
+          return was;
+        }),
+    };
+    const guests = new GuestManager("n1", {
+      agents,
+      view: () => this.log.state,
+      propose: async (command) => {
+        if (!this.hasQuorum) throw new Error("no quorum");
+        this.proposals++;
+        this.log.ok(command, { origin: "n1" });
+      },
+      clock: this.clock,
+      log: silentLogger,
+    });
+    guests.start();
+    return guests;
+  }
+
+  get guest(): ReturnType<GuestManager["get"]> {
+    return this.guests.get(this.log.vm("web"));
+  }
+
+  async pass(seconds: number): Promise<void> {
+    for (let i = 0; i < seconds; i++) {
+      this.clock.advance(1_000);
+      await setImmediate();
+    }
+  }
+
+  quiesce(): Promise<void> {
+    this.log.ok({ type: "guest.quiesce", vmId: "web", forMs: 30_000 });
+    return this.guest.quiesce();
+  }
+}
+
+t.test("a few addresses of its own cards are kept, as long as the VM runs", async (t) => {
+  const world = new World();
+  const wrong = ["127.0.0.1", "0.0.0.0", "169.254.169.254", "224.0.0.1", "fe80::1", "example.com", "10.0.0.1\u001B[2J"];
+  const many = Array.from({ length: 200 }, (_, i) => `10.0.0.${i + 1}`);
+  world.says = () => [{ mac: "02:42:00:00:00:01", ip: "172.17.0.1" }, ...[...wrong, ...many].map((ip) => ({ mac, ip }))];
+  await world.pass(600);
+  const { guest, generation } = world.log.vm("web");
+  t.same(
+    listDisplayAddresses([{ mac }], guest),
+    many.slice(0, 4).map((ip) => ({ mac, ip, source: "guest" })),
+  );
+  t.same(listDisplayAddresses([{ mac, ip: "10.0.0.2" }], guest), [{ mac, ip: "10.0.0.2", source: "confirmed" }]);
+  t.same(listDisplayAddresses([{ mac, ip: "10.9.9.9" }], guest), [{ mac, ip: "10.9.9.9", source: "lease" }], "a lease counts more");
+  t.equal(world.proposals, 1, "the same is told once");
+  t.ok(world.log.refused({ type: "guest.addresses", vmId: "web", generation, addresses: [] }, { origin: "n2" }), "by its own node only");
+  world.log.report("web", { kind: "gone", cause: "shutdown", detail: "" });
+  t.equal(world.log.vm("web").guest, undefined);
+});
+
+t.test("a guest that names another address each time cannot fill the log", async (t) => {
+  const world = new World();
+  let count = 0;
+  world.says = () => [{ mac, ip: `10.0.0.${++count % 250}` }];
+  await world.pass(3_600);
+  // 5 at once, then one after 10, 20, 30, 40 and 50 minutes.
+  t.equal(world.proposals, 10);
+});
+
+t.test("the clock is set once after each pause and each freeze", async (t) => {
+  const world = new World();
+  await world.pass(100);
+  t.equal(world.clockSets, 0);
+  world.log.report("web", { kind: "paused" });
+  world.log.report("web", { kind: "running" });
+  await world.pass(1);
+  t.equal(world.clockSets, 1);
+  world.trouble = "silent";
+  world.log.report("web", { kind: "running", pause: { endedMs: 5, lastedMs: 9_000 } });
+  await world.pass(20);
+  world.trouble = null;
+  await world.pass(100);
+  t.equal(world.clockSets, 2, "also if the agent answers only later");
+});
+
+t.test("a quiesced guest goes on when its time is over, after a restart of the node's agent and without a quorum", async (t) => {
+  const world = new World();
+  await t.rejects(world.guest.quiesce(), /not quiesced/, "never without a deadline in the state");
+  await world.quiesce();
+  t.match(world.log.refused({ type: "guest.quiesce", vmId: "web", forMs: 1_000 }), { reason: /quiesced already/ });
+  world.guests.stop();
+  world.guests = world.start();
+  world.hasQuorum = false;
+  await world.pass(29);
+  t.ok(world.isQuiesced);
+  await world.pass(2);
+  t.notOk(world.isQuiesced);
+  await t.rejects(world.guest.unquiesce(), /not quiesced/, "its owner learns that he was too slow");
+  world.hasQuorum = true;
+  await world.pass(5);
+  await world.quiesce();
+  await t.resolves(world.guest.unquiesce());
+  await world.quiesce();
+  world.isQuiesced = false;
+  await t.rejects(world.guest.unquiesce(), /not quiesced/, "or that the guest has rebooted meanwhile");
+});
+
+t.test("a quiesce that has failed is taken back", async (t) => {
+  const world = new World();
+  world.trouble = "absent";
+  await t.rejects(world.quiesce(), /no guest agent/);
+  t.equal(world.log.vm("web").guest?.quiesced, undefined);
+  world.trouble = "silent";
+  await t.rejects(world.quiesce(), /does not answer/);
+  await world.pass(5);
+  world.isQuiesced = true;
+  world.trouble = null;
+  await world.pass(5);
+  t.notOk(world.isQuiesced, "a slow guest had done it after all");
+});
+
+t.test("only a few calls wait for a guest", async (t) => {
+  const { guest } = new World();
+  for (let i = 0; i < 3; i++) void guest.setPassword("root", "x");
+  await t.rejects(guest.setPassword("root", "x"), /3 calls wait/);
+});

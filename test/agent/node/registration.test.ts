@@ -1,0 +1,47 @@
+import t from "tap";
+import { NodeReporter } from "../../../src/agent/node/registration.ts";
+import type { Keeper } from "../../../src/agent/keeper/client.ts";
+import { RoostError } from "../../../src/base/errors.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import { CommandLog } from "../../state/log.ts";
+
+t.test("a park that cannot be given up holds back the hello, but not of a node that was left out: it says how long it lasts", async (t) => {
+  const node = CommandLog.withNodes(1).state.nodes.get("n1")!;
+  const said: Command[] = [];
+  const keeper = {
+    unpark: () => Promise.resolve({ ok: false, reason: "expired", detail: "" }),
+    list: () => Promise.resolve({ deadlineMs: 9_000.5, nowMs: 2_000 }),
+  } as unknown as Keeper;
+  const hello = new NodeReporter(
+    { nodeId: "n1", run: "r", apiAddress: "n1:1", peerAddress: "n1:2" },
+    {
+      keeper,
+      nodeInfo: () => Promise.resolve(node.info!),
+      propose: async (command) => void said.push(command) as never,
+      log: silentLogger,
+    },
+  );
+  t.equal(await hello.sendHello(node), false);
+  t.ok(hello.isDue);
+  t.same(said, []);
+  t.equal(await hello.sendHello({ ...node, leftOut: 2 }), true);
+  t.match(said, [{ type: "node.hello", heldMs: 7_001 }]);
+});
+
+t.test("a park that may still take effect after its caller gave up is taken back by another hello", async (t) => {
+  const lost = new RoostError({ kind: "unavailable", reason: "it may still take effect" });
+  const hello = new NodeReporter(
+    { nodeId: "n1", run: "r", apiAddress: "n1:1", peerAddress: "n1:2" },
+    {
+      keeper: { beat: () => Promise.resolve({ seq: 1 }), unpark: () => Promise.resolve({ ok: true }) } as unknown as Keeper,
+      nodeInfo: () => Promise.resolve(CommandLog.withNodes(1).state.nodes.get("n1")!.info!),
+      propose: (command) => (command.type === "node.park" ? Promise.reject(lost) : Promise.resolve({})),
+      log: silentLogger,
+    },
+  );
+  await hello.sendHello(CommandLog.withNodes(1).state.nodes.get("n1")!);
+  t.notOk(hello.isDue);
+  await t.rejects(hello.park(600_000), lost);
+  t.ok(hello.isDue);
+});

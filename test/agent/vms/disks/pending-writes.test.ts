@@ -1,0 +1,24 @@
+import t from "tap";
+import { waitForPendingWrites, sharedDiskPaths } from "../../../../src/agent/vms/disks/pending-writes.ts";
+import { diskIn } from "../../../state/log.ts";
+import { testPool, testView, testVm } from "../../../support/cluster/builders.ts";
+
+t.test("which disks another node may write to next", async (t) => {
+  const view = testView([], [], [testPool("nfs", true), testPool("local", false)]);
+  const folder = view.pools.get("p-nfs")!.path;
+  const own = diskIn("nfs");
+  const disks = [
+    own,
+    diskIn("local"),
+    { ...diskIn("nfs"), target: "vdc", readonly: true },
+    // Used in place: it lies where its source does, whatever pool the disk names.
+    { ...diskIn("local"), target: "vdd", source: "nfs/data/db.raw", clone: false },
+  ];
+  t.same(sharedDiskPaths(view, testVm("v", { disks })), [`${folder}/vm-v-${own.target}.${own.format}`, `${folder}/data/db.raw`]);
+});
+
+t.test("a disk that cannot be asked proves nothing", async (t) => {
+  const folder = t.testdir({ disk: "x" });
+  await waitForPendingWrites([`${folder}/disk`, `${folder}/gone`]);
+  await t.rejects(waitForPendingWrites([`${folder}/disk`, `${folder}/disk/below`]), /ENOTDIR/);
+});

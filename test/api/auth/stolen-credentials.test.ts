@@ -1,0 +1,173 @@
+/** Each thing that can be stolen or lent opens what docs/stolen-credentials.md says, for as long as it says, and no more. */
+import { X509Certificate } from "node:crypto";
+import tap from "tap";
+import { createKeyAndRequest } from "../../../src/base/crypto/certificate-request.ts";
+import type { RpcClient } from "../../../src/base/rpc/client.ts";
+import { issueCertificate } from "../../../src/cluster/certificates/ca.ts";
+import { parseToken } from "../../../src/cluster/joining/tokens.ts";
+import type { Volume } from "../../../src/model/storage/volume.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { nodeInfo, type TestCluster } from "../../support/api/cluster.ts";
+import { create, catchError, HOUR_MS, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
+
+// Passwords are made to take long.
+tap.setTimeout(120_000);
+
+const DENIED = { kind: "denied" };
+const password = "correct horse battery";
+const list = (by: RpcClient): Promise<unknown> => catchError(by.call("VmService", "ListVms", {}, LIMITS));
+const linkOf = async (by: RpcClient): Promise<{ code: string }> => ({
+  code: (await by.call("UserService", "CreateLoginLink", {}, LIMITS)).url.split("/").at(-1) ?? "",
+});
+
+tap.test("a certificate ends also on a connection that stays open", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  const alice = await certified("alice", root, HOUR_MS);
+  t.equal(await list(alice), null);
+  cluster.server.nowMs = () => Date.now() + 2 * HOUR_MS;
+  t.match(await list(alice), { kind: "denied", reason: /has ended/ });
+});
+
+tap.test("a link that was made before a revocation begins no session after it", async (t) => {
+  const { root, certified, client } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  const link = await linkOf(await certified("alice"));
+  await root.call("UserService", "RevokeUser", { user: "alice" }, LIMITS);
+  const { session } = await client({}).call("UserService", "UseLoginLink", link, LIMITS);
+  t.match(await list(client({ token: session })), DENIED);
+});
+
+tap.test("one certificate is revoked by the serial that the audit log has", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  const [old, kept] = [await certified("alice"), await certified("alice")];
+  const serial = (await cluster.server.localAudit.read())[0]?.done.split(" ").at(-1) ?? "";
+  t.equal(await list(old), null);
+  t.match(await catchError(root.call("UserService", "RevokeUser", { user: "alice", serial: "12" }, LIMITS)), { kind: "invalid" });
+  await root.call("UserService", "RevokeUser", { user: "alice", serial: serial.toUpperCase() }, LIMITS);
+  t.match(await list(old), { kind: "denied", reason: /revoked/ });
+  t.equal(await list(kept), null);
+});
+
+tap.test("a context for some hours gets no lasting access by a password, a provider or a join token", async (t) => {
+  const { root, certified, client } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "bob", "operator");
+  const set = (by: RpcClient, user: string): Promise<unknown> =>
+    catchError(by.call("UserService", "SetPassword", { user, password }, LIMITS));
+  const alice = await certified("alice", root, 13 * HOUR_MS);
+  const { session } = await client({}).call("UserService", "UseLoginLink", await linkOf(alice), LIMITS);
+  for (const by of [alice, client({ token: session })]) {
+    t.match(await set(by, "bob"), DENIED);
+    t.match(await catchError(by.call("UserService", "SetProvider", {}, LIMITS)), DENIED);
+    t.match(await catchError(by.call("ClusterService", "CreateToken", { ttlMs: 48 * HOUR_MS }, LIMITS)), DENIED);
+    t.match(await set(by, "alice"), DENIED);
+  }
+  t.match(await set(await certified("bob", root, 720 * HOUR_MS), "bob"), { kind: "denied", reason: /first password/ });
+  t.equal(await set(await certified("alice"), "alice"), null);
+});
+
+tap.test("guesses count also when they come together, and also those for the old password", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "gus", "admin");
+  await root.call("UserService", "SetPassword", { user: "gus", password }, LIMITS);
+  const gus = await certified("gus");
+  const nowMs = Date.now();
+  cluster.server.nowMs = () => nowMs;
+  const guess = (_: unknown, i: number): Promise<unknown> =>
+    i % 2 === 0
+      ? gus.call("UserService", "Login", { user: "gus", password: "wrong" }, LIMITS)
+      : gus.call("UserService", "SetPassword", { password, oldPassword: "wrong" }, LIMITS);
+  const faults = await Promise.all(Array.from({ length: 12 }, guess).map(catchError));
+  t.equal(faults.filter((fault) => fault?.kind === "denied").length, 5);
+});
+
+tap.test("a join token gives no certificate of a node that has a good one", async (t) => {
+  const { root, client, cluster } = await openTestApi(t);
+  const { id: tokenId, secret: tokenSecret } = parseToken((await root.call("ClusterService", "CreateToken", {}, LIMITS)).token);
+  const { requestPem: certificateRequest } = await createKeyAndRequest();
+  const request = { nodeId: cluster.nodeIds[0]!, tokenId, tokenSecret, certificateRequest };
+  t.match(await catchError(client({}).call("ClusterService", "RenewCertificate", request, LIMITS)), DENIED);
+});
+
+tap.test("a worker's address leads to no socket of a voter, and gives it no name of another node", async (t) => {
+  const { cluster } = await openTestApi(t, 2);
+  const [voterId = "", nodeId = ""] = cluster.nodeIds;
+  cluster.store.origin = nodeId;
+  for (const apiAddress of ["/var/lib/roost/run/roost.sock", "./s:1", "a b:1", "a\n:1"]) {
+    const place = { nodeId, apiAddress, peerAddress: "10.0.0.2:7711" };
+    const hello = { type: "node.hello", info: nodeInfo({ level: PROGRAM_LEVEL }), parkRevision: 0, ...place } as const;
+    for (const command of [hello, { type: "node.readdress", by: "", ...place } as const])
+      t.match(await catchError(cluster.store.propose(command, { actor: `node:${nodeId}` })), { kind: "invalid" });
+  }
+  const { requestPem } = await createKeyAndRequest();
+  const names = [`${voterId}.`, "*.example.org", "n2.example.org"];
+  const stamp = { nowMs: Date.now(), ttlMs: HOUR_MS, serial: Buffer.alloc(8, 1) };
+  const made = await issueCertificate(cluster.ca, requestPem, { subject: { kind: "node", nodeId }, names, ...stamp });
+  t.equal(new X509Certificate(made).subjectAltName, `DNS:roost, DNS:${nodeId}, DNS:n2.example.org`);
+});
+
+tap.test("what a worker or a user says fills neither the events nor the audit log", async (t) => {
+  const { cluster, root, certified } = await openTestApi(t, 2);
+  const long = "x".repeat(100_000);
+  await catchError(certified(long, root));
+  t.ok(JSON.stringify(await cluster.server.localAudit.read()).length < 5_000);
+  const nodeId = (cluster.store.origin = cluster.nodeIds[1]!);
+  await cluster.store.propose(
+    { type: "node.readdress", nodeId, apiAddress: "a:1", peerAddress: "a:2", by: long },
+    { actor: `node:${nodeId}` },
+  );
+  t.ok(JSON.stringify(cluster.store.eventsSince(cluster.store.state.index, 10)).length < 5_000);
+});
+
+/** A pool `p` with an image `shop` of vdc db on n1. */
+async function withImage({ store, nodeIds }: TestCluster): Promise<Volume> {
+  await store.propose({ type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: true } }, { actor: "test" });
+  const facts = { sizeBytes: 5, format: "raw", vmId: null, state: "ready", source: "", createdAtMs: 0, revision: 1 } as const;
+  const image = { id: "i", pool: "p", file: "image-shop", image: "shop", vdc: "db", nodeId: nodeIds[0]!, ...facts };
+  store.state.volumes.write(image.id, image);
+  return image;
+}
+
+const download = (by: RpcClient): Promise<unknown> =>
+  catchError(by.watch("ImageService", "DownloadImage", { volume: "i" }, LIMITS)[Symbol.asyncIterator]().next());
+
+tap.test("a worker gets only the images that it is to keep", async (t) => {
+  const { client, cluster } = await openTestApi(t, 2);
+  const image = await withImage(cluster);
+  const nodeId = cluster.nodeIds[1]!;
+  const worker = client(await cluster.identity({ kind: "node", nodeId }));
+  t.match(await download(worker), DENIED);
+  cluster.store.state.volumes.write("copy", { ...image, id: "copy", nodeId, state: "making" });
+  t.equal(await download(worker), null);
+});
+
+tap.test("the data on disks are for the operators of their vdc, and for no viewer", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await withImage(cluster);
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator" });
+  await create(root, "vera", "viewer", { web: "operator" });
+  await create(root, "dora", "", { db: "operator" });
+  const [olga, vera, dora] = [await certified("olga"), await certified("vera"), await certified("dora")];
+  let count = 0;
+  const make = (by: RpcClient, vdc: string, parts: object): Promise<unknown> =>
+    catchError(by.call("VmService", "CreateVm", { definitions: [{ ...vm(`vm${++count}`, vdc), ...parts }], stopped: true }, LIMITS));
+  // As an adopted VM has it.
+  t.equal(await make(root, "db", { disks: [{ source: "p/mail.qcow2", clone: false }] }), null);
+  t.equal(await make(root, "web", { disks: [{ source: "p/image-shop" }] }), null);
+  t.match(
+    await catchError(olga.call("VmService", "ReplaceDisks", { vm: "vm2", disks: ["vda"] }, LIMITS)),
+    DENIED,
+    "it would be copied anew",
+  );
+  for (const by of [olga, vera])
+    for (const source of ["p/mail.qcow2", "p/image-shop", "p/image-later", "p/vm-0000-gone-vda.1797991629"]) {
+      t.match(await make(by, "web", { disks: [{ source }] }), DENIED, source);
+      t.match(await make(by, "web", { boot: { kernel: "p/vmlinuz", initrd: source } }), DENIED);
+    }
+  t.notMatch(JSON.stringify(await olga.call("VolumeService", "ListVolumes", {}, LIMITS)), /mail/);
+  t.match(await download(vera), DENIED);
+  t.equal(await download(dora), null);
+  t.equal(await make(dora, "db", { disks: [{ source: "p/mail.qcow2" }, { source: "p/image-shop" }] }), null);
+});

@@ -1,0 +1,142 @@
+/** An operator of one vdc tries to reach beyond it (USR-1, SEC-4). users.test.ts has what he may see and do. */
+import tap from "tap";
+import type { RpcClient } from "../../../src/base/rpc/client.ts";
+import { listParsedRules } from "../../../src/model/network/firewall.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { nodeInfo, type TestCluster } from "../../support/api/cluster.ts";
+import { create, catchError, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
+
+/** Olga works in vdc web. The VM hidden1 of vdc hidden has the address 10.0.0.1. */
+async function withTenant(t: Pick<typeof tap, "teardown">): Promise<{ root: RpcClient; olga: RpcClient; cluster: TestCluster }> {
+  const { root, certified, cluster } = await openTestApi(t);
+  const by = { actor: "test" };
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator" });
+  await cluster.store.propose({ type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: true } }, by);
+  const network = { id: "n", name: "default", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
+  await cluster.store.propose({ type: "network.create", network }, by);
+  const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 1, freeBytes: 1 }];
+  const info = nodeInfo({ pools, level: PROGRAM_LEVEL, bridges: ["roost1"] });
+  await cluster.store.propose({ type: "node.info", nodeId: cluster.nodeIds[0]!, info }, by);
+  await stopped(root, vm("hidden1", "hidden"));
+  return { root, olga: await certified("olga"), cluster };
+}
+
+const stopped = (by: RpcClient, definition: object): Promise<unknown> =>
+  by.call("VmService", "CreateVm", { definitions: [definition], stopped: true }, LIMITS);
+
+tap.test("a VM does not come back from the trash with a name that no VM may have", async (t) => {
+  const { olga, cluster } = await withTenant(t);
+  const { state } = cluster.store;
+  await stopped(olga, { ...vm("web1", "web"), disks: [{ pool: "p", sizeBytes: 512 }] });
+  const row = state.vms.get(state.vmIdByName.get("web1") ?? "")!;
+  state.write({ table: "vms", key: row.id, row: null });
+  state.write({ table: "trash", key: row.id, row: { vm: row, policyIds: [], atMs: 0, by: "test" } });
+  // The first would be a line of its own in the files of DHCP and DNS. The second would get the calls for that VM.
+  for (const name of ["x\n10.0.0.2 hidden1", state.vmIdByName.get("hidden1") ?? ""])
+    t.match(await catchError(olga.call("VmService", "UndeleteVm", { vm: "web1", name }, LIMITS)), { violations: [{ field: "name" }] });
+  t.equal(await catchError(olga.call("VmService", "UndeleteVm", { vm: "web1", name: "web2" }, LIMITS)), null);
+});
+
+tap.test("he takes no name out of a firewall by giving it to his VM for a moment", async (t) => {
+  const { root, olga, cluster } = await withTenant(t);
+  await root.call("ResourceService", "CreateFirewall", { name: "db", vms: ["db1"], allow: ["tcp/22"] }, LIMITS);
+  await stopped(olga, vm("db1", "web"));
+  const rename = (by: RpcClient, from: string, to: string): Promise<unknown> =>
+    catchError(by.call("VmService", "UpdateVm", { vm: from, definition: vm(to, "web") }, LIMITS));
+  t.match(await rename(olga, "db1", "web1"), { kind: "denied", reason: /a name that a firewall has/ });
+  t.ok(listParsedRules(cluster.store.view(), { name: "db1", labels: {} }), "db1 is made later, or comes back from the trash");
+  t.equal(await rename(root, "db1", "web1"), null);
+  await stopped(olga, vm("web2", "web"));
+  t.equal(await rename(olga, "web2", "web3"), null);
+});
+
+tap.test("no refusal tells him the name of another vdc's VM", async (t) => {
+  const { root, olga, cluster } = await withTenant(t);
+  const { mac } = cluster.store.state.leases.get("10.0.0.1")!;
+  await stopped(olga, vm("web1", "web"));
+  for (const nic of [{ ip: "10.0.0.1" }, { mac }])
+    for (const dryRun of [true, false]) {
+      const faults = [
+        await catchError(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web2", "web"), nics: [nic] }], dryRun }, LIMITS)),
+        await catchError(
+          olga.call("VmService", "UpdateVm", { vm: "web1", definition: { ...vm("web1", "web"), nics: [nic] }, dryRun }, LIMITS),
+        ),
+      ];
+      for (const fault of faults) t.match(fault, { violations: [{ message: /is the address of another vdc's VM already/ }] });
+    }
+  t.match(await catchError(stopped(root, { ...vm("hidden2", "hidden"), nics: [{ mac }] })), { violations: [{ message: /vm hidden1/ }] });
+});
+
+tap.test("he does not name an image before another tenant makes it, and his guest writes to no image", async (t) => {
+  const { olga, cluster } = await withTenant(t);
+  const use = (disk: object): Promise<unknown> => catchError(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
+  t.match(await use({ source: "p/image-shop-1.2" }), { kind: "denied" });
+  const own = { id: "i", pool: "p", file: "image-own", image: "own", vdc: "web", nodeId: null, vmId: null, format: "raw" } as const;
+  cluster.store.state.volumes.write("i", { ...own, sizeBytes: 512, state: "ready", source: "", createdAtMs: 0, revision: 1 });
+  // The first bytes of an image say its format. A guest could make them the header of a qcow2 file that names a file of the host.
+  t.match(await use({ image: "own", clone: false, format: "raw" }), { kind: "denied", reason: /^writing to p\/image-own/ });
+  t.equal(await use({ image: "own", clone: false, format: "raw", readonly: true }), null);
+});
+
+tap.test("an operator of the vdc default does not delete an image for all by calling it a volume", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "dora", "", { default: "operator" });
+  await cluster.store.propose(
+    { type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: false } },
+    { actor: "test" },
+  );
+  const gold = { id: "i", pool: "p", file: "image-gold", image: "gold", vdc: "default", nodeId: cluster.nodeIds[0]!, vmId: null };
+  cluster.store.state.volumes.write("i", {
+    ...gold,
+    format: "raw",
+    sizeBytes: 512,
+    state: "ready",
+    source: "",
+    createdAtMs: 0,
+    revision: 1,
+  });
+  const dora = await certified("dora");
+  t.match(await catchError(dora.call("VolumeService", "DeleteVolume", { volume: "p/image-gold" }, LIMITS)), { kind: "denied" });
+});
+
+tap.test("he moves the disks of his own VMs only", async (t) => {
+  const { olga, cluster } = await withTenant(t);
+  await cluster.store.propose(
+    { type: "pool.create", pool: { id: "q", name: "q", kind: "dir", path: "/q", shared: true } },
+    { actor: "test" },
+  );
+  await stopped(olga, { ...vm("web1", "web"), disks: [{ pool: "p", sizeBytes: 512 }] });
+  const move = (name: string): Promise<unknown> => catchError(olga.call("VmService", "MoveDisks", { vm: name, pool: "q" }, LIMITS));
+  t.match(await move("hidden1"), { kind: "not-found", what: "vm" });
+  t.equal(await move("web1"), null);
+  t.match([...cluster.store.state.volumes.values()], [{ pool: "q", vdc: "web" }]);
+});
+
+tap.test("a tenant attaches only volumes of their own vdc, and a detached volume does not become a shared image", async (t) => {
+  const { olga, cluster } = await withTenant(t);
+  const { state } = cluster.store;
+  const row = {
+    pool: "p",
+    nodeId: null,
+    vmId: null,
+    format: "raw",
+    sizeBytes: 512,
+    state: "ready",
+    source: "",
+    createdAtMs: 0,
+    revision: 0,
+  } as const;
+  const add = (id: string, more: { vdc: string; lastVmId?: string }): void =>
+    state.write({ table: "volumes", key: id, row: { ...row, id, file: `${id}.raw`, ...more } });
+  add("own", { vdc: "web" });
+  add("other", { vdc: "hidden" });
+  add("shared", { vdc: "default" });
+  add("used", { vdc: "default", lastVmId: "gone" });
+  const use = (disk: object): Promise<unknown> => catchError(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
+  t.match(await use({ volumeId: "other" }), { violations: [{ message: /does not exist/ }] });
+  t.match(await use({ volumeId: "shared" }), { kind: "denied" });
+  t.match(await use({ source: "p/used.raw" }), { kind: "denied" });
+  t.equal(await use({ volumeId: "p/own.raw" }), null);
+});

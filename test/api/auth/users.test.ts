@@ -1,0 +1,541 @@
+/** Users as they call: with certificates and tokens over TLS, within their roles (USR-1). */
+import tap from "tap";
+import { listRedactedKeys } from "../../../src/model/vm/definition-format.ts";
+import { RoostError } from "../../../src/base/errors.ts";
+import type { RpcClient } from "../../../src/base/rpc/client.ts";
+import { exportVms } from "../../../src/cli/commands/vm/export.ts";
+import type { Session } from "../../../src/cli/client/session.ts";
+import { METHODS } from "../../../src/api/methods.ts";
+import { buildResealCommand } from "../../../src/cluster/secrets/vault.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { nodeInfo } from "../../support/api/cluster.ts";
+import { create, createVm, catchError, HOUR_MS, LIMITS, openTestApi, createApiToken, vm } from "../../support/api/users.ts";
+
+// Passwords are made to take long.
+tap.setTimeout(120_000);
+
+tap.test("until there is a user everybody with a certificate is an admin; then his role counts, with the same certificate", async (t) => {
+  const { root, certified } = await openTestApi(t);
+  const [alice, bob] = [await certified("alice"), await certified("bob")];
+  t.match(await alice.call("UserService", "GetCaller", {}, LIMITS), { name: "alice", grants: { role: "admin" }, hasUsers: false });
+  await bob.call("ClusterService", "CreateToken", {}, LIMITS);
+  t.match(await catchError(create(alice, "bob", "admin")), { kind: "precondition", hint: /yourself first: roost user create alice/ });
+  await create(root, "alice", "admin");
+  t.match(await catchError(bob.call("VmService", "ListVms", {}, LIMITS)), {
+    kind: "denied",
+    reason: "the cluster has no user bob",
+    hint: /roost user create bob/,
+  });
+  await create(alice, "bob", "viewer");
+  await bob.call("VmService", "ListVms", {}, LIMITS);
+  t.match(await catchError(createVm(bob, "a")), {
+    kind: "denied",
+    reason: "CreateVm needs operator in the cluster; bob has viewer",
+    hint: "alice can give it: roost user set bob --role operator",
+  });
+});
+
+tap.test("nobody issues more than he has, nor for longer", async (t) => {
+  const { root, certified, withToken } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "bob", "operator");
+  const alice = await certified("alice", root, 8 * HOUR_MS);
+  const refused = { kind: "denied", reason: /alice has shown ends in (8h|7h59m).* and nothing that this user issues lasts longer/ };
+  t.match(await catchError(certified("alice", alice, 5 * 365 * 24 * HOUR_MS)), refused);
+  t.match(await catchError(certified("bob", alice, 9 * HOUR_MS)), refused);
+  t.match(await catchError(alice.call("UserService", "CreateUserToken", { name: "ci", ttlMs: 9 * HOUR_MS }, LIMITS)), refused);
+  const usual = await (await certified("alice", alice)).call("UserService", "GetCaller", {}, LIMITS);
+  t.ok(usual.expiresAtMs <= Date.now() + 8 * HOUR_MS, "without a wish it ends with the one that it was issued with");
+  const bob = await certified("bob");
+  t.match(await catchError(certified("alice", bob)), { kind: "denied", reason: /issuing a certificate for alice needs admin/ });
+  t.match(await catchError(createApiToken(bob, { user: "", role: "admin" })), {
+    kind: "invalid",
+    violations: [{ message: /bob has operator/ }],
+  });
+  const byToken = await withToken({ user: "alice" });
+  t.match(await catchError(certified("alice", byToken)), { kind: "denied", reason: /IssueCertificate is not done with a token/ });
+  t.match(await catchError(createApiToken(byToken, { user: "alice" })), { kind: "denied", reason: /not done with a token/ });
+  t.match(await catchError(create(bob, "eve", "viewer")), { kind: "denied" });
+  t.match(await catchError(bob.call("UserService", "UpdateUser", { user: "bob", grants: { role: "admin" } }, LIMITS)), { kind: "denied" });
+});
+
+tap.test("a link into a browser makes no certificate last longer, and a password does", async (t) => {
+  const { root, certified, client } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  const password = "correct horse battery";
+  await root.call("UserService", "SetPassword", { user: "alice", password }, LIMITS);
+  const alice = await certified("alice", root, 25 * HOUR_MS);
+  const { url } = await alice.call("UserService", "CreateLoginLink", {}, LIMITS);
+  const byLink = await client({}).call("UserService", "UseLoginLink", { code: url.split("/").at(-1) ?? "" }, LIMITS);
+  t.match(await catchError(certified("alice", client({ token: byLink.session }), 14 * HOUR_MS)), {
+    kind: "denied",
+    reason: /lasts longer/,
+  });
+  const byPassword = await client({}).call("UserService", "Login", { user: "alice", password }, LIMITS);
+  await certified("alice", client({ token: byPassword.session }), 24 * HOUR_MS);
+});
+
+tap.test("a session that somebody finds open or steals gives no access that outlasts it, and no program to the hosts", async (t) => {
+  const { cluster, root, certified, client } = await openTestApi(t);
+  const followed = async (by: RpcClient): Promise<RpcClient> => {
+    const { url } = await by.call("UserService", "CreateLoginLink", {}, LIMITS);
+    return client({ token: (await client({}).call("UserService", "UseLoginLink", { code: url.split("/").at(-1) ?? "" }, LIMITS)).session });
+  };
+  const program = { sha256: "0".repeat(64) };
+  const ofRoot = await followed(root);
+  const onlyCertified = { kind: "denied", reason: /needs a certificate or the socket on a node, and this is a session of root@n1/ };
+  t.match(await catchError(ofRoot.call("NodeService", "SendProgram", { ...program, size: 1 }, LIMITS)), onlyCertified);
+  t.match(await catchError(ofRoot.call("NodeService", "UpgradeNode", program, LIMITS)), onlyCertified);
+  t.match(await catchError(certified("", ofRoot)), onlyCertified, "nor a certificate, which would be enough for it");
+  t.equal(await catchError(root.call("NodeService", "SendProgram", { ...program, size: 1 }, LIMITS)), null);
+
+  await create(root, "alice", "admin");
+  await create(root, "bob", "viewer");
+  const login = { user: "alice", password: "correct horse battery" };
+  await root.call("UserService", "SetPassword", login, LIMITS);
+  const loggedIn = async (agoMs: number): Promise<RpcClient> => {
+    cluster.server.nowMs = () => Date.now() - agoMs;
+    const { session } = await client({}).call("UserService", "Login", login, LIMITS);
+    cluster.server.nowMs = Date.now;
+    return client({ token: session });
+  };
+  const weighty = (by: RpcClient): Promise<unknown>[] => [
+    by.call("UserService", "SetPassword", { user: "bob", password: "correct horse battery" }, LIMITS),
+    by.call("UserService", "UpdateUser", { user: "bob", grants: { role: "admin" } }, LIMITS),
+    by.call("ClusterService", "CreateToken", {}, LIMITS),
+    by.call("NodeService", "UpdateNode", { node: "n1", voter: true }, LIMITS),
+    certified("alice", by),
+    by.call("VolumeService", "ImportVolume", { name: "default/keys", path: "/etc/roost/keys/node" }, LIMITS),
+  ];
+  const refusals = async (by: RpcClient): Promise<number> =>
+    (await Promise.all(weighty(by).map(catchError))).filter((fault) => fault?.kind === "denied" && /needs a login/.test(fault.reason))
+      .length;
+  t.equal(await refusals(await loggedIn(0)), 0, "a new one is enough");
+  const session = await loggedIn(HOUR_MS);
+  t.equal(await refusals(session), 6);
+  t.equal(await refusals(await followed(session)), 6, "it cannot make itself a new one");
+  t.equal(await refusals(await certified("alice")), 0, "a certificate is always enough");
+  t.equal(await catchError(createVm(session, "web")), null, "daily work goes on");
+});
+
+tap.test("an admin's API token cannot grant a vote, directly or through an identity provider", async (t) => {
+  const { root, withToken, certified } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  const grantVote = (by: RpcClient): Promise<unknown>[] => [
+    by.call("ClusterService", "CreateToken", { voter: true }, LIMITS),
+    by.call("ClusterService", "CreateToken", {}, LIMITS),
+    by.call("NodeService", "UpdateNode", { node: "n1", voter: true }, LIMITS),
+  ];
+  const job = await withToken({ user: "alice" });
+  const attempts = [...grantVote(job), job.call("UserService", "SetProvider", {}, LIMITS)];
+  for (const fault of await Promise.all(attempts.map(catchError))) t.match(fault, { kind: "denied", reason: /an API token cannot/ });
+  t.match(await job.call("ClusterService", "CreateToken", { voter: false }, LIMITS), { info: { voter: "no" } });
+  await root.call("ClusterService", "UpdateSetting", { key: "raft.voters", value: "1" }, LIMITS);
+  t.match(await job.call("ClusterService", "CreateToken", {}, LIMITS), { info: { voter: "no" } }, "the cluster has enough voters");
+  t.same(await Promise.all(grantVote(await certified("alice")).map(catchError)), [null, null, null]);
+});
+
+tap.test("whoever works in one vdc only does not see what nodes use", async (t) => {
+  const { root, withToken } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  const tenant = await withToken({ user: "alice", vdcs: { web: "viewer" } });
+  for (const own of [false, true]) {
+    t.match(await tenant.call("UsageService", "ListUsage", { localOnly: own }, LIMITS), { nodes: [] });
+    t.match(await catchError(tenant.call("UsageService", "GetUsageHistory", { node: "n1", localOnly: own }, LIMITS)), { kind: "denied" });
+  }
+});
+
+tap.test("a job's token: may restart the VMs of one vdc, and sees no others", async (t) => {
+  const { root, withToken, client, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  for (const [name, vdc] of [
+    ["web1", "web"],
+    ["db1", "db"],
+  ] as const)
+    await createVm(root, name, vdc);
+  const job = await withToken({ user: "alice", vdcs: { web: "operator" }, only: ["RestartVm"] });
+  t.match(await job.call("VmService", "ListVms", {}, LIMITS), { vms: [{ name: "web1" }], nextPageToken: "" });
+  t.match(await catchError(job.call("VmService", "RestartVm", { vm: "web1" }, LIMITS)), { kind: "precondition", reason: /cannot restart/ });
+  t.match(await catchError(job.call("VmService", "RestartVm", { vm: "db1" }, LIMITS)), { kind: "not-found" });
+  t.match(await catchError(job.call("VmService", "DeleteVm", { vm: "web1" }, LIMITS)), {
+    kind: "denied",
+    reason: /may call RestartVm, and not DeleteVm/,
+  });
+  t.match(await catchError(client({ token: "roost_made-up" }).call("VmService", "ListVms", {}, LIMITS)), {
+    kind: "denied",
+    reason: /not known/,
+  });
+  // An agent of before its promotion to voter, or one that lost it, is shown no token.
+  const n1 = cluster.store.state.nodes.get(cluster.nodeIds[0]!)!;
+  cluster.store.state.write({ table: "nodes", key: n1.id, row: { ...n1, role: "follower" } });
+  t.match(await catchError(job.call("VmService", "ListVms", {}, LIMITS)), {
+    kind: "precondition",
+    reason: /takes no tokens/,
+    elsewhere: true,
+  });
+});
+
+tap.test("whoever leaves is out at once, with all that he had", async (t) => {
+  const { root, certified, withToken } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "bob", "admin");
+  const all = [await certified("bob"), await withToken({ user: "bob" })];
+  const events = all.map((bob) => bob.watch("ClusterService", "WatchEvents", { fromRevision: 1 }, {})[Symbol.asyncIterator]());
+  for (const stream of events) await stream.next();
+  await root.call("UserService", "RevokeUser", { user: "bob" }, LIMITS);
+  for (const bob of all) t.match(await catchError(bob.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied", reason: /revoked/ });
+  for (const stream of events) {
+    const rest = async (): Promise<void> => {
+      while ((await stream.next()).done !== true);
+    };
+    t.match(await catchError(rest()), { kind: "denied" }, "a stream that is open ends with its next answer");
+  }
+  const again = await certified("bob");
+  await again.call("VmService", "ListVms", {}, LIMITS);
+  await root.call("UserService", "DeleteUser", { user: "bob" }, LIMITS);
+  t.match(await catchError(again.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied", reason: "the cluster has no user bob" });
+  await create(root, "bob", "viewer");
+  t.match(await catchError(again.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied", reason: /revoked/ }, "another Bob");
+});
+
+tap.test("what a vdc's people see and change is their vdc's", async (t) => {
+  const { root, certified } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator", db: "viewer" });
+  await create(root, "vera", "viewer", { web: "operator" });
+  for (const vdc of ["web", "db", "hidden"]) await createVm(root, `${vdc}1`, vdc);
+  const olga = await certified("olga");
+  const names = async (by: RpcClient): Promise<string[]> => (await by.call("VmService", "ListVms", {}, LIMITS)).vms.map(({ name }) => name);
+  t.same(await names(olga), ["web1", "db1"]);
+  await createVm(olga, "web2", "web");
+  await olga.call("VmService", "DeleteVm", { vm: "web2", now: true }, LIMITS);
+  const refused = {
+    kind: "denied",
+    reason: /needs operator in vdc db; olga has viewer in vdc db, operator in vdc web/,
+    hint: /alice can give it: .*--vdc db=operator/,
+  };
+  t.match(await catchError(createVm(olga, "db2", "db")), refused);
+  t.match(await catchError(olga.call("VmService", "DeleteVm", { vm: "db1" }, LIMITS)), refused);
+  t.match(await catchError(createVm(olga, "free")), { kind: "denied", reason: /operator in vdc default/ });
+  t.match(await catchError(olga.call("NodeService", "ListNodes", {}, LIMITS)), { kind: "denied" });
+  t.match(await catchError(olga.call("ClusterService", "UpdateSetting", { key: "ha.claimMs", value: "1" }, LIMITS)), { kind: "denied" });
+  const vera = await certified("vera");
+  t.same(await names(vera), ["web1", "db1", "hidden1"]);
+  await vera.call("VmService", "DeleteVm", { vm: "web1" }, LIMITS);
+  t.match(await catchError(vera.call("VmService", "DeleteVm", { vm: "db1" }, LIMITS)), { kind: "denied", reason: /vdc db/ });
+});
+
+tap.test("nothing of another vdc comes out, whatever is asked", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator" });
+  for (const vdc of ["web", "hidden"])
+    await root.call("VmService", "CreateVm", { definitions: [vm(`${vdc}1`, vdc), vm(`${vdc}2`, vdc)] }, LIMITS);
+  await root.call("VmService", "DeleteVm", { vm: "hidden2", now: false }, LIMITS);
+  const olga = await certified("olga");
+  const { state } = cluster.store;
+  const task = [...state.tasks.values()].find(({ object }) => object.name === "hidden1")?.id ?? "";
+  const id = state.vmIdByName.get("hidden1") ?? "";
+  // As a field of any request; those that do not have it leave it out.
+  const names = { vm: id, vms: [id], volume: id, task, object: id, disks: ["vda"], definitions: [vm("new", "hidden")] };
+  let asked = 0;
+  for (const [service, methods] of Object.entries(METHODS))
+    for (const [method, { inVdc = false }] of Object.entries(methods)) {
+      if (!inVdc) continue;
+      const isStream = /^(?:Watch|Download)/.test(method);
+      const call = async (request: object): Promise<string> => {
+        if (!isStream) return JSON.stringify(await olga.call(service as "VmService", method as "ListVms", request, LIMITS));
+        const told: unknown[] = [];
+        const bounded = { ...request, fromRevision: 1, noFollow: true };
+        for await (const one of olga.watch(service as "VmService", method as "WatchVm", bounded as unknown as { vm: string }, LIMITS))
+          told.push(one);
+        return JSON.stringify(told);
+      };
+      for (const request of [{}, names]) {
+        const said = await call(request).catch((thrown: RoostError) => `${thrown.message} ${thrown.hint}`);
+        t.notMatch(said.replaceAll("vdc hidden", ""), /hidden[12]/, `${service}.${method}`);
+        asked += 1;
+      }
+    }
+  t.ok(asked > 40);
+  t.match(state.vms.get(id), { definition: { name: "hidden1" }, desired: { deleted: false } }, "nor was it changed");
+  const told: string[] = [];
+  for await (const event of olga.watch("ClusterService", "WatchEvents", { fromRevision: 1, noFollow: true }, {}))
+    told.push(JSON.stringify(event));
+  t.ok(told.some((text) => text.includes("web1")));
+});
+
+tap.test("no disk is made of another vdc's data", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator" });
+  await cluster.store.propose(
+    { type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: true } },
+    { actor: "test" },
+  );
+  const disk = (source: string, clone = true) => [{ pool: "p", source, clone, format: "qcow2" }];
+  const secret = { ...vm("hidden1", "hidden"), disks: disk("p/debian.qcow2") };
+  await root.call("VmService", "CreateVm", { definitions: [secret], hold: true }, LIMITS);
+  const id = cluster.store.state.vmIdByName.get("hidden1") ?? "";
+  const olga = await certified("olga");
+  const from = (source: string, clone = true): Promise<unknown> => {
+    const definition = { ...vm("web1", "web"), disks: disk(source, clone) };
+    return catchError(olga.call("VmService", "CreateVm", { definitions: [definition], hold: true }, LIMITS));
+  };
+  const refused = { kind: "denied", reason: /^a disk from p\/vol-.* needs operator in vdc hidden/ };
+  const { file } = [...cluster.store.state.volumes.values()].find(({ vmId }) => vmId === id)!;
+  t.match(await from(`p/${file}`), refused);
+  t.match(await from(`p/${file}`, false), refused);
+  t.match(
+    await from("p/vm-00000000-gone-vda.qcow2"),
+    { kind: "denied", reason: /needs operator in the cluster/ },
+    "what a VM has left behind",
+  );
+  t.equal(await from("p/debian.qcow2"), null, "images are for all");
+});
+
+tap.test("whoever works in one vdc only does not write to the images that are for all", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator" });
+  await create(root, "rita", "operator");
+  await cluster.store.propose(
+    { type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: true } },
+    { actor: "test" },
+  );
+  const use = async (name: string, by: string, disk: object): Promise<unknown> => {
+    const definition = { ...vm(name, "web"), disks: [{ pool: "p", source: "p/debian.qcow2", format: "qcow2", clone: false, ...disk }] };
+    return await catchError((await certified(by)).call("VmService", "CreateVm", { definitions: [definition], hold: true }, LIMITS));
+  };
+  const refused = { kind: "denied", reason: /^writing to p\/debian.qcow2 .*needs operator in the cluster/ };
+  t.match(await use("web1", "olga", {}), refused, "a file without a row");
+  t.equal(await use("web2", "olga", { readonly: true }), null);
+  t.match(await use("web3", "olga", {}), refused, "also when a VM of the vdc reads it");
+  t.equal(await use("web4", "rita", { readonly: true }), null);
+});
+
+tap.test("an image of a tenant's disk is the tenant's, until somebody of the whole cluster gives it to all", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  for (const name of ["web", "db"]) await create(root, `olga-${name}`, "", { [name]: "operator" });
+  const [nodeId = ""] = cluster.nodeIds;
+  const pool = { id: "p", name: "default", kind: "dir", path: "/p", shared: true };
+  await cluster.store.propose({ type: "pool.create", pool }, { actor: "test" });
+  const status = { poolId: "p", available: true, problem: "", totalBytes: 1, freeBytes: 1 };
+  const info = nodeInfo({ pools: [status], level: PROGRAM_LEVEL });
+  await cluster.store.propose({ type: "node.info", nodeId, info }, { actor: "test" });
+  await root.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), disks: [{ sizeBytes: 512 }] }], stopped: true }, LIMITS);
+  const vmId = cluster.store.state.vmIdByName.get("web1") ?? "";
+  const disk = [...cluster.store.state.volumes.values()].find((row) => row.vmId === vmId)!;
+  cluster.store.state.volumes.write(disk.id, { ...disk, state: "ready" });
+  const [web, db] = await Promise.all(["olga-web", "olga-db"].map((name) => certified(name)));
+  const capture = (by: RpcClient, name: string, forAll = false): Promise<unknown> =>
+    catchError(by.call("ImageService", "CaptureImage", { name, vm: "web1", allVdcs: forAll }, LIMITS));
+  const seen = async (by: RpcClient): Promise<string[]> =>
+    (await by.call("ImageService", "ListImages", {}, LIMITS)).images.map(({ name }) => name);
+
+  t.match(await capture(db!, "stolen"), { kind: "not-found", what: "vm" });
+  t.match(await capture(web!, "shop", true), { kind: "denied", reason: /needs operator in the cluster/ });
+  t.equal(await capture(web!, "shop"), null);
+  t.same([await seen(web!), await seen(db!)], [["shop"], []]);
+  t.match(await catchError(db!.call("ImageService", "DeleteImage", { image: "shop" }, LIMITS)), { kind: "not-found" });
+  t.equal(await capture(root, "gold", true), null);
+  t.same(await seen(db!), ["gold"]);
+  t.match(await catchError(db!.call("ImageService", "DeleteImage", { image: "gold" }, LIMITS)), { kind: "denied" });
+});
+
+tap.test("whoever works in one vdc only uses virtual networks, and no bridge of the hosts", async (t) => {
+  const { root, certified } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator" });
+  await create(root, "vera", "viewer", { web: "operator" });
+  await root.call("ResourceService", "CreateNetwork", { name: "default", subnet: "10.20.0.0/23", size: 250 }, LIMITS);
+  const on = async (
+    by: RpcClient,
+    name: string,
+    vdc: string,
+    { mac = "", ...more }: { mac?: string; dryRun?: true; stopped?: true } = {},
+  ): Promise<unknown> =>
+    await catchError(
+      by.call("VmService", "CreateVm", { definitions: [{ ...vm(name, vdc), nics: [{ bridge: "br0", mac }] }], ...more }, LIMITS),
+    );
+  const mac = "02:00:00:00:00:07";
+  t.equal(await on(root, "hidden1", "hidden", { mac }), null);
+  const refused = {
+    kind: "denied",
+    reason: /^a NIC on br0, a bridge of the hosts, needs operator in the cluster/,
+    hint: /alice can give it: roost user set .* --role operator/,
+  };
+  for (const name of ["olga", "vera"]) {
+    const by = await certified(name);
+    t.match(await on(by, "web1", "web"), refused, name);
+    t.match(await on(by, "web1", "web", { dryRun: true }), refused, "a plan says the same");
+  }
+  const olga = await certified("olga");
+  t.match(await on(olga, "web1", "web", { mac }), refused, "she could take the address of a VM that she does not see");
+  const office = { name: "office", hostBridge: "br0", subnet: "192.168.1.0/24", first: "192.168.1.100", size: 9 };
+  await root.call("ResourceService", "CreateNetwork", office, LIMITS);
+  const onLan = olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ network: "office" }] }] }, LIMITS);
+  t.match(await catchError(onLan), { kind: "denied", reason: /^a NIC on office, a LAN of the hosts/ });
+  const withScript = (by: RpcClient, script: string): Promise<unknown> =>
+    catchError(by.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ script }] }] }, LIMITS));
+  t.match(await withScript(olga, "shape"), { kind: "denied", reason: /^a NIC's script/ });
+  t.match(await withScript(root, "/bin/sh"), { kind: "invalid" }, "nobody names a path");
+  await createVm(olga, "web2", "web");
+  t.equal(await on(root, "web3", "web", { stopped: true }), null);
+  await olga.call("VmService", "StartVm", { vm: "web3" }, LIMITS);
+  const change = async (name: string, nics: { bridge: string; mac?: string }[], dryRun = false): Promise<unknown> =>
+    await catchError(olga.call("VmService", "UpdateVm", { vm: name, definition: { ...vm(name, "web"), cpus: 2, nics }, dryRun }, LIMITS));
+  t.equal(await change("web3", [{ bridge: "br0" }]), null, "the VM keeps what somebody else gave it");
+  for (const dryRun of [true, false]) {
+    t.match(await change("web3", [{ bridge: "br0", mac }], dryRun), refused, "with another address");
+    t.match(await change("web2", [{ bridge: "br0" }], dryRun), refused);
+  }
+  t.match(await change("hidden1", []), { kind: "not-found" });
+
+  const prioritize = async (by: RpcClient, priority: number): Promise<unknown> =>
+    await catchError(by.call("VmService", "UpdateVm", { vm: "web2", definition: { ...vm("web2", "web"), ha: { priority } } }, LIMITS));
+  const denied = { kind: "denied", reason: /raising ha.priority needs operator in the cluster/ };
+  const urgent = { ...vm("urgent", "web"), ha: { priority: 1_000 } };
+  t.match(await catchError(olga.call("VmService", "CreateVm", { definitions: [urgent] }, LIMITS)), denied);
+  t.equal(await prioritize(root, 10), null);
+  t.match(await prioritize(olga, 11), denied);
+  t.equal(await prioritize(olga, 10), null, "a tenant keeps the priority that an operator set");
+});
+
+tap.test("only operators see what a guest is told in secret", async (t) => {
+  const { root, certified, client, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "olga", "", { web: "operator" });
+  await create(root, "rita", "operator");
+  await create(root, "vic", "viewer", { db: "operator" });
+  await create(root, "wim", "", { web: "viewer" });
+  const context = {
+    hostname: "shop",
+    password: "$6$salt$s3cret",
+    userData: "#cloud-config\n# s3cret",
+    files: { "/etc/key": "s3cret" },
+  };
+  await root.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), context }], stopped: true }, LIMITS);
+  /** All answers with VMs in them. */
+  const seenBy = async (by: RpcClient): Promise<string> => {
+    const answers: unknown[] = [
+      await by.call("VmService", "GetVm", { vm: "web1" }, LIMITS),
+      await by.call("VmService", "ListVms", {}, LIMITS),
+    ];
+    const isUser = by !== worker;
+    if (isUser)
+      for await (const now of by.watch("VmService", "WatchVm", { vm: "web1" }, LIMITS)) {
+        answers.push(now);
+        break;
+      }
+    return JSON.stringify(answers);
+  };
+  const { cert, key } = await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
+  const worker = client({ cert, key });
+  for (const by of [root, await certified("olga"), await certified("rita")]) t.match(await seenBy(by), /s3cret.*s3cret.*s3cret/);
+  for (const by of [worker, await certified("vic"), await certified("wim")]) {
+    const said = await seenBy(by);
+    t.notMatch(said, /s3cret/);
+    t.match(said, /"hostname":"shop".*hidden.*hidden.*"\/etc\/key":"\(hidden/, "one sees that there is something");
+  }
+  const vic = await certified("vic");
+  const { definition } = (await vic.call("VmService", "GetVm", { vm: "web1" }, LIMITS)).vm!;
+  t.same(listRedactedKeys(definition!), ["context.password", "context.user-data", "context.files./etc/key"]);
+  t.match(await catchError(root.call("VmService", "CreateVm", { definitions: [{ ...definition!, name: "web2" }] }, LIMITS)), {
+    kind: "invalid",
+    violations: [{ field: "context.password" }, { field: "context.user-data" }, { field: "context.files./etc/key", message: /was hidden/ }],
+  });
+  const told: string[] = [];
+  const io = { out: () => {}, err: (text: string) => void told.push(text), env: {} };
+  const call: Session["call"] = (service, method, request) => vic.call(service, method, request, LIMITS);
+  await exportVms({ call, io, format: "yaml" } as unknown as Session, ["web1"]);
+  t.match(told.join(""), /web1 is left without context.password, .*: only operators of vdc web see that/);
+});
+
+tap.test("the admin of a vdc gives roles in it, and takes nobody over", async (t) => {
+  const { root, certified } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  await create(root, "vdc-admin", "", { web: "admin" });
+  const admin = await certified("vdc-admin");
+  await create(admin, "olga", "", { web: "operator" });
+  t.match(await catchError(create(admin, "eve", "", { db: "viewer" })), { kind: "denied", reason: /in vdc db needs admin in vdc db/ });
+  t.match(await catchError(create(admin, "eve", "viewer")), { kind: "denied", reason: /needs admin in the cluster/ });
+  t.match(await catchError(create(admin, "eve", "")), { kind: "denied" });
+  await certified("olga", admin);
+  await admin.call("UserService", "UpdateUser", { user: "alice", grants: { vdcs: { web: "viewer" } } }, LIMITS);
+  t.match(await catchError(certified("alice", admin)), { kind: "denied" }, "with a role in the vdc she is still not his");
+  t.match(await catchError(admin.call("UserService", "DeleteUser", { user: "alice" }, LIMITS)), { kind: "denied" });
+  const { users } = await admin.call("UserService", "ListUsers", {}, LIMITS);
+  t.same(
+    users.map(({ name }) => name),
+    ["alice", "olga", "vdc-admin"],
+  );
+});
+
+const PASSWORD = "correct horse battery";
+
+tap.test("a login by password writes nothing, and its session ends at once when it has to", async (t) => {
+  const { root, client, certified, cluster } = await openTestApi(t);
+  await create(root, "alice", "admin");
+  const setPassword = (by: RpcClient, password: string, oldPassword = ""): Promise<unknown> =>
+    by.call("UserService", "SetPassword", { user: "alice", password, oldPassword }, LIMITS);
+  t.match(await catchError(setPassword(root, "short")), { kind: "invalid", violations: [{ message: /10 to 256/ }] });
+  await setPassword(root, PASSWORD);
+  t.notMatch(JSON.stringify([...cluster.store.state.rows()]), PASSWORD);
+  const stranger = client({});
+  const before = cluster.store.state.index;
+  const login = async (password = PASSWORD, user = "alice"): Promise<RpcClient> =>
+    client({ token: (await stranger.call("UserService", "Login", { user, password }, LIMITS)).session });
+  cluster.store.read = () => Promise.reject(new RoostError({ kind: "unavailable", reason: "there is no quorum" }));
+  const alice = await login();
+  cluster.store.read = () => Promise.resolve(cluster.store.view());
+  t.equal(cluster.store.state.index, before);
+  t.match(await alice.call("UserService", "GetCaller", {}, LIMITS), { name: "alice", token: "" });
+  t.match(await catchError(login("correct horse battery staple")), { kind: "denied", reason: "wrong name or password" });
+  t.match(await catchError(login(PASSWORD, "bob")), { kind: "denied", reason: "wrong name or password" });
+  const made = await alice.call("UserService", "CreateUserToken", { name: "ci" }, LIMITS);
+  t.ok((made.info?.expiresAtMs ?? 0) > Date.now() + 89 * 24 * HOUR_MS, "whoever knows the password may issue for longer than a session");
+
+  const ended = { kind: "denied", reason: "this session has ended" };
+  const listed = (by: RpcClient): Promise<unknown> => catchError(by.call("VmService", "ListVms", {}, LIMITS));
+  const { session } = await stranger.call("UserService", "Login", { user: "alice", password: PASSWORD }, LIMITS);
+  const [, userId = "", revision = ""] = session.split(".");
+  const longer = session.replace(`.${revision}.`, `.${Number(revision) + 1000}.`);
+  t.match(await listed(client({ token: longer })), ended, "a session that was changed");
+  t.ok(userId.length === 36 && (await listed(client({ token: session }))) === null);
+  t.match(await catchError(setPassword(alice, `${PASSWORD} 2`, "wrong")), { kind: "denied", reason: "the old password is wrong" });
+  await setPassword(alice, `${PASSWORD} 2`, PASSWORD);
+  t.match(await listed(alice), ended, "as the password has changed");
+  const [here, there] = [await login(`${PASSWORD} 2`), await login(`${PASSWORD} 2`)];
+  const certificate = await certified("alice");
+  await here.call("UserService", "EndSessions", {}, LIMITS);
+  t.match(await listed(there), ended);
+  t.equal(await listed(certificate), null, "a certificate is no session");
+  await root.call("UserService", "RevokeUser", { user: "alice" }, LIMITS);
+  t.match(await catchError(login(`${PASSWORD} 2`)), { kind: "denied" }, "a revoked user has no password either");
+});
+
+tap.test("the admin role alone gives no recovery key, which would reveal the CA key in a backup", async (t) => {
+  const { cluster, root, certified, withToken, client } = await openTestApi(t);
+  const holders = new Map([[cluster.nodeIds[0]!, cluster.server.vault.own.publicKey]]);
+  await cluster.store.propose(
+    buildResealCommand(cluster.store.view(), ({ text }) => text, holders, "test"),
+    { actor: "test" },
+  );
+  await create(root, "alice", "admin");
+  const replace = (by: RpcClient, currentKey = ""): Promise<{ recoveryKey: string }> =>
+    by.call("ClusterService", "CreateRecoveryKey", { currentKey }, LIMITS);
+  const { url } = await root.call("UserService", "CreateLoginLink", {}, LIMITS);
+  const { session } = await client({}).call("UserService", "UseLoginLink", { code: url.split("/").at(-1) ?? "" }, LIMITS);
+  const byToken = await withToken({ user: "alice" });
+  const admins = [byToken, await certified("alice"), client({ token: session })];
+  for (const admin of admins) t.match(await catchError(replace(admin, "0".repeat(64))), { kind: "denied", reason: /first recovery key/ });
+  const first = await replace(root);
+  for (const admin of admins) {
+    t.match(await catchError(replace(admin)), { kind: "denied", reason: /needs the current recovery key/ });
+    t.match(await catchError(replace(admin, "0".repeat(64))), { kind: "invalid" });
+  }
+  t.not((await replace(byToken, first.recoveryKey)).recoveryKey, first.recoveryKey);
+  t.match(await catchError(replace(byToken, first.recoveryKey)), { kind: "invalid" }, "a replaced key proves nothing");
+});

@@ -1,0 +1,181 @@
+/**
+ * A follower sends well-formed reports with hostile values, and everything that reads the resulting state must keep working.
+ * ROOST_SEED repeats a run, and ROOST_REPORTS makes it longer.
+ */
+import { Socket } from "node:net";
+import t from "tap";
+import { listProblems } from "../../src/api/alert-sources.ts";
+import { clusterService } from "../../src/api/services/cluster/cluster.ts";
+import { haService } from "../../src/api/services/ha/ha.ts";
+import { nodeService } from "../../src/api/services/node/node.ts";
+import { resourceService } from "../../src/api/resources.ts";
+import { taskService } from "../../src/api/services/task.ts";
+import { usageService } from "../../src/api/services/cluster/usage.ts";
+import { vmService } from "../../src/api/services/vm/vm.ts";
+import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
+import { systemClock } from "../../src/base/clock.ts";
+import { RoostError } from "../../src/base/errors.ts";
+import { type Random, seededRandom } from "../../src/base/random.ts";
+import { createClient } from "../../src/base/rpc/client.ts";
+import { type ServiceName, serviceDefinition } from "../../src/base/rpc/rpc.ts";
+import { ClaimFeed } from "../../src/cluster/claim-feed.ts";
+import { drainService } from "../../src/placing/drain.ts";
+import { type Command, COMMANDS, type CommandType } from "../../src/state/commands.ts";
+import { LEVEL_5 } from "../../src/state/feature-levels.ts";
+import { isNodeReport } from "../../src/state/authorization.ts";
+import { proxyToVoter } from "../../src/web/proxy-to-voter.ts";
+import { CommandLog } from "../state/log.ts";
+import { nodeInfo, testCluster } from "../support/api/cluster.ts";
+import { type AutoCluster, autoCluster } from "../support/cluster/live-cluster.ts";
+import { randomValue } from "../support/fuzz/values.ts";
+
+const seed = Number(process.env["ROOST_SEED"] ?? 1);
+const count = Number(process.env["ROOST_REPORTS"] ?? 300);
+t.comment(`seed ${seed}, ${count} reports`);
+
+t.setTimeout(120_000 + count * 500);
+
+const REPORTS_PER_CLUSTER = 50;
+const REPORTS = (Object.keys(COMMANDS) as CommandType[]).filter(isNodeReport);
+const NUMBERS = [0, 1, 2, -1, 0.5, 4_096, 2 ** 31, 2 ** 32, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER, 1e308, -1e308];
+const TEXTS = ["", "__proto__", "constructor", "a\nb", "\0", '"; flush ruleset', "\u202e", "x".repeat(5_000), "-1", "1e999", "(", "%"];
+const BAD_ADDRESSES = ["127.0.0.1:99999", "127.0.0.1:0", "127.0.0.1", "", ":", "[:1", "%:1", "-x:1", "unix:x"];
+
+function createReport({ store }: AutoCluster, nodeId: string, random: Random): Command {
+  const view = store.view();
+  const pick = <T>(items: readonly T[]): T | undefined => items[random.below(items.length)];
+  const vm = view.vms.get(pick([...(view.claimsByNode.get(nodeId) ?? [])]) ?? "");
+  const addresses = [...BAD_ADDRESSES, ...Array.from({ length: 9 }, (_, i) => `192.0.2.${i}:65535`)];
+  const known: Record<string, string[]> = {
+    nodeId: [nodeId],
+    vmId: [vm?.id ?? ""],
+    poolId: ["p"],
+    networkId: ["n"],
+    taskId: ["", ...view.tasks.keys()],
+    path: ["0", "1"],
+    apiAddress: addresses,
+    peerAddress: addresses,
+  };
+  const type = random.below(3) === 0 ? "node.info" : pick(REPORTS)!;
+  const fields = randomValue(COMMANDS[type].fields, random, (field) => known[field] ?? TEXTS, "", NUMBERS) as Record<string, unknown>;
+  if ("generation" in fields) fields["generation"] = vm?.generation ?? 0;
+  if ("info" in fields) {
+    // Mostly honest, so that the scheduler still considers the node and reaches the hostile fields.
+    const hostile = Object.entries(fields["info"] as object).filter(() => random.below(4) === 0);
+    const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }];
+    fields["info"] = {
+      ...nodeInfo({ level: LEVEL_5, memoryMib: 8_192, pools, bridges: ["roost1"] }),
+      ...Object.fromEntries(hostile),
+    };
+  }
+  if ("run" in fields) fields["run"] = "run";
+  delete fields["afterRun"];
+  return { ...fields, type } as Command;
+}
+
+/** Calls an API method, and encodes its response as the server would. */
+async function call(cluster: AutoCluster, name: ServiceName, service: object, method: string, fields: object = {}): Promise<void> {
+  const codec = serviceDefinition(`roost.v1.${name}`)[method]!;
+  const request: unknown = codec.requestDeserialize(codec.requestSerialize(fields));
+  const methods = service as Record<string, (request: unknown, context: unknown) => Promise<unknown>>;
+  codec.responseSerialize(await methods[method]!(request, cluster.as()));
+}
+
+function listConsumers(cluster: AutoCluster): Record<string, () => unknown> {
+  const { store, nodeIds } = cluster;
+  const nodeId = nodeIds[0]!;
+  const calls: [ServiceName, object, string, object?][] = [
+    ["NodeService", nodeService, "ListNodes"],
+    ["NodeService", nodeService, "GetNode", { node: "n4" }],
+    ["ClusterService", clusterService, "GetCluster"],
+    ["VmService", vmService, "ListVms"],
+    ["TaskService", taskService, "ListTasks"],
+    ["ResourceService", resourceService, "ListPools"],
+    ["ResourceService", resourceService, "ListNetworks"],
+    ["UsageService", usageService, "GetMetrics"],
+    ...Object.keys(haService).map((method): [ServiceName, object, string] => ["HaService", haService, method]),
+  ];
+  return {
+    ...Object.fromEntries(calls.map(([name, service, method, fields]) => [method, () => call(cluster, name, service, method, fields)])),
+    placing: () => cluster.create({ [`vm${store.view().index}`]: 64 }),
+    drain: () => drainService(store, { clock: systemClock, nodeId }).run(store.term),
+    "doctor and alerts": () => listProblems(store.view(), Date.now(), null),
+    networks: () => desiredNetworks(store.view(), nodeId),
+    peers: () => new ClaimFeed().changes(store.view()),
+  };
+}
+
+t.test("no report of a follower breaks a reader of the state", async (t) => {
+  const random = seededRandom(seed);
+  const failures = new Map<string, string>();
+  let applied = 0;
+  for (let sent = 0; sent < count;) {
+    const cluster = await autoCluster(4, 8_192);
+    const { store, nodeIds } = cluster;
+    const follower = nodeIds[3]!;
+    await cluster.create({ a: 512, b: 512, c: 512, d: 512 });
+    store.state.write({ table: "nodes", key: follower, row: { ...store.state.nodes.get(follower)!, role: "follower" } });
+    // Level 4 accepted more, and what it accepted is still in the state after an upgrade.
+    const level = random.below(2) === 0 ? 4 : LEVEL_5;
+    store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level } });
+    const consumers = Object.entries(listConsumers(cluster));
+    for (let i = 0; i < REPORTS_PER_CLUSTER; i++, sent++) {
+      const report = createReport(cluster, follower, random);
+      const noteFailure = (what: string, thrown: unknown): void => {
+        const stack = String((thrown as Error).stack);
+        failures.set(`${what}: ${stack.split("\n", 2).join("").slice(0, 300)}`, `report ${sent}, ${report.type}: ${stack}`);
+      };
+      store.origin = follower;
+      const isApplied = await store.propose(report, { actor: `node:${follower}` }).then(
+        () => true,
+        (thrown: unknown) => void (thrown instanceof RoostError || noteFailure(report.type, thrown)),
+      );
+      store.origin = nodeIds[0]!;
+      if (isApplied !== true) continue;
+      applied += 1;
+      for (const [name, consume] of consumers)
+        await Promise.resolve()
+          .then(consume)
+          .catch((thrown: unknown) => noteFailure(name, thrown));
+    }
+  }
+  for (const detail of failures.values()) t.comment(detail.slice(0, 1_000));
+  t.same([...failures.keys()], []);
+  t.ok(applied > count / 4, `${applied} reports were applied`);
+});
+
+t.test("from level 5 on, a join, a hello and a readdress need addresses that can be dialed", async (t) => {
+  const log = CommandLog.withNodes(2, { level: LEVEL_5 });
+  const good = { apiAddress: "[::1]:7710", peerAddress: "n2.example.org:7711" };
+  const readdress = { type: "node.readdress", nodeId: "n2", by: "x", ...good } as const;
+  log.ok({ ...readdress, peerAddress: "127.0.0.1:99999" }, { origin: "n2" });
+  log.ok({ type: "level.raise", level: LEVEL_5 });
+  log.ok({ type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 1 });
+  const info = nodeInfo({ level: LEVEL_5 });
+  for (const bad of BAD_ADDRESSES.flatMap((address) => [{ apiAddress: address }, { peerAddress: address }])) {
+    const node = { id: "x", name: "x", zone: "", labels: {}, level: LEVEL_5, ...good, ...bad };
+    const faults = [
+      log.refused({ ...readdress, ...bad }, { origin: "n2" }),
+      log.refused({ type: "node.hello", nodeId: "n2", info, parkRevision: 0, ...good, ...bad }, { origin: "n2" }),
+      log.refused({ type: "node.join", tokenId: "t", secretHash: "h", node }),
+    ];
+    t.same(
+      faults.map(({ kind }) => kind),
+      ["invalid", "invalid", "invalid"],
+      JSON.stringify(bad),
+    );
+  }
+  log.ok(readdress, { origin: "n2" });
+  log.nowMs = 1e300;
+  t.match(log.refused(readdress, { origin: "n2" }), { kind: "invalid" }, "a time that is no date");
+});
+
+t.test("a bad address that is already in the state only fails the call", async (t) => {
+  const tls = await (await testCluster()).identity({ kind: "user", name: "ann" });
+  const client = createClient({ endpoints: ["127.0.0.1:1", "127.0.0.1:99999", "", "dns:"], tls });
+  t.teardown(() => client.close());
+  await t.rejects(client.call("NodeService", "ListNodes", {}, { timeoutMs: 2_000 }), RoostError);
+  const browser = new Socket();
+  proxyToVoter(browser, ["127.0.0.1:99999"], () => {});
+  t.ok(browser.destroyed);
+});

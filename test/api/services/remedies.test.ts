@@ -1,0 +1,47 @@
+/** What is found says what it is about, and which commands help now (WEB-3). */
+import t from "tap";
+import { listProblems } from "../../../src/api/alert-sources.ts";
+import { listRemedies } from "../../../src/model/health/remedy.ts";
+import { seedCluster } from "../../support/web/sample-resources.ts";
+import { autoCluster } from "../../support/cluster/live-cluster.ts";
+
+const cluster = await autoCluster(3, 8 * 1024);
+await seedCluster(cluster);
+const { store } = cluster;
+const { state } = store;
+const shop1 = () => state.vms.get(state.vmIdByName.get("shop1")!)!;
+const node = state.nodes.get(shop1().claim!.nodeId)!;
+
+/** `node n1: node fence n1` */
+function found(code: string): string[] {
+  return listProblems(state, Date.now(), null)
+    .filter((problem) => problem.code === code)
+    .map((problem) => {
+      const lines = listRemedies(state, problem).map((one) => [one.command, ...one.arguments].join(" "));
+      return `${problem.about?.kind} ${problem.about?.name}: ${lines.join(", ")}`;
+    });
+}
+
+t.test("a full pool: only the trash that is in it", async (t) => {
+  const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 0 }];
+  state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, pools } } });
+  const old = [...state.trash.values()][0]!;
+  const elsewhere = { ...old.vm, id: "elsewhere", definition: { ...old.vm.definition, disks: [] } };
+  state.write({ table: "trash", key: elsewhere.id, row: { ...old, vm: elsewhere } });
+  t.same(found("pool-room"), [`pool default: trash empty ${old.vm.id}`]);
+});
+
+t.test("a silent node is fenced while VMs wait for it, and can be removed after that", async (t) => {
+  await store.propose({ type: "node.suspect", nodeId: node.id, silentMs: 2_000 }, { actor: "test", term: store.term });
+  t.same(found("node"), [`node ${node.name}: node fence ${node.name}`]);
+  await store.propose(
+    { type: "node.fence", nodeId: node.id, proof: { kind: "operator", nodeId: node.id, user: "ann" } },
+    { actor: "test" },
+  );
+  t.same(found("node"), [`node ${node.name}: node remove ${node.name}`]);
+});
+
+t.test("a VM that has failed is started", async (t) => {
+  state.write({ table: "vms", key: shop1().id, row: { ...shop1(), state: "failed" } });
+  t.same(found("vm-failed"), ["vm shop1: vm start shop1"]);
+});

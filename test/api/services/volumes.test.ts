@@ -1,0 +1,63 @@
+/** Imports of images as the API takes them, and copies for other nodes. */
+import t from "tap";
+import { imageService } from "../../../src/api/services/storage/image.ts";
+import { volumeService } from "../../../src/api/services/storage/volume.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { errorOf } from "../../storage/support.ts";
+import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
+
+async function withPool() {
+  const cluster = await testCluster();
+  const { store, nodeIds } = cluster;
+  await store.propose({ type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: true } }, { actor: "test" });
+  const status = { poolId: "p", available: true, problem: "", totalBytes: 1, freeBytes: 1 };
+  const info = nodeInfo({ pools: [status], level: PROGRAM_LEVEL });
+  await store.propose({ type: "node.info", nodeId: nodeIds[0] ?? "", info }, { actor: "test" });
+  const importFrom = (path: string, checksum = "") =>
+    volumeService.ImportVolume({ name: "p/debian.qcow2", path, checksum, node: "", requestId: "" }, cluster.as());
+  return { store, importFrom };
+}
+
+t.test("an image comes from a path of the node or from an address, and whoever asks for something else is told all of it", async (t) => {
+  const { store, importFrom } = await withPool();
+  const sum = "ab".repeat(32);
+  const wrong: [path: string, checksum: string, message: RegExp][] = [
+    ["debian.qcow2", "", /^path: expected the absolute path of an image on the node, .* or its address/],
+    ["ftp://example.org/debian.qcow2", "", /^path: expected the absolute path/],
+    ["/srv/debian.qcow2", sum, /^checksum: expected none/],
+    ["https://", "", /^path: expected an address such as/],
+    ["https://me:secret@example.org/x", "abc", /^path: expected an address without a password.*; checksum: expected a sha256/],
+    ["http://example.org/debian.qcow2", "", /^checksum: expected one for an http:\/\/ address/],
+  ];
+  for (const [path, checksum, message] of wrong) t.match((await errorOf(importFrom(path, checksum))).message, message, path);
+  const { volume } = await importFrom("http://example.org/debian.qcow2", sum.toUpperCase());
+  t.match(store.view().volumes.get(volume?.id ?? ""), { source: "http://example.org/debian.qcow2", checksum: sum, state: "making" });
+});
+
+t.test("a node reads only images of another, and none of the disks of VMs", async (t) => {
+  const cluster = await testCluster();
+  const { store, nodeIds } = cluster;
+  const [nodeId = ""] = nodeIds;
+  const row = {
+    pool: "p",
+    nodeId,
+    sizeBytes: 5,
+    format: "raw",
+    vdc: "default",
+    vmId: null,
+    source: "",
+    createdAtMs: 0,
+    revision: 1,
+  } as const;
+  store.state.volumes.write("i1", { ...row, id: "i1", file: "image-debian", image: "debian", state: "ready" });
+  store.state.volumes.write("i2", { ...row, id: "i2", file: "image-new", image: "new", state: "making" });
+  store.state.volumes.write("v1", { ...row, id: "v1", file: "secret.raw", state: "ready" });
+  const read = async (volume: string): Promise<string> => {
+    let text = "";
+    for await (const { data } of imageService.DownloadImage({ volume, image: "", from: 0 }, cluster.as()))
+      text += Buffer.from(data ?? []).toString();
+    return text;
+  };
+  t.equal(await read("i1"), "image");
+  for (const id of ["i2", "v1", "none"]) t.match((await errorOf(read(id))).fault, { kind: "not-found" }, id);
+});

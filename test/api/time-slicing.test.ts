@@ -1,0 +1,31 @@
+/** Expensive calculations leave most of the main thread to other work. */
+import t from "tap";
+import type { CallContext } from "../../src/api/context.ts";
+import { runPaced } from "../../src/api/time-slicing.ts";
+import type { Steps } from "../../src/base/async/steps.ts";
+
+function caller(name: string, signal = new AbortController().signal): Pick<CallContext, "identity" | "signal"> {
+  return { identity: { kind: "user", name } as CallContext["identity"], signal };
+}
+
+function* burn(steps: number, spans: [number, number][]): Steps<number> {
+  for (let i = 0; i < steps; i++) {
+    const startMs = performance.now();
+    while (performance.now() - startMs < 11);
+    spans.push([startMs, performance.now()]);
+    yield;
+  }
+  return steps;
+}
+
+t.test("every slice is followed by a longer rest, however many users call", async (t) => {
+  const spans: [number, number][] = [];
+  t.same(await Promise.all(["a", "a", "b"].map((name) => runPaced(caller(name), burn(2, spans)))), [2, 2, 2]);
+  for (const [i, [startMs]] of spans.slice(1).entries()) t.ok(startMs - spans[i]![1] >= 2 * (spans[i]![1] - spans[i]![0]));
+});
+
+t.test("a cancelled call does no work", async (t) => {
+  const spans: [number, number][] = [];
+  await t.rejects(runPaced(caller("a", AbortSignal.abort()), burn(2, spans)), /cancelled/);
+  t.same(spans, []);
+});

@@ -1,0 +1,113 @@
+/** UpdateVm over a cluster in memory (VM-19). */
+import t from "tap";
+import { withDryRunField } from "../../../src/api/dry-run.ts";
+import { vmService } from "../../../src/api/services/vm/vm.ts";
+import type { DefinitionInput } from "../../../src/model/vm/definition-format.ts";
+import { asRoostError, type ErrorInfo } from "../../../src/base/errors.ts";
+import type { UpdateVmRequest__Output } from "../../../src/gen/roost/v1/vm.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { nodeInfo, testCluster, type TestCluster } from "../../support/api/cluster.ts";
+import { asReceived } from "../../support/api/received-definition.ts";
+
+const MINIMAL = { name: "v", cpus: 1, memoryMib: 128 };
+
+async function withVm(definition: DefinitionInput = {}): Promise<TestCluster> {
+  const cluster = await testCluster();
+  const by = { actor: "test" };
+  for (const nodeId of cluster.nodeIds)
+    await cluster.store.propose({ type: "node.info", nodeId, info: nodeInfo({ level: PROGRAM_LEVEL, bridges: ["br0", "roost1"] }) }, by);
+  await cluster.store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, by);
+  const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
+  await cluster.store.propose({ type: "network.create", network: lan }, by);
+  const request = { node: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };
+  await vmService.CreateVm({ ...request, definitions: [asReceived({ ...MINIMAL, ...definition })] }, cluster.as());
+  return cluster;
+}
+
+async function run({ store, nodeIds }: TestCluster): Promise<void> {
+  const [vm] = store.view().vms.values();
+  const placements = [{ vmId: vm!.id, nodeId: nodeIds[0]!, generation: vm!.generation }];
+  await store.propose({ type: "vm.place", placements, rejections: [] }, { actor: "leader" });
+}
+
+function change(
+  cluster: TestCluster,
+  definition: DefinitionInput,
+  more: Partial<UpdateVmRequest__Output> = {},
+): ReturnType<typeof vmService.UpdateVm> {
+  const request = { vm: "v", revision: 0, dryRun: false, force: false, requestId: "", ...more };
+  return withDryRunField(vmService).UpdateVm({ ...request, definition: asReceived({ ...MINIMAL, ...definition }) }, cluster.as());
+}
+
+const faultOf = (call: Promise<unknown>): Promise<ErrorInfo | null> =>
+  call.then(
+    () => null,
+    (error: unknown) => asRoostError(error).fault,
+  );
+
+t.test("the answer says what waits for a restart, and a plan says it without doing it", async (t) => {
+  const cluster = await withVm();
+  await run(cluster);
+  const { index } = cluster.store.view();
+  const wish = { memoryMib: 256, labels: { env: "prod" } };
+  const waits = {
+    definition: { memoryMib: 128, labels: { env: "prod" } },
+    nextDefinition: { memoryMib: 256 },
+    restartPendingFields: ["memory"],
+  };
+  t.match(await change(cluster, wish, { dryRun: true }), { vm: waits });
+  t.equal(cluster.store.view().index, index, "a plan changes nothing");
+  t.match(await change(cluster, wish), { vm: waits });
+  t.match(await change(cluster, MINIMAL), { vm: { nextDefinition: null, restartPendingFields: [] } });
+});
+
+t.test("a file that names no addresses changes none", async (t) => {
+  const cluster = await withVm({ nics: [{ network: "lan" }, { bridge: "br0" }] });
+  const nics = () => [...cluster.store.view().vms.values()][0]!.definition.nics;
+  const before = nics();
+  await change(cluster, { cpus: 2, nics: [{ network: "lan" }, { bridge: "br0" }] });
+  t.same(nics(), before);
+  await change(cluster, { nics: [{ network: "lan" }, { network: "lan" }] });
+  t.match(nics(), [before[0], { network: "lan", ip: "10.0.0.2" }]);
+});
+
+t.test("all faults at once, those of the whole cluster too, and nothing is changed", async (t) => {
+  const cluster = await withVm();
+  const { index } = cluster.store.view();
+  const disks = [{ pool: "none", sizeBytes: 512 }];
+  t.match(await faultOf(change(cluster, { cpus: 0, memoryMib: 1_000_000, disks })), {
+    kind: "invalid",
+    violations: [{ field: "cpus" }, { field: "disks[0].pool" }, { field: "memory", message: /can never fit/ }],
+  });
+  t.match(await faultOf(change(cluster, {}, { vm: "w" })), { kind: "not-found" });
+  t.equal(cluster.store.view().index, index);
+});
+
+t.test("a repeated request, and one that somebody else was faster than", async (t) => {
+  const cluster = await withVm();
+  const { revision } = [...cluster.store.view().vms.values()][0]!;
+  const mine = { revision, requestId: "r1@000001000000" };
+  t.match(await change(cluster, { cpus: 2 }, mine), { vm: { definition: { cpus: 2 } } });
+  t.match(await change(cluster, { cpus: 2 }, mine), { vm: { definition: { cpus: 2 } } }, "it has its answer already");
+  t.match(await faultOf(change(cluster, { cpus: 3 }, { revision })), { kind: "conflict" });
+});
+
+t.test("a running VM gets no disk that could not be made, because it could not start again", async (t) => {
+  const cluster = await withVm();
+  const by = { actor: "test" };
+  await cluster.store.propose({ type: "pool.create", pool: { id: "p-p", name: "p", kind: "dir", path: "/p", shared: true } }, by);
+  const pools = [{ poolId: "p-p", available: true, problem: "", totalBytes: 2 ** 30, freeBytes: 2 ** 30 }];
+  for (const nodeId of cluster.nodeIds)
+    await cluster.store.propose({ type: "node.info", nodeId, info: nodeInfo({ level: PROGRAM_LEVEL, pools }) }, by);
+  await change(cluster, { disks: [{ pool: "p", sizeBytes: 2 ** 20 }] });
+  await run(cluster);
+  const asked: number[] = [];
+  const context = cluster.as();
+  context.hooks.checkDisks = (definitions) => {
+    asked.push(...definitions.map(({ disks }) => disks.length));
+    return Promise.resolve([[{ field: "disks[0].source", message: "no file" }]]);
+  };
+  const disks = [{ pool: "p", sizeBytes: 2 ** 20 }, { source: "p/typo.raw" }];
+  t.match(await faultOf(change(cluster, { disks })), { violations: [{ field: "disks[1].source", message: "no file" }] });
+  t.same(asked, [1], "disks that it has are not looked at");
+});

@@ -1,0 +1,87 @@
+/** A real program that is kept running. Time is the test's own. */
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import t, { type Test } from "tap";
+import { systemClock } from "../../../src/base/clock.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import { readStartTicks } from "../../../src/base/process/start-time.ts";
+import { SupervisedProcess } from "../../../src/base/process/supervised.ts";
+import { waitForProcessExit } from "../../support/real/processes.ts";
+
+/** Resolves when `holds`, which something outside of this process brings about. */
+async function until(holds: () => boolean): Promise<void> {
+  while (!holds()) await new Promise((resolve) => setTimeout(resolve, 5));
+}
+
+/** A shell script that runs for as long as it is watched, with the delays that were asked for. */
+function watch(t: Test, script: string, folder: string) {
+  const delays: number[] = [];
+  let next = (): void => {};
+  const clock = {
+    ...systemClock,
+    after(delayMs: number, run: () => void): () => void {
+      delays.push(delayMs);
+      next = run;
+      return () => (next = () => {});
+    },
+  };
+  const pidPath = join(folder, "run", "program.pid");
+  const options = { what: "the test's program", program: "sh", args: ["-c", script], pidPath };
+  const program = new SupervisedProcess(options, { clock, log: silentLogger });
+  t.teardown(() => program.stop());
+  return { program, delays, pidPath, pass: () => next(), pid: () => Number(readFileSync(pidPath, "utf8").split(" ")[0]) };
+}
+
+t.test("one that ends is started again, later each time, and says why it ended", async (t) => {
+  const folder = t.testdir();
+  const { program, delays, pass } = watch(t, `echo x >> ${folder}/starts; echo address in use >&2; exit 2`, folder);
+  await program.start();
+  await until(() => program.problem !== null);
+  t.equal(program.problem, "the test's program ended with exit code 2: address in use");
+  for (const times of [2, 3, 4]) {
+    pass();
+    await until(() => delays.length === times);
+  }
+  t.same(delays, [1_000, 2_000, 4_000, 8_000]);
+  t.equal(readFileSync(join(folder, "starts"), "utf8"), "x\n".repeat(4));
+});
+
+t.test("it reads its files again when told, and ends with all it started", async (t) => {
+  const folder = t.testdir();
+  const script = `trap 'touch ${folder}/again' HUP; sleep 1000 & echo $! > ${folder}/inner; while :; do wait; done`;
+  const { program, pidPath, pid } = watch(t, script, folder);
+  await program.start();
+  t.equal(program.problem, null);
+  await until(() => existsSync(join(folder, "inner")) && readFileSync(join(folder, "inner"), "utf8") !== "");
+  program.reload();
+  await until(() => existsSync(join(folder, "again")));
+  const both = [pid(), Number(readFileSync(join(folder, "inner"), "utf8"))];
+  t.notSame(
+    both.map((one) => readStartTicks(one)),
+    [null, null],
+  );
+  await program.stop();
+  t.equal(readStartTicks(both[0]!), null);
+  await waitForProcessExit(both[1]!);
+  t.notOk(existsSync(pidPath));
+});
+
+t.test("what a killed agent has left running is ended first; a stranger with its pid is not", async (t) => {
+  const folder = t.testdir({ a: {}, b: {}, c: {} });
+  const left = watch(t, "exec sleep 1000", join(folder, "a"));
+  await left.program.start();
+  const former = left.pid();
+  const next = watch(t, "exec sleep 1000", join(folder, "a"));
+  await next.program.start();
+  t.notSame(next.pid(), former);
+  t.equal(readStartTicks(former), null);
+
+  const stranger = watch(t, "exec sleep 1000", join(folder, "b"));
+  await stranger.program.start();
+  const other = watch(t, "exec sleep 1000", join(folder, "c"));
+  await other.program.start();
+  await other.program.stop();
+  writeFileSync(other.pidPath, `${stranger.pid()} 1\n`);
+  await other.program.start();
+  t.not(readStartTicks(stranger.pid()), null);
+});

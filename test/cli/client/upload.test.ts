@@ -1,0 +1,65 @@
+/** `roost image import NAME FILE`, and from standard input, into a real pool, over connections that break. */
+import { createHash } from "node:crypto";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import t, { type Test } from "tap";
+import { RoostError } from "../../../src/base/errors.ts";
+import { openToSend } from "../../../src/daemon/upgrade/program-file.ts";
+import { cliHost, type CliHost } from "../../support/api/cli.ts";
+import { acceptUploads, type UploadDir } from "../../support/api/uploads.ts";
+
+const IMAGE = Buffer.alloc(5 * 2 ** 19 + 7, "an image that is longer than a piece, ");
+const SHA256 = createHash("sha256").update(IMAGE).digest("hex");
+
+async function hostWithPool(t: Test, folder: string): Promise<CliHost & { node: UploadDir }> {
+  const host = await cliHost();
+  t.teardown(() => host.close());
+  return { ...host, node: await acceptUploads(host.cluster, folder) };
+}
+
+t.test("a file of this machine, over a connection that breaks", async (t) => {
+  const folder = t.testdir();
+  const host = await hostWithPool(t, folder);
+  const path = join(folder, "debian.qcow2");
+  await writeFile(path, IMAGE);
+  let calls = 0;
+  // The piece has arrived, but its answer is lost.
+  host.node.after = () => {
+    if (++calls === 3) throw new RoostError({ kind: "unavailable", reason: "the line is down" });
+  };
+  const ran = await host.run(["image", "import", "debian", path], {}, { openToSend });
+  t.match(ran, { code: 0, out: /import asked/, err: /the line is down; trying again/ });
+  t.same(host.node.offsets, [0, 2 ** 20, 2 ** 20, 2 ** 21], "the same piece again, which the node has already");
+  t.ok((await host.node.arrived()).equals(IMAGE));
+  t.match(await host.run(["image", "show", "debian"]), { out: new RegExp(`an upload[^]*${SHA256}`) });
+  t.match(await host.run(["image", "import", "debian", path], {}, { openToSend }), { code: 4, err: /exists already/ });
+  t.equal(host.node.offsets.length, 4, "nothing was sent for a name that is taken");
+});
+
+t.test("the same command goes on where an earlier one was ended", async (t) => {
+  const folder = t.testdir();
+  const host = await hostWithPool(t, folder);
+  const path = join(folder, "debian.qcow2");
+  await writeFile(path, IMAGE);
+  await host.node.uploads.add(SHA256, { offset: 0, data: IMAGE.subarray(0, 2_000_000) });
+  t.match(await host.run(["image", "import", "debian", path], {}, { openToSend }), { code: 0, err: /goes on after 1.91MiB/ });
+  t.same(host.node.offsets, [2_000_000]);
+  t.ok((await host.node.arrived()).equals(IMAGE));
+});
+
+t.test("standard input", async (t) => {
+  const host = await hostWithPool(t, t.testdir());
+  const given = (...parts: Buffer[]) => ({
+    raw: {
+      ...host.io.raw,
+      async *input() {
+        yield* parts;
+      },
+    },
+  });
+  t.match(await host.run(["image", "import", "debian", "-"], given()), { code: 2, err: /not an empty file/ });
+  const packed = await host.run(["image", "import", "debian", "-"], given(Buffer.from("\x1f\x8b packed", "latin1")));
+  t.match(packed, { code: 2, err: /compressed by gzip/ });
+  t.match(await host.run(["image", "import", "debian", "-"], given(IMAGE.subarray(0, 9), IMAGE.subarray(9))), { code: 0 });
+  t.ok((await host.node.arrived()).equals(IMAGE));
+});

@@ -1,0 +1,52 @@
+/** `roost alert …`, word for word. ROOST_GOLDEN=write rewrites test/golden/cli/alerts.txt; read the difference first. */
+import t from "tap";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { cliHost } from "../../support/api/cli.ts";
+import { golden, transcript } from "../../support/api/golden.ts";
+
+t.test("alerts, and who is told of them", async (t) => {
+  const host = await cliHost();
+  t.teardown(() => host.close());
+  const { store, server } = host.cluster;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  const problem = { severity: "error", where: "n1", what: "is 99 % full", do: "free space" } as const;
+  const begin = ["images", "backup"].map((pool) => ({
+    id: server.newId(),
+    problem: { ...problem, code: "pool-room", subject: `pool ${pool}` },
+  }));
+  await store.propose({ type: "alert.change", begin, end: [] }, { actor: "leader" });
+  await store.propose({ type: "alert.change", begin: [], end: [begin[1]!.id] }, { actor: "leader" });
+  host.files.set("url.txt", "https://chat.example.org/hooks/s3cret\n");
+  host.files.set("none.txt", "chat.example.org\n");
+  const tried: unknown[] = [];
+  server.hooks.sendAlert = async ({ by }, secret, { title }) => void tried.push([by.kind, secret, title]);
+  golden(
+    t,
+    "alerts",
+    await transcript(host, [
+      "alert list",
+      "alert list --all",
+      "alert list -o json",
+      "receiver create chat --url-file url.txt --min-severity error --repeat 0s",
+      "receiver create bad --url-file none.txt",
+      "receiver create ann --to ann@example.org --from roost@example.org --server smtp://mail.example.org",
+      "receiver create joe --to joe --from roost --server smtp://mail.example.org",
+      "receiver create joe --to joe@example.org --from roost@example.org --server smtp://joe@mail.example.org",
+      "receiver create joe --to joe@example.org --from roost@example.org --server mail.example.org",
+      "receiver pause chat --for 2h",
+      "receiver list",
+      "receiver resume chat",
+      "receiver list -o json",
+      "receiver test chat",
+      "receiver test ann",
+      "receiver test nobody",
+      "receiver delete chat",
+      "receiver delete chat --yes",
+      "receiver list",
+    ]),
+  );
+  t.strictSame(tried, [
+    ["webhook", "https://chat.example.org/hooks/s3cret", "[roost lab] test"],
+    ["mail", null, "[roost lab] test"],
+  ]);
+});

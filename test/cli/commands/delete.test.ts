@@ -1,0 +1,142 @@
+/** What destroys (VM-20): all names are looked up before the first is touched, a person is asked, a script says --yes. */
+import t from "tap";
+import type { Test } from "tap";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
+import type { CliHost } from "../../support/api/cli.ts";
+
+const VMS = `vms:
+  - {name: web, cpus: 1, memory: 64MiB, disks: [{pool: images, size: 10GiB}, {pool: images, source: images/base.qcow2}]}
+  - {name: db, cpus: 1, memory: 64MiB}
+  - {name: idle, cpus: 1, memory: 64MiB}
+`;
+
+/** web and db run, idle never did. */
+async function host(t: Test): Promise<CliHost> {
+  const made = await cliHost(2);
+  t.teardown(() => made.close());
+  t.teardown(startFakeAgents(made.cluster));
+  const { store } = made.cluster;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  made.files.set("vms.yaml", VMS);
+  await made.run(["pool", "create", "images", "--path", "/srv/images", "--shared"]);
+  t.match(await made.run(["vm", "create", "-f", "vms.yaml", "--stopped"]), { code: 0, err: "" });
+  t.equal((await made.run(["vm", "start", "web", "db", "--wait"])).code, 0);
+  return made;
+}
+
+const namesOf = async (cli: CliHost): Promise<string> => (await cli.run(["vm", "list"])).out.replace(/^NAME.*\n/, "").replace(/ .*/g, "");
+
+t.test("one misspelt name, and nothing is touched", async (t) => {
+  const cli = await host(t);
+  const before = cli.cluster.store.view().index;
+  const verbs = [
+    "delete --yes",
+    "force-shutdown",
+    "shutdown",
+    "start",
+    "pause",
+    "unpause",
+    "restart",
+    "force-restart",
+    "migrate",
+    "protect",
+  ];
+  for (const verb of verbs)
+    t.match(
+      await cli.run(["vm", ...verb.split(" "), "web", "nope", "db"]),
+      { code: 3, out: "", err: /nope: no vm is named "nope"\nnothing was done\n$/ },
+      verb,
+    );
+  for (const words of ["node disable n2 n9", "node set n2 n9 --zone x", "pool delete images none", "task cancel t1 t99"])
+    t.match(await cli.run(words.split(" ")), { code: 3, out: "", err: /nothing was done\n$/ }, words);
+  t.equal(cli.cluster.store.view().index, before, "no command was proposed");
+  t.equal((await cli.run(["vm", "delete", "idle", "idle"])).code, 0, "one that is named twice is one");
+});
+
+t.test("a script says --yes, a person is asked", async (t) => {
+  const cli = await host(t);
+  const refused = await cli.run(["vm", "delete", "web", "db", "idle"]);
+  t.same(refused, {
+    code: 2,
+    out: "",
+    err:
+      "vm web is running on n1; its data: disk vda (10GiB in pool images), disk vdb (made from images/base.qcow2 in pool images)\n" +
+      "vm db is running on n1\n" +
+      "error: --yes: is needed, because there is no terminal to ask on\n" +
+      "hint: nothing was done; use --yes to do it without a confirmation\n",
+  });
+  t.equal(await namesOf(cli), "web\ndb\nidle\n");
+  t.equal((await cli.run(["vm", "delete", "idle"])).code, 0, "of one that never ran nothing is lost");
+
+  const asked: string[] = [];
+  const answering = (answer: string) => ({ ask: async (question: string) => (asked.push(question), answer) });
+  for (const answer of ["", "n", "web"])
+    t.match(await cli.run(["vm", "delete", "web"], answering(answer)), { code: 1, err: /nothing was done/ }, answer);
+  t.equal(await namesOf(cli), "web\ndb\n");
+  t.equal((await cli.run(["vm", "delete", "web"], answering("y"))).code, 0);
+  t.equal(asked.at(-1), "Delete it? roost vm undelete brings it back, for a while. [y/N] ");
+  t.equal((await cli.run(["vm", "delete", "db", "--yes", "--wait"])).code, 0);
+  t.match(await cli.run(["node", "remove", "n2"]), { code: 2, err: /node n2 \(ready, follower\) is removed for good/ });
+});
+
+t.test("the VM that was shown is the one that is deleted, whatever is called so by then", async (t) => {
+  const cli = await host(t);
+  const { store } = cli.cluster;
+  const id = store.view().vmIdByName.get("web") ?? "";
+  const ran = await cli.run(["vm", "delete", "web"], {
+    ask: async () => {
+      await cli.run(["vm", "delete", "web", "--yes", "--wait"]);
+      cli.files.set("-", "name: web\ncpus: 1\nmemory: 64MiB\n");
+      t.equal((await cli.run(["vm", "create", "-f", "-", "--stopped"])).code, 0);
+      return "y";
+    },
+  });
+  t.match(ran, { code: 3, err: new RegExp(`no vm is named "${id}"`) });
+  t.ok(store.view().vmIdByName.has("web"), "the new one is there");
+});
+
+t.test("a few characters of an id name nothing that is to end", async (t) => {
+  const cli = await host(t);
+  const id = cli.cluster.store.view().vmIdByName.get("web") ?? "";
+  // Ids of tests count, so that only the first eight characters tell them apart.
+  const short = id.slice(0, 7);
+  for (const verb of ["delete", "force-shutdown", "force-restart"]) {
+    const ran = await cli.run(["vm", verb, short]);
+    t.match(ran, { code: 2, err: /is the beginning of \d ids/ }, verb);
+  }
+  t.match(await cli.run(["vm", "force-shutdown", id.slice(0, 8)]), { code: 0 });
+});
+
+t.test("a protected VM stays", async (t) => {
+  const cli = await host(t);
+  t.match(await cli.run(["vm", "protect", "web"]), { code: 0, out: "web: protected: it cannot be deleted\n" });
+  t.match((await cli.run(["vm", "show", "web"])).out, /^Protected: +yes/m);
+  t.match(await cli.run(["vm", "delete", "db", "web", "--yes"]), {
+    code: 4,
+    err: /protected: web; nothing was deleted\nhint: roost vm unprotect web/,
+  });
+  t.match(await namesOf(cli), /web\ndb/);
+  t.match((await cli.run(["vm", "export", "web"])).out, /^protected: true$/m);
+  t.equal((await cli.run(["vm", "unprotect", "web"])).code, 0);
+  t.equal((await cli.run(["vm", "delete", "web", "--yes"])).code, 0);
+});
+
+t.test("what is there is shown, what is missing is told", async (t) => {
+  const cli = await host(t);
+  for (const [noun, verb, names] of [
+    ["vm", "show", ["web", "db"]],
+    ["vm", "export", ["web", "db"]],
+    ["node", "show", ["n1", "n2"]],
+    ["task", "show", ["t1", "t2"]],
+  ] as const) {
+    const [a, b] = names;
+    const gone = noun === "task" ? "t99" : "gone";
+    const json = await cli.run([noun, verb, a, gone, b, "-o", "json"]);
+    t.match(json, { code: 3, err: /^error: (?:gone|t99): no .* is named "/ }, `${noun} ${verb}`);
+    t.equal((JSON.parse(json.out) as unknown[]).length, 2, `${noun} ${verb}`);
+    const text = await cli.run([noun, verb, a, gone, b]);
+    t.match(text, { code: 3, out: new RegExp(`${a}[^]*${b}`) }, `${noun} ${verb}`);
+    t.match(await cli.run([noun, verb, gone, "-o", "json"]), { code: 3, out: "" }, `${noun} ${verb}`);
+  }
+});

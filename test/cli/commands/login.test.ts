@@ -1,0 +1,71 @@
+/** `roost login` from a machine that knows nothing of the cluster: by password, and in a browser at an identity provider. */
+import t from "tap";
+import { startApi } from "../../../src/api/server.ts";
+import { newSecret } from "../../../src/base/ids.ts";
+import { serializeContext } from "../../../src/cli/client/context.ts";
+import { createCa, fingerprint } from "../../../src/cluster/certificates/ca.ts";
+import { cliHost } from "../../support/api/cli.ts";
+import { identityProvider } from "../../support/fakes/identity-provider.ts";
+import { serveWithVdc } from "../../support/api/tls-server.ts";
+
+t.test("a login makes a context, which is in use from then on", async (t) => {
+  const provider = await identityProvider(t, "a secret");
+  const host = await cliHost(1, Date.now());
+  t.teardown(() => host.close());
+  const { cluster, files } = host;
+  const api = await serveWithVdc(t, cluster);
+  const address = `127.0.0.1:${api.port}`;
+  const elsewhere = { env: {}, nowMs: () => Date.now() };
+
+  files.set("-", "correct horse battery\n");
+  await host.run(["user", "create", "ann", "--role", "admin"]);
+  t.match(await host.run(["user", "password", "ann"]), { code: 0 });
+  const login = ["login", address, "--user", "ann"];
+  t.match(await host.run(login, elsewhere), { code: 2, err: /--fingerprint: expected/ });
+  t.match(await host.run([...login, "--fingerprint", "00"], elsewhere), { code: 7, err: /has the fingerprint [0-9a-f]{64}/ });
+  const known = ["--fingerprint", fingerprint(cluster.ca.certificatePem)];
+  const asked: string[] = [];
+  const ask = async (question: string): Promise<string> => (asked.push(question), "n");
+  t.match(await host.run(login, { ...elsewhere, ask }), { code: 1, err: new RegExp(`has the CA ${known[1]}`) });
+  t.same(asked, ["Is it this one? [y/N] "]);
+  t.match(await host.run([...login, ...known], elsewhere), { code: 0, out: /^You are ann for 1[12]h.*; context ann@lab is in use$/m });
+  t.match(await host.run(["user", "list"], elsewhere), { code: 0, out: /^ann +admin/m });
+
+  const set = ["user", "provider", "set", "--issuer", provider.issuer, "--client-id", "roost", "--scope", "openid profile groups"];
+  files.set("-", "a secret\n");
+  t.match(await host.run([...set, "--grant", "groups=web:boss"]), { code: 2, err: /rules\[0\].role: expected one of viewer/ });
+  t.match(await host.run([...set, "--grant", "groups=web:operator@web", "--secret-file", "-"]), {
+    code: 0,
+    out: /groups=web: +operator in vdc web/,
+  });
+  provider.people.set("olga", { preferred_username: "olga", groups: ["web"] });
+  let isOpened = false;
+  // What the person at the terminal does with the address that is shown.
+  const err = (text: string): void => {
+    const [url] = /http:\/\/127\.0\.0\.1:\d+\/auth\S+/.exec(text) ?? [];
+    if (url === undefined) return;
+    isOpened = true;
+    void provider.browse(url, "olga").then((back) => fetch(back));
+  };
+  const answer = await host.run(["login", "--browser"], { ...elsewhere, err });
+  t.match(answer, { code: 0, out: /^You are olga/ });
+  t.ok(isOpened);
+  t.match(await host.run(["user", "show"], elsewhere), { out: /May: +web=operator/ });
+  t.match(await host.run(["logout"], elsewhere), { code: 0 });
+  t.match(await host.run(["vm", "list"], elsewhere), { code: 7, err: /this session has ended\nhint: roost login/ });
+});
+
+t.test("a context from before the CA was replaced is told from a cluster that is down", async (t) => {
+  const host = await cliHost(1, Date.now());
+  t.teardown(() => host.close());
+  const { cluster, files } = host;
+  const identity = await cluster.identity({ kind: "node", nodeId: cluster.nodeIds[0]! });
+  const api = await startApi(cluster.server, { socketPath: null, tls: { listen: ["127.0.0.1:0"], identity } });
+  const endpoints = [`127.0.0.1:${api.port}`];
+  const { certificatePem: ca } = await createCa({ clusterId: "lab", nowMs: Date.now(), serial: newSecret(16) });
+  files.set("./old.yaml", await serializeContext({ name: "old", endpoints, ca, token: "a token" }));
+  const list = ["vm", "list", "--context", "./old.yaml"];
+  t.match(await host.run(list, { env: {} }), { code: 7, err: /is not from the CA that this context trusts\nhint: .*roost login/ });
+  await api.close(0);
+  t.match(await host.run(list, { env: {} }), { code: 5, err: /cannot connect/ });
+});

@@ -1,0 +1,75 @@
+/** From a VM that cannot leave its node to one that can, word for word: ROOST_GOLDEN=write rewrites test/golden/cli/move-disks.txt. */
+import t from "tap";
+import { systemClock } from "../../../src/base/clock.ts";
+import { drainService } from "../../../src/placing/drain.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
+import { golden, transcript } from "../../support/api/golden.ts";
+
+const web = (pool: string): string => `name: web\ncpus: 1\nmemory: 64MiB\ndisks: [{${pool}source: local/base.qcow2, size: 1GiB}]\n`;
+
+t.test("each dead end names the way out", async (t) => {
+  const host = await cliHost(2);
+  t.teardown(() => host.close());
+  const { store } = host.cluster;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  const full = { ok: false, error: { code: "exhausted", message: "pool vms is full", hint: "free space there" } } as const;
+  let copy: typeof full | { ok: true } | null = full;
+  const agents = startFakeAgents(host.cluster, undefined, (_task, job) =>
+    job.name === "copy-disks" && job.state === "sent" ? copy : { ok: true },
+  );
+  t.teardown(agents);
+  host.files.set("web.yaml", web(""));
+  host.files.set("shared.yaml", web("pool: vms, "));
+  let text = "";
+  const type = async (...lines: string[]): Promise<void> => {
+    for (const line of lines) {
+      text += await transcript(host, [line]);
+      await agents.quiet();
+    }
+  };
+  await host.run(["pool", "create", "local", "--path", "/srv/local"]);
+  await type("vm create -f web.yaml --wait", "vm migrate web");
+  await host.run(["pool", "create", "vms", "--path", "/srv/vms", "--shared"]);
+  await type("vm apply -f shared.yaml", "vm move-disks web --pool vms", "node drain n1");
+  await drainService(store, { clock: systemClock, nodeId: "n1" }).run(store.term);
+  await type("node drain n1 --wait", "vm shutdown web --wait", "vm migrate web --node n2", "vm start web --node n2");
+  await type("vm move-disks web --pool vms --wait");
+  copy = null;
+  await type("vm move-disks web --pool vms", "vm start web", "volume list");
+  copy = { ok: true };
+  await type("task cancel t4 --wait", "vm move-disk web --pool vms --wait", "volume list", "vm apply -f web.yaml");
+  await type("vm migrate web --node n2", "node undrain n1", "vm migrate web --node n1", "vm move-disks web --pool local");
+  golden(t, "move-disks", text);
+});
+
+t.test("a volume outlives its VM and moves to another one", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const { store } = host.cluster;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  const agents = startFakeAgents(host.cluster);
+  t.teardown(agents);
+  const run = async (line: string): Promise<string> => {
+    const { code, out, err } = await host.run(line.split(" "));
+    await agents.quiet();
+    return code === 0 ? out : `[exit ${code}] ${err}`;
+  };
+  await run("pool create local --path /srv/local");
+  host.files.set("web.yaml", web(""));
+  await run("vm create -f web.yaml --wait");
+  const [, id = ""] = /^Disk vda: .*, volume (\S+)$/m.exec(await run("vm show web")) ?? [];
+  t.match(await run("volume list"), new RegExp(`ready +n1 +web +${id}$`, "m"));
+  t.notMatch(await run("vm export web"), id, "an export describes a VM with new disks");
+  host.files.set("db.yaml", `name: db\ncpus: 1\nmemory: 64MiB\ndisks: [{volume-id: ${id}}]\n`);
+  t.match(await run("vm create -f db.yaml"), /cannot attach volume .*: it is attached to VM web/);
+  await run("vm delete web --keep-volumes --yes --wait");
+  t.match(await run("volume list"), new RegExp(`ready +n1 +- +${id}$`, "m"));
+  await run("vm create -f db.yaml --stopped");
+  t.match(await run("vm show db"), `Disk vda: pool local, 1GiB, volume ${id}`);
+  t.notMatch(await run("vm apply -f db.yaml"), /exit|→/);
+  await run("vm set db --remove-disk vda --yes");
+  await run("vm create -f web.yaml --stopped");
+  t.match(await run(`vm set web --attach-volume local/vol-${id}.qcow2`), /disks\[vdb\]: added/);
+  t.match(await run(`volume show ${id}`), /Disk of: +web\nDeleted with VM: +no/);
+});

@@ -1,0 +1,38 @@
+/** What `vm create` refuses or warns of because of the VMs and nodes that are there. */
+import t from "tap";
+import { cliHost } from "../../support/api/cli.ts";
+import type { CliResult } from "../../support/api/cli.ts";
+
+t.test("two VMs never get one MAC address on one network unseen; a bridge that no node has is told", async (t) => {
+  const cli = await cliHost(1);
+  t.teardown(() => cli.close());
+  const mac = "52:54:00:00:00:01";
+  const create = (...vms: [name: string, bridge: string, mac: string][]): Promise<CliResult> => {
+    const texts = vms.map(([name, bridge, own]) => `name: ${name}\ncpus: 1\nmemory: 64MiB\nnics: [{bridge: ${bridge}, mac: "${own}"}]\n`);
+    cli.files.set("-", texts.join("---\n"));
+    return cli.run(["vm", "create", "-f", "-", "--stopped"]);
+  };
+  t.match(await create(["a", "br0", mac]), { code: 0, err: "" });
+  t.match(await create(["b", "br0", "52:54:00:00:00:02"], ["c", "br0", mac]), {
+    code: 2,
+    err: /^error: stdin:9:.*: nics\[0\].mac: 52:54:00:00:00:01 is the address of vm a already; leave out mac to get another one$/m,
+  });
+  t.match(await create(["b", "br1", mac], ["c", "br1", mac]), { code: 2, err: /vm c already[^]*vm b already/ });
+  t.equal(cli.cluster.store.view().vms.size, 1, "nothing was created");
+  t.match(await create(["d", "br1", mac]), {
+    code: 0,
+    err: `warning: d: ${mac} is the address of vm a, too, on bridge br0\nwarning: d: no node has a bridge br1, so the VM waits until one has; there are br0\n`,
+  });
+  await cli.run(["vm", "delete", "a", "d"]);
+  t.match(await create(["a", "br0", mac]), { code: 0, err: "" }, "who is gone needs it no more");
+});
+
+t.test("the list has a warning's first words, and the VM's own page all of them", async (t) => {
+  const cli = await cliHost(1);
+  t.teardown(() => cli.close());
+  await cli.run(["pool", "create", "fast", "--path", "/srv/fast"]);
+  cli.files.set("-", "name: a\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: fast, size: 1GiB}]\n");
+  await cli.run(["vm", "create", "-f", "-", "--stopped"]);
+  t.match((await cli.run(["vm", "list"])).out, /  not protected\n$/);
+  t.match((await cli.run(["vm", "show", "a"])).out, /Warning: not protected: pool fast is local to a node, so/);
+});

@@ -1,0 +1,57 @@
+/** Every `roost …` command in a message or a document names subcommands and flags that exist. */
+import { globSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import t from "tap";
+import { retryCommand } from "../../src/api/messages/task-description.ts";
+import { TASK_DEFINITIONS } from "../../src/model/task/definitions.ts";
+import type { Task } from "../../src/model/task/task.ts";
+import { buildProgram } from "../../src/cli/program.ts";
+
+const ROOT = join(import.meta.dirname, "../..");
+const program = buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
+
+/** Returns the first unknown word. "roost" followed by a word that is no command is prose. */
+function findUnknownWord(line: string): string | undefined {
+  let command = program;
+  for (const word of line.trim().split(/ +/)) {
+    const next = command.commands.find((one) => one.name() === word || one.aliases().includes(word));
+    if (next !== undefined) command = next;
+    else if (command === program || word === "--") return undefined;
+    else if (/^--?[a-z]/.test(word)) {
+      const flag = /^[a-z-]+/.exec(word)?.[0];
+      if (flag !== "--help" && ![...command.options, ...program.options].some(({ long, short }) => flag === long || flag === short))
+        return word;
+    } else if (command.commands.length > 0) return /^[a-z-]+$/.test(word) && !PROSE.has(word) ? word : undefined;
+  }
+  return undefined;
+}
+
+/** "roost cluster key" and "roost cluster generation" are labels for key derivation and signatures. */
+const PROSE = new Set(["key", "generation", "and", "or", "is", "has", "with", "shows", "lists", "says"]);
+
+t.test("the command that repeats a task exists", (t) => {
+  for (const action of Object.keys(TASK_DEFINITIONS)) {
+    const kind = action.endsWith("-volume") ? "volume" : "vm";
+    const advice = retryCommand({ action, object: { kind, name: "web" } } as Task);
+    t.equal(findUnknownWord(advice.replace(/^roost /, "")), undefined, action);
+  }
+  t.end();
+});
+
+t.test("suggested commands exist", (t) => {
+  t.equal(findUnknownWord("vm reconfigure web"), "reconfigure");
+  t.equal(findUnknownWord("vm start web --nope"), "--nope");
+  const unknown: string[] = [];
+  for (const file of globSync(["src/**/*.{ts,tsx}", "docs/**/*.md", "README.md"], { cwd: ROOT })) {
+    // Replaying a level 4 log must reproduce its errors, which name the commands of that version.
+    if (file.includes("level-4")) continue;
+    const current = readFileSync(join(ROOT, file), "utf8").replaceAll(/^.*hasLevel\(.*$/gm, "");
+    const text = current.replaceAll(/\$\{[^{}]*\}/g, "X");
+    for (const [, line = ""] of text.matchAll(/(?<![\w/.-])roost ((?:(?!roost |[.:] )[^\n`"'();,|&#\\<])+)/g)) {
+      const word = findUnknownWord(line);
+      if (word !== undefined) unknown.push(`${file}: ${word} in "roost ${line}"`);
+    }
+  }
+  t.equal(unknown.join("\n"), "");
+  t.end();
+});

@@ -1,0 +1,75 @@
+/** A log and a state that are not of one moment: which of them may go on, and which must not. */
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import t from "tap";
+import { RoostError } from "../../../../src/base/errors.ts";
+import { alignLog, openRaftLog } from "../../../../src/cluster/consensus/log/open.ts";
+import { initialMembership, EMPTY_MEMBERSHIP } from "../../../../src/model/cluster/membership.ts";
+import type { Entry } from "../../../../src/raft/core/types.ts";
+import { LevelLog } from "../../../../src/raft/storage/leveldb.ts";
+
+const root = await mkdtemp(join(tmpdir(), "roost-open-log-"));
+t.teardown(() => rm(root, { recursive: true, force: true }));
+const at = (index: number, term: number) => ({ index, term, membership: index === 0 ? EMPTY_MEMBERSHIP : initialMembership(1) });
+
+async function logFrom(path: string, index: number): Promise<void> {
+  const log = await LevelLog.open(path, { bootstrap: { index, term: 2, confState: initialMembership(1) } });
+  await log.close();
+}
+
+t.test("a state ahead of the log: the log begins anew where the state is", async (t) => {
+  const path = join(root, "ahead");
+  await logFrom(path, 5);
+  const log = await openRaftLog({ peerId: 1, bootstrap: false, position: at(24, 3) }, (options) => LevelLog.open(path, options));
+  t.equal(log.firstIndex(), 25);
+  t.strictSame(log.initialState().hardState, { term: 3, vote: 0, commit: 24 });
+  await log.close();
+});
+
+t.test("a state of before the log begins is refused", async (t) => {
+  const path = join(root, "before");
+  await logFrom(path, 24);
+  const refusal = await openRaftLog({ peerId: 1, bootstrap: false, position: at(10, 1) }, (options) => LevelLog.open(path, options)).catch(
+    (error: unknown) => error,
+  );
+  t.ok(refusal instanceof RoostError && refusal.fault.kind === "damaged", String(refusal));
+});
+
+t.test("a node that is no peer keeps the log of an earlier life as it is", async (t) => {
+  const path = join(root, "follower");
+  await logFrom(path, 5);
+  const log = await openRaftLog({ peerId: 7, bootstrap: false, position: at(24, 3) }, (options) => LevelLog.open(path, options));
+  t.equal(log.firstIndex(), 6);
+  await log.close();
+});
+
+t.test("a new node has neither", async (t) => {
+  const log = await openRaftLog({ peerId: 1, bootstrap: false, position: at(0, 0) }, (options) =>
+    LevelLog.open(join(root, "new"), options),
+  );
+  t.equal(log.lastIndex(), 0);
+  await log.close();
+});
+
+/** Entries 1 to 30 of term 2, committed up to 5. */
+async function logIn(name: string, term: number, vote: number): Promise<LevelLog> {
+  const log = await LevelLog.open(join(root, name));
+  const entries = Array.from({ length: 30 }, (_, i): Entry => ({ term: 2, index: i + 1, kind: "normal", data: new Uint8Array(1) }));
+  await log.append({ entries, hardState: { term, vote, commit: 5 }, checkpoint: null }, true);
+  return log;
+}
+
+t.test("a tail of another branch that reaches beyond the state goes", async (t) => {
+  const log = await logIn("branch", 2, 1);
+  await alignLog(log, { index: 24, term: 3, membership: initialMembership(1) });
+  t.same([log.firstIndex(), log.lastIndex(), log.term(24)], [25, 24, 3]);
+  await log.close();
+});
+
+t.test("the vote in a later term than the state's stays", async (t) => {
+  const log = await logIn("vote", 7, 3);
+  await alignLog(log, { index: 40, term: 3, membership: initialMembership(1) });
+  t.same(log.initialState().hardState, { term: 7, vote: 3, commit: 40 });
+  await log.close();
+});

@@ -1,0 +1,42 @@
+/** A node that hears that the cluster went on without it (RAFT-6): out, if somebody may have called it off. */
+import t from "tap";
+import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/thread/protocol.ts";
+import { Replica } from "../../src/cluster/replica.ts";
+import type { StateDb } from "../../src/cluster/persistence/state-db.ts";
+import { silentLogger } from "../../src/base/log.ts";
+import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
+import { ManualClock } from "../support/fakes/manual-clock.ts";
+import { CommandLog } from "../state/log.ts";
+
+t.test("who was off since its last hello stays out until it rejoins; who lived on does not", (t) => {
+  const { state } = CommandLog.withNodes(3);
+  const last = state.nodes.get("n2")!.info!.bootId;
+  for (const [bootId, expected] of [
+    ["another boot", [7]],
+    [last, []],
+  ] as const) {
+    const kept: number[] = [];
+    const sent: ToConsensus[] = [];
+    let tell: (message: FromConsensus) => void = () => {};
+    const replica = new Replica(
+      "n2",
+      { state, position: { index: state.index, term: 1, membership: EMPTY_MEMBERSHIP } },
+      {
+        worker: { on: (_event, listener) => (tell = listener), postMessage: (message) => void sent.push(message) },
+        db: {} as StateDb,
+        async *readCheckpoint() {},
+        clock: new ManualClock(),
+        log: silentLogger,
+        newId: () => "id",
+        boot: { id: bootId, staysOut: (generation) => void kept.push(generation) },
+        fatal: (error) => t.fail(String(error)),
+      },
+    );
+    tell({ kind: "left-out", generation: 7 });
+    tell({ kind: "left-out", generation: 7 });
+    t.equal(replica.excludedInGeneration(), 7);
+    t.same(kept, expected, "written down once");
+    t.equal(sent.filter(({ kind }) => kind === "stay-out").length, expected.length);
+  }
+  t.end();
+});

@@ -1,0 +1,30 @@
+/** All agents end when the cluster is shut down, and the VMs run again when they are back, in whatever order. */
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import { Hosts } from "../support/real/loopback-hosts.ts";
+
+t.setTimeout(600_000);
+t.test("a cluster goes off and on", async (t) => {
+  const hosts = await Hosts.create();
+  t.teardown(() => hosts.close());
+  const all = await hosts.form(3);
+  const [first, second, third] = all;
+  if (first === undefined || second === undefined || third === undefined) throw new Error("three were formed");
+  const states = async (): Promise<string[]> => {
+    const vms = JSON.parse(await second.must("vm", "list", "-o", "json")) as { name: string; state: string }[];
+    return vms.map(({ name, state }) => `${name} ${state}`).toSorted();
+  };
+  const file = join(hosts.root, "vms.yaml");
+  await writeFile(file, ["a", "b", "off"].map((name) => `name: ${name}\ncpus: 1\nmemory: 64MiB\n`).join("---\n"));
+  await first.must("vm", "create", "-f", file, "--wait");
+  await first.must("vm", "force-shutdown", "off", "--wait");
+  t.match(await first.must("cluster", "shutdown", "--yes"), /all VMs are off, and the agents stop/);
+  for (const host of all) t.equal(await host.waitForExit(), 0);
+
+  for (const host of [third, second]) await host.up();
+  await second.until("waiting", async () => (await second.must("cluster", "show")).includes("not yet: n1"));
+  t.same(await states(), ["a stopped", "b stopped", "off stopped"], "one is missing yet");
+  await first.up();
+  await second.until("as before", async () => (await states()).join() === "a running,b running,off stopped");
+});

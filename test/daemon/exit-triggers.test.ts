@@ -1,0 +1,125 @@
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import t from "tap";
+import { RoostError } from "../../src/base/errors.ts";
+import { silentLogger } from "../../src/base/log.ts";
+import type { Change } from "../../src/cluster/store.ts";
+import { prepareShutdown, RESTART_PARK_MS } from "../../src/daemon/exit-triggers.ts";
+import { EXTERNAL_STOP_MS } from "../../src/daemon/host/shutdown.ts";
+import { isHostShuttingDown } from "../../src/daemon/service/systemd.ts";
+import { ManualClock } from "../support/fakes/manual-clock.ts";
+import { CommandLog } from "../state/log.ts";
+
+/** n1 with VMs, and what `prepareShutdown` does there. */
+function node(vms: { ha: boolean }[], hostEnds = false, park = (): Promise<void> => Promise.resolve(), onShutdown = "leave") {
+  const log = CommandLog.withNodes(2);
+  log.ok({ type: "setting.update", key: "host.onShutdown", value: onShutdown });
+  vms.forEach(({ ha }, i) => log.running(`v${i}`, "n1", { ha: { enabled: ha, priority: 0, onQuorumLoss: "stop" } }));
+  const clock = new ManualClock();
+  const listeners = new Set<(change: Change) => void>();
+  const parks: number[] = [];
+  const asked: string[] = [];
+  const ended = prepareShutdown({
+    nodeId: "n1",
+    parkMs: RESTART_PARK_MS,
+    store: {
+      view: () => log.state,
+      subscribe: (listener) => {
+        listeners.add(listener);
+        return () => listeners.delete(listener);
+      },
+    },
+    park: (durationMs) => {
+      parks.push(durationMs);
+      return park();
+    },
+    checkHostShutdown: () => Promise.resolve(hostEnds),
+    endVms: (how) => {
+      asked.push(how);
+      return Promise.resolve(vms.length);
+    },
+    clock,
+    log: silentLogger,
+  });
+  const changed = (): void => {
+    for (const listener of listeners) listener({ view: log.state, events: [], changedIds: new Set() });
+  };
+  return { log, clock, parks, asked, ended, changed, listeners };
+}
+
+const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const isOver = async (work: Promise<void>): Promise<boolean> => await Promise.race([work.then(() => true), turn().then(() => false)]);
+
+t.test("at a signal VMs under HA wait for the next agent, for less time than a service manager does", async (t) => {
+  const usual = node([{ ha: false }, { ha: true }]);
+  await usual.ended;
+  t.same(usual.parks, [RESTART_PARK_MS]);
+  t.ok(RESTART_PARK_MS + 10_000 < 90_000, "the keeper has ended them before systemd's SIGKILL");
+
+  for (const vms of [[], [{ ha: false }]]) {
+    const free = node(vms);
+    await free.ended;
+    t.same(free.parks, [], "nothing has a deadline");
+  }
+  const alone = node([{ ha: true }], false, () => Promise.reject(new RoostError({ kind: "unavailable", reason: "no quorum" })));
+  await alone.ended;
+  t.pass("it ends without a quorum, too");
+});
+
+/** What the node does with its VMs, if nobody moves or ends any. */
+async function hostEnds(how: "migrate" | "shutdown" | "leave") {
+  const host = node([{ ha: true }, { ha: false }], true, undefined, how);
+  await turn();
+  return host;
+}
+
+t.test("when its host shuts down it waits until its VMs have ended, and parks nothing", async (t) => {
+  const host = await hostEnds("leave");
+  host.log.report("v0", { kind: "gone", cause: "host", detail: "" });
+  host.changed();
+  t.notOk(await isOver(host.ended), "one runs yet");
+  host.log.report("v1", { kind: "gone", cause: "host", detail: "" });
+  host.changed();
+  await host.ended;
+  t.same([host.parks, host.asked, host.listeners.size], [[], [], 0]);
+
+  const hangs = await hostEnds("leave");
+  hangs.clock.advance(EXTERNAL_STOP_MS);
+  await hangs.ended;
+  t.pass("but not for ever");
+});
+
+t.test("VMs that do not move away are asked to power off, again and again, and ended at last", async (t) => {
+  const host = await hostEnds("migrate");
+  t.same(host.asked, [], "the leader has a moment to move them");
+  host.clock.advance(5_000);
+  await turn();
+  t.same(host.asked, ["shutdown"]);
+  for (let s = 0; s < 180; s += 15) {
+    host.clock.advance(15_000);
+    await turn();
+  }
+  t.same(new Set(host.asked.slice(0, -1)), new Set(["shutdown"]));
+  t.equal(host.asked.at(-1), "destroy");
+  for (const id of ["v0", "v1"]) host.log.report(id, { kind: "gone", cause: "host", detail: "" });
+  host.changed();
+  await host.ended;
+});
+
+t.test("systemd says whether the host shuts down", async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), "roost-ending-"));
+  t.teardown(() => rmSync(folder, { recursive: true }));
+  const program = join(folder, "systemctl");
+  for (const [said, ends] of [
+    ["stopping", true],
+    ["running", false],
+    ["degraded", false],
+  ] as const) {
+    writeFileSync(program, `#!/bin/sh\necho ${said}\nexit 1\n`);
+    chmodSync(program, 0o755);
+    t.equal(await isHostShuttingDown(program, folder), ends, said);
+  }
+  t.equal(await isHostShuttingDown(program, join(folder, "none")), false, "a host without systemd");
+  t.equal(await isHostShuttingDown(join(folder, "missing"), folder), false);
+});

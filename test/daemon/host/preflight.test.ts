@@ -1,0 +1,64 @@
+import t from "tap";
+import { resolveConfig } from "../../../src/model/node/config.ts";
+import { AddressMonitor, findStaleAddress, type HostInspection, hostFindings, inspectHost } from "../../../src/daemon/host/preflight.ts";
+
+const GOOD: HostInspection = {
+  hypervisor: null,
+  kvm: "usable",
+  clockSynchronized: true,
+  nameProblem: null,
+  addressProblem: null,
+  formerAddress: null,
+  addresses: ["10.0.0.7"],
+  freeBytes: 2 ** 40,
+  hasGuardian: true,
+  hasVirtlogd: true,
+  missingForNetworks: [],
+  closedFirewalls: [],
+};
+
+t.test("each thing that a host lacks is said with what to do", (t) => {
+  t.same(hostFindings(GOOD), []);
+  t.same(hostFindings({ ...GOOD, clockSynchronized: null }), [], "what nobody knows is no finding");
+  const cases: [Partial<HostInspection>, object][] = [
+    [{ hypervisor: "it has no QEMU\n  install it:  apt install qemu" }, { code: "hypervisor", severity: "error", do: /^install it/ }],
+    [{ kvm: "missing" }, { code: "kvm", severity: "warning", do: /firmware/ }],
+    [{ kvm: "denied" }, { code: "kvm", severity: "error" }],
+    [{ clockSynchronized: false }, { code: "clock", do: /chrony/ }],
+    [{ nameProblem: "no name" }, { code: "name", do: /--name/ }],
+    [{ addressProblem: "taken" }, { code: "address", do: /--listen/ }],
+    [
+      { formerAddress: { name: "n1", host: "10.0.0.1" } },
+      { code: "address", what: /n1 at 10\.0\.0\.1.*\(it has 10\.0\.0\.7\)/, do: /roost node set n1 --address 10\.0\.0\.7/ },
+    ],
+    [{ freeBytes: 3 * 2 ** 30 }, { code: "space", severity: "warning" }],
+    [{ freeBytes: 2 ** 29 }, { code: "space", severity: "error" }],
+    [{ hasVirtlogd: false }, { code: "console", do: /virtlogd\.socket/ }],
+    [{ hasGuardian: false }, { code: "guardian", do: /modprobe softdog/ }],
+    [{ closedFirewalls: [{ what: "ufw", do: "ufw allow" }] }, { code: "firewall", do: "ufw allow" }],
+    [{ missingForNetworks: ["nftables"] }, { code: "network", do: /apt install nftables/ }],
+  ];
+  for (const [facts, expected] of cases) t.match(hostFindings({ ...GOOD, ...facts }), [expected]);
+  t.end();
+});
+
+t.test("a node whose address the host has lost", (t) => {
+  const at = (apiAddress: string) => findStaleAddress({ name: "n1", apiAddress }, ["10.0.0.7", "fd00::7"]);
+  t.match(at("10.0.0.1:7710"), { host: "10.0.0.1" });
+  for (const fine of ["10.0.0.7:7710", "[fd00::7]:7710", "127.0.0.1:7710", "node.example:7710"]) t.equal(at(fine), null, fine);
+  t.end();
+});
+
+t.test("an address that was there and is gone, and one that leads here by a translation", (t) => {
+  const watch = new AddressMonitor();
+  t.equal(watch.findLost("10.0.0.7:7710", ["10.0.0.8"]), null);
+  t.equal(watch.findLost("10.0.0.7:7710", ["10.0.0.7"]), null);
+  t.equal(watch.findLost("10.0.0.7:7710", ["10.0.0.8"]), "10.0.0.7");
+  t.equal(watch.findLost("10.0.0.8:7710", ["10.0.0.8"]), null, "it has moved");
+  t.end();
+});
+
+t.test("this very host can be looked at, without a data folder", async (t) => {
+  const facts = await inspectHost(resolveConfig({ env: {}, flags: { data: "/nowhere/roost", name: "n1", listen: "127.0.0.1:1" } }).values);
+  t.match(facts, { freeBytes: Number, formerAddress: null, nameProblem: null });
+});

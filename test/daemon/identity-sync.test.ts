@@ -1,0 +1,17 @@
+import t from "tap";
+import { diffIdentity } from "../../src/daemon/identity-sync.ts";
+import { CommandLog } from "../state/log.ts";
+
+t.test("the identity follows the state: zone, labels, and who was heard at another address", (t) => {
+  const log = CommandLog.withNodes(2);
+  const { zone, labels, peerAddress } = log.state.nodes.get("n1")!;
+  const moved = [{ nodeId: "n2", address: "m2:2", insteadOf: log.state.nodes.get("n2")!.peerAddress }];
+  t.equal(diffIdentity({ zone, labels, moved }, log.state, "n1"), null);
+  t.same(diffIdentity({ zone: "west", labels }, log.state, "n1"), { zone, labels });
+  t.same(diffIdentity({ zone, labels, moved: [...moved, { nodeId: "n1", address: peerAddress, insteadOf: "old:2" }] }, log.state, "n1"), {
+    zone,
+    labels,
+    moved,
+  });
+  t.end();
+});

@@ -1,0 +1,64 @@
+import t from "tap";
+import { toFlags, type NodeConfig, resolveConfig } from "../../../src/model/node/config.ts";
+import type { Identity } from "../../../src/cluster/joining/identity.ts";
+import { listRestartFlags, listIgnoredFlags } from "../../../src/daemon/startup/options.ts";
+
+const IDENTITY = {
+  name: "n1",
+  zone: "east",
+  labels: { disk: "ssd", rack: "4" },
+  apiListen: "0.0.0.0:7710",
+  apiAddress: "10.0.0.1:7710",
+} as unknown as Identity;
+
+t.test("a node that exists says which flags it does not take, and is silent about those that it has anyway", (t) => {
+  t.same(listIgnoredFlags(IDENTITY, {}, true), []);
+  const same = { name: "n1", zone: "east", labels: "rack=4,disk=ssd", listen: "0.0.0.0", advertise: "10.0.0.1:7710", driver: "simulated" };
+  t.same(listIgnoredFlags(IDENTITY, same, true), []);
+  const other = { name: "n2", listen: "0.0.0.0:7711", advertise: "10.0.0.2", zone: "west", labels: "disk=ssd" };
+  t.match(listIgnoredFlags(IDENTITY, other, true), [
+    { field: "--name n2", message: "the node is n1 for good" },
+    { field: "--listen 0.0.0.0:7711", message: /`roost node set n1 --address 10\.0\.0\.1:7711`/ },
+    { field: "--advertise 10.0.0.2", message: /`roost node set n1 --address 10\.0\.0\.2:7710`/ },
+    { field: "--zone west", message: /`roost node zone n1 west`/ },
+    { field: "--labels disk=ssd", message: /`roost node label n1 disk=ssd`/ },
+  ]);
+  t.match(listIgnoredFlags(IDENTITY, { listen: "10.0.0.2" }, false), [{ message: /`roost node readdress n1=10\.0\.0\.2:7710`/ }]);
+  t.end();
+});
+
+t.test("an agent that runs says what it would have to be started anew for", (t) => {
+  const running = resolveConfig({ env: {}, flags: { driver: "simulated", memory: "8GiB" } }).values;
+  t.same(listRestartFlags(running, { data: "/x", name: "n1", driver: "simulated", memory: "8GiB", guardian: "default" }), []);
+  t.match(listRestartFlags(running, { memory: "16GiB", guardian: "none" }), [{ field: "--guardian none" }, { field: "--memory 16GiB" }]);
+  t.match(listRestartFlags(null, { memory: "8GiB" }), [{ field: "--memory 8GiB" }], "what it runs with is not known");
+  t.end();
+});
+
+t.test("a detached agent gets every option that was resolved, whatever its environment and the kept ones say", (t) => {
+  const given: Record<Exclude<keyof NodeConfig, "name" | "listen" | "advertise" | "zone" | "labels">, string> = {
+    data: "/srv/roost",
+    driver: "simulated",
+    libvirtUri: "test:///default",
+    guardian: "file",
+    memory: "16GiB",
+    poolFolders: "/srv,/data",
+    webCertificate: "",
+    backupTo: "| cat",
+    simulatedCpus: "8/2",
+    raftTickMs: "50",
+    logLevel: "debug",
+    logFormat: "json",
+  };
+  const asFlags = (values: NodeConfig): Record<string, string> => {
+    const words = toFlags(values);
+    const camel = (flag = ""): string => flag.slice(2).replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
+    return Object.fromEntries(words.flatMap((word, i) => (i % 2 === 0 ? [[camel(word), words[i + 1] ?? ""]] : [])));
+  };
+  for (const flags of [{}, given]) {
+    const { values } = resolveConfig({ env: {}, flags });
+    const kept = { memory: "1GiB", driver: "libvirt", simulatedCpus: "2" };
+    t.same(resolveConfig({ kept, env: { ROOST_DATA: "/elsewhere", ROOST_LOG_LEVEL: "error" }, flags: asFlags(values) }).values, values);
+  }
+  t.end();
+});

@@ -1,0 +1,168 @@
+import t from "tap";
+import { diagnose } from "../../../src/model/health/doctor.ts";
+import { buildVmVolumes } from "../../../src/model/storage/volume.ts";
+import { clockFindings, medianOffsetMs } from "../../../src/model/health/clock-skew.ts";
+import type { Inspection } from "../../../src/model/health/doctor.ts";
+import type { Node } from "../../../src/model/node/node.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
+import { diskIn } from "../../state/log.ts";
+import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
+
+function inspection(nodeId: string, changes: Partial<Inspection> = {}): Inspection {
+  const nothing = { domains: [], registrations: [], volumes: [], missingPools: [], sessions: 0 };
+  return { nodeId, hypervisorProblem: "", keeperProblem: "", ...nothing, ...changes };
+}
+
+const ID = "00000000-0000-4000-8000-00000000000a";
+const VOLUME_ID = "00000000-0000-8000-8000-00000000000b";
+
+/** A VM with a disk, running on n1. */
+function withDisk(pool: string, changes: Partial<Vm> = {}): Vm {
+  const vm = testVm(ID, { disks: [{ ...diskIn(pool), volumeId: VOLUME_ID }] }, { claim: "n1", home: "n1" });
+  return { ...vm, history: [{ state: "running", atMs: 0, nodeId: "n1", generation: 1, why: "" }], ...changes };
+}
+
+const domain = (generation: number) => ({ vmId: ID, generation, name: "a", state: "running" });
+const volume = (poolId: string, name = `vol-${VOLUME_ID}.raw`) => ({ poolId, name, allocatedBytes: 0 });
+const nodes = [testNode("n1", {}), testNode("n2", {})];
+const shared = testPool("images", true);
+const local = testPool("local", false);
+
+function codes(vms: Vm[], inspections: Inspection[], rows = vms.flatMap((vm) => buildVmVolumes(vm, 0, 0))): string[] {
+  const view = { ...testView(nodes, vms, [shared, local]), volumes: new Map(rows.map((row) => [row.id, row])) };
+  return diagnose(view, inspections).map(({ code, where, subject }) => `${code}: ${where}: ${subject}`);
+}
+
+t.test("as it should be, nothing is found", async (t) => {
+  const whole = inspection("n1", {
+    domains: [domain(1)],
+    registrations: [{ vmId: ID, generation: 1, phase: "live" }],
+    volumes: [volume("p-images")],
+  });
+  t.same(codes([withDisk("images")], [whole, inspection("n2", { volumes: [volume("p-images")] })]), []);
+});
+
+t.test("what runs or is registered without a claim, what should run and does not", async (t) => {
+  const vm = withDisk("images");
+  const disk = { volumes: [volume("p-images")] };
+  t.same(codes([vm], [inspection("n1", { domains: [domain(2)], ...disk })]), ["orphan-domain: n1: domain a"], "another generation");
+  t.same(codes([vm], [inspection("n1", disk)]), [`lost-domain: n1: vm ${ID}`]);
+  t.same(
+    codes([vm], [inspection("n1", { hypervisorProblem: "down", ...disk })]),
+    ["hypervisor: n1: hypervisor"],
+    "who cannot say has lost nothing",
+  );
+  t.same(codes([], [inspection("n2", { registrations: [{ vmId: ID, generation: 1, phase: "live" }] })]), [
+    `orphan-registration: n2: vm ${ID}`,
+  ]);
+});
+
+t.test("a shared pool that is mounted so that HA cannot trust it", async (t) => {
+  const mount = { type: "nfs", source: "san:/vms", at: "/mnt", options: "rw,vers=3" };
+  const pools = [{ poolId: "p-images", available: true, problem: "", totalBytes: 0, freeBytes: 0, mount }];
+  const view = testView([testNode("n1", { pools }), testNode("n2", { pools })], [], [shared]);
+  t.match(diagnose(view, []), [{ code: "pool-mount", severity: "error", where: "n1, n2", subject: "pool images" }]);
+});
+
+t.test("volumes of nobody, volumes that are gone; never what could not be listed", async (t) => {
+  const vm = withDisk("images");
+  const runs = { domains: [domain(1)] };
+  t.same(codes([vm], [inspection("n1", runs)]), [`lost-volume: pool images: vm ${ID}`]);
+  const missing = [{ poolId: "p-images", available: false, problem: "not mounted", totalBytes: 0, freeBytes: 0 }];
+  t.same(codes([vm], [inspection("n1", { ...runs, missingPools: missing })]), ["pool: n1: pool images"]);
+  const stopped = withDisk("images", { state: "stopped", claim: null });
+  t.same(codes([stopped], [inspection("n1", { volumes: [volume("p-images")] })]), [], "a stopped VM keeps its disks");
+  t.same(codes([{ ...stopped, history: [] }], [inspection("n1")]), [], "one that never ran has none");
+  const name = volume("p-images").name;
+  t.same(codes([], [inspection("n1", { volumes: [volume("p-images")] }), inspection("n2", { volumes: [volume("p-images")] })]), [
+    `orphan-volume: pool images: volume ${name}`,
+  ]);
+  // A node's own disk is looked for where the VM is at home.
+  const own = withDisk("local");
+  t.same(codes([own], [inspection("n1", { ...runs, volumes: [volume("p-local")] }), inspection("n2")]), []);
+  t.same(codes([own], [inspection("n1", runs), inspection("n2", { volumes: [volume("p-local")] })]), [
+    `orphan-volume: pool local on n2: volume ${name}`,
+    `lost-volume: pool local on n1: vm ${ID}`,
+  ]);
+});
+
+t.test("a network that a node could not make", async (t) => {
+  const problems = ["", "dnsmasq is not installed", "this node has no bridge br0; make it"];
+  const three = problems.map((problem, i) => testNode(`n${i + 1}`, { networks: [{ networkId: "id", mode: "bridged", problem }] }));
+  const network = { id: "id", name: "lan", number: 1, base: "10.0.0.0", size: 9, prefix: 24, mtu: 1_450, createdAtMs: 0, revision: 1 };
+  const found = diagnose({ ...testView(three, [], []), networks: new Map([["id", network]]) }, []);
+  t.same(
+    found.map(({ where, subject, what, do: help }) => [where, subject, what, help]),
+    [
+      ["n2", "network lan", "dnsmasq is not installed", "roost doctor --host, typed on n2, says what is missing there"],
+      ["n3", "network lan", "this node has no bridge br0", "make it"],
+    ],
+  );
+  const onLan = new Map([["id", { ...network, lan: { bridge: "br7" } }]]);
+  const told = (others: Node[]): number => diagnose({ ...testView([three[2]!, ...others], [], []), networks: onLan }, []).length;
+  t.same([told([]), told([testNode("n4", { bridges: ["br7"] })])], [1, 0], "a LAN that reaches only some nodes is no fault");
+});
+
+t.test("VMs with one MAC address", async (t) => {
+  const vm = (id: string, bridge: string): Vm =>
+    testVm(id, { name: id, nics: [{ bridge, mac: "52:54:00:00:00:01", model: "virtio" }] }, {});
+  const found = (vms: Vm[]): unknown[] =>
+    diagnose(testView(nodes, vms, []), []).map(({ severity, where, what }) => [severity, where, what]);
+  t.same(found([vm("a", "br0")]), []);
+  t.match(found([vm("a", "br0"), vm("b", "br0"), vm("c", "br1")]), [["error", "bridge br0, br1", /52:54:00:00:00:01, and so has b, c/]]);
+  t.match(found([vm("a", "br0"), vm("c", "br1")]), [["warning", "bridge br0, br1", /and so has c/]], "they may never meet");
+});
+
+t.test("whose clock is wrong", async (t) => {
+  const clocks = (...ahead: number[]) => ahead.map((aheadMs, i) => ({ node: `n${i + 1}`, aheadMs, boundMs: 600 }));
+  const told = (...ahead: number[]): string[] =>
+    clockFindings(clocks(...ahead)).map(({ severity, where, what }) => `${severity} ${where} ${what}`);
+  t.same(told(0, 900, -2_400), [], "within what can be measured");
+  t.same(told(0, 864_000_400, 300), ["error n2 is 10d ahead of those of most nodes"]);
+  t.same(told(0, -90_000, -90_100), ["error n1 is 1m30s ahead of those of most nodes"], "it may be the asker's own");
+  t.same(medianOffsetMs(clocks(0, -90_000, -90_100)), -90_000, "the certificates are judged by the others' clock then");
+  t.same(told(0, 5_000), ["warning n2 is 5s ahead of that of n1"], "of two nobody knows which");
+  t.same(told(0), []);
+});
+
+t.test("the row decides whose a file is, not its name", async (t) => {
+  const vm = withDisk("images");
+  const file = "vm-deleted-long-ago-vda.raw";
+  const rows = buildVmVolumes(vm, 0, 0).map((row) => ({ ...row, file }));
+  const files = [file, `vm-${ID}-nvram.raw`, "base.raw", "vol-data.raw"].map((name) => volume("p-images", name));
+  t.same(codes([vm], [inspection("n1", { domains: [domain(1)], volumes: files })], rows), []);
+  t.same(codes([vm], [inspection("n1", { domains: [domain(1)], volumes: [...files, volume("p-images", `vm-${ID}-vda.raw`)] })], rows), [
+    `orphan-volume: pool images: volume vm-${ID}-vda.raw`,
+  ]);
+});
+
+t.test("pools that run full are told, a shared one once; and guests that a disk stopped, with what helps", (t) => {
+  const status = (poolId: string, freeBytes: number) => ({ poolId, available: true, problem: "", totalBytes: 100, freeBytes });
+  const full = nodes.map((node) => ({
+    ...node,
+    info: { ...node.info!, pools: [status("p-images", 15), status("p-local", node.name === "n1" ? 50 : 3)] },
+  }));
+  const stopped = withDisk("images", {
+    state: "paused",
+    diskTrouble: { cause: "no-space", disks: ["vda"] },
+    reason: "pool images is full",
+  });
+  const pools = [
+    { ...shared, id: "p-images" },
+    { ...local, id: "p-local" },
+  ];
+  const found = diagnose(testView(full, [stopped], pools), []).map(({ code, severity, where, subject, do: help }) => [
+    code,
+    severity,
+    where,
+    subject,
+    help,
+  ]);
+  const room = "free space, delete VMs that you do not need, or make its file system larger";
+  t.same(found, [
+    ["pool-room", "warning", "cluster", "pool images", room],
+    ["pool-room", "error", "n2", "pool local", room],
+    ["disk-trouble", "error", "n1", `vm ${ID}`, "free space there; the guest goes on by itself then"],
+  ]);
+  t.end();
+});

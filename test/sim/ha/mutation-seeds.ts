@@ -1,0 +1,30 @@
+/** Where each mutation of HA_MUTATIONS is looked for. */
+import { runHaSeed } from "./simulation.ts";
+import { runFencingSeed } from "./fencing.ts";
+import { runHearingSeed } from "./one-way-links.ts";
+import type { Mutation } from "./mutations.ts";
+import { runRecoverSeed } from "./recover.ts";
+
+/** What a history of that seed shows of the mutation, or null. */
+export async function detectMutation(mutation: NonNullable<Mutation>, seed: number): Promise<string | null> {
+  switch (mutation) {
+    case "ack-the-deaf":
+      return runHearingSeed(seed, "deaf", mutation);
+    case "off-unobserved":
+    case "forget-the-intent":
+    case "order-unconfirmed":
+    case "report-anyhow":
+      return (await runFencingSeed(seed, mutation)).fault;
+    case "place-unaccounted":
+    case "grant-unaccounted":
+    case "forget-what-others-granted":
+    case "revisions-go-on":
+    case "come-back-as-it-was":
+    case "thaw-after-recover":
+      return runRecoverSeed(seed, mutation).fault;
+    default: {
+      const { ok, detail } = runHaSeed(seed, mutation);
+      return ok ? null : detail;
+    }
+  }
+}

@@ -1,0 +1,88 @@
+// @lane background
+import t from "tap";
+import { runFencingSeed } from "./fencing.ts";
+import { LINK_FAULTS, runHearingSeed } from "./one-way-links.ts";
+import { FREEZE_MUTATIONS, HA_MUTATIONS } from "./mutations.ts";
+import { detectMutation } from "./mutation-seeds.ts";
+import { runRecoverSeed } from "./recover.ts";
+import { runHaSeed } from "./simulation.ts";
+
+// A longer run: npm run sim -- --scenario ha --seed S --seeds N
+const FIRST_SEED = Number(process.env["ROOST_SEED"] ?? 1);
+const SEEDS = Number(process.env["ROOST_SEEDS"] ?? 150);
+const FENCING_SEEDS = 40;
+const RECOVER_SEEDS = 30;
+
+t.setTimeout(3_600_000);
+t.test("no history runs a VM twice, and all of them heal", async (t) => {
+  t.comment(`seeds ${FIRST_SEED} to ${FIRST_SEED + SEEDS - 1}`);
+  let expiries = 0;
+  let starts = 0;
+  let migrations = 0;
+  let thaws = 0;
+  let resets = 0;
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
+    const result = runHaSeed(seed);
+    if (!result.ok) t.fail(`seed ${seed}: ${result.detail}`);
+    expiries += result.expiries;
+    starts += result.starts;
+    migrations += result.migrations;
+    thaws += result.thaws;
+    resets += result.resets;
+  }
+  // Histories in which nothing failed over would prove nothing.
+  t.ok(expiries > SEEDS, `${expiries} expiries`);
+  t.ok(starts > 10 * SEEDS, `${starts} starts`);
+  t.ok(migrations > 2 * SEEDS, `${migrations} migrations`);
+  t.ok(thaws > SEEDS / 2, `${thaws} thaws`);
+  t.ok(resets > SEEDS / 10, `${resets} guardian resets`);
+});
+
+t.test("the same seed is the same history", async (t) => {
+  t.strictSame(runHaSeed(7), runHaSeed(7));
+});
+
+for (const hardship of LINK_FAULTS) {
+  t.test(`who hears and who does not: ${hardship}`, async (t) => {
+    for (let seed = 1; seed <= 30; seed++) {
+      const fault = runHearingSeed(seed, hardship);
+      if (fault !== null) t.fail(`seed ${seed}: ${fault}`);
+    }
+  });
+}
+
+t.test("no history with power devices runs a VM twice, and all of them heal", async (t) => {
+  let proofs = 0;
+  for (let seed = 1; seed <= FENCING_SEEDS; seed++) {
+    const result = await runFencingSeed(seed);
+    if (result.fault !== null) t.fail(`seed ${seed}: ${result.fault}`);
+    proofs += result.proofs;
+  }
+  t.ok(proofs > FENCING_SEEDS / 4, `${proofs} nodes were seen off`);
+});
+
+t.test("no history in which somebody goes on without a quorum runs a VM twice, and all of them heal", async (t) => {
+  let recoveries = 0;
+  let rejoined = 0;
+  for (let seed = 1; seed <= RECOVER_SEEDS; seed++) {
+    const result = runRecoverSeed(seed);
+    if (result.fault !== null) t.fail(`seed ${seed}: ${result.fault}`);
+    recoveries += result.recoveries;
+    rejoined += result.rejoined;
+  }
+  t.ok(recoveries >= RECOVER_SEEDS, `${recoveries} recoveries`);
+  t.ok(rejoined > RECOVER_SEEDS, `${rejoined} nodes rejoined`);
+});
+
+/** The seed that found it last is tried first; a change of the product may have moved it. */
+const PATIENCE = 400;
+
+for (const { name, takes, seed: first } of [...HA_MUTATIONS, ...FREEZE_MUTATIONS]) {
+  t.test(`some seed notices that it lacks ${takes}`, async (t) => {
+    let seed: number = first;
+    let found = await detectMutation(name, seed);
+    while (found === null && seed < first + PATIENCE) found = await detectMutation(name, ++seed);
+    t.not(found, null, `${name}: seed ${seed}: ${found}`);
+    if (seed !== first) t.comment(`seed ${seed} finds ${name} now, not ${first}`);
+  });
+}

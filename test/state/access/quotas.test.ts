@@ -1,0 +1,113 @@
+/** Quotas of vdcs (VDC-1): whatever takes more is checked when it is applied, and what gives something back never is. */
+import t from "tap";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import type { QuotaChanges } from "../../../src/model/access/vdc.ts";
+import type { VmDefinition } from "../../../src/model/vm/vm.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import { CommandLog, definition, diskIn, pool } from "../log.ts";
+
+const GIB = 2 ** 30;
+
+function withVdc(quota: QuotaChanges): CommandLog {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  log.ok(pool("shared", true));
+  log.ok({ type: "vdc.create", name: "shop", quota });
+  return log;
+}
+
+const disk = (changes: object = {}) => ({ ...diskIn("shared"), sizeBytes: 10 * GIB, ...changes });
+const inShop = (id: string, changes: Partial<VmDefinition> = {}): Command<"vm.create"> => ({
+  type: "vm.create",
+  vms: [{ id, definition: definition(id, { vdc: "shop", disks: [disk()], ...changes }), hold: false, nodeId: null, power: "off" }],
+});
+
+t.test("a request that would exceed a limit is refused with what is used, asked and allowed", (t) => {
+  const log = withVdc({ vms: 2, memoryMib: 3_072, diskBytes: 25 * GIB });
+  log.ok(inShop("a"));
+  t.same(log.state.vdcUsage("shop"), { ...log.state.vdcUsage("shop"), vms: 1, cpus: 1, memoryMib: 1_024, diskBytes: 10 * GIB });
+  t.match(log.refused(inShop("b", { memoryMib: 4_096, disks: [disk({ sizeBytes: 20 * GIB })] })), {
+    kind: "exhausted",
+    reason:
+      "vdc shop has no room for this (memory: 1GiB used, 4GiB more asked, 3GiB allowed; disk: 10GiB used, 20GiB more asked, 25GiB allowed)",
+  });
+  // Of two that race for the last place, the second is refused, and one request with both as a whole.
+  const both = [inShop("b"), inShop("c")].flatMap(({ vms }) => vms);
+  t.match(log.refused({ type: "vm.create", vms: both }), { reason: /VMs: 1 used, 2 more asked, 2 allowed/ });
+  log.ok(inShop("b"));
+  t.match(log.refused(inShop("c", { disks: [] })), { reason: /VMs: 2 used, 1 more asked, 2 allowed/ });
+  log.create("elsewhere");
+  t.same(log.replayed(3).vdcUsage("shop"), log.state.vdcUsage("shop"), "a restarted replica counts the same");
+  t.end();
+});
+
+t.test("disks in the trash count, and bringing a VM back is checked; deleting always works", (t) => {
+  const log = withVdc({ vms: 1, diskBytes: 20 * GIB });
+  log.running("a", "n1", { vdc: "shop", disks: [disk()] });
+  log.ok({ type: "vdc.change", name: "shop", quota: { vms: 0, diskBytes: 1 } });
+  log.ok({ type: "vm.desire", vmId: "a", action: "delete", nodeId: null, keepDisks: true });
+  t.equal(log.state.vdcUsage("shop").vms, 1, "it runs still");
+  log.done("a", "power-off");
+  t.match(log.state.vdcUsage("shop"), { vms: 0, memoryMib: 0, diskBytes: 10 * GIB });
+  t.match(log.refused({ type: "vm.undelete", vmId: "a", name: null }), {
+    kind: "exhausted",
+    reason: /VMs: 0 used, 1 more asked, 0 allowed/,
+  });
+  log.ok({ type: "vdc.change", name: "shop", quota: { vms: null } });
+  log.ok({ type: "vm.undelete", vmId: "a", name: null });
+  log.ok({ type: "vm.desire", vmId: "a", action: "delete", nodeId: null, keepDisks: true });
+  log.ok({ type: "trash.purge", vmIds: ["a"], expired: false });
+  log.done("a", "unconfigure");
+  t.match(log.state.vdcUsage("shop"), { vms: 0, diskBytes: 0, definitionBytes: 0 });
+  t.end();
+});
+
+t.test("where disks have a limit, the size of each must be known", (t) => {
+  const log = withVdc({ diskBytes: 100 * GIB });
+  const copied = { source: "shared/image.qcow2", sizeBytes: null };
+  t.match(log.refused(inShop("a", { disks: [disk(copied)] })), { kind: "invalid", violations: [{ field: "disks" }] });
+  log.ok(inShop("a", { disks: [disk({ ...copied, sizeBytes: GIB })] }));
+  log.ok({ type: "vdc.change", name: "shop", quota: { diskBytes: null } });
+  log.ok(inShop("b", { disks: [disk(copied)] }));
+  t.end();
+});
+
+t.test("a vdc is there before its VMs, and as long as they are", (t) => {
+  const log = withVdc({});
+  t.match(log.refused(inShop("a", { vdc: "shpo" })), {
+    kind: "invalid",
+    violations: [{ field: "vdc", message: /no vdc is named "shpo"/ }],
+  });
+  t.match(log.refused({ type: "vdc.create", name: "shop", quota: {} }), { kind: "exists" });
+  t.match(log.refused({ type: "vdc.change", name: "shpo", quota: {} }), { kind: "not-found" });
+  log.ok(inShop("a"));
+  t.match(log.refused({ type: "vdc.delete", name: "shop" }), { kind: "precondition", reason: "vdc shop has vm a" });
+  log.ok({ type: "vm.desire", vmId: "a", action: "delete", nodeId: null });
+  log.ok({ type: "user.create", id: "u", name: "ann", description: "", grants: { role: "admin", vdcs: { shop: "admin" } } });
+  t.match(log.refused({ type: "user.update", userId: "u", grants: { vdcs: { shpo: "viewer" } } }), { kind: "not-found", name: "shpo" });
+  log.ok({ type: "vdc.delete", name: "shop" });
+  t.same(log.state.users.get("u")?.grants, { role: "admin" }, "rights in it go with it");
+  log.ok({ type: "vdc.change", name: "default", quota: { vms: 1 } });
+  log.create("b");
+  t.match(log.refused({ type: "vm.create", vms: [{ id: "c", definition: definition("c"), hold: false, nodeId: null, power: "on" }] }), {
+    reason: /^vdc default has no room/,
+  });
+  t.end();
+});
+
+t.test("addresses in virtual networks have a limit", (t) => {
+  const log = withVdc({ ips: 1 });
+  log.ok({ type: "network.create", network: { id: "net", name: "lan", base: "10.9.0.0", size: 250, prefix: 23, mtu: 1_450 } });
+  const nic = { bridge: "", mac: "", model: "virtio", network: "lan" } as const;
+  log.ok(inShop("a", { nics: [nic] }));
+  t.match(log.refused(inShop("b", { nics: [nic] })), { reason: /IP addresses: 1 used, 1 more asked, 1 allowed/ });
+  t.end();
+});
+
+t.test("no pool lies in another: its disks would have a second name there", (t) => {
+  const log = withVdc({});
+  const at = (name: string, path: string) => ({ type: "pool.create", pool: { ...pool(name, true).pool, path } }) as const;
+  for (const path of ["/shared/inner", "/"]) t.match(log.refused(at("x", path)), { reason: /lie in each other/ }, path);
+  log.ok(at("x", "/shared-too"));
+  t.end();
+});

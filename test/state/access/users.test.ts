@@ -1,0 +1,76 @@
+/** Users in the replicated state (USR-1). */
+import t from "tap";
+import type { ApiToken } from "../../../src/model/access/user.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { checkpointText, CommandLog, reread } from "../log.ts";
+
+function cluster(): CommandLog {
+  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  return log;
+}
+
+const token = (name: string, expiresAtMs = 2_000_000): ApiToken => ({
+  name,
+  secretHash: name,
+  grants: { role: "viewer" },
+  createdAtMs: 0,
+  expiresAtMs,
+  createdBy: "user:ann",
+});
+
+const create = (name: string, role: "viewer" | "admin", id = name) =>
+  ({ type: "user.create", id, name, description: "", grants: { role } }) as const;
+
+t.test("there is always an admin", async (t) => {
+  const log = cluster();
+  t.match(log.refused(create("bob", "viewer")), { reason: /first user has to be an admin/ });
+  log.ok(create("ann", "admin"));
+  log.ok(create("bob", "viewer"));
+  t.match(log.refused({ type: "user.delete", userId: "ann" }), { reason: /ann is the last admin/ });
+  t.match(log.refused({ type: "user.update", userId: "ann", grants: { role: "operator" } }), { reason: /ann is the last admin/ });
+  log.ok({ type: "user.update", userId: "ann", description: "from Graz" });
+  log.ok({ type: "user.revoke", userId: "ann" });
+  log.ok({ type: "user.update", userId: "bob", grants: { role: "admin" } });
+  log.ok({ type: "user.delete", userId: "ann" });
+  t.match(log.refused({ type: "user.update", userId: "bob", grants: { role: "none" } }), { reason: /bob is the last admin/ });
+});
+
+t.test("what a deleted user had is not good for the next one of that name", async (t) => {
+  const log = cluster();
+  log.ok(create("ann", "admin"));
+  log.ok(create("bob", "viewer", "bob-1"));
+  t.equal(log.state.users.get("bob-1")?.credentialsSince, 0, "certificates of the time before users go on");
+  t.match(log.refused(create("bob", "viewer", "bob-2")), { kind: "exists", name: "bob" });
+  log.ok({ type: "user.delete", userId: "bob-1" });
+  log.state = reread(log.state);
+  t.match(log.refused({ type: "user.revoke", userId: "bob-1" }), { kind: "not-found", name: "bob" });
+  log.ok(create("bob", "viewer", "bob-2"));
+  t.equal(log.state.users.get("bob-2")?.credentialsSince, log.state.index);
+  t.same([...log.state.users.keys()], ["ann", "bob-2"]);
+  log.ok({ type: "user.delete", userId: "bob-2" });
+  log.nowMs += 5 * 365 * 86_400_000 + 1;
+  log.ok(create("cid", "viewer"));
+  t.same([...log.state.users.keys()], ["ann", "cid"], "remembered for as long as a certificate can last");
+  t.equal(checkpointText(log.replayed(3)), checkpointText(log.state));
+});
+
+t.test("tokens have names, and make room when they have ended", async (t) => {
+  const log = cluster();
+  log.ok(create("ann", "admin"));
+  const add = (one: ApiToken) => ({ type: "user.add-token", userId: "ann", token: one }) as const;
+  log.ok(add(token("ci")));
+  t.match(log.refused(add(token("ci"))), { kind: "exists", name: "ci" });
+  for (let i = 1; i < 100; i++) log.ok(add(token(`t${i}`)));
+  t.match(log.refused(add(token("more"))), { kind: "exhausted" });
+  log.ok({ type: "user.drop-token", userId: "ann", name: "t1" });
+  t.match(log.refused({ type: "user.drop-token", userId: "ann", name: "t1" }), { kind: "not-found" });
+  log.nowMs = 2_000_000;
+  log.ok(add(token("more", 3_000_000)));
+  t.same(
+    log.state.users.get("ann")?.tokens.map(({ name }) => name),
+    ["more"],
+  );
+  log.ok({ type: "user.revoke", userId: "ann" });
+  t.match(log.state.users.get("ann"), { tokens: [], credentialsSince: log.state.index });
+});

@@ -1,0 +1,70 @@
+/** What a node may propose (SEC-3): who votes, anything but the leader's own; any other node reports for itself. */
+import t from "tap";
+import type { Command } from "../../src/state/commands.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { nodeIdSuffix } from "../../src/state/requests/deduplication.ts";
+import { CommandLog, diskIn, fencing, pool } from "./log.ts";
+
+/** n1 votes, n2 does not. */
+function cluster(): CommandLog {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  return log;
+}
+
+const USERS: Command[] = [
+  { type: "token.create", id: "t", secretHash: "x", ttlMs: 60_000, uses: 1 },
+  { type: "node.enable", nodeId: "n1", enabled: false },
+  pool("etc", false),
+  { type: "setting.update", key: "raft.voters", value: 1 },
+  { type: "vm.create", vms: [] },
+  fencing("n1"),
+  { type: "node.remove", nodeId: "n1", dead: false, proof: null },
+  { type: "node.join-confirm", nodeId: "n2" },
+];
+
+t.test("a node that does not vote acts for nobody, whoever it says has asked", (t) => {
+  const log = cluster();
+  for (const command of USERS)
+    for (const actor of ["user:alice", "node:n2", "leader"])
+      t.match(
+        log.refused(command, { origin: "n2", actor }),
+        { kind: "precondition", reason: /node n2 does not vote/, elsewhere: true },
+        command.type,
+      );
+  log.ok(USERS[0]!, { origin: "n1", actor: "user:alice" });
+  t.end();
+});
+
+t.test("it reports for itself, as itself, and under ids of its own", (t) => {
+  const log = cluster();
+  const report: Command = { type: "node.info", nodeId: "n2", info: log.state.nodes.get("n2")!.info! };
+  log.ok(report, { origin: "n2", actor: "node:n2" });
+  t.match(log.refused(report, { origin: "n2", actor: "user:alice" }), { kind: "precondition" });
+  t.match(log.refused({ ...report, nodeId: "n1" }, { origin: "n2", actor: "node:n2" }), { kind: "denied" });
+  // The id of a request that a user may make in a moment.
+  const requestId = "deploy-7@000001000000";
+  t.match(log.refused(report, { origin: "n2", actor: "node:n2", requestId }), { kind: "precondition" });
+  log.ok(USERS[0]!, { actor: "user:alice", requestId, asked: "a token" });
+  t.end();
+});
+
+t.test("a VM's life on a node that does not vote", (t) => {
+  const log = cluster();
+  log.ok(pool("shared", true));
+  log.running("v1", "n2", { disks: [diskIn("shared")] });
+  t.equal(log.vm("v1").state, "running");
+  t.equal(nodeIdSuffix("0123456789abcdef"), "89abcdef:");
+  t.end();
+});
+
+t.test("what it makes every replica keep is short", (t) => {
+  const log = cluster();
+  const report: Command = { type: "node.info", nodeId: "n2", info: log.state.nodes.get("n2")!.info! };
+  const long = "x".repeat(100_000);
+  const by = { origin: "n2", actor: "node:n2" };
+  t.match(log.refused(report, { ...by, requestId: `#1.${long}` }), { kind: "invalid" });
+  log.refused({ ...report, nodeId: long }, by);
+  t.notOk(JSON.stringify([...log.state.rows()]).includes(long));
+  t.end();
+});

@@ -1,0 +1,77 @@
+/** A join token states the zone and whether the node may vote, and only an admin changes either. */
+import t from "tap";
+import type { TokenScope } from "../../../src/model/cluster/cluster.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import type { JoiningNode } from "../../../src/state/node/commands.ts";
+import { LEVEL_5 } from "../../../src/state/feature-levels.ts";
+import { CommandLog } from "../log.ts";
+
+function createCluster(nodes: number, level = LEVEL_5): CommandLog {
+  const log = CommandLog.withNodes(nodes, { level });
+  log.ok({ type: "level.raise", level });
+  return log;
+}
+
+function createToken(log: CommandLog, scope: Partial<TokenScope> = {}): void {
+  log.ok({ type: "token.create", id: "t", secretHash: "h", ttlMs: 60_000, uses: 9, scope: { zone: "", voter: "auto", ...scope } });
+}
+
+function join(id: string, changes: Partial<JoiningNode> = {}): Command {
+  const node = { id, name: id, zone: "", labels: {}, apiAddress: `${id}:1`, peerAddress: `${id}:2`, level: LEVEL_5, ...changes };
+  return { type: "node.join", tokenId: "t", secretHash: "h", node };
+}
+
+const setVoter = (nodeId: string, voter: boolean): Command => ({
+  type: "node.edit",
+  nodeId,
+  labels: {},
+  zone: null,
+  partition: null,
+  voter,
+});
+const nonVoters = (log: CommandLog): string[] => [...log.state.nodes.values()].filter((node) => node.nonVoter).map(({ id }) => id);
+
+t.test("a plain token gives a vote to the first three nodes only", async (t) => {
+  const log = createCluster(1);
+  createToken(log);
+  for (const id of ["n2", "n3", "n4"]) log.ok(join(id));
+  t.same(nonVoters(log), ["n4"]);
+  log.ok({ type: "node.join-confirm", nodeId: "n4" });
+  log.hello("n4", { level: LEVEL_5 });
+  t.match(log.refused(setVoter("n4", true), { origin: "n4" }), { reason: /does not vote/ });
+  t.same(nonVoters(log), ["n4"], "the node cannot change it");
+  t.match(log.refused(setVoter("n1", false)), { reason: /too few other nodes/ });
+  log.ok(setVoter("n4", true));
+  log.ok(setVoter("n1", false));
+  t.same(nonVoters(log), ["n1"]);
+});
+
+t.test("a plain token for a complete cluster never yields a vote", async (t) => {
+  const log = createCluster(3);
+  createToken(log);
+  t.match(log.refused({ type: "node.recertify", nodeId: "n1", tokenId: "t", secretHash: "h" }), { kind: "denied" });
+  log.ok({ type: "node.remove", nodeId: "n3", dead: false, proof: null });
+  t.match(log.refused(join("w", { witness: true })), { kind: "denied", reason: /witness must vote/ });
+  log.ok(join("x"));
+  log.ok({ type: "node.join-confirm", nodeId: "x" });
+  t.same(nonVoters(log), ["x"]);
+  log.ok({ type: "node.remove", nodeId: "n2", dead: false, proof: null });
+  t.match(log.refused({ type: "node.remove", nodeId: "n1", dead: false, proof: null }), { reason: /last node that may vote/ });
+});
+
+t.test("the zone is the token's", async (t) => {
+  const log = createCluster(3);
+  createToken(log, { zone: "east", voter: "yes" });
+  t.match(log.refused(join("x", { zone: "other" })), { kind: "denied", reason: /is for zone east/ });
+  log.ok(join("x"));
+  t.equal(log.state.nodes.get("x")?.zone, "east");
+  t.same(nonVoters(log), []);
+});
+
+t.test("a level-4 log replays without scopes", async (t) => {
+  const log = createCluster(3, 4);
+  createToken(log, { voter: "no" });
+  log.ok(join("x", { zone: "other" }));
+  t.equal(log.state.nodes.get("x")?.zone, "other");
+  t.same(nonVoters(log), []);
+});

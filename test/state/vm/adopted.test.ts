@@ -1,0 +1,21 @@
+/** An adopted VM first runs where it was, because the hypervisor there could still start it by itself (CLU-6). */
+import t from "tap";
+import { CommandLog, definition } from "../log.ts";
+
+t.test("once there, then anywhere", (t) => {
+  const log = CommandLog.withNodes(2);
+  const vm = { id: "old", definition: definition("old"), hold: false, nodeId: "n1", power: "off" as const, hardware: "<domain/>" };
+  log.ok({ type: "vm.create", vms: [vm] });
+  t.match(log.vm("old"), { state: "stopped", homeNodeId: "n1", definedOn: "n1" });
+  const elsewhere = { reason: /was adopted on n1, and must run there once/ };
+  t.match(log.refused({ type: "vm.desire", vmId: "old", action: "start", nodeId: "n2" }), elsewhere);
+  t.match(log.refused({ type: "vm.rehome", vmId: "old", nodeId: "n2" }), elsewhere);
+  log.ok({ type: "vm.desire", vmId: "old", action: "start", nodeId: null });
+  t.equal(log.vm("old").desired.nodeId, "n1", "whatever node is free");
+
+  log.place("old", "n1");
+  log.done("old", "power-on");
+  t.match(log.vm("old"), { state: "running", hardware: "<domain/>", desired: { nodeId: null } });
+  t.equal(log.vm("old").definedOn, undefined, "nobody else can start it any more");
+  t.end();
+});

@@ -1,0 +1,71 @@
+/** VMs that stand still without a quorum (HA-19): which do, and what the cluster keeps of it. */
+import t from "tap";
+import { deadlineRules, checkFreezable } from "../../../src/model/ha/quorum-loss.ts";
+import { findSourceBlocker } from "../../../src/model/placement/migration-blockers.ts";
+import type { DiskDefinition, HaDefinition } from "../../../src/model/vm/vm.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { CommandLog, diskIn, pool } from "../log.ts";
+
+const ha = (onQuorumLoss: HaDefinition["onQuorumLoss"]): { ha: HaDefinition } => ({ ha: { enabled: true, priority: 0, onQuorumLoss } });
+
+function cluster(): CommandLog {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, actions: ["freeze"] });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
+  return log;
+}
+
+t.test("a VM's own wish goes before the cluster's", async (t) => {
+  const log = cluster();
+  log.running("says nothing", "n1", ha("stop"));
+  log.running("freeze", "n1", ha("freeze"));
+  log.running("kill", "n1", ha("kill"));
+  const freezable = (): unknown => deadlineRules(log.state, "n1")?.freezable;
+  log.ok({ type: "setting.update", key: "ha.onQuorumLoss", value: "kill" });
+  t.same(freezable(), ["freeze"]);
+  log.ok({ type: "setting.update", key: "ha.onQuorumLoss", value: "freeze" });
+  t.same(freezable(), ["freeze", "says nothing"]);
+  for (const vmId of ["says nothing", "freeze", "kill"]) t.equal(log.vm(vmId).claim?.deadline, true);
+  log.hello("n1", { level: PROGRAM_LEVEL, actions: [] });
+  t.same(freezable(), [], "a hypervisor that cannot");
+});
+
+t.test("a disk that the host caches would take too long", async (t) => {
+  const log = cluster();
+  log.ok({ type: "setting.update", key: "ha.onQuorumLoss", value: "freeze" });
+  const why = (where: string, disk: Partial<DiskDefinition>): string | null => {
+    const name = `${where} ${disk.cache}`;
+    log.create(name, { ...ha("stop"), disks: [{ ...diskIn(where), ...disk }] });
+    return checkFreezable(log.state, log.vm(name), "n1");
+  };
+  log.ok(pool("shared", true));
+  log.ok(pool("local", false));
+  t.equal(why("shared", { cache: "default" }), null);
+  t.equal(why("shared", { cache: "none" }), null);
+  t.match(why("shared", { cache: "writeback" }), /the host caches its disk vda/);
+  t.match(why("local", { cache: "default" }), /the host caches its disk vda/);
+  t.equal(why("local", { cache: "none" }), null);
+});
+
+t.test("a pause stands in the VM's history, once", async (t) => {
+  const log = cluster();
+  log.running("v", "n1");
+  log.events.length = 0;
+  const pause = { endedMs: 7_000, lastedMs: 21_300 };
+  log.report("v", { kind: "running", pause });
+  log.report("v", { kind: "running", pause });
+  const told = log.events.filter(({ kind }) => kind === "vm.frozen");
+  t.match(told, [{ subjectId: "v", message: /stood still for 21s, as n1 had no quorum; its clock/ }]);
+  t.equal(told.length, 1);
+  t.match(log.vm("v").history.at(-1), { state: "running", why: /stood still for 21s/ });
+  t.equal(log.vm("v").state, "running");
+
+  log.report("v", { kind: "paused", signal: true });
+  t.match(log.vm("v"), { state: "paused", reason: /SIGSTOP/ });
+  t.match(findSourceBlocker(log.state, log.vm("v")), { detail: /SIGSTOP/ }, "a refused migration names the cause");
+});
+
+t.test("a cluster freezes its VMs by default", async (t) => {
+  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, actions: ["freeze"] });
+  log.running("v", "n1", ha("stop"));
+  t.match(deadlineRules(log.state, "n1"), { freezable: ["v"] }, "although nobody has set it");
+});

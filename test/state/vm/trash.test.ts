@@ -1,0 +1,146 @@
+/** The trash: what is deleted is kept for a while, and is either brought back or removed for good, never both (VM-20). */
+import t from "tap";
+import { diagnose } from "../../../src/model/health/doctor.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { CommandLog, diskIn, expiry, pool } from "../log.ts";
+
+const DAY_MS = 86_400_000;
+
+function withVm(where: "shared" | "local" = "shared"): CommandLog {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  log.ok(pool("shared", true));
+  log.ok(pool("local", false));
+  log.running("v", "n1", { disks: [diskIn(where)], nics: [{ bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" }] });
+  return log;
+}
+
+const remove = (log: CommandLog): unknown => log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
+const purge = { type: "trash.purge", vmIds: ["v"], expired: false } as const;
+const back = { type: "vm.undelete", vmId: "v", name: null } as const;
+
+function trashed(where?: "shared" | "local"): CommandLog {
+  const log = withVm(where);
+  remove(log);
+  log.done("v", "power-off");
+  return log;
+}
+
+t.test("a deleted VM is ended, and its disks stay; it comes back as it was", async (t) => {
+  const log = withVm();
+  remove(log);
+  t.ok(log.state.vms.has("v"), "as long as it runs");
+  log.sent("v");
+  log.answer("v");
+  t.notOk(log.state.vms.has("v"));
+  t.notOk(log.state.tasksByObject.has("v"), "nobody deletes its disks");
+  t.match([...log.state.tasks.values()].at(-1), { action: "delete", state: "done", vmHistory: Array });
+  t.match(log.volume("v"), { vmId: "v" });
+  t.match(log.refused({ type: "pool.delete", name: "shared" }), { reason: "the disks of vm v are in the trash there" });
+  log.ok(back);
+  t.match(log.vm("v"), {
+    state: "stopped",
+    claim: null,
+    desired: { power: "off", deleted: false },
+    definition: { nics: [{ mac: "52:54:00:00:00:01" }] },
+  });
+  t.match(log.refused(back), { kind: "not-found" });
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  log.place("v", "n2");
+  log.done("v", "power-on");
+  t.equal(log.vm("v").state, "running");
+  t.same(log.replayed(3).vms.get("v"), log.vm("v"));
+});
+
+t.test("one that is off goes at once; one without a disk of its own is not kept", async (t) => {
+  const log = withVm();
+  log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
+  log.done("v", "power-off");
+  remove(log);
+  t.ok(log.state.trash.has("v"));
+  log.running("bare", "n1");
+  log.ok({ type: "vm.desire", vmId: "bare", action: "delete", nodeId: null, keepDisks: true });
+  log.done("bare", "unconfigure");
+  t.equal(log.state.trash.size, 1);
+});
+
+t.test("its node dies while it is being deleted: it is in the trash all the same", async (t) => {
+  const log = withVm();
+  remove(log);
+  log.suspect("n1");
+  log.ok(expiry("n1", log.term), { term: log.term });
+  t.ok(log.state.trash.has("v"));
+  log.ok(purge);
+  t.equal(log.vm("v").homeNodeId, "n2", "its disks are deleted by a node that reaches them");
+  log.done("v", "unconfigure");
+  t.notOk(log.state.vms.has("v"));
+  t.equal(log.state.volumes.size, 0);
+});
+
+t.test("removed or brought back: what comes first in the log", async (t) => {
+  const kept = trashed();
+  kept.ok(back);
+  kept.ok({ ...purge, expired: true });
+  t.equal(kept.vm("v").state, "stopped", "the leader did not know yet");
+  t.match(kept.refused(purge), { kind: "not-found" });
+
+  const gone = trashed("local");
+  gone.ok(purge);
+  t.match(gone.refused(back), { kind: "not-found" });
+  gone.suspect("n1");
+  t.equal(gone.vm("v").homeNodeId, "n1", "nobody else has its disks");
+  gone.create("other", { name: "v" });
+  gone.ok({ type: "node.alive", nodeId: "n1" }, { term: gone.term });
+  gone.done("v", "unconfigure");
+  t.same([...gone.state.vms.keys()], ["other"], "one of that name was made meanwhile");
+});
+
+t.test("its time is that of the setting when it is over", async (t) => {
+  const log = trashed();
+  const expired = { ...purge, expired: true };
+  log.nowMs += DAY_MS - 1;
+  log.ok(expired);
+  t.ok(log.state.trash.has("v"));
+  log.ok({ type: "setting.update", key: "trash.keepMs", value: 2 * DAY_MS });
+  log.nowMs += 1;
+  log.ok(expired);
+  t.ok(log.state.trash.has("v"));
+  log.nowMs += DAY_MS;
+  log.ok(expired);
+  t.notOk(log.state.trash.has("v"));
+  t.equal(log.head("v").action, "delete");
+});
+
+t.test("a full pool says what the trash would give back", async (t) => {
+  const log = trashed();
+  const pools = [{ poolId: "p-shared", available: true, problem: "", totalBytes: 100, freeBytes: 1 }];
+  log.hello("n1", { level: PROGRAM_LEVEL, pools });
+  const full = diagnose(log.state, []).find(({ code }) => code === "pool-room");
+  t.match(full, { subject: "pool shared", do: /^roost trash empty frees up to 1B there/ });
+});
+
+t.test("a file that it uses in place is not deleted meanwhile", async (t) => {
+  const log = withVm();
+  const source = { id: "iso", pool: "shared", file: "tools.iso", vdc: "default", source: "/root/tools.iso" };
+  log.ok({ type: "volume.import", volume: source, nodeId: "n1" });
+  log.sent("iso");
+  log.answer("iso");
+  const cdrom = { ...diskIn("shared"), source: "shared/tools.iso", clone: false, readonly: true, target: "sda" };
+  log.running("w", "n1", { disks: [diskIn("shared"), cdrom] });
+  log.ok({ type: "vm.desire", vmId: "w", action: "delete", nodeId: null, keepDisks: true });
+  log.done("w", "power-off");
+  t.ok(log.state.trash.has("w"));
+  t.match(log.refused({ type: "volume.delete", volumeId: "iso" }), { reason: "volume shared/tools.iso is in use by w" });
+});
+
+t.test("name or address taken meanwhile: it says what to do", async (t) => {
+  const log = trashed();
+  log.create("w", { name: "v" });
+  t.match(log.refused(back), { kind: "exists", what: "vm" });
+  log.ok({ ...back, name: "old" });
+  t.equal(log.vm("v").definition.name, "old");
+
+  const rival = trashed();
+  rival.create("w", { nics: [{ bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" }] });
+  t.match(rival.refused(back), { reason: "w has its MAC address by now" });
+});

@@ -1,0 +1,125 @@
+/** What follows when a VM ends without anybody having asked the cluster for it, by who ended it. */
+import t from "tap";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import type { GoneCause } from "../../../src/state/vm/commands.ts";
+import { CommandLog } from "../log.ts";
+
+const HA_OFF = { ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } } as const;
+
+function cluster(): CommandLog {
+  const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
+  return log;
+}
+
+/** It runs for so long, ends, and is placed again as soon as it may be. @returns how long it had to wait for that, ms. */
+function endAfter(log: CommandLog, ranMs: number, cause: GoneCause): number {
+  log.nowMs += ranMs;
+  log.report("v", { kind: "gone", cause, detail: "" });
+  const waitMs = Math.max(0, log.vm("v").retryAtMs - log.nowMs);
+  log.nowMs += waitMs;
+  log.place("v", "n1");
+  log.done("v", "power-on");
+  return waitMs;
+}
+
+t.test("restart: always: a guest that powers off soon after each start waits longer each time, and is never given up", (t) => {
+  const log = cluster();
+  log.running("v", "n1", { restart: "always" });
+  const waits = Array.from({ length: 12 }, () => endAfter(log, 5_000, "shutdown"));
+  // At once, then 1 s × 2^(n−2), at most 5 minutes.
+  t.same(
+    waits,
+    [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300].map((s) => s * 1_000),
+  );
+  t.match(log.vm("v"), { state: "running", failures: 0, desired: { power: "on" } });
+  t.equal(endAfter(log, 60_001, "shutdown"), 0, "after a good run it starts at once");
+  t.equal(endAfter(log, 5_000, "shutdown"), 1_000, "and the count begins anew");
+
+  log.nowMs += 5_000;
+  log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
+  t.match(log.vm("v"), { state: "pending", reason: "the guest shut down, 3 times in a row soon after its start" });
+  log.ok({ type: "vm.desire", vmId: "v", action: "shutdown", nodeId: null });
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  t.match(log.vm("v"), { state: "pending", retryAtMs: 0, endedSoon: undefined }, "a start by hand waits for nothing");
+  t.end();
+});
+
+t.test("what the host ended was not to be off", (t) => {
+  const log = cluster();
+  log.running("v", "n1", { restart: "never" });
+  log.nowMs += 100_000;
+  log.report("v", { kind: "gone", cause: "host", detail: "its hypervisor process was told to end" });
+  t.match(
+    log.vm("v"),
+    { state: "recovering", claim: null, desired: { power: "on" }, retryAtMs: log.nowMs },
+    "under HA: at once, whatever its policy",
+  );
+  t.match(log.vm("v").reason, /^ended by its host: its hypervisor process was told to end$/);
+  t.match(log.vm("v").failover, { fromNodeId: "n1", proof: { kind: "release", nodeId: "n1" } });
+
+  for (const [restart, state] of [
+    ["never", "stopped"],
+    ["on-failure", "pending"],
+    ["always", "pending"],
+  ] as const) {
+    const alone = cluster();
+    alone.running("v", "n1", { restart, ...HA_OFF });
+    alone.nowMs += 100_000;
+    alone.report("v", { kind: "gone", cause: "host", detail: "" });
+    t.match(
+      alone.vm("v"),
+      { state, desired: { power: state === "stopped" ? "off" : "on" }, failures: 0 },
+      `without HA, restart: ${restart}`,
+    );
+  }
+  t.end();
+});
+
+t.test("hosts that end a VM again and again do not give it up, and give it time", (t) => {
+  const log = cluster();
+  log.running("v", "n1");
+  const waits = Array.from({ length: 8 }, () => endAfter(log, 1_000, "host"));
+  t.same(
+    waits,
+    [0, 1, 2, 4, 8, 16, 32, 64].map((s) => s * 1_000),
+  );
+  t.match(log.vm("v"), { state: "running", failures: 0 });
+  t.end();
+});
+
+t.test("a guest that obeys a shutdown after its task has given up stays off, unless the user thought better of it", (t) => {
+  const givenUp = (failing: "shutdown" | "wait-for-power-off" = "wait-for-power-off", code = "timeout"): CommandLog => {
+    const log = cluster();
+    log.running("v", "n1", { restart: "always" });
+    log.ok({ type: "vm.desire", vmId: "v", action: "shutdown", nodeId: null });
+    if (failing === "wait-for-power-off") log.done("v", "shutdown");
+    t.equal(log.sent("v"), failing);
+    log.fails("v", code, "the guest did not shut down");
+    t.match(log.vm("v"), { state: "running", desired: { power: "on" } });
+    log.nowMs += 30_000;
+    return log;
+  };
+  for (const cause of ["shutdown", "host"] as const) {
+    const log = givenUp();
+    log.report("v", { kind: "gone", cause, detail: "" });
+    t.match(log.vm("v"), { state: "stopped", desired: { power: "off" }, mayStillObey: undefined }, cause);
+  }
+  for (const action of ["start", "restart", "force-restart"] as const) {
+    const log = givenUp();
+    log.ok({ type: "vm.desire", vmId: "v", action, nodeId: null });
+    log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
+    t.match(log.vm("v"), { state: "pending", desired: { power: "on" } }, `after ${action}`);
+  }
+  const unanswered = givenUp("shutdown");
+  unanswered.report("v", { kind: "gone", cause: "host", detail: "" });
+  t.equal(unanswered.vm("v").state, "stopped", "a hypervisor that did not answer in time may have asked the guest");
+  const refused = givenUp("shutdown", "broken");
+  refused.report("v", { kind: "gone", cause: "host", detail: "" });
+  t.equal(refused.vm("v").state, "recovering", "one that refused has not");
+
+  const crashed = givenUp();
+  crashed.report("v", { kind: "gone", cause: "crashed", detail: "" });
+  t.equal(crashed.vm("v").state, "pending", "a crash is no obedience");
+  t.end();
+});

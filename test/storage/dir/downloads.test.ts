@@ -1,0 +1,180 @@
+/** Downloads into a pool, from a server on this machine that breaks off, changes its file, or knows nothing of ranges. Needs curl. */
+import { createHash } from "node:crypto";
+import { readdir, readFile } from "node:fs/promises";
+import t from "tap";
+import { RoostError } from "../../../src/base/errors.ts";
+import { DirDownloads } from "../../../src/storage/dir/downloads.ts";
+import { openPool } from "../../../src/storage/drivers.ts";
+import type { Downloads } from "../../../src/storage/pool.ts";
+import { OLD, serveImage, SIZE } from "../../support/fakes/image-server.ts";
+import { errorOf, faultOf, poolRow } from "../support.ts";
+
+const NEW = Buffer.alloc(SIZE, "the new data, ");
+
+async function downloads(folder: string): Promise<Downloads> {
+  const { downloads } = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
+  if (downloads === undefined) throw new Error("a folder takes downloads");
+  return downloads;
+}
+
+const sha = (kind: "sha256" | "sha512", body: Buffer): string => createHash(kind).update(body).digest("hex");
+
+async function contentOf(got: ReturnType<Downloads["get"]>): Promise<Buffer> {
+  const at = await got;
+  if (at.kind !== "file") throw new Error("expected a file");
+  return await readFile(at.path);
+}
+
+t.test("a connection that breaks is replaced, and only the rest is sent again", async (t) => {
+  const { site, url } = await serveImage(t);
+  const folder = t.testdir();
+  const pool = await downloads(folder);
+  site.cuts = [100_000, 50_000];
+  t.ok((await contentOf(pool.get("one", { url, checksum: sha("sha256", OLD) }))).equals(OLD));
+  t.equal(site.asked.length, 3);
+  t.match(site.asked[1], /^bytes=[1-9]/);
+  await pool.drop("one");
+  t.same(
+    (await readdir(folder)).filter((name) => name.includes("download")),
+    [],
+  );
+});
+
+t.test("what an earlier process has got is kept, also if all of it was there", async (t) => {
+  const { site, url } = await serveImage(t);
+  const folder = t.testdir();
+  const first = await downloads(folder);
+  await first.get("one", { url, checksum: null });
+  const again = await downloads(folder);
+  t.ok((await contentOf(again.get("one", { url, checksum: sha("sha512", OLD) }))).equals(OLD));
+  t.same(site.asked, [undefined, `bytes=${SIZE}-`], "the server is asked only whether there is more");
+  t.ok((await contentOf(again.get("two", { url: url.replace("image", "moved"), checksum: null }))).equals(OLD), "where it has moved to");
+});
+
+t.test("if the file on the server has changed, nothing old is mixed in", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  site.cuts = [100_000];
+  site.sent = () => (site.body = NEW);
+  t.ok((await contentOf(pool.get("one", { url, checksum: null }))).equals(NEW));
+});
+
+t.test("if the server names no version of its file, only a download with a checksum goes on", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  site.tags = false;
+  for (const checksum of [null, sha("sha256", OLD)]) {
+    site.cuts = [100_000];
+    t.ok((await contentOf(pool.get(String(checksum), { url, checksum }))).equals(OLD));
+  }
+  t.same(site.asked.map(Boolean), [false, false, false, true]);
+});
+
+t.test("a server without ranges sends all of it again", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  site.ranges = false;
+  site.cuts = [100_000];
+  t.ok((await contentOf(pool.get("one", { url, checksum: null }))).equals(OLD));
+});
+
+t.test("what is wrong is said: another checksum, no such file, a web page, no server", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  const wrong = await errorOf(pool.get("one", { url, checksum: "0".repeat(64) }));
+  t.match(wrong.message, `checksum: ${url} has the sha256 checksum ${sha("sha256", OLD)}, not 000`);
+  const missing = await errorOf(pool.get("two", { url: `${url}s`, checksum: null }));
+  t.equal(missing.message, `downloading ${url}s: The requested URL returned error: 404`);
+  site.body = Buffer.from("<!DOCTYPE html><title>Choose your mirror</title>");
+  t.match(await faultOf(pool.get("three", { url, checksum: null })), {
+    violations: [{ message: `${url} is no disk image: it is a web page` }],
+  });
+  t.match(await faultOf(pool.get("four", { url: "http://127.0.0.1:1/image", checksum: null })), { kind: "unavailable" });
+});
+
+t.test("a server without ranges that always closes early is given up", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  site.ranges = false;
+  site.cuts = Array.from({ length: 12 }, () => 100_000);
+  t.match(await faultOf(pool.get("one", { url, checksum: null })), { kind: "precondition", reason: /cannot resume the download/ });
+});
+
+t.test("documents, archives and backups are not raw images", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  const tar = (first: string): string => `${first.padEnd(257, "\0")}ustar`.padEnd(1_024, "\0");
+  for (const [body, what] of [
+    ['<?xml version="1.0"?><Error><Code>AccessDenied</Code></Error>', "an XML document"],
+    ["\xef\xbb\xbf<Error/>", "an XML document"],
+    ['{"error": "expired"}', "a JSON document"],
+    ["403 Forbidden\n", "14 bytes of plain text"],
+    ["VMA\0\0\0\0\x01".padEnd(1_024, "\0"), "a Proxmox VE backup"],
+    [tar("web.ovf"), "an OVA archive"],
+    [tar("disk.raw"), "an archive (tar)"],
+    ["PK\x03\x04", "an archive (zip)"],
+    ["7z\xbc\xaf\x27\x1c", "an archive (7z)"],
+  ] as const) {
+    site.body = Buffer.from(body, "latin1");
+    t.match((await errorOf(pool.get(body, { url, checksum: null }))).message, `is no disk image: it is ${what}`);
+  }
+});
+
+t.test("a truncated raw image is never imported, however the server ends its response", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  const blank = (): Buffer => Buffer.alloc(SIZE);
+  const [mbr, gpt, iso] = [blank(), blank(), blank()];
+  for (const disk of [mbr, gpt]) disk.writeUInt16LE(0xaa55, 510);
+  // One Linux partition from sector 64 to the end.
+  mbr[450] = 0x83;
+  mbr.writeUInt32LE(64, 454);
+  mbr.writeUInt32LE(SIZE / 512 - 64, 458);
+  gpt.write("EFI PART", 512);
+  gpt.writeBigUInt64LE(BigInt(SIZE / 512 - 1), 544);
+  iso.write("\x01CD001", 32_768, "latin1");
+  iso.writeUInt32LE(Math.floor(SIZE / 2_048), 32_848);
+  iso.writeUInt16LE(2_048, 32_896);
+  const get = (key: string): ReturnType<Downloads["get"]> => pool.get(key, { url, checksum: null });
+  for (const [name, body] of Object.entries({ mbr, gpt, iso })) {
+    Object.assign(site, { body, framing: "close", cuts: [102_400] });
+    t.match((await errorOf(get(`${name} cut`))).message, /is cut short: it has 102400 bytes/, name);
+    t.ok((await contentOf(get(name))).equals(body), `${name}, complete`);
+  }
+  Object.assign(site, { body: blank(), cuts: [100_000] });
+  t.match((await errorOf(get("no table"))).message, /stopped mid-sector after 100000 bytes/);
+  Object.assign(site, { body: mbr, framing: "chunked", cuts: [102_400] });
+  t.ok((await contentOf(get("chunked"))).equals(mbr), "a missing last chunk is noticed, and the download resumes");
+  Object.assign(site, { body: mbr.subarray(0, 102_400), framing: "length" });
+  t.match((await errorOf(get("short on the server"))).message, /its partition table needs 300032/);
+  t.ok(await pool.get("as published", { url, checksum: sha("sha256", site.body) }), "the publisher's checksum overrides the table");
+});
+
+t.test("a cancelled download ends at once, and can go on", async (t) => {
+  const { site, url } = await serveImage(t);
+  const pool = await downloads(t.testdir());
+  const cancel = new AbortController();
+  site.stalls = true;
+  site.cuts = [1_000];
+  site.sent = () => cancel.abort();
+  await t.rejects(pool.get("one", { url, checksum: null }, { signal: cancel.signal }));
+  t.ok((await contentOf(pool.get("one", { url, checksum: null }))).equals(OLD));
+});
+
+t.test("a download that would fill the pool ends", async (t) => {
+  const { site, url } = await serveImage(t);
+  site.stalls = true;
+  site.cuts = [100_000];
+  const asked: number[] = [];
+  const pool = new DirDownloads({
+    path: t.testdir(),
+    nodeId: "a",
+    withPool: (_work, act) => act(),
+    requireSpace: (bytes) => {
+      asked.push(bytes);
+      return Promise.reject(new RoostError({ kind: "exhausted", reason: "the pool is 94 % full" }));
+    },
+  });
+  t.match(await faultOf(pool.get("one", { url, checksum: null })), { kind: "exhausted" });
+  t.ok(asked.length === 1 && asked[0]! < SIZE, "it needs room only for what is yet to come");
+});

@@ -1,0 +1,67 @@
+/** Cloud images by name, from lists as the distributions publish them: with curl, a web server, and signatures that GnuPG made. */
+import { once } from "node:events";
+import { readFile, writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { join } from "node:path";
+import t from "tap";
+import { run } from "../../../scripts/lab/run.ts";
+import { KNOWN_IMAGES } from "../../../src/model/storage/image-catalog.ts";
+import { findPublished } from "../../../src/storage/images/cloud-images.ts";
+import { errorOf } from "../support.ts";
+
+const [SHA256, SHA512] = ["ab".repeat(32), "cd".repeat(64)];
+const UBUNTU_LIST = `${SHA256} *ubuntu-24.04-server-cloudimg-arm64.img\n`;
+
+const files = new Map<string, string | Buffer>();
+const server = createServer(({ url = "" }, answer) => answer.writeHead(files.has(url) ? 200 : 404).end(files.get(url)));
+await once(server.listen(0, "127.0.0.1"), "listening");
+t.teardown(() => void server.close());
+const folder = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`;
+
+/** As the binary knows the image, but from the server of this test. */
+function find(name: string, arch: string, keyring = "/nowhere.gpg"): ReturnType<typeof findPublished> {
+  const { signed, ...image } = KNOWN_IMAGES.get(name)!;
+  return findPublished({ ...image, folder, ...(signed && { signed: { ...signed, keyring } }) }, arch, { timeoutMs: 30_000 });
+}
+
+t.test("a list that its makers do not sign", async (t) => {
+  t.match(await errorOf(find("debian-13", "x86_64")), { message: /cannot read .*SHA512SUMS: .*404/, hint: /roost image import NAME FILE/ });
+  files.set("/SHA512SUMS", `${"00".repeat(64)}  debian-13-generic-amd64.json\n${SHA512}  debian-13-generic-amd64.qcow2\n`);
+  t.match(await find("debian-13", "x86_64"), {
+    source: `${folder}debian-13-generic-amd64.qcow2`,
+    checksum: SHA512,
+    trust: "Debian does not sign it",
+  });
+  t.match((await errorOf(find("debian-13", "aarch64"))).fault, { kind: "not-found", name: "debian-13-generic-arm64.qcow2" });
+});
+
+t.test("a signed list", async (t) => {
+  const home = t.testdir({ list: UBUNTU_LIST });
+  const gpg = (...words: string[]): Promise<string> => run(["gpg", "--homedir", home, "--batch", "--yes", "--passphrase", "", ...words]);
+  t.teardown(() => run(["gpgconf", "--homedir", home, "--kill", "all"]));
+  const signedBy = async (who: string): Promise<Buffer> => {
+    await gpg("--quick-generate-key", who, "ed25519");
+    await gpg("--local-user", who, "--detach-sign", join(home, "list"));
+    return await readFile(join(home, "list.sig"));
+  };
+  const [ofMakers, ofStranger] = [await signedBy("makers"), await signedBy("stranger")];
+  const keyring = join(home, "makers.gpg");
+  await writeFile(keyring, "");
+  await gpg("--output", keyring, "--export", "makers");
+  const ubuntu = (): ReturnType<typeof find> => find("ubuntu-24.04", "aarch64", keyring);
+
+  files.set("/SHA256SUMS", UBUNTU_LIST);
+  t.match(
+    await find("ubuntu-24.04", "aarch64"),
+    { checksum: SHA256, trust: /not checked.*package ubuntu-cloud-keyring/ },
+    "a node without the keys says so",
+  );
+  t.match(await errorOf(ubuntu()), { message: /SHA256SUMS.gpg: .*404/ }, "whoever takes the signature away gains nothing");
+  files.set("/SHA256SUMS.gpg", ofStranger);
+  t.match(await errorOf(ubuntu()), { message: /no good signature of Ubuntu/ }, "the signature of another key");
+  files.set("/SHA256SUMS.gpg", ofMakers);
+  t.match(await ubuntu(), { source: `${folder}ubuntu-24.04-server-cloudimg-arm64.img`, checksum: SHA256, trust: "has Ubuntu's signature" });
+  files.set("/SHA256SUMS", UBUNTU_LIST.replace("ab", "ba"));
+  t.match(await errorOf(ubuntu()), { message: /no good signature of Ubuntu.*BAD/ }, "a list that was changed");
+});

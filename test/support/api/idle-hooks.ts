@@ -1,0 +1,32 @@
+/** What the API reaches on a node that has no agent behind it. A test replaces the hooks that it needs. */
+import type { Hooks } from "../../../src/api/context.ts";
+import { createClient } from "../../../src/base/rpc/client.ts";
+
+const notHere = (): Promise<never> => Promise.reject(new Error("not here"));
+
+export const IDLE_HOOKS: Readonly<Hooks> = {
+  lastEntry: () => Promise.resolve({ lastIndex: 0, lastTerm: 0 }),
+  excludedInGeneration: () => null,
+  snapshotTables: () => [],
+  inspect: notHere,
+  inspectRemote: notHere,
+  readRemoteClock: () => Promise.resolve(Date.now()),
+  checkPoolPath: () => Promise.resolve(null),
+  findPublished: notHere,
+  fencing: { validate: () => Promise.resolve([]), power: () => Promise.resolve("on") },
+  checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),
+  describeUnmanaged: notHere,
+  async *readLog() {},
+  usage: { node: () => null, vms: () => [], since: () => [] },
+  sendAlert: async () => {},
+  runs: () => Promise.resolve({ runs: [], sinceMs: 0, lost: 0 }),
+  nodeClient: () => createClient({ endpoints: ["/nowhere.sock"] }),
+  readdress: async () => {},
+  consoles: { async *serial() {}, screen: notHere },
+  guests: null,
+  async *readFile() {},
+  upload: () => Promise.resolve(0),
+  receiveMigration: () => {},
+  stopAgent: async () => {},
+  upgrades: { receive: ({ size }) => Promise.resolve(size), plan: notHere, begin: notHere, last: () => Promise.resolve(null) },
+};

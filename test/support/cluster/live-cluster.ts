@@ -1,0 +1,98 @@
+/** A cluster in memory that lives: the real scheduler places its VMs, and every job that is sent to a node succeeds at once. */
+import { systemClock } from "../../../src/base/clock.ts";
+import { getSettings } from "../../../src/model/placement/constraints.ts";
+import { placementService } from "../../../src/placing/loop.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { orchestrate, RoundRobin } from "../../../src/tasks/orchestrate.ts";
+import { definition } from "../../state/log.ts";
+import { nodeInfo, type TestCluster, testCluster } from "../api/cluster.ts";
+
+/** GiB by name. */
+const IMAGES = { "debian-13": 3, "ubuntu-26.04": 3.5, "alpine-3.23": 0.2 };
+
+export interface AutoCluster extends TestCluster {
+  /** Creates VMs with these sizes, MiB by name. */
+  create(sizes: Readonly<Record<string, number>>): Promise<void>;
+  /** Places what waits and does all jobs. To be called after each change. */
+  settle(): Promise<void>;
+  /** A node falls silent, its time runs out, and its VMs are recovered. */
+  failNode(nodeId: string): Promise<void>;
+}
+
+/** @param memoryMib of each node; 256 are the node's own */
+export async function autoCluster(nodes: number, memoryMib: number): Promise<AutoCluster> {
+  // Among equal nodes the scheduler decides by ids. With these, each run has the same VMs on the same nodes.
+  let made = 0;
+  const cluster = await testCluster(nodes, () => `${String(++made).padStart(8, "0")}-0000-4000-8000-${String(made).padStart(12, "0")}`);
+  const { store, nodeIds, server } = cluster;
+  const service = placementService(store, { clock: systemClock, newId: server.newId });
+  const as = async (nodeId: string, command: Command): Promise<void> => {
+    store.origin = nodeId;
+    await store.propose(command, { actor: `node:${nodeId}` });
+    store.origin = nodeIds[0] ?? "";
+  };
+  store.nowMs = Date.now();
+  await store.propose(
+    { type: "pool.create", pool: { id: "p", name: "default", kind: "dir", path: "/pool", shared: true } },
+    { actor: "test" },
+  );
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  const network = { id: "n", name: "default", base: "10.200.0.0", size: 65_000, prefix: 16, mtu: 1_450 };
+  await store.propose({ type: "network.create", network }, { actor: "test" });
+  const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }];
+  const ready = { pool: "default", nodeId: null, format: "qcow2", vdc: "default", vmId: null, state: "ready", source: "" } as const;
+  for (const [name, gib] of Object.entries(IMAGES)) {
+    const row = { ...ready, id: name, file: `image-${name}`, image: name, sizeBytes: gib * 2 ** 30, createdAtMs: store.nowMs, revision: 1 };
+    store.state.write({ table: "volumes", key: name, row });
+  }
+  for (const nodeId of nodeIds) {
+    await as(nodeId, {
+      type: "node.info",
+      nodeId,
+      info: nodeInfo({ memoryMib, cpus: 32, pools, bridges: ["roost1"], actions: ["migrate", "pause"] }),
+    });
+    store.state.write({ table: "nodes", key: nodeId, row: { ...store.state.nodes.get(nodeId)!, role: "voter" } });
+  }
+  const work = async (): Promise<void> => {
+    for (;;) {
+      const sends = orchestrate(store.view(), { inFlight: [], roundRobin: new RoundRobin(), atMs: store.nowMs, max: 100 });
+      if (sends.length === 0) return;
+      await store.propose({ type: "task.dispatch", sends }, { actor: "test", term: store.term });
+      for (const { taskId, path, attempt, nodeId, generation } of sends)
+        await as(nodeId, { type: "task.answer", taskId, path, attempt, nodeId, generation, outcome: { ok: true }, steps: [] });
+    }
+  };
+  const live = async (): Promise<void> => {
+    store.nowMs = Date.now();
+    await service.run(store.term);
+    await work();
+  };
+  const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
+  return {
+    ...cluster,
+    settle: live,
+    async failNode(nodeId) {
+      const { "ha.suspectMs": silentMs, "ha.claimMs": grantedMs, "ha.marginMs": marginMs } = getSettings(store.state);
+      const diedMs = Date.now() - grantedMs - marginMs;
+      store.nowMs = diedMs + silentMs;
+      await lead({ type: "node.suspect", nodeId, silentMs });
+      store.nowMs = Date.now();
+      const proof = { kind: "expiry", nodeId, term: store.term, sinceAckMs: grantedMs + marginMs, grantedMs, marginMs } as const;
+      const times = { lastHeartbeatMs: diedMs, leaderChanged: false, suspectMs: diedMs + silentMs };
+      await lead({ type: "node.expire", nodeId, proof, ...times });
+      await live();
+    },
+    async create(sizes) {
+      const vms = Object.entries(sizes).map(([name, memoryMib]) => ({
+        id: server.newId(),
+        definition: definition(name, { memoryMib }),
+        hold: false,
+        nodeId: null,
+        power: "on" as const,
+      }));
+      await store.propose({ type: "vm.create", vms }, { actor: "user:ann" });
+      await live();
+    },
+  };
+}

@@ -1,0 +1,127 @@
+/** Debian's Chromium on the web page of a cluster in memory. Import test/support/real/private-network.ts before it. */
+import { existsSync } from "node:fs";
+import axeCore from "axe-core";
+import { type Browser, chromium, type Page } from "playwright-core";
+import type tap from "tap";
+import { userService } from "../../../src/api/services/access/user.ts";
+import { writeUiBundle } from "../../../scripts/ui.ts";
+import type { TestCluster } from "../api/cluster.ts";
+import { startTestWeb } from "./server.ts";
+
+const CHROMIUM = "/usr/bin/chromium";
+const WAIT_MS = 60_000;
+type Ends = Pick<typeof tap, "teardown">;
+
+export interface Tab {
+  page: Page;
+  /** Errors of the console, refusals of the content security policy among them, and requests to other servers. */
+  complaints: string[];
+}
+
+export interface Viewport {
+  width: number;
+  dark: boolean;
+}
+
+export interface Site {
+  origin: string;
+  /** A new link that logs a browser in. */
+  link(): Promise<string>;
+  /** A browser at the overview, logged in unless it is to be a stranger's. */
+  open(look?: Viewport, isKnown?: boolean): Promise<Tab>;
+  /** Tabs that stay open follow every event, and slow the next tests down. */
+  closeAll: () => Promise<void>;
+}
+
+/** @throws if it is not installed */
+export async function startBrowser(t: Ends): Promise<Browser> {
+  if (!existsSync(CHROMIUM)) throw new Error(`${CHROMIUM} is missing: node scripts/packages.ts`);
+  const browser = await chromium.launch({
+    executablePath: CHROMIUM,
+    args: ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"],
+  });
+  t.teardown(() => browser.close());
+  return browser;
+}
+
+/** Serves the page of this source tree, and starts a browser. */
+export async function serveSite(t: Ends, cluster: TestCluster): Promise<Site> {
+  const browser = await startBrowser(t);
+  await writeUiBundle("dist");
+  const { port } = await startTestWeb(t, cluster);
+  const origin = `https://127.0.0.1:${port}`;
+  const link = async (): Promise<string> => {
+    const { url } = await userService.CreateLoginLink({}, cluster.as());
+    return origin + new URL(url ?? "").pathname;
+  };
+  return {
+    origin,
+    link,
+    async open(look, isKnown = true) {
+      const tab = await newTab(browser, origin, look);
+      await tab.page.goto(isKnown ? await link() : origin);
+      await tab.page.waitForSelector("main h1");
+      return tab;
+    },
+    closeAll: async () => void (await Promise.all(browser.contexts().map((context) => context.close()))),
+  };
+}
+
+/** Until the page has drawn all that it reads. */
+export async function waitForRender(page: Page): Promise<void> {
+  await page.waitForSelector("main h1");
+  await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
+}
+
+/** What axe finds, with the elements, and whether the page scrolls sideways. */
+export async function findA11yProblems(page: Page): Promise<string[]> {
+  if (await page.evaluate("typeof axe === 'undefined'")) await page.evaluate(axeCore.source);
+  const { violations } = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
+    "axe.run({ resultTypes: ['violations'] })",
+  );
+  const fits = await page.evaluate<boolean>("document.documentElement.scrollWidth <= innerWidth");
+  return [...violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html).join(" ")}`), ...(fits ? [] : ["scrolls sideways"])];
+}
+
+/** Fills in the open form, by the keys of its fields. */
+export async function fillForm(page: Page, values: Record<string, string>): Promise<void> {
+  for (const [key, value] of Object.entries(values)) {
+    const field = page.locator(`#form-${key}`);
+    await field.waitFor();
+    await ((await page.locator(`select#form-${key}`).count()) > 0 ? field.selectOption(value) : field.fill(value));
+  }
+}
+
+/** The texts that can be copied, in that part of the page. */
+export async function codeBlocks(page: Page, part: string): Promise<string[]> {
+  return (await page.locator(`${part} .code`).allTextContents()).map((text) => text.replace(/Copy$/, ""));
+}
+
+export async function submitForm(page: Page, values: Record<string, string> = {}): Promise<void> {
+  await fillForm(page, values);
+  await page.click("dialog button.main");
+  await page.locator("dialog button.main").waitFor({ state: "detached" });
+}
+
+/** With cookies of its own. */
+export async function newTab(browser: Browser, origin: string, { width, dark }: Viewport = { width: 1440, dark: false }): Promise<Tab> {
+  const context = await browser.newContext({
+    ignoreHTTPSErrors: true,
+    viewport: { width, height: 900 },
+    colorScheme: dark ? "dark" : "light",
+    // axe would measure a colour that is on its way to another one.
+    reducedMotion: "reduce",
+  });
+  context.setDefaultTimeout(WAIT_MS);
+  const page = await context.newPage();
+  const complaints: string[] = [];
+  page.on("console", (message) => {
+    if (message.type() !== "error") return;
+    complaints.push(`${message.text()} ${message.location().url}`);
+  });
+  page.on("pageerror", (error) => complaints.push(error.stack ?? error.message));
+  page.on("request", (request) => {
+    if (new URL(request.url()).origin !== origin) complaints.push(`request to ${request.url()}`);
+  });
+  return { page, complaints };
+}

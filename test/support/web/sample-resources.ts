@@ -1,0 +1,87 @@
+/** Something for each list of the web page to show, in a cluster in memory. */
+import type { UsageSource } from "../../../src/agent/usage/meter.ts";
+import type { Rates } from "../../../src/model/health/usage.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import { usageService } from "../../../src/api/services/cluster/usage.ts";
+import { vmService } from "../../../src/api/services/vm/vm.ts";
+import { definition, diskIn } from "../../state/log.ts";
+import type { AutoCluster } from "../cluster/live-cluster.ts";
+
+const BOOTED = ["Started systemd-logind.service", "Started ssh.service", "Started cloud-final.service", "Reached target multi-user.target"]
+  .map((line) => `[\u001b[32m  OK  \u001b[0m] ${line}.\r\n`)
+  .join("");
+
+/** Waves, so that charts and meters have something to draw. */
+function madeUsage({ store }: AutoCluster): UsageSource {
+  const ratesAt = (step: number): Rates => {
+    const share = 0.35 + 0.2 * Math.sin(step / 40) + 0.08 * Math.sin(step / 7) + 0.04 * Math.sin(step);
+    const rate = share * 2 ** 24;
+    const memoryBytes = 2 ** 30 + share * 2 ** 28;
+    return { cpuPercent: share * 100, memoryBytes, diskReadRate: 0, diskWriteRate: rate * share, netRxRate: rate, netTxRate: 0 };
+  };
+  const used = ({ id: vmId, number }: Vm) =>
+    ({ total: { vmId, cpus: 1 }, rates: ratesAt(number * 31) }) as ReturnType<UsageSource["vms"]>[0];
+  return {
+    node: () => null,
+    vms: () => [...store.state.vms.values()].map(used),
+    since: (_vmId, fromMs) => Array.from({ length: 360 }, (_, i) => ({ atMs: fromMs + (i * (Date.now() - fromMs)) / 360, ...ratesAt(i) })),
+  };
+}
+
+/** @param text stands wherever people can write what they like */
+export async function seedCluster(cluster: AutoCluster, text = "the people of the shop"): Promise<void> {
+  const { store } = cluster;
+  const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
+  const shop = { name: "shop", description: text, quota: { vms: 20, memoryMib: 65_536 } };
+  await store.propose({ type: "resource.create", kind: "vdc", spec: shop }, { actor: "user:root@n1" });
+  const by = { kind: "mail", server: "smtp://localhost", from: "roost@example.org", to: ["ann@example.org"] };
+  const admins = { name: "admins", by, least: "warning", repeatMs: 0 };
+  await store.propose({ type: "resource.create", kind: "receiver", spec: admins }, { actor: "user:root@n1" });
+  const vms = ["shop1", "old"].map((name) => ({
+    id: cluster.server.newId(),
+    definition: definition(name, { memoryMib: 128, vdc: "shop", disks: [{ ...diskIn("default"), sizeBytes: 2 ** 33 }] }),
+    hold: false,
+    nodeId: null,
+    power: "on" as const,
+  }));
+  await store.propose({ type: "vm.create", vms }, { actor: "user:ann" });
+  await cluster.settle();
+  await vmService.DeleteVm({ vm: "old", now: false, force: false, keepVolumes: false, revision: 0, requestId: "" }, cluster.as());
+  await cluster.settle();
+  const { hooks } = cluster.server;
+  hooks.usage = madeUsage(cluster);
+  hooks.consoles.serial = async function* ({ definition: { name } }) {
+    yield Buffer.from(`${BOOTED}${text}\r\n\r\n${name} login: `);
+  };
+  // The other nodes have measured the same, and their guests have printed the same.
+  const nobody = hooks.nodeClient;
+  hooks.nodeClient = (nodeId, address) => {
+    const client = nobody(nodeId, address);
+    const there = { ...cluster.as({ kind: "node", nodeId }), nodeId };
+    const answers: Record<string, (request: never, context: typeof there) => unknown> = { ...usageService };
+    const call = (service: never, method: never, request: object, limits: never): unknown =>
+      answers[method]?.({ vm: "", node: "", ...request } as never, there) ?? client.call(service, method, request as never, limits);
+    async function* connect(_service: string, _method: string, { first }: { first: { target: { vm: string } } }) {
+      const vm = store.state.vms.get(first.target.vm)!;
+      for await (const data of hooks.consoles.serial(
+        vm,
+        { follow: false, after: Buffer.alloc(0) },
+        (async function* () {})(),
+        there.signal,
+      ))
+        yield { data };
+    }
+    return { ...client, call, connect } as unknown as typeof client;
+  };
+  const problem = {
+    code: "pool",
+    severity: "warning",
+    where: "n2",
+    subject: "pool default",
+    what: "is 91 % full",
+    do: `ask ${text}`,
+  } as const;
+  await lead({ type: "alert.change", begin: ["over", "lasts"].map((id) => ({ id, problem })), end: [] });
+  await lead({ type: "alert.change", begin: [], end: ["over"] });
+}

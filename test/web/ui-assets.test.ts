@@ -1,0 +1,47 @@
+/** The page as it is built and served: small, and whole without any other server. */
+import { join } from "node:path";
+import { gunzipSync } from "node:zlib";
+import t from "tap";
+import { collectLicenses } from "../../scripts/bundle/licenses.ts";
+import { buildUi, writeUiBundle } from "../../scripts/ui.ts";
+import { findUiAsset } from "../../src/web/ui-assets.ts";
+
+const MOST_BYTES = 60 * 1024;
+
+await writeUiBundle(join(import.meta.dirname, "../../dist"));
+const text = (path: string): string => gunzipSync(findUiAsset(path).body).toString();
+
+/** What a browser loads at first: the document, what it names, and what that imports at once. */
+function firstLoad(): string[] {
+  const paths = ["/", ...[...text("/").matchAll(/(?:src|href)="([^"]+)"/g)].map(([, path = ""]) => path)];
+  for (const path of paths)
+    if (path.endsWith(".js")) paths.push(...[...text(path).matchAll(/(?:from|import)"\.(\/[^"]+)"/g)].map(([, chunk = ""]) => chunk));
+  return [...new Set(paths)];
+}
+
+t.test("the first page has at most 60 KiB, compressed", (t) => {
+  const sizes = firstLoad().map((path) => ({ path, bytes: findUiAsset(path).body.length }));
+  t.ok(sizes.length >= 4);
+  t.ok(sizes.reduce((sum, { bytes }) => sum + bytes, 0) <= MOST_BYTES, JSON.stringify(sizes));
+  t.end();
+});
+
+t.test("places in the page get its document, files get themselves", (t) => {
+  t.equal(findUiAsset("/vms/web1"), findUiAsset("/index.html"));
+  t.match(findUiAsset("/app.js").type, /^text\/javascript/);
+  t.not(findUiAsset("/app.js").etag, findUiAsset("/app.css").etag);
+  t.end();
+});
+
+t.test("nothing is loaded from elsewhere, and nothing is inline, which the content security policy would refuse", (t) => {
+  t.notMatch(text("/"), /https?:|style=|<script>|<style/);
+  t.notMatch(text("/app.css"), /url\(|@import/);
+  t.end();
+});
+
+t.test("the licences of all packages in the page, and of what these have in them, are known", async (t) => {
+  const text = collectLicenses(join(import.meta.dirname, "../.."), (await buildUi()).inputs);
+  t.match(text, /^@novnc\/novnc \S+ +MPL-2\.0$/m);
+  t.match(text, /^@xterm\/xterm \S+ +MIT$/m);
+  t.match(text, "Copyright (C) 2014-2016 by Vitaly Puzrin", "pako, a copy of which is in noVNC");
+});
