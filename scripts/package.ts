@@ -1,5 +1,5 @@
 /**
- * Builds dist/roost_VERSION_ARCH.deb around dist/roost (HOST-1): binary, units, completion, man page, config file.
+ * Builds dist/roost_VERSION_ARCH.deb around dist/roost: binary, units, completion, man page, config file.
  * Also writes the SBOM, SHA256SUMS and SHA256SUMS.sig.
  *
  *   npm run package                 builds the binary first

@@ -145,6 +145,8 @@ t.test("links in Markdown lead somewhere", (t) => {
 t.test("words that may not be here", (t) => {
   const found = (path: string, text: string): boolean => wordFindings(made({ [path]: text })).length > 0;
   t.equal(found("docs/a.md", "cd /wo" + "rk/main"), true);
+  t.equal(found("src/a.ts", "// Limits memory (SEC" + "-4)."), true);
+  t.equal(found("src/a.ts", "// SHA-256 of UTF-8 text."), false);
   t.equal(found("docs/a.md", "cd /ho" + "me/jo/roost"), true);
   t.equal(found("package-lock.json", "https://regis" + "try.example.com/x"), true);
   t.equal(found("package-lock.json", "https://registry.example.org/x"), false);

@@ -6,7 +6,7 @@
 # again that has ended itself over a fault (exit codes 70 and 5), such as a full disk, until it runs; what was killed stays dead.
 #   SIGUSR1  starts the agent, SIGUSR2 libvirtd, unless it runs
 #   SIGKILL  (from outside) is the node's power switch: the kernel ends all processes of the namespace with it
-# And it is the node's guardian (HA-3): it acts where agent and keeper no longer can, because it is not in their
+# And it is the node's guardian: it acts where agent and keeper no longer can, because it is not in their
 # process tree and nothing that stops or kills them reaches it.
 # perl-base is essential on Debian; only what it holds is used, and nothing here forks in the loop.
 use strict;

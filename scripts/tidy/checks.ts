@@ -192,6 +192,10 @@ export function linkFindings(files: Files, exists: (path: string) => boolean): s
 // In pieces, or this file would find itself.
 const FORBIDDEN: readonly { pattern: RegExp; what: string; only?: RegExp }[] = [
   { pattern: new RegExp("/wo" + "rk/"), what: "a path of somebody's machine" },
+  {
+    pattern: /\b(?:API|BEY|CLU|CON|ECO|HA|HOST|IF|LIM|NET|OBS|RAFT|SCH|SEC|STA|STO|TSK|USR|VDC|VM|WEB)-\d+\b/,
+    what: "a requirement id that this repository does not define: state the reason, or link to docs/",
+  },
   { pattern: /(?<![\w}.])\/(?:home|root|Users)\/[a-z]+\/[a-z]/i, what: "a path of somebody's machine" },
   {
     pattern: /\b(?:artifac[t]ory|verdacc[i]o|npmmirr[o]r)\b|\bregistry\.(?!example\.org\b)[a-z0-9-]+\.[a-z]+/i,

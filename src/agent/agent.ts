@@ -1,6 +1,6 @@
 /**
  * The agent's loop. It reads claims and domains, gets plans from reconcile.ts, and has the executor carry them out. An event of the driver, a change
- * of the state, or the regular poll only means "look again" (VM-10).
+ * of the state, or the regular poll only means "look again".
  */
 import { runsOnHost } from "../hypervisor/drivers.ts";
 import { asRoostError } from "../base/errors.ts";
@@ -39,11 +39,11 @@ export interface AgentOptions {
   nodeId: string;
   apiAddress: string;
   peerAddress: string;
-  /** Names this run of the agent. A later run does not repeat work that this one began and did not answer (TSK-4). */
+  /** Names this run of the agent. A later run does not repeat work that this one began and did not answer. */
   run: string;
   /** Plans carried out at once. */
   parallel: number;
-  /** Looks at everything at least this often, because events may be lost (VM-10). */
+  /** Looks at everything at least this often, because events may be lost. */
   pollMs?: number;
 }
 
@@ -83,7 +83,7 @@ export class Agent {
   readonly #hypervisor: Hypervisor;
   #executor: Executor | null = null;
   #running = false;
-  /** The claims were read linearizably since this agent's start (HA-7). */
+  /** The claims were read linearizably since this agent's start. */
   #fresh = false;
   /** VMs that this agent ends because their host is shutting down. */
   readonly #stoppedForShutdown = new Set<string>();
@@ -177,7 +177,7 @@ export class Agent {
     await this.#executor?.stop();
   }
 
-  /** Parks the claims: the VMs go on if an agent is back within the duration (HA-9). */
+  /** Parks the claims: the VMs go on if an agent is back within the duration. */
   async park(durationMs: number): Promise<void> {
     try {
       await this.#hello.park(durationMs);
@@ -507,7 +507,7 @@ export class Agent {
     else this.requestReconcile();
   }
 
-  /** Reads the claims linearizably, before anything is destroyed or started (HA-7). */
+  /** Reads the claims linearizably, before anything is destroyed or started. */
   async #refresh(): Promise<void> {
     let told = "";
     while (this.#running && !this.#fresh) {

@@ -1,6 +1,6 @@
 /**
  * The node's hypervisor as the agent uses it. The agent checks regularly whether VMs can be started, so that the cluster knows within seconds if they
- * cannot (HOST-3, HOST-12). While the hypervisor's daemon does not answer, sessions work without it (`Driver.login`).
+ * cannot. While the hypervisor's daemon does not answer, sessions work without it (`Driver.login`).
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";

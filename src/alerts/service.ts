@@ -1,5 +1,5 @@
 /**
- * The leader's service for alerts (OBS-2): turns findings that last into rows, and tells the receivers. What was sent is noted after it was sent. So if
+ * The leader's service for alerts: turns findings that last into rows, and tells the receivers. What was sent is noted after it was sent. So if
  * the leader dies in between, the next one sends it again, under the same id, and nothing is lost.
  */
 import type { Clock } from "../base/clock.ts";

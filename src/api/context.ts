@@ -101,7 +101,7 @@ export interface Hooks {
   readFile: (at: { pool: string; file: string; from: number }, signal: AbortSignal) => AsyncIterable<FilePart>;
   /** Keeps a piece of an upload in a pool of the answering node. Returns how many bytes are there. */
   upload: (piece: { pool: string; name: string; offset: number; data: Uint8Array }) => Promise<number>;
-  /** Receives a VM from another node's agent (HA-8). */
+  /** Receives a VM from another node's agent. */
   receiveMigration: (from: string, stream: Duplex) => void;
   /**
    * Parks the claims of this node for `parkMs` (0: not at all), and stops the agent when the call is answered. Resolves when the park is committed.
@@ -110,7 +110,7 @@ export interface Hooks {
   upgrades: UpgradesHook;
 }
 
-/** Gives the answering node another version of roost (HOST-9). Files are named by their SHA-256 in hex. */
+/** Gives the answering node another version of roost. Files are named by their SHA-256 in hex. */
 export interface UpgradesHook {
   /** Adds a part to a file, if it begins where the file ends. Returns how many bytes are there. */
   receive: (part: { sha256: string; size: number; offset: number; data: Uint8Array }) => Promise<number>;
@@ -196,7 +196,7 @@ export interface ReadResult {
   info: ReadInfo;
 }
 
-/** Reads linearizably, unless the request asks for a stale read (RAFT-5). */
+/** Reads linearizably, unless the request asks for a stale read. */
 export async function readState(context: CallContext, consistency: Consistency): Promise<ReadResult> {
   if (consistency === "CONSISTENCY_STALE") {
     const view = context.store.view();
@@ -214,7 +214,7 @@ export async function readState(context: CallContext, consistency: Consistency):
 }
 
 /**
- * Returns the first answer to a repeated request (STA-2); null if the request is new. Call this before the present state is checked. The state has
+ * Returns the first answer to a repeated request; null if the request is new. Call this before the present state is checked. The state has
  * changed since the first time, and a client that lost the answer asks the next node.
  * @throws RoostError the refusal, if the first answer was one
  */

@@ -13,7 +13,7 @@ import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { State } from "../state/state.ts";
 
-/** Why a row is looked up. To destroy it, the first few characters of its id are not enough (VM-20). */
+/** Why a row is looked up. To destroy it, the first few characters of its id are not enough. */
 export type Purpose = "use" | "destroy";
 
 export function findVm(view: View, text: string, purpose: Purpose = "use"): Vm {

@@ -27,7 +27,7 @@ export interface MethodRule {
   inVdc?: true;
   /**
    * Whose agents may call it with the node's certificate. What only an admin may read, only nodes that vote may read, because any other node speaks
-   * for itself only (SEC-3).
+   * for itself only.
    */
   nodes?: "all" | "voters";
   /**

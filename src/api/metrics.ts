@@ -1,5 +1,5 @@
 /**
- * What a node tells Prometheus (OBS-1). Each node tells of itself and of the VMs that run there, and only the leader tells of the cluster as a whole. So
+ * What a node tells Prometheus. Each node tells of itself and of the VMs that run there, and only the leader tells of the cluster as a whole. So
  * each fact is told once, and the number of series grows with nodes and VMs, not with their product.
  */
 import { Counter, Gauge, Registry } from "prom-client";

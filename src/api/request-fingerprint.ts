@@ -1,4 +1,4 @@
-/** A hash of what a caller asked. A repeat has the same hash, and only a repeat gets the first answer (SEC-7). */
+/** A hash of what a caller asked. A repeat has the same hash, and only a repeat gets the first answer. */
 import { createHash } from "node:crypto";
 
 /**

@@ -7,7 +7,7 @@ export function newId(): string {
   return randomUUID();
 }
 
-/** A new request id: a UUID that contains its time (RFC 9562, version 7), as proposals need it (STA-2). `nowMs` is wall clock. */
+/** A new request id: a UUID that contains its time (RFC 9562, version 7), as proposals need it. `nowMs` is wall clock. */
 export function newRequestId(nowMs: number): string {
   const time = Math.floor(nowMs).toString(16).padStart(12, "0");
   return `${time.slice(0, 8)}-${time.slice(8)}-7${randomUUID().slice(15)}`;
@@ -24,7 +24,7 @@ export const MIN_ID_PREFIX = 4;
 /** Shortest id prefix for commands that destroy something: four characters could also be a misspelt name. */
 export const MIN_DESTRUCTIVE_PREFIX = 8;
 
-/** Refuses to destroy something that was named only by a few characters of its id (VM-20). */
+/** Refuses to destroy something that was named only by a few characters of its id. */
 export function rejectShortPrefix(what: string, text: string, { id, name }: { id: string; name: string }): void {
   if (text === name || text === id || text.length >= MIN_DESTRUCTIVE_PREFIX) return;
   throw new RoostError(

@@ -1,4 +1,4 @@
-/** Structured log: one JSON object in each line. Never put secrets into fields (SEC-5). */
+/** Structured log: one JSON object in each line. Never put secrets into fields. */
 import { formatJournalLine } from "./log-format.ts";
 import { sanitize, sanitizeJson } from "./text/sanitize.ts";
 

@@ -1,5 +1,5 @@
 /**
- * Tells whether writes and linearizable reads can succeed, as far as this node knows, and which nodes are missing if not (RAFT-6). During
+ * Tells whether writes and linearizable reads can succeed, as far as this node knows, and which nodes are missing if not. During
  * an election callers wait. When there has been no leader for longer, they are refused at once instead of at their own deadline.
  */
 import type { Clock } from "../base/clock.ts";

@@ -1,4 +1,4 @@
-/** The leader's service for the state as a whole: raises the cluster's level (RAFT-7), and has the replicas compared (STA-1). */
+/** The leader's service for the state as a whole: raises the cluster's level, and has the replicas compared. */
 import type { Clock } from "../base/clock.ts";
 import { defaultSettings } from "../model/settings.ts";
 import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../state/feature-levels.ts";

@@ -1,5 +1,5 @@
 /**
- * Decides who should vote (RAFT-1): a pure function from nodes, zones and Raft's membership to the next step. The number of voters is odd,
+ * Decides who should vote: a pure function from nodes, zones and Raft's membership to the next step. The number of voters is odd,
  * because two voters stop when either of them dies. All other nodes are followers and no peers. docs/design/006-voters-and-followers.md.
  */
 import type { Membership } from "../model/cluster/membership.ts";

@@ -95,8 +95,7 @@ export class PendingProposals {
   }
 
   /**
-   * A request was applied: answers the callers that asked the same thing. A caller that only used the same request id gets its own answer
-   * (SEC-7).
+   * A request was applied: answers the callers that asked the same thing. A caller that only used the same request id gets its own answer.
    */
   resolve({ requestId, asked }: RequestKey, outcome: Outcome): void {
     const waiting = this.#pending.get(requestId) ?? [];

@@ -276,7 +276,7 @@ export class Replica implements Store {
     this.#post({ kind: "transfer-leadership", among });
   }
 
-  /** Resolves when no acknowledgement to the node can leave any more in this term (HA-4). */
+  /** Resolves when no acknowledgement to the node can leave any more in this term. */
   stopAcking(nodeId: string, term: number): Promise<AckingStopped> {
     return this.#stopAckRequests.send((id) => this.#post({ kind: "stop-acking", id, nodeId, term }));
   }
@@ -404,7 +404,7 @@ export class Replica implements Store {
     const { db } = this.#effects;
     db.write(changes, position, bytes);
     if (db.failure !== null) throw db.failure;
-    // Claims first, then the batch's acknowledgement: a leader must not acknowledge heartbeats with claims from before its term (HA-2).
+    // Claims first, then the batch's acknowledgement: a leader must not acknowledge heartbeats with claims from before its term.
     if (changes.some(({ table }) => table === "nodes" || table === "vms" || table === "cluster")) this.#postClaims();
     // If the disk does not keep up, report the batch later: Raft hands out only so much that is not reported as applied.
     const room = db.waitForCapacity();

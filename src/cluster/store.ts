@@ -10,21 +10,21 @@ export interface Store {
   /** The local state, which may be old. Never waits. */
   view(): View;
   /**
-   * Resolves once the local state is at least as new as every write that was acknowledged before the call (RAFT-5).
+   * Resolves once the local state is at least as new as every write that was acknowledged before the call.
    * @throws RoostError `unavailable` if no leader or quorum is found within the time limit.
    */
   read(limits: { timeoutMs: number }): Promise<View>;
   /**
    * Replicates one command. Resolves with its result after the local state has applied it.
    * @throws RoostError the command's own fault, or `unavailable` or `timeout`. After these two it may still be applied later; proposing it
-   *   again with the same request id is safe (STA-2).
+   *   again with the same request id is safe.
    */
   propose(command: Command, options: ProposeOptions): Promise<CommandResult>;
   /** Calls `listener` after each batch of applied commands, with their events. The returned function stops it. */
   subscribe(listener: (change: Change) => void): () => void;
   /**
    * Events from a revision on, without a gap; 0: all that are kept. Returns whole revisions, about `limit` events (default: all).
-   * @throws RoostError `precondition` if that revision is compacted (STA-3).
+   * @throws RoostError `precondition` if that revision is compacted.
    */
   eventsSince(revision: number, limit?: number): Event[];
   leadership(): Leadership;
@@ -34,7 +34,7 @@ export interface ProposeOptions {
   actor: string;
   /** In a form of src/state/requests/deduplication.ts. Absent: a new one is made. */
   requestId?: string;
-  /** Given with a caller's own request id: a hash of who asked and of all that was asked (SEC-7). */
+  /** Given with a caller's own request id: a hash of who asked and of all that was asked. */
   asked?: string;
   /** The IP address of the caller; absent: none. */
   via?: string;
@@ -53,7 +53,7 @@ export interface Change {
 
 /** Who leads, as this node sees it now. */
 export interface Leadership {
-  /** True when this node leads and its state has the first entry of its own term (HA-2). */
+  /** True when this node leads and its state has the first entry of its own term. */
   leading: boolean;
   leaderNodeId: string | null;
   term: number;

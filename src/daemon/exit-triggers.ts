@@ -1,5 +1,5 @@
 /**
- * What ends the agent in addition to a call: the cluster is shut down, the node was removed, or a signal (HOST-2). Service managers send SIGTERM to
+ * What ends the agent in addition to a call: the cluster is shut down, the node was removed, or a signal. Service managers send SIGTERM to
  * restart the agent, to stop it, and when the host shuts down, without saying which. Later they send SIGKILL, with systemd's defaults after 90 s.
  */
 import { setTimeout as sleep } from "node:timers/promises";
@@ -32,7 +32,7 @@ export const RESTART_PARK_MS = 60_000;
 const PARK_TIMEOUT_MS = 5_000;
 
 /**
- * Stops the agent when the whole cluster is switched off (HOST-8). The leader stays for a moment, so that the others hear of it.
+ * Stops the agent when the whole cluster is switched off. The leader stays for a moment, so that the others hear of it.
  * @param run names this run of the agent
  */
 export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, store: Store, run: string): void {

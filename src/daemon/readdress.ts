@@ -1,4 +1,4 @@
-/** This node's part of getting another address while its agent runs (HOST-7). */
+/** This node's part of getting another address while its agent runs. */
 import type { Logger } from "../base/log.ts";
 import { SerialQueue } from "../base/async/serial-queue.ts";
 import { type Addresses, withNewAddress } from "../cluster/joining/addresses.ts";

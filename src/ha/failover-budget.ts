@@ -1,4 +1,4 @@
-/** How long a failover may take (HA-17). */
+/** How long a failover may take. */
 import type { Settings } from "../model/settings.ts";
 
 /** Time for a plan, its commit and the start of a domain together. */

@@ -1,5 +1,5 @@
 /**
- * Decides which nodes are silent, and whose claims have run out (HA-4, HA-5).
+ * Decides which nodes are silent, and whose claims have run out.
  * Pure: the leader's monotonic times are passed in, decisions are returned.
  *
  * An expiry takes two steps. First the consensus thread stops acknowledging the node's heartbeats, and confirms it. Only then does the leader read
@@ -75,7 +75,7 @@ export function expiryWait(durationMs: number, limits: { claimMs: number; margin
 /** When the claims of a node are certainly over by the leader's clock, and the numbers for the proof. */
 export function computeExpiry(node: Node, input: DetectorInput): { atMs: number; sinceMs: number; grantedMs: number; marginMs: number } {
   const beat = input.beats.get(node.id);
-  // A new leader does not know what its predecessors acknowledged. But all of it was for heartbeats minted before its own election (HA-5).
+  // A new leader does not know what its predecessors acknowledged. But all of it was for heartbeats minted before its own election.
   let sinceMs = Math.max(input.electedMs, input.accountedMs.get(node.id) ?? -Infinity, beat?.lastAckedMs ?? -Infinity);
   let durationMs = Math.max(input.longestGrantedMs, beat?.grantedMs ?? 0);
   if (node.parkedMs > 0) {

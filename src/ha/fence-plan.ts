@@ -1,5 +1,5 @@
 /**
- * Decides which silent nodes are switched off, and which node does it (HA-4). Pure: the state and the leader's monotonic times are passed in. Each
+ * Decides which silent nodes are switched off, and which node does it. Pure: the state and the leader's monotonic times are passed in. Each
  * decision becomes a command, so a majority knows of it before anything is switched off.
  */
 import { checkExpirable } from "../model/ha/proof.ts";
@@ -76,7 +76,7 @@ function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   const { settings } = input;
   const patienceMs = input.silentBefore.has(node.id) ? settings["ha.suspectMs"] : settings["ha.fenceAfterMs"];
   const silentMs = input.silentMs(node.id);
-  // A planned restart may take as long as the node's park (HA-9).
+  // A planned restart may take as long as the node's park.
   if (silentMs < Math.max(patienceMs, node.parkedMs)) return null;
   return { kind: "begin", nodeId: node.id, why: `silent for ${Math.round(silentMs)} ms, ${formatList(waiting)} wait for it to be off` };
 }

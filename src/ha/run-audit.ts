@@ -1,5 +1,5 @@
 /**
- * Checks whether a VM ran in two places at once (HA-18), from the records that the nodes wrote themselves. The nodes' clocks are compared within a
+ * Checks whether a VM ran in two places at once, from the records that the nodes wrote themselves. The nodes' clocks are compared within a
  * known error. Pure: the nodes' answers are passed in.
  */
 import type { NodeRun, NodeRuns } from "../model/ha/run.ts";

@@ -1,4 +1,4 @@
-/** Nodes whose VMs are not recovered automatically when the node dies (HOST-4). Every answer about how safe the cluster is names them first. */
+/** Nodes whose VMs are not recovered automatically when the node dies. Every answer about how safe the cluster is names them first. */
 import { getSettings } from "../model/placement/constraints.ts";
 import type { Node } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";

@@ -1,5 +1,5 @@
 /**
- * The contract of drivers for network devices and backup managers, which have slots of their own (LIM-1). A node's worker (src/agent/jobs/worker.ts)
+ * The contract of drivers for network devices and backup managers, which have slots of their own. A node's worker (src/agent/jobs/worker.ts)
  * logs in once for each job. So `device.openSession` and `backup.openSession` limit the number of sessions. Every implementation passes
  * test/contract/connection.ts.
  *
@@ -14,7 +14,7 @@ export interface ConnectionDriver {
   readonly name: string;
   /** Its name in settings: `nsx` in `nsx.device.openSession`. */
   readonly kind: string;
-  /** How many sessions it allows (null: it does not say), and whether it knows vdcs (LIM-3). */
+  /** How many sessions it allows (null: it does not say), and whether it knows vdcs. */
   readonly maxSessions: number | null;
   readonly vdcs: boolean;
   login(): Promise<ConnectionSession>;
@@ -36,6 +36,6 @@ export interface ConnectionWork {
   vmName: string;
   vdc: string;
   signal: AbortSignal;
-  /** For the step log (TSK-8). */
+  /** For the step log. */
   step(name: string, detail: string): void;
 }

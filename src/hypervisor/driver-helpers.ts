@@ -16,7 +16,7 @@ export function definedStatus({ vmId, generation, clusterId, name }: DomainSpec)
   return { vmId, generation, clusterId, name, state: "defined" };
 }
 
-// Sessions in use, with a limit (VM-16).
+// Sessions in use, with a limit.
 
 export class SessionCounter {
   readonly limit: number;

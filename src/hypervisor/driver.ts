@@ -1,10 +1,10 @@
 /**
- * The contract of a hypervisor driver (VM-13). A driver controls the hypervisor of one node, and knows nothing about claims, Raft or pools. It is
- * told what to run, and reports what runs. Every implementation passes the contract suite in test/contract/driver.ts (VM-14).
+ * The contract of a hypervisor driver. A driver controls the hypervisor of one node, and knows nothing about claims, Raft or pools. It is
+ * told what to run, and reports what runs. Every implementation passes the contract suite in test/contract/driver.ts.
  *
  * Rules that every driver keeps:
- * - `define` can be repeated with the same spec, never starts anything, and never marks a domain for autostart (HA-7).
- * - It lists and touches only domains that carry roost's mark for this cluster and this node (HA-7), because two nodes may share a host.
+ * - `define` can be repeated with the same spec, never starts anything, and never marks a domain for autostart.
+ * - It lists and touches only domains that carry roost's mark for this cluster and this node, because two nodes may share a host.
  * - A call that may take long has a `signal` or a time limit, and fails with a `timeout` fault that names it.
  * - `capabilities().actions` does not list unsupported operations. If such an operation is called, it throws `unsupported`.
  */
@@ -38,7 +38,7 @@ export interface Driver {
   /** They need no session, so that guests cannot use sessions up. Absent: this hypervisor has no way to them. */
   readonly guestAgents?: GuestAgents;
   /**
-   * Opens a session, which all operations need. Sessions are counted (VM-16). Use `direct` while the hypervisor's daemon does not answer. Such a
+   * Opens a session, which all operations need. Sessions are counted. Use `direct` while the hypervisor's daemon does not answer. Such a
    * session works without the daemon: it lists domains as `unseen`, and can destroy and undefine them. Everything else fails with `unavailable`.
    */
   login(how?: "direct"): Promise<Session>;
@@ -52,7 +52,7 @@ export interface Driver {
   /** Sessions in use now. */
   sessions(): number;
   /**
-   * Calls `listener` for each life-cycle change of a roost domain, also for changes that roost did not make (VM-10), until the returned function is
+   * Calls `listener` for each life-cycle change of a roost domain, also for changes that roost did not make, until the returned function is
    * called. After a reconnect it sends `resync`, and the receiver must list again.
    */
   watch(listener: (event: DomainEvent) => void): () => void;
@@ -74,7 +74,7 @@ export interface CoreSession {
   define(spec: DomainSpec): Promise<void>;
   /** Forgets a defined domain that does not run (unconfigure); no error if it is not there. */
   undefine(ref: DomainRef): Promise<void>;
-  /** Starts the domain. With `paused` its CPUs do not run until `resume` (HA-7: start paused, check the claim, resume). */
+  /** Starts the domain. With `paused` its CPUs do not run until `resume` (start paused, check the claim, resume). */
   start(ref: DomainRef, options: { paused: boolean }): Promise<void>;
   /** Asks the guest to power off, and returns at once. `watch` reports when it has ended. */
   shutdown(ref: DomainRef): Promise<void>;
@@ -156,7 +156,7 @@ interface Adoption {
   /** Domains on this host that no roost has made, running or not. */
   listUnmanaged(): Promise<UnmanagedDomain[]>;
   /**
-   * What such a domain is, so that a VM can be made of it (CLU-6).
+   * What such a domain is, so that a VM can be made of it.
    * @param name or id
    * @throws RoostError `precondition` if it runs, or has more than its disks: a saved memory, snapshots
    */
@@ -422,9 +422,9 @@ export interface Capabilities {
   diskBuses: DiskAttachment["bus"][];
   /** Sessions that may be open at once. */
   maxSessions: number;
-  /** The driver knows vdcs, so that a limit can apply to each of them (LIM-3). Absent: no. */
+  /** The driver knows vdcs, so that a limit can apply to each of them. Absent: no. */
   vdcs?: boolean;
-  /** The driver of a cloud, which also handles network devices over the same connection (LIM-6). Absent: no. */
+  /** The driver of a cloud, which also handles network devices over the same connection. Absent: no. */
   devices?: boolean;
 }
 

@@ -1,5 +1,5 @@
 /**
- * The contract for talking to the agents inside guests (NET-11). A guest may answer anything, or nothing. So each call ends within seconds, and never
+ * The contract for talking to the agents inside guests. A guest may answer anything, or nothing. So each call ends within seconds, and never
  * delays another operation of the hypervisor. The caller makes one call at a time for each domain.
  */
 import { RoostError } from "../base/errors.ts";

@@ -1,4 +1,4 @@
-/** Checks a DomainSpec without a hypervisor and without files. Returns all faults together, each with its field (VM-5). */
+/** Checks a DomainSpec without a hypervisor and without files. Returns all faults together, each with its field. */
 import { RoostError, type Violation } from "../base/errors.ts";
 import type { DomainSpec } from "./driver.ts";
 

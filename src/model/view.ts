@@ -46,7 +46,7 @@ export interface View extends ResourceTables {
   /** What users changed, or were refused to change, by revision. */
   readonly audit: ReadonlyMap<string, AuditRow>;
   readonly policyIdByName: ReadonlyMap<string, string>;
-  /** Roles of zones by name. Empty if the cluster is not active-active (SCH-3). */
+  /** Roles of zones by name. Empty if the cluster is not active-active. */
   readonly zoneRoles: ReadonlyMap<string, ZoneRole>;
   /** Power devices, by the id of the node that they switch off. */
   readonly fencing: ReadonlyMap<string, Fencing>;
@@ -57,7 +57,7 @@ export interface View extends ResourceTables {
   readonly endedSessions: ReadonlyMap<string, RevokedSession>;
   /** One row, `self`: the identity provider at which users may log in. */
   readonly provider: ReadonlyMap<string, Provider & { revision: number }>;
-  /** How the tables of the replicas compare (STA-1). */
+  /** How the tables of the replicas compare. */
   readonly digests: ReadonlyMap<string, DigestRow>;
   /** Only roost.v1.BenchService reads these. */
   readonly bench: { get(key: string): BenchRow | undefined };

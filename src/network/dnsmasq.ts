@@ -1,5 +1,5 @@
 /**
- * One DHCP and DNS server for each network of a node (NET-5): dnsmasq, which answers the VMs of this node from the cluster's leases. It runs on
+ * One DHCP and DNS server for each network of a node: dnsmasq, which answers the VMs of this node from the cluster's leases. It runs on
  * while the agent is restarted. dnsmasq(8) explains the options.
  */
 import { formatIp } from "../model/network/ipv4.ts";

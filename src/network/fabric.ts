@@ -1,5 +1,5 @@
 /**
- * The contract of what makes virtual networks on a node (NET-8). It is told everything that shall be there, compares that with what is there, and
+ * The contract of what makes virtual networks on a node. It is told everything that shall be there, compares that with what is there, and
  * changes the difference. So a call may be repeated at any time, and one without networks leaves nothing behind.
  */
 import type { ForwardedPort } from "../model/network/port-forward.ts";
@@ -110,8 +110,8 @@ export interface Fabric {
 }
 
 /**
- * For nodes that may make no bridges, or share their host's network with other nodes: the hypervisor gives each VM a way out, and nothing more
- * (NET-0). Also for simulated VMs, which need nothing.
+ * For nodes that may make no bridges, or share their host's network with other nodes: the hypervisor gives each VM a way out, and nothing more.
+ * Also for simulated VMs, which need nothing.
  */
 export const outboundOnlyFabric: Fabric = {
   mode: "outgoing",

@@ -1,6 +1,6 @@
 /**
  * What a host has to let through for virtual networks, as shell scripts: the kernel's settings, and the rules of other programs that would drop
- * packets of VMs (NET-10). Each may run again at any time. Pure.
+ * packets of VMs. Each may run again at any time. Pure.
  */
 import type { LocalNetwork } from "./fabric.ts";
 import { interfaceNames } from "./interface-names.ts";

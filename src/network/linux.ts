@@ -1,5 +1,5 @@
 /**
- * Virtual networks made of what Linux has: bridges, VXLAN, nftables, and dnsmasq (NET-8). Needs root, and a network of the host's own: nodes that
+ * Virtual networks made of what Linux has: bridges, VXLAN, nftables, and dnsmasq. Needs root, and a network of the host's own: nodes that
  * share one would make each other's interfaces.
  */
 import { join } from "node:path";

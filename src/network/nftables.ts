@@ -1,5 +1,5 @@
 /**
- * The rules of a node's networks as one text for `nft -f`, which takes all of it or nothing (NET-10). Pure.
+ * The rules of a node's networks as one text for `nft -f`, which takes all of it or nothing. Pure.
  * The interface of a VM that is not named here may send nothing: so a NIC is closed until its rules are there.
  */
 import { VXLAN_PORT } from "../model/network/port-forward.ts";

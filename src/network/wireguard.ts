@@ -1,4 +1,4 @@
-/** WireGuard below the VXLANs, for nodes whose network is not trusted (NET-8). wg(8) explains its settings. */
+/** WireGuard below the VXLANs, for nodes whose network is not trusted. wg(8) explains its settings. */
 import { createPrivateKey, generateKeyPairSync } from "node:crypto";
 import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";

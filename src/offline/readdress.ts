@@ -1,5 +1,5 @@
 /**
- * `roost node readdress`: nodes that have moved together find each other again (HOST-7). The state of each node has only the old addresses, and there
+ * `roost node readdress`: nodes that have moved together find each other again. The state of each node has only the old addresses, and there
  * is no majority that could change them. So the operator tells each node while its agent is stopped, and the node reports its new address when it
  * runs.
  */

@@ -1,5 +1,5 @@
 /**
- * `roost cluster recover`: after the quorum is lost for good, one remaining node continues alone, in a new cluster generation (RAFT-6). Runs while
+ * `roost cluster recover`: after the quorum is lost for good, one remaining node continues alone, in a new cluster generation. Runs while
  * the agent is stopped. Everything is first worked out in memory, and then written with one synced write. So after a crash the node is either as it
  * was or recovered, and the command can be repeated.
  */

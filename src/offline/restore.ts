@@ -1,5 +1,5 @@
 /**
- * `roost state restore`: makes a cluster with one node from a backup, with the same cluster id and a new generation (RAFT-8). No VM starts before
+ * `roost state restore`: makes a cluster with one node from a backup, with the same cluster id and a new generation. No VM starts before
  * each node of the backup is accounted for, because the backup does not know what they run now.
  */
 import { existsSync } from "node:fs";

@@ -1,4 +1,4 @@
-/** Reads the secrets of a state beside a stopped agent: with the node's own key, or with the recovery key (SEC-9). */
+/** Reads the secrets of a state beside a stopped agent: with the node's own key, or with the recovery key. */
 import { readFile } from "node:fs/promises";
 import { asRoostError, invalid, precondition, type RoostError } from "../base/errors.ts";
 import { newKeyPair } from "../base/crypto/hpke.ts";

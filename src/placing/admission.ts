@@ -1,5 +1,5 @@
 /**
- * Plans new VMs so that the cluster can still survive failures (HA-16). Each plan is checked as if it were already
+ * Plans new VMs so that the cluster can still survive failures. Each plan is checked as if it were already
  * carried out. If VMs would provably make some loss impossible to survive, they are planned again without the nodes where
  * they do so. If a loss is only not shown to be survivable, the VMs are let through. Recovery is never held back. Pure;
  * called by the loop on the leader, and by what-if. docs/design/013-admission.md.

@@ -1,5 +1,5 @@
 /**
- * Empties the nodes that are being drained (HA-15). It migrates a few VMs at a time, and tries again after a pause if that failed. VMs that cannot
+ * Empties the nodes that are being drained. It migrates a few VMs at a time, and tries again after a pause if that failed. VMs that cannot
  * move while they run are shut down and started elsewhere, if the drain allows it. What a new leader must know is in the nodes' rows. Kept here are
  * only pauses, and since when this leader knows of a drain.
  */

@@ -1,4 +1,4 @@
-/** Explains a VM's last decision, or an earlier one, by making it again from the history. Also shows what would be decided now (SCH-17). Pure. */
+/** Explains a VM's last decision, or an earlier one, by making it again from the history. Also shows what would be decided now. Pure. */
 import type { Certificate, VmDecision } from "../model/placement/plan-record.ts";
 import { listExcludedNodes } from "../model/node/node.ts";
 import type { Vm } from "../model/vm/vm.ts";

@@ -1,5 +1,5 @@
 /**
- * Forecasts what happens if these nodes die now (HA-17, BEY-4): which VMs recover, where and when, and
+ * Forecasts what happens if these nodes die now: which VMs recover, where and when, and
  * why the others do not. It uses the code that plans real recoveries. Pure.
  */
 import { parseImageName } from "../model/storage/image-catalog.ts";

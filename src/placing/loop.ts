@@ -1,6 +1,6 @@
 /**
  * The scheduler's loop on the leader. It plans the VMs that wait on the present view, and proposes the plan. Nothing
- * is locked, because each placement is checked again when it is applied (SCH-20). A plan leaves room for earlier
+ * is locked, because each placement is checked again when it is applied. A plan leaves room for earlier
  * plans that are still on their way, so that both do not use the same room.
  */
 import type { Clock } from "../base/clock.ts";
@@ -119,10 +119,10 @@ export function placementService(store: Store, effects: PlacementEffects): Leade
 
       // After a recover or restore, nobody knows what runs on the nodes that were left out. A VM placed now might run twice.
       if (listExcludedNodes(store.view()).length > 0) return;
-      // Plan all VMs that are due, in batches, so that VMs that fit nowhere do not hold up others. Recovery comes first (HA-11).
+      // Plan all VMs that are due, in batches, so that VMs that fit nowhere do not hold up others. Recovery comes first.
       for (const kind of ["recover", "start"] as const) {
         const state = kind === "recover" ? "recovering" : "pending";
-        // Even if the scheduler is switched off, VMs are placed on nodes that an outside scheduler names (SCH-10).
+        // Even if the scheduler is switched off, VMs are placed on nodes that an outside scheduler names.
         const chooses = kind === "recover" || getSettings(store.view())["scheduler.enabled"] === "on";
         const due = waiting
           .due(store.view(), state, effects.clock.monotonicMs())

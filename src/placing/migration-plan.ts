@@ -1,5 +1,5 @@
 /**
- * Plans where running VMs could migrate to, and tells what prevents the others (HA-15). Pure.
+ * Plans where running VMs could migrate to, and tells what prevents the others. Pure.
  * Used for a user's migration, a drain and its preview, and the rebalancing.
  */
 import { computeUsage } from "../model/placement/capacity.ts";

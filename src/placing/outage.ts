@@ -1,6 +1,6 @@
 /**
  * After all hosts were off at once, as in a power cut, VMs wait for the nodes on which they ran. Otherwise the hosts that boot first would get all of
- * them (HOST-8). The cluster's row says that they wait. Kept here are only times.
+ * them. The cluster's row says that they wait. Kept here are only times.
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";

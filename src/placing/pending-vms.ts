@@ -1,5 +1,5 @@
 /**
- * The VMs that wait for a place, and when each is planned again (SCH-14). If something changed that could remove the reason for the refusal, the VM
+ * The VMs that wait for a place, and when each is planned again. If something changed that could remove the reason for the refusal, the VM
  * is planned at once. Otherwise it waits for a pause that doubles up to `scheduler.retryMs`. The list follows each change, so a run costs as much
  * as there are VMs that wait, not as the whole cluster. Pure: times are passed in.
  */
@@ -164,7 +164,7 @@ function paretoFront(nodes: readonly NodeSnapshot[]): NodeSnapshot[] {
 }
 
 function isPending(vm: Vm): boolean {
-  // If the VM was migrating when its claim ended, it must be gone from the target too (HA-8).
+  // If the VM was migrating when its claim ended, it must be gone from the target too.
   if (vm.migration !== undefined) return false;
   return (vm.state === "pending" || vm.state === "recovering") && vm.claim === null && vm.desired.power === "on" && !vm.desired.deleted;
 }

@@ -1,5 +1,5 @@
 /**
- * Makes plans again from the state's history (SCH-17, SCH-19), and compares them byte for byte. Each plan is made on the view that it was first
+ * Makes plans again from the state's history, and compares them byte for byte. Each plan is made on the view that it was first
  * made on. So any difference comes from the policy, the settings or the release. Pure.
  */
 import type { Certificate } from "../model/placement/plan-record.ts";

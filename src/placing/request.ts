@@ -1,9 +1,9 @@
-/** Derives from the view alone what the loop asks of the scheduler, so that a replay asks the same (SCH-19). Pure. */
+/** Derives from the view alone what the loop asks of the scheduler, so that a replay asks the same. Pure. */
 import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
 
 /**
- * Nodes that a VM should avoid as long as others have room (HA-12). A VM that died alone is started again on its node, and elsewhere after too many
+ * Nodes that a VM should avoid as long as others have room. A VM that died alone is started again on its node, and elsewhere after too many
  * failures. A VM whose node is gone, or shuts down, is not put back there.
  */
 export function nodesToAvoid(view: View, vmIds: readonly string[]): ReadonlyMap<string, readonly string[]> {

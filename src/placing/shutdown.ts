@@ -1,5 +1,5 @@
 /**
- * Switches the cluster off and on in order of priority (HOST-8). What a new leader must know is in the cluster's row, also for the first leader
+ * Switches the cluster off and on in order of priority. What a new leader must know is in the cluster's row, also for the first leader
  * after the hosts were off. Kept here are only times.
  */
 import type { Clock } from "../base/clock.ts";

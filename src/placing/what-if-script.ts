@@ -13,7 +13,7 @@ export type Statement = { text: string; column: number } & (
   | { verb: "policy"; enabled: boolean; policy: string }
 );
 
-/** SEC-4: what one question may hold. */
+/** Limits the size of one query, so that a caller cannot exhaust the node. */
 export const WHAT_IF_LIMITS = { statements: 100, text: 10_000, add: 10_000 } as const;
 
 const USAGE: Readonly<Record<string, string>> = {

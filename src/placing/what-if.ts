@@ -1,5 +1,5 @@
 /**
- * `roost what-if` (BEY-3): statements played on a copy of the state with the code that production runs: commands through
+ * `roost what-if`: statements played on a copy of the state with the code that production runs: commands through
  * `apply`, plans through the scheduler, checked where they are applied. Nothing leaves the copy. Pure.
  */
 import { invalid, RoostError } from "../base/errors.ts";

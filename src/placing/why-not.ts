@@ -1,5 +1,5 @@
 /**
- * Finds the smallest change that would let a VM run on a node (SCH-18). Changes are made on a copy of the
+ * Finds the smallest change that would let a VM run on a node. Changes are made on a copy of the
  * state, and the production planner is asked again, so every answer was tried. Smallest means: the fewest
  * changes of the kinds below, then the gentlest, then the least memory moved. Pure.
  */

@@ -15,13 +15,13 @@ import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
 import { getVmSize, type Vm } from "../model/vm/vm.ts";
 
-/** Columns of `cells`. Hard limits by SCH-1, MiB and vCPUs; Infinity if there is none. */
+/** Columns of `cells`. Hard capacity limits, MiB and vCPUs; Infinity if there is none. */
 export const LIMIT_MEMORY = 0;
 export const LIMIT_CPUS = 1;
 /** Held by claims, and by plans that are on their way. */
 export const USED_MEMORY = 2;
 export const USED_CPUS = 3;
-/** Held by claims, and by stopped VMs on their home node (SCH-7). */
+/** Held by claims, and by stopped VMs on their home node. */
 export const PLACED_MEMORY = 4;
 export const PLACED_CPUS = 5;
 /** Physical memory and logical CPUs. Scores divide by them. */
@@ -206,7 +206,7 @@ export function copyColumn(arena: Arena, which: number): Float64Array {
   return Float64Array.from(arena.nodes, (_, i) => arena.cells[i * WIDTH + which]!);
 }
 
-/** Free room by SCH-1: MiB and vCPUs that no claim holds. */
+/** Free capacity: MiB and vCPUs that no claim holds. */
 export function freeCapacity(arena: Arena): { memory: Float64Array; cpus: Float64Array } {
   return {
     memory: Float64Array.from(arena.nodes, (_, i) => arena.cells[i * WIDTH + LIMIT_MEMORY]! - arena.cells[i * WIDTH + USED_MEMORY]!),

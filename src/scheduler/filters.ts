@@ -1,5 +1,5 @@
 /**
- * The filter chain: SCH-1, then what the scheduler adds. Filters that read only rows are answered once for each class of equal requests, and
+ * The filter chain: the hard constraints, then what the scheduler adds. Filters that read only rows are answered once for each class of equal requests, and
  * remembered as one code for each node. Capacity is compared at every decision.
  */
 import { requiredMachineType } from "../model/vm/machine-layout.ts";
@@ -147,8 +147,8 @@ const MAX_PREFERENCES = 40;
 
 /**
  * All preferences of the VM for this node as one number. It is compared before the score; lower is better. Each preference is one binary digit, 1
- * if the node is not what it prefers. So comparing tiers does what SCH-2 asks: for one preference after the other, keep the preferred nodes if any
- * is left, else keep all. First come the nodes where the VM just failed, then policies by weight, last the secondary zone (SCH-3).
+ * if the node is not what it prefers. So comparing tiers applies preferences in order: for one preference after the other, keep the preferred nodes if any
+ * is left, else keep all. First come the nodes where the VM just failed, then policies by weight, last the secondary zone.
  */
 export function preferenceTier(
   context: FilterContext,

@@ -47,10 +47,10 @@ export interface Item {
   readonly overlay: ((where: LocationOverrides) => Overlay) | null;
   /**
    * Returns the CPUs that the VM would get for itself on node `i` now, or null if it
-   * would get none (SCH-4). Null for a VM that does not ask for its own CPUs.
+   * would get none. Null for a VM that does not ask for its own CPUs.
    */
   readonly pinning: ((i: number) => PinnedCpus | null) | null;
-  /** The score for this VM, if it differs from the plan's: by its rank expression (SCH-9), or by its vdc's scoring. */
+  /** The score for this VM, if it differs from the plan's: by its rank expression, or by its vdc's scoring. */
   readonly score: Scorer | null;
 }
 

@@ -1,4 +1,4 @@
-/** Placement by hand (SCH-16). It passes the same filters as any other placement. Force can override only preferences. */
+/** Placement by hand. It passes the same filters as any other placement. Force can override only preferences. */
 import { satisfiesPolicy, describePolicy, isHardPolicy, isSecondary, otherMemberNodes, listVmPolicies } from "../model/placement/policy.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import type { Node } from "../model/node/node.ts";

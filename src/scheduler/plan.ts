@@ -1,6 +1,6 @@
 /**
  * The core of the scheduler: it takes a view and a request, and returns placements and reasons. Pure: the same inputs give the same bytes. Each
- * placement passes `checkPlacement` if they are applied in the given order (SCH-20).
+ * placement passes `checkPlacement` if they are applied in the given order.
  */
 import { computeUsage } from "../model/placement/capacity.ts";
 import type { Usage } from "../model/placement/capacity.ts";
@@ -75,7 +75,7 @@ export function planPlacements(view: View, request: PlanRequest, seed: string, u
   };
 }
 
-/** The CPUs that the VM gets for itself. If an HA recovery finds none, the reason instead (SCH-4). */
+/** The CPUs that the VM gets for itself. If an HA recovery finds none, the reason instead. */
 function pinnedPlacement({ pinning, vm }: Item, i: number): Pick<PlannedPlacement, "cpus" | "unpinned"> {
   if (pinning === null) return {};
   const own = pinning(i);
@@ -272,7 +272,7 @@ function holdsCapacity(arena: Arena, items: readonly Item[], request: PlanReques
   return items.some((item) => item.class.eligible.some((i) => held.has(i)));
 }
 
-/** Order by memory descending, vCPUs descending, then id. In a recovery this applies within one priority (SCH-11). */
+/** Order by memory descending, vCPUs descending, then id. In a recovery this applies within one priority. */
 function compactOrder(items: readonly Item[]): number[] {
   return items
     .map((_, k) => k)

@@ -1,5 +1,5 @@
 /**
- * Finds what is wrong with placement policies before a VM suffers from it (SCH-5): contradictions, single points of failure, and VMs that could not
+ * Finds what is wrong with placement policies before a VM suffers from it: contradictions, single points of failure, and VMs that could not
  * be placed after the loss of a node or a zone. The last are found by planning the loss. Pure.
  */
 import { findPolicyConflict, minimizeSet } from "../model/placement/policy-conflict.ts";

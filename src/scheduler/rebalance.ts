@@ -1,5 +1,5 @@
 /**
- * Plans live migrations that even out the cluster (SCH-15). Pure: nothing is moved here.
+ * Plans live migrations that even out the cluster. Pure: nothing is moved here.
  *
  * The score is the standard deviation over the ready nodes of memory in use / physical memory, plus that of vCPUs / logical CPUs. Ganeti's hbal
  * weighs the same for VMs without mirrored disks, so both can be compared. Steps are planned one after the other. Each is the best single migration

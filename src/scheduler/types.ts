@@ -5,28 +5,28 @@ import type { PendingReason } from "../model/vm/vm.ts";
 export type Scoring = "balance" | "even" | "consolidate" | "rank";
 
 /**
- * `start`: the VM does not run now (SCH-7). `recover`: HA recovery, in HA
- * order (SCH-6). `migrate`: the VM runs now and must leave its node (SCH-6).
+ * `start`: the VM does not run now. `recover`: HA recovery, in HA
+ * order. `migrate`: the VM runs now and must leave its node.
  */
 export type PlanKind = "start" | "recover" | "migrate";
 
 export interface PlanRequest {
   /** VM ids, in the order of the request. */
   readonly vms: readonly string[];
-  /** `one-by-one`: each VM takes the best node left by those before it. `batch`: planned whole (SCH-11). */
+  /** `one-by-one`: each VM takes the best node left by those before it. `batch`: planned whole. */
   readonly mode: "one-by-one" | "batch";
   readonly kind: PlanKind;
   /** Null: the scoring of the cluster's settings. */
   readonly scoring: Scoring | null;
-  /** The VMs run while they move. So the target must have everything that the guest uses now (HA-8). */
+  /** The VMs run while they move. So the target must have everything that the guest uses now. */
   readonly live?: boolean;
-  /** A user named these VMs, so `hold` does not keep them back (SCH-16). */
+  /** A user named these VMs, so `hold` does not keep them back. */
   readonly manual?: boolean;
   /** Room that plans on their way to be applied will take, by node id. It is not in the view yet. */
   readonly inFlight?: ReadonlyMap<string, Reservation>;
   /** VM id → nodes to use only if no other is left, such as those where the VM just failed to start. */
   readonly avoid?: ReadonlyMap<string, readonly string[]>;
-  /** Nodes where VMs would take the room that HA keeps for failures (HA-16). */
+  /** Nodes where VMs would take the room that HA keeps for failures. */
   readonly reserve?: readonly Reserve[];
   /** Budget of the bounded search, in tried placements; null for the default. */
   readonly searchSteps?: number | null;
@@ -56,7 +56,7 @@ export interface PlanRejection {
 /** How the placements were found. Planning one by one always gives `balanced`. */
 export type PlanMethod = "balanced" | "compact" | "search";
 
-/** One VM's part of the certificate (SCH-17). */
+/** One VM's part of the certificate. */
 export interface Decision {
   vmId: string;
   nodeId: string | null;
@@ -68,7 +68,7 @@ export interface Decision {
   top: { nodeId: string; score: number }[];
 }
 
-/** Enough to make the same plan again, and to see at a glance how it came about (SCH-17). */
+/** Enough to make the same plan again, and to see at a glance how it came about. */
 export interface PlanCertificate {
   viewIndex: number;
   seed: string;

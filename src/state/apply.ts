@@ -1,4 +1,4 @@
-/** Applies one committed command. Synchronous, and pure except for the state that it changes (STA-1). */
+/** Applies one committed command. Synchronous, and pure except for the state that it changes. */
 import { RoostError } from "../base/errors.ts";
 import type { Membership } from "../model/cluster/membership.ts";
 import { defaultSettings } from "../model/settings.ts";

@@ -1,5 +1,5 @@
 /**
- * What a node may propose (SEC-3, docs/design/019-proposal-authorization.md). Voters are the control plane. Any other node can only report about itself. So a
+ * What a node may propose (docs/design/019-proposal-authorization.md). Voters are the control plane. Any other node can only report about itself. So a
  * thief of its key can make it report wrong things about itself, and nothing else.
  */
 import { invalid, RoostError } from "../base/errors.ts";
@@ -52,7 +52,7 @@ function hasLongId(value: unknown, field = ""): boolean {
 /** Why the node may not propose this command; null if it may. */
 export function authorizeProposal(view: View, { origin, actor, requestId, atMs, command }: Envelope): RoostError | null {
   const node = view.nodes.get(origin);
-  // Its peers may notice a moment later than its row that the node was removed (CLU-9).
+  // Its peers may notice a moment later than its row that the node was removed.
   if (node?.state === "removed") return nodeRemovedError(node.name, node.stateWhy);
   if (node?.role === "voter" || view.cluster === null) return null;
   // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/authorize-sender.ts).

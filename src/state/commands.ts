@@ -1,6 +1,6 @@
 /**
  * All commands that can be replicated. Each topic declares them in its own `commands.ts`. A command contains every id, time and random number
- * that it needs, so that applying it is pure (STA-1). src/state/apply.ts applies them.
+ * that it needs, so that applying it is pure. src/state/apply.ts applies them.
  */
 import { validateSchema, type Infer } from "../base/schema.ts";
 import {
@@ -51,10 +51,10 @@ export function validateCommand(command: { type: string }): string | null {
 
 /** What is proposed: the command, with everything from outside that applying it may need. */
 export interface Envelope {
-  /** A repeat with the same id returns the first answer (STA-2). */
+  /** A repeat with the same id returns the first answer. */
   requestId: string;
   /**
-   * For a caller's request: a hash of the caller and of his request. Only a repeat with the same hash gets the first answer (SEC-7).
+   * For a caller's request: a hash of the caller and of his request. Only a repeat with the same hash gets the first answer.
    */
   asked?: string;
   /** The node that proposed it. It is checked against the peer's certificate. */

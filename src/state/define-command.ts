@@ -6,7 +6,7 @@ export interface CommandSpec<Content> {
   fields: Schema<Content>;
   /** The level that it came with. It is proposed only when all nodes have that level (src/state/feature-levels.ts). */
   level: number;
-  /** Only the leader decides this, so it is not accepted from other peers (SEC-3). */
+  /** Only the leader decides this, so it is not accepted from other peers. */
   byLeader: boolean;
 }
 

@@ -1,5 +1,5 @@
 /**
- * The newest events, complete and in order (STA-3). They are a table like the others, so they survive restarts and are part of checkpoints. A
+ * The newest events, complete and in order. They are a table like the others, so they survive restarts and are part of checkpoints. A
  * replicated setting says how many are kept, so every replica can answer from the same revisions on.
  */
 import { assert, RoostError } from "../base/errors.ts";

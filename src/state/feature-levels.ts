@@ -1,5 +1,5 @@
 /**
- * Feature levels (RAFT-7). Each command has the level that it came with. The cluster's level is in its row. The leader raises it when every node can
+ * Feature levels. Each command has the level that it came with. The cluster's level is in its row. The leader raises it when every node can
  * apply the next one, and only then commands of that level are proposed. So the versions N and N−1 work in one cluster.
  */
 import { RoostError } from "../base/errors.ts";

@@ -3,7 +3,7 @@ import type { ErrorInfo } from "../base/errors.ts";
 
 export type Outcome = { ok: true; result: CommandResult } | { ok: false; fault: ErrorInfo; hint?: string };
 
-/** Small, because it is stored for repeated requests (STA-2). */
+/** Small, because it is stored for repeated requests. */
 export interface CommandResult {
   /** Ids of the rows that were made or changed, in the command's order. */
   ids?: string[];
@@ -18,7 +18,7 @@ export interface CommandResult {
   unsent?: { taskId: string; path: string; detail: string }[];
 }
 
-/** Something that happened (IF-5). Ordered by revision, then by position. */
+/** Something that happened. Ordered by revision, then by position. */
 export interface Event {
   revision: number;
   /** Its place among the events of its revision, from 0. */

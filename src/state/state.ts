@@ -1,6 +1,6 @@
 /**
  * The replicated state: all tables in memory (src/state/tables.ts). Only src/state/apply.ts changes it. Nothing here waits, reads a clock or uses
- * random numbers (STA-1).
+ * random numbers.
  */
 import type { Cluster } from "../model/cluster/cluster.ts";
 import type { Membership } from "../model/cluster/membership.ts";
@@ -18,7 +18,7 @@ export function changedObjects(changes: readonly RowChange[]): Set<string> {
   return new Set(changes.filter(({ table }) => TABLES[table].bookkeeping !== true).map(({ key }) => key));
 }
 
-/** Raft's own data at an index. They are stored together with the rows in one atomic write (RAFT-3). */
+/** Raft's own data at an index. They are stored together with the rows in one atomic write. */
 export interface Position {
   index: number;
   term: number;

@@ -56,7 +56,7 @@ export class Transaction {
 
   /**
    * Matching rows, in order of their keys. The order of a Map differs between replicas: after a restart it is that of the database. So nothing that
-   * is written, answered or refused may depend on it (STA-1).
+   * is written, answered or refused may depend on it.
    */
   rows<T extends TableName>(table: T, matches: (row: Rows[T]) => boolean = () => true): Rows[T][] {
     const found: [string, Rows[T]][] = [];
@@ -149,7 +149,7 @@ export class Transaction {
     return { ...row, state: to, stateSinceMs: this.atMs, reason, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) };
   }
 
-  /** The node's claim set has changed. Its revision is the index of this command (HA-2). */
+  /** The node's claim set has changed. Its revision is the index of this command. */
   touchClaims(nodeId: string): void {
     const node = this.get("nodes", nodeId);
     if (node !== undefined) this.putNode({ ...node, claimRevision: this.index });

@@ -1,4 +1,4 @@
-/** Names of volumes, and the references to them that users write. This is the first protection of SEC-4. The second is `realpath` in the driver. */
+/** Names of volumes, and the references to them that users write. This is the first defense against path traversal. The second is `realpath` in the driver. */
 import { invalid } from "../base/errors.ts";
 
 // No leading dot, so that `.`, `..` and the pool's own files (marker, unfinished copies) cannot be named. No colon or comma, because QEMU reads them

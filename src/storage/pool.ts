@@ -1,9 +1,9 @@
 /**
- * The contract of a storage pool (STO-1). A pool holds volumes, and can make and copy them and give them to a hypervisor. It knows nothing about VMs
+ * The contract of a storage pool. A pool holds volumes, and can make and copy them and give them to a hypervisor. It knows nothing about VMs
  * or Raft: owners are plain names. Every driver passes test/contract/pool.ts.
  *
  * Rules that every driver keeps:
- * - Names are checked (src/storage/names.ts). Nothing outside of the pool is read or written, not even through links (SEC-4).
+ * - Names are checked (src/storage/names.ts). Nothing outside of the pool is read or written, not even through links.
  * - A volume appears completely or not at all. Making one never replaces another with the same name, because a slow node must not overwrite the disk
  *   of a VM that already runs elsewhere.
  * - Each call checks again that this really is the pool, because an unmounted folder looks like an empty one. If it is not, the call fails with
@@ -46,11 +46,11 @@ export interface StoragePool {
   ): Promise<VolumeInfo>;
   /** Enlarges a volume that nobody uses. Refuses to make it smaller. It is no error if it has that size already. */
   resize(name: string, sizeBytes: number, options?: CallOptions): Promise<VolumeInfo>;
-  /** Returns false if the volume did not exist, or is not the one that was meant. Throws `conflict` while a process has it open (STO-3). */
+  /** Returns false if the volume did not exist, or is not the one that was meant. Throws `conflict` while a process has it open. */
   delete(name: string, options?: DeleteOptions): Promise<boolean>;
   /**
    * Returns how a hypervisor, or `clone`, can open the volume. With `format` null it has the volume's own format; otherwise it must have this one.
-   * With `exclusive`, throws `conflict` while another process has it open (HA-6), and `precondition` if the newest data are in a snapshot that
+   * With `exclusive`, throws `conflict` while another process has it open, and `precondition` if the newest data are in a snapshot that
    * another tool has made. Also throws `not-found` and `denied`.
    */
   attach(name: string, want: AttachRequest, options?: CallOptions): Promise<VolumeLocation>;

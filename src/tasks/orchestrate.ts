@@ -1,6 +1,6 @@
 /**
  * Decides which jobs are sent now. It must be the job's turn in its task, its node must answer, and a slot must be free. If several jobs wait for
- * one pool of slots, recoveries go first, in HA order. Then the vdcs take turns (LIM-8). Within a vdc, undos go before other jobs, and older tasks
+ * one pool of slots, recoveries go first, in HA order. Then the vdcs take turns. Within a vdc, undos go before other jobs, and older tasks
  * before younger ones. Pure: the sends on their way, and which vdc was served last, are passed in.
  */
 import { isSlotFree } from "../model/task/limits.ts";

@@ -1,4 +1,4 @@
-/** Shows the pools of slots to people (LIM-8): which jobs hold slots, which ones wait and in what order, and for about how long. Pure. */
+/** Shows the pools of slots to people: which jobs hold slots, which ones wait and in what order, and for about how long. Pure. */
 import { parseLimitKey } from "../model/task/limit-settings.ts";
 import { computeConnection, findJobConnection, isSlotFree, getSlotPool, getJobSlot, type Connection } from "../model/task/limits.ts";
 import { JOBS } from "../model/task/definitions.ts";
@@ -75,7 +75,7 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
         const connection = task === undefined || node === undefined ? null : findJobConnection(task, job, node);
         if (task === undefined || connection === null || !isDispatched(job) || job.slot === null) continue;
         const pool = add(connection, task.vdc);
-        // A job may hold a slot without having waited for one: a power-on under faststatechanges waits for none, but its deploy counts (LIM-7 e).
+        // A job may hold a slot without having waited for one: a power-on under faststatechanges waits for none, but its deploy counts.
         const known = pool.holders.some((holder) => holder.taskId === task.id && holder.path === job.path);
         if (!known) pool.holders.push({ ...toHolder(task, job), sinceMs: job.sentAtMs ?? atMs });
       }

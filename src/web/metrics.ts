@@ -1,4 +1,4 @@
-/** What Prometheus reads (OBS-1). Each node is a target of its own. Tokens are shown only to voters, so one of them answers for a node that does not vote. */
+/** What Prometheus reads. Each node is a target of its own. Tokens are shown only to voters, so one of them answers for a node that does not vote. */
 import type { ApiDispatcher } from "../api/server.ts";
 import { notFound } from "../base/errors.ts";
 import type { Node__Output } from "../gen/roost/v1/node.ts";

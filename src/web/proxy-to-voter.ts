@@ -1,6 +1,6 @@
 /**
  * Gives a browser's connection to a node that votes, because only these can check sessions. The connection stays encrypted from the browser to that
- * node, so this node never sees a session (SEC-3).
+ * node, so this node never sees a session.
  */
 import { connect, type Socket } from "node:net";
 import { parseAddress } from "../base/host-port.ts";

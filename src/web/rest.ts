@@ -1,5 +1,5 @@
 /**
- * The REST API (API-1). Each method of src/api/methods.ts that has an address there can be called at it, with JSON in place of protocol buffers. Rights,
+ * The REST API. Each method of src/api/methods.ts that has an address there can be called at it, with JSON in place of protocol buffers. Rights,
  * checks and answers are those of gRPC, because the same functions answer.
  */
 import type { ApiDispatcher } from "../api/server.ts";

@@ -1,6 +1,6 @@
 /**
  * Streams as server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). The cluster's events come in messages of one revision
- * each, with the revision as id. So a client that comes back with `Last-Event-ID`, also at another node, gets each event exactly once (API-2).
+ * each, with the revision as id. So a client that comes back with `Last-Event-ID`, also at another node, gets each event exactly once.
  */
 import { once } from "node:events";
 import type protobuf from "protobufjs";

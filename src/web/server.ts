@@ -1,5 +1,5 @@
 /**
- * The port for browsers and for programs without gRPC (WEB-1): REST, the event stream, sessions and the files of the page, over HTTP/1.1 and HTTP/2. It
+ * The port for browsers and for programs without gRPC: REST, the event stream, sessions and the files of the page, over HTTP/1.1 and HTTP/2. It
  * asks nobody for a certificate.
  */
 import http2, { type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";

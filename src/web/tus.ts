@@ -1,5 +1,5 @@
 /**
- * Uploads of images by the tus protocol 1.0 with its extension `creation` (https://tus.io/protocols/resumable-upload, STO-7). The address of an upload
+ * Uploads of images by the tus protocol 1.0 with its extension `creation` (https://tus.io/protocols/resumable-upload). The address of an upload
  * contains all that its client said at the beginning. So nothing is remembered here, and the upload goes on at any node and after any restart. The
  * address gives no right: each request calls `UploadImage` or `ImportImage` in the name of its sender.
  */

@@ -1,4 +1,4 @@
-/** What one user can make a node hold or work on is limited (SEC-4). test/bench/floods.bench.ts measures the memory. */
+/** What one user can make a node hold or work on is limited. test/bench/floods.bench.ts measures the memory. */
 import http2 from "node:http2";
 import { once } from "node:events";
 import tap from "tap";

@@ -5,8 +5,8 @@
  * all VMs. Its guardian only holds the lock of one who polls the file: here whoever kills is sure. Times are by the recovery's own time lines
  * (`roost ha show`), on one machine's wall clock.
  *
- * Nodes say that they have 64 CPUs, as a machine with hundreds of VMs has, because recoveries have no more slots than that
- * (LIM-1); ROOST_SIMULATED_CPUS=2 shows what two mean.
+ * Nodes say that they have 64 CPUs, as a machine with hundreds of VMs has, because recoveries have no more slots than that;
+ * ROOST_SIMULATED_CPUS=2 shows what two mean.
  */
 import { loadavg } from "node:os";
 import { join } from "node:path";

@@ -1,5 +1,5 @@
 /**
- * A cluster whose state is as large as it may get, beside the same cluster when it was new (STA-4): three real agents.
+ * A cluster whose state is as large as it may get, beside the same cluster when it was new: three real agents.
  *
  * `npm run bench -- scale`. 1,000 nodes, 10,000 VMs, 100,000 small rows as leases of addresses are, and all that the settings keep of finished tasks,
  * answers and decisions. The nodes are rows whose hosts answer nothing, so this says what the state costs, not what a thousand agents do.

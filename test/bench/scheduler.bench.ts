@@ -64,7 +64,9 @@ function cpuSeconds(run: () => void): number {
 
 /** One VM at a time on a cluster kept about half full: decide, commit, and let the oldest VM go. */
 function speed(): void {
-  console.log("decisions per CPU-second: the spec's score SCH-7, fixed filters by class, capacity compared, placed, oldest VM released");
+  console.log(
+    "decisions per CPU-second: the balance score of stopped VMs, fixed filters by class, capacity compared, placed, oldest VM released",
+  );
   console.log("nodes   classes  objects       scan       tree");
   for (const nodes of [100, 1_000, 10_000]) {
     for (const classes of [1, 8, 32, 64, 256]) {

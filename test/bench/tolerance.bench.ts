@@ -1,5 +1,5 @@
 /**
- * N+k (HA-16) for 100 nodes with 3,000 and 10,000 VMs: the answer, its check, one create and 500 in the loop (one turn of the leader's main
+ * N+k for 100 nodes with 3,000 and 10,000 VMs: the answer, its check, one create and 500 in the loop (one turn of the leader's main
  * thread each), a forecast; roomy and tight. CPU time, the best of three.
  */
 import { seededRandom } from "../../src/base/random.ts";

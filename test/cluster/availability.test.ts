@@ -1,4 +1,4 @@
-/** When a call is refused at once (RAFT-6): a table of what the node knows. */
+/** When a call is refused at once: a table of what the node knows. */
 import t from "tap";
 import { Availability } from "../../src/cluster/availability.ts";
 import type { Clock } from "../../src/base/clock.ts";

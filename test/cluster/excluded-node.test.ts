@@ -1,4 +1,4 @@
-/** A node that hears that the cluster went on without it (RAFT-6): out, if somebody may have called it off. */
+/** A node that hears that the cluster went on without it: out, if somebody may have called it off. */
 import t from "tap";
 import type { FromConsensus, ToConsensus } from "../../src/cluster/consensus/thread/protocol.ts";
 import { Replica } from "../../src/cluster/replica.ts";

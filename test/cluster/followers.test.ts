@@ -71,7 +71,7 @@ t.test("the leader's death: followers go on with the next one", async (t) => {
   }
 });
 
-/** An election that takes long on a busy machine is refused at once (RAFT-6), and asked again. */
+/** An election that takes long on a busy machine is refused at once, and asked again. */
 async function patiently<T>(call: () => Promise<T>): Promise<T> {
   for (let tries = 0; ; tries++) {
     try {
@@ -83,7 +83,7 @@ async function patiently<T>(call: () => Promise<T>): Promise<T> {
   }
 }
 
-t.test("removed for good: Raft lets it go first, then no door opens to it (CLU-9)", async (t) => {
+t.test("removed for good: Raft lets it go first, then no door opens to it", async (t) => {
   const living = cluster.nodes.filter((node) => !dead.has(node));
   await until(living[0]!.replica, () => living.some((node) => node.replica.leadership().leading));
   const old = leader();

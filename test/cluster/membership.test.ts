@@ -1,4 +1,4 @@
-/** Who votes (RAFT-1): the rule as a table of who is there, who votes, who has caught up → the next step. */
+/** Who votes: the rule as a table of who is there, who votes, who has caught up → the next step. */
 import t from "tap";
 import { nextMembershipStep } from "../../src/cluster/membership.ts";
 import type { Membership } from "../../src/model/cluster/membership.ts";

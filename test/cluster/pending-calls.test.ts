@@ -175,7 +175,7 @@ t.test("a read waits until the state has what its round says", async (t) => {
   t.equal(await late, "unavailable");
 });
 
-t.test("claims go to the thread before the batch that changed them is called applied (HA-2)", async (t) => {
+t.test("claims go to the thread before the batch that changed them is called applied", async (t) => {
   const { replica, commit, proposed, posted, later } = await setUp(t);
   const node = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "a:1", peerAddress: "a:2" };
   const founding = replica.propose(

@@ -7,7 +7,7 @@ import { TestCluster, type TestNode, until } from "../support/cluster/replicas.t
 const actor = "test";
 const token = (id: string) => ({ type: "token.create", id, secretHash: "x", ttlMs: 60_000, uses: 1 }) as const;
 
-/** Tables of a node as bytes: equal on all replicas at one index (STA-1). */
+/** Tables of a node as bytes: equal on all replicas at one index. */
 /** Rows in the order of their text: a restarted node has them in the order of its database. */
 function tables(node: TestNode): string {
   const state = node.replica.view() as State;
@@ -56,7 +56,7 @@ t.test("three replicas", async (t) => {
   });
 
   const once = `r1@${Date.now()}`;
-  await t.test("a repeated request id returns the first answer and applies once (STA-2)", async (t) => {
+  await t.test("a repeated request id returns the first answer and applies once", async (t) => {
     const first = await n2.replica.propose(
       { type: "token.create", id: "once", secretHash: "x", ttlMs: 60_000, uses: 1 },
       { actor, requestId: once },
@@ -99,7 +99,7 @@ t.test("three replicas", async (t) => {
     t.equal(new Set(cluster.nodes.map(tables)).size, 1, "all tables are equal at the same index");
   });
 
-  await t.test("without a quorum writes and reads are refused with who is needed; stale reads work (RAFT-6)", async (t) => {
+  await t.test("without a quorum writes and reads are refused with who is needed; stale reads work", async (t) => {
     const alone = cluster.nodes[0]!;
     await Promise.all(cluster.nodes.filter((node) => node !== alone).map((node) => node.kill()));
     const refusal = (await alone.replica

@@ -1,4 +1,4 @@
-/** Two nodes and a witness, six nodes of which five vote: agents as processes, killed with -9 (RAFT-1). */
+/** Two nodes and a witness, six nodes of which five vote: agents as processes, killed with -9. */
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test as Tap } from "tap";
@@ -82,7 +82,7 @@ t.test("followers take VMs and the place of a dead voter", async (t) => {
     (await vmsAt(n6)).map(({ name }) => name),
     ["seen-at-n6"],
   );
-  // Root on a node that does not vote is nobody's proof of an administrator (SEC-3); who has a context is, from there too.
+  // Root on a node that does not vote is nobody's proof of an administrator; who has a context is, from there too.
   const refused = await n6.roost("settings", "set", "bench.enabled", "true");
   t.match(refused, { code: 4, err: /n6 does not vote.*\n.*n1 \(/s });
   const context = join(hosts.root, "ann.yaml");

@@ -1,5 +1,5 @@
 /**
- * The contract of a hypervisor driver as a suite (VM-14): every implementation is run through it with a harness that
+ * The contract of a hypervisor driver as a suite: every implementation is run through it with a harness that
  * knows how to do to its hypervisor, behind the driver's back, what the world does.
  */
 import t from "tap";

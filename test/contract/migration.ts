@@ -1,4 +1,4 @@
-/** The part of a driver's contract that takes two hypervisors: live migration, both halves, taken back and aborted (HA-8, VM-13). */
+/** The part of a driver's contract that takes two hypervisors: live migration, both halves, taken back and aborted. */
 import { Duplex } from "node:stream";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";

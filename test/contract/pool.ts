@@ -1,4 +1,4 @@
-/** What every pool driver must do (STO-1); each driver's own test calls `poolContract` with a way to open it. */
+/** What every pool driver must do; each driver's own test calls `poolContract` with a way to open it. */
 import { open } from "node:fs/promises";
 import type { Test } from "tap";
 import type { StoragePool, VolumeFormat, VolumeLocation } from "../../src/storage/pool.ts";

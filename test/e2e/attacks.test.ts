@@ -1,4 +1,4 @@
-/** The attacks that once took a whole cluster, against real agents: a voter and a worker (SEC-3 to SEC-11). */
+/** The attacks that once took a whole cluster, against real agents: a voter and a worker. */
 import { spawnSync } from "node:child_process";
 import { closeSync, openSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import http2 from "node:http2";

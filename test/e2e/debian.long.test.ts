@@ -1,4 +1,4 @@
-/** The first boot of a real Debian and what is done to it afterwards, by the commands that an operator types (NET-4, NET-9, NET-11). Each boot takes minutes. */
+/** The first boot of a real Debian and what is done to it afterwards, by the commands that an operator types. Each boot takes minutes. */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -123,7 +123,7 @@ async function play(one: Case, fault: Fault | null, options: Options, told: Tell
   return first.state;
 }
 
-/** TSK-4, TSK-5: at rest it is what its owner wishes, nothing is left over, and what must not be repeated was not. */
+/** At rest it is what its owner wishes, nothing is left over, and what must not be repeated was not. */
 async function check(world: World, one: Case, task: Task, resets: number): Promise<void> {
   const wrong = (what: string): Error => new Error(`${what}: ${world.describe(VM)}`);
   if (world.violation !== null) throw wrong(world.violation);

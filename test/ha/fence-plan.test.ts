@@ -72,7 +72,7 @@ t.test("when: after ha.fenceAfterMs of silence, a park's time, or at once where 
   t.strictSame(setUp({ kept: true, silentMs: 4_999 }).plan(), []);
   const elected = setUp({ kept: true, silentMs: 1_500 });
   elected.now.before.add("n3");
-  t.equal(elected.plan().length, 1, "a new leader looks for itself as long as it takes to suspect, no longer (HA-5)");
+  t.equal(elected.plan().length, 1, "a new leader looks for itself as long as it takes to suspect, no longer");
   const parked = setUp({ kept: true, silentMs: 60_000 });
   const row = parked.log.state.nodes.get("n3");
   if (row !== undefined) parked.log.state.nodes.set("n3", { ...row, parkedMs: 60_001 });

@@ -1,4 +1,4 @@
-/** What passes between the nodes: VXLAN from members only, and inside WireGuard by setting (NET-8). */
+/** What passes between the nodes: VXLAN from members only, and inside WireGuard by setting. */
 import t from "tap";
 import { INNER, Site } from "./site.ts";
 

@@ -1,4 +1,4 @@
-/** Virtual networks on three hosts of one LAN, with real packets (NET-8, NET-10). */
+/** Virtual networks on three hosts of one LAN, with real packets. */
 import { chmod, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

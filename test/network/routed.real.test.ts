@@ -1,4 +1,4 @@
-/** Networks in which the nodes route, from the cluster's state to real packets: forwards, DHCP and DNS, rules that fail (NET-5, NET-9, NET-10). */
+/** Networks in which the nodes route, from the cluster's state to real packets: forwards, DHCP and DNS, rules that fail. */
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";

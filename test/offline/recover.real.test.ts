@@ -1,4 +1,4 @@
-/** Lost quorum, backups and watchers, with agents as processes that are killed (RAFT-6, RAFT-8, STA-1, STA-3). */
+/** Lost quorum, backups and watchers, with agents as processes that are killed. */
 import { cp, mkdtemp, readFile, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createServer } from "node:tls";

@@ -1,4 +1,4 @@
-/** Room kept for failures (HA-16), in the loop: who waits and why, who does not, and that the cluster never gets into what it refuses. */
+/** Room kept for failures, in the loop: who waits and why, who does not, and that the cluster never gets into what it refuses. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { replay } from "../../src/placing/replay.ts";

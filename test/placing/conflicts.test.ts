@@ -1,5 +1,5 @@
 /**
- * SCH-20 with everything in the way: two schedulers that both believe to lead, plans that come late, in another order, twice or
+ * Concurrent plans never overbook a node, even with two schedulers that both believe to lead, plans that come late, in another order, twice or
  * never, users and agents in between. After each command no node holds more than it has room for and no generation is given
  * twice; in the end nobody who fits is left waiting. ROOST_SEED, ROOST_ROUNDS.
  */

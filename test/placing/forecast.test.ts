@@ -1,4 +1,4 @@
-/** `roost ha forecast` says what what-if, which plays the death with the production's commands, then brings about (HA-17). */
+/** `roost ha forecast` says what what-if, which plays the death with the production's commands, then brings about. */
 import t from "tap";
 import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { seededRandom } from "../../src/base/random.ts";

@@ -1,5 +1,5 @@
 /**
- * The placing loop on three real replicas, whose leader is killed while VMs are created and placed (SCH-20): never overbooked,
+ * The placing loop on three real replicas, whose leader is killed while VMs are created and placed: never overbooked,
  * never lost, and exactly as many placed as there is room for.
  */
 import t from "tap";
@@ -49,7 +49,7 @@ t.test("the leader dies in between", async (t) => {
   };
   for (const node of cluster.nodes) watch(node);
 
-  /** From any node that lives, until it is known to be applied; the same request, so it is applied once (STA-2). */
+  /** From any node that lives, until it is known to be applied; the same request, so it is applied once. */
   const create = async (i: number): Promise<void> => {
     const requestId = newRequestId(Date.now());
     const vm = { id: newId(), definition: definition(`v${i}`, { memoryMib: MEMORY_MIB }), hold: false, nodeId: null, power: "on" as const };

@@ -94,7 +94,7 @@ t.test("held VMs wait for their deploy", async (t) => {
   t.equal(vm("v").claim?.nodeId, "n1");
 });
 
-t.test("back-off: not before its time, and then in place; elsewhere after ha.restartsInPlace failures (HA-12)", async (t) => {
+t.test("back-off: not before its time, and then in place; elsewhere after ha.restartsInPlace failures", async (t) => {
   const { run, create, vm, gone, as } = await placementCluster(2);
   await as("n1", { type: "setting.update", key: "ha.maxFailures", value: 20 });
   await create("v");
@@ -128,7 +128,7 @@ t.test("the only node is better than none", async (t) => {
   t.equal(vm("v").claim?.nodeId, "n1");
 });
 
-t.test("a dead node's VMs are recovered before others are started, by priority, then number (HA-11)", async (t) => {
+t.test("a dead node's VMs are recovered before others are started, by priority, then number", async (t) => {
   const { run, create, vm, as, plans } = await placementCluster(2);
   await as("n1", { type: "node.enable", nodeId: "n1", enabled: false });
   // 4 × 1024 MiB fill n2; n1 can take them all but then nothing more.
@@ -211,7 +211,7 @@ t.test("switched off, it leaves pending VMs to a scheduler outside and goes on r
   t.ok(vm("v").claim);
 });
 
-t.test("each decision is kept with its VM: where, why there, why not elsewhere (SCH-17)", async (t) => {
+t.test("each decision is kept with its VM: where, why there, why not elsewhere", async (t) => {
   const { run, create, vm, store, addNode } = await placementCluster(1);
   await create("a", { memoryMib: 3_072 });
   await create("b", { memoryMib: 2_048 });

@@ -1,4 +1,4 @@
-/** All hosts were off at once, and boot one after the other: VMs start where they ran (HOST-8). */
+/** All hosts were off at once, and boot one after the other: VMs start where they ran. */
 import t from "tap";
 import { silentLogger } from "../../src/base/log.ts";
 import { getBootIds } from "../../src/model/cluster/shutdown.ts";

@@ -59,7 +59,7 @@ t.test("recovering: by priority, highest first, then by number", (t) => {
   t.end();
 });
 
-t.test("back-off: 1, 2, 4, 8, 16 s, then every scheduler.retryMs, and no jitter (SCH-14)", (t) => {
+t.test("back-off: 1, 2, 4, 8, 16 s, then every scheduler.retryMs, and no jitter", (t) => {
   const view = testView([testNode("n1", {})], [vm("v")]);
   const waiting = waitingFor(view);
   const waits: number[] = [];

@@ -1,5 +1,5 @@
 /**
- * The loop on a random cluster's life, then every kept plan made again from the state's history: byte-equal (SCH-19), also
+ * The loop on a random cluster's life, then every kept plan made again from the state's history: byte-equal, also
  * on a replica that came by a checkpoint. ROOST_SEED, ROOST_ROUNDS.
  */
 import t from "tap";

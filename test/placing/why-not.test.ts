@@ -1,4 +1,4 @@
-/** The smallest change that would make a VM fit (SCH-18): by example, and on random clusters by trying. ROOST_SEED, ROOST_ROUNDS. */
+/** The smallest change that would make a VM fit: by example, and on random clusters by trying. ROOST_SEED, ROOST_ROUNDS. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Random } from "../../src/base/random.ts";

@@ -1,4 +1,4 @@
-// SCH-4: CPUs that are one VM's alone. Which it gets, what is left for the others, and that no CPU is ever given twice.
+// CPUs that are one VM's alone. Which it gets, what is left for the others, and that no CPU is ever given twice.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { replaceVm, computeUsage } from "../../src/model/placement/capacity.ts";

@@ -1,4 +1,4 @@
-/** The lint of policies (SCH-5): what it finds, that the set it names is the smallest, and that enabling moves nothing. */
+/** The lint of policies: what it finds, that the set it names is the smallest, and that enabling moves nothing. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Policy, PolicyTarget } from "../../src/model/placement/policy.ts";

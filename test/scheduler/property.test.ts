@@ -1,4 +1,4 @@
-// SCH-20 on random clusters: what the scheduler answers passes the state's own check, placement by placement; the same
+// Properties of random clusters: what the scheduler answers passes the state's own check, placement by placement; the same
 // inputs give the same bytes; what it refuses does not fit.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";

@@ -1,4 +1,4 @@
-// SCH-15: every step fits while the VM is on both ends, lowers the score as it says, and breaks no policy. Counted by hand here.
+// Every step fits while the VM is on both ends, lowers the score as it says, and breaks no policy. Counted by hand here.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Policy } from "../../src/model/placement/policy.ts";

@@ -1,4 +1,4 @@
-/** What a node may propose (SEC-3): who votes, anything but the leader's own; any other node reports for itself. */
+/** What a node may propose: who votes, anything but the leader's own; any other node reports for itself. */
 import t from "tap";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";

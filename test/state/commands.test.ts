@@ -154,7 +154,7 @@ t.test("node.join, its confirmation, its undoing", (t) => {
   t.end();
 });
 
-t.test("a node speaks for itself only (SEC-3)", (t) => {
+t.test("a node speaks for itself only", (t) => {
   const log = CommandLog.withNodes(2);
   log.running("v", "n2");
   const generation = log.vm("v").generation;
@@ -238,7 +238,7 @@ t.test("node.suspect and alive take no right away", (t) => {
   t.end();
 });
 
-t.test("node.expire: this term, a guardian, and claims with a deadline only (HA-4)", (t) => {
+t.test("node.expire: this term, a guardian, and claims with a deadline only", (t) => {
   const log = CommandLog.withNodes(2);
   log.term = 7;
   log.running("ha", "n2");
@@ -369,7 +369,7 @@ t.test("node.hello: says once for whom the guardian had reset the host", (t) => 
   t.end();
 });
 
-t.test("node.hello: ends the park that it knows, no later one (HA-9)", (t) => {
+t.test("node.hello: ends the park that it knows, no later one", (t) => {
   const log = CommandLog.withNodes(1);
   const { parkRevision: before, info } = log.state.nodes.get("n1")!;
   const hello = (parkRevision: number): void => {

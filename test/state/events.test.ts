@@ -1,4 +1,4 @@
-/** Events in the replicated state (STA-3): exact, whole revisions, the same on each replica, bounded. */
+/** Events in the replicated state: exact, whole revisions, the same on each replica, bounded. */
 import t from "tap";
 import { applyMembership } from "../../src/state/apply.ts";
 import { eventKey, EventRing } from "../../src/state/events.ts";
@@ -61,7 +61,7 @@ t.test("pages are whole revisions, and one follows the other without a gap", (t)
   t.end();
 });
 
-t.test("what a change of membership tells does not depend on the order in which a replica came to know its nodes (STA-1)", (t) => {
+t.test("what a change of membership tells does not depend on the order in which a replica came to know its nodes", (t) => {
   const { state } = CommandLog.withNodes(5);
   const shuffled = new State();
   const rows = [...state.rows()];

@@ -1,4 +1,4 @@
-/** Feature levels (RAFT-7): nothing is proposed that a replica would not know, and a replica that meets it stops. */
+/** Feature levels: nothing is proposed that a replica would not know, and a replica that meets it stops. */
 import t from "tap";
 import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import type { Command } from "../../src/state/commands.ts";

@@ -1,5 +1,5 @@
 /**
- * Commands that no honest node sends (SEC-6): of every type, well-formed and not, on replicas that must stay the same and go on.
+ * Commands that no honest node sends: of every type, well-formed and not, on replicas that must stay the same and go on.
  * ROOST_COMMANDS=100000 node test/state/fuzz.test.ts takes more of them, ROOST_SEED repeats a run.
  */
 import t from "tap";

@@ -1,4 +1,4 @@
-/** The history of the scheduler's inputs: from the present back to any index within retention (SCH-17, SCH-19). */
+/** The history of the scheduler's inputs: from the present back to any index within retention. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Command } from "../../src/state/commands.ts";

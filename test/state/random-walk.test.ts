@@ -290,7 +290,7 @@ function hear(heard: Heard, { command, origin }: Step, log: CommandLog): void {
   heard.tries.set(attempt, { nodeId, number: (heard.tries.get(attempt)?.number ?? 0) + 1, executorId, term: log.term });
 }
 
-/** Why a claim may end: its holder let go, its time ran out, or somebody vouches for the machine (HA-4). */
+/** Why a claim may end: its holder let go, its time ran out, or somebody vouches for the machine. */
 function mayEndClaim(step: Step, vm: Vm, log: CommandLog, tasks: ReadonlyMap<string, Task>, heard: Heard): boolean {
   const { command, origin, term } = step;
   const { claim } = vm;
@@ -410,7 +410,7 @@ function vmFaults(
     if (vm.claim !== null && ["pending", "recovering", "stopped", "failed", "epilog"].includes(vm.state))
       faults.push(`${vm.id}: ${vm.state} with a claim`);
   }
-  // A node whose claim set changed says so, else its keeper would never learn of it (HA-2).
+  // A node whose claim set changed says so, else its keeper would never learn of it.
   const claimsOf = (vms: ReadonlyMap<string, Vm>, nodeId: string): string =>
     [...vms.values()]
       .filter((vm) => vm.claim?.nodeId === nodeId)
@@ -511,7 +511,7 @@ t.test("random walks", (t) => {
       break;
     }
     const { log } = made;
-    // The same log gives the same state (STA-1), to the byte.
+    // The same log gives the same state, to the byte.
     const text = checkpointText(log.state);
     if (checkpointText(log.replayed()) !== text) t.fail(`seed ${seed}: the same log gave another state`);
     if (checkpointText(log.replayed(7)) !== text) t.fail(`seed ${seed}: a replica with restarts came to another state`);

@@ -1,4 +1,4 @@
-/** The cases of LIM-7, each with a trace of who worked when that proves what overlapped and what did not; and LIM-1 to LIM-6, LIM-8. */
+/** Concurrency limits. Each case comes with a trace of who worked when that proves what overlapped and what did not. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { ignoredLimits, parseLimitKey, parseLimit } from "../../src/model/task/limit-settings.ts";
@@ -26,7 +26,7 @@ async function twoVdcs(info: Partial<NodeInfo>, settings: FactoryOptions["settin
 
 const ONE_BY_VDC = { "vcd.openSession": 1, "vcd.openSession.byvdc": "true" };
 
-t.test("LIM-7 a: vcd =1 and byvdc, two vdcs: one operation in each vdc at a time, the two overlap", async (t) => {
+t.test("vcd =1 and byvdc, two vdcs: one operation in each vdc at a time, the two overlap", async (t) => {
   const spans = await twoVdcs(VCD, ONE_BY_VDC);
   t.equal(peak(spans, ofVdc("red")), 1, trace(spans));
   t.equal(peak(spans, ofVdc("blue")), 1);
@@ -34,7 +34,7 @@ t.test("LIM-7 a: vcd =1 and byvdc, two vdcs: one operation in each vdc at a time
   t.equal(peak(spans), 2);
 });
 
-t.test("LIM-7 b: the same settings, another driver: the default 2 whatever the vdc", async (t) => {
+t.test("the same settings, another driver: the default 2 whatever the vdc", async (t) => {
   for (const info of [KVM, { ...KVM, vdcs: true }]) {
     const spans = await twoVdcs(info, ONE_BY_VDC);
     t.equal(peak(spans), 2, trace(spans));
@@ -45,12 +45,12 @@ t.test("LIM-7 b: the same settings, another driver: the default 2 whatever the v
   }
 });
 
-t.test("LIM-7 c: byvdc with a driver without vdc: 2 in all", async (t) => {
+t.test("byvdc with a driver without vdc: 2 in all", async (t) => {
   const spans = await twoVdcs(KVM, { "openSession.byvdc": "true", "kvm.openSession.byvdc": "true" });
   t.equal(peak(spans), 2, trace(spans));
 });
 
-t.test("LIM-7 d: =1 with faststatechanges: one configure at a time, each power-on at once after its configure", async (t) => {
+t.test("=1 with faststatechanges: one configure at a time, each power-on at once after its configure", async (t) => {
   const factory = new Factory({
     nodes: { n1: KVM },
     settings: { "kvm.openSession": 1, "kvm.openSession.faststatechanges": "true" },
@@ -69,7 +69,7 @@ t.test("LIM-7 d: =1 with faststatechanges: one configure at a time, each power-o
   t.equal(Math.max(...spans.filter(named("configure")).map(({ toMs }) => toMs)), 800);
 });
 
-t.test("LIM-7 e: with faststatechanges deploys peak at twice openSession, and other state changes are unlimited", async (t) => {
+t.test("with faststatechanges deploys peak at twice openSession, and other state changes are unlimited", async (t) => {
   for (const powerOnMs of [20, 100, 700]) {
     const factory = new Factory({
       nodes: { n1: KVM },
@@ -89,7 +89,7 @@ t.test("LIM-7 e: with faststatechanges deploys peak at twice openSession, and ot
   }
 });
 
-t.test("LIM-7 f: =1 on one endpoint leaves the others alone", async (t) => {
+t.test("=1 on one endpoint leaves the others alone", async (t) => {
   const factory = new Factory({ nodes: { n1: VCD, n2: VCD, n3: KVM }, settings: { "vcd.openSession": 1 } });
   for (const node of ["n1", "n2", "n3"]) factory.deploy(node, "red", 6, node);
   await factory.run();
@@ -108,7 +108,7 @@ t.test("LIM-7 f: =1 on one endpoint leaves the others alone", async (t) => {
 const MANAGER = { pool: "backup", name: "veeam-1", driver: "veeam", maxSessions: null, vdcs: false } as const;
 const DEVICE = { pool: "device", name: "nsx-1", driver: "nsx", maxSessions: null, vdcs: true } as const;
 
-t.test("LIM-7 g: saturating backup never delays compute", async (t) => {
+t.test("saturating backup never delays compute", async (t) => {
   const ends = async (backups: number): Promise<number> => {
     const factory = new Factory({ nodes: { n1: { ...KVM, connections: [MANAGER] } }, takesMs: { "perform-backup": 1_000 } });
     const running = factory.deploy("n1", "red", 6);
@@ -128,7 +128,7 @@ t.test("LIM-7 g: saturating backup never delays compute", async (t) => {
   t.equal(await ends(6), 400);
 });
 
-t.test("LIM-7 h: =2 with byvdc: 2 × vdcs in all", async (t) => {
+t.test("=2 with byvdc: 2 × vdcs in all", async (t) => {
   const factory = new Factory({ nodes: { n1: VCD }, settings: { openSession: 2, "openSession.byvdc": "true" } });
   const vdcs = ["red", "blue", "green", "white", "black"];
   for (const vdc of vdcs) factory.deploy("n1", vdc, 5);
@@ -137,7 +137,7 @@ t.test("LIM-7 h: =2 with byvdc: 2 × vdcs in all", async (t) => {
   t.equal(peak(factory.spans), 2 * vdcs.length, trace(factory.spans));
 });
 
-t.test("LIM-1: never more than the driver allows for, or than it has CPUs", async (t) => {
+t.test("never more than the driver allows for, or than it has CPUs", async (t) => {
   for (const [info, most] of [
     [{ cpus: 3 }, 3],
     [{ cpus: 64, maxSessions: 5 }, 5],
@@ -151,7 +151,7 @@ t.test("LIM-1: never more than the driver allows for, or than it has CPUs", asyn
   }
 });
 
-t.test("LIM-2: the platform's value, a kind's own, live", async (t) => {
+t.test("the platform's value, a kind's own, live", async (t) => {
   const factory = new Factory({ nodes: { n1: KVM } });
   factory.deploy("n1", "red", 40);
   await factory.run(1_000);
@@ -182,7 +182,7 @@ t.test("LIM-2: the platform's value, a kind's own, live", async (t) => {
   t.match(parseLimit("vcd.openSession.byvdc", "yes"), { ok: false });
 });
 
-t.test("LIM-4, LIM-5: without faststatechanges every state change takes a slot, and waiting for a guest none", async (t) => {
+t.test("without faststatechanges every state change takes a slot, and waiting for a guest none", async (t) => {
   const factory = new Factory({ nodes: { n1: KVM }, settings: { openSession: 2 }, takesMs: { "wait-for-power-off": 5_000 } });
   const ids = factory.deploy("n1", "red", 6);
   await factory.run();
@@ -199,7 +199,7 @@ t.test("LIM-4, LIM-5: without faststatechanges every state change takes a slot, 
   t.equal(peak(spans, named("wait-for-power-off")), 5);
 });
 
-t.test("LIM-3, LIM-6: devices have a pool of their own, but for a cloud that does both", async (t) => {
+t.test("devices have a pool of their own, but for a cloud that does both", async (t) => {
   const both = async (info: Partial<NodeInfo>, settings: FactoryOptions["settings"]) => {
     const factory = new Factory({ nodes: { n1: info }, settings: settings ?? {}, takesMs: { "configure-device": 300 } });
     const ids = [...factory.deploy("n1", "red", 6), ...factory.deploy("n1", "blue", 6)];
@@ -230,7 +230,7 @@ t.test("LIM-3, LIM-6: devices have a pool of their own, but for a cloud that doe
   t.match(ignoredLimits(plain.cluster, plain.nodes.values()), [{ key: "kvm.openSession.byvdc", why: /does not know vdcs/ }]);
 });
 
-t.test("LIM-8: under a flood by one vdc none waits longer than one operation of each other waiting vdc", async (t) => {
+t.test("under a flood by one vdc none waits longer than one operation of each other waiting vdc", async (t) => {
   const seed = Number(process.env["ROOST_SEED"] ?? 7);
   t.comment(`seed ${seed}`);
   const random = seededRandom(seed);
@@ -298,7 +298,7 @@ t.test("recoveries have slots of their own: a busy node takes a dead one's VMs a
   t.equal(peak(spans, ofVdc("blue")), 2);
 });
 
-t.test("LIM-8: who holds, who waits at which place, and for about how long", async (t) => {
+t.test("who holds, who waits at which place, and for about how long", async (t) => {
   const factory = new Factory({ nodes: { n1: KVM, n2: VCD }, settings: { "kvm.openSession": 1, "vcd.openSession.byvdc": "true" } });
   factory.deploy("n1", "red", 1, "old");
   await factory.run();

@@ -1,4 +1,4 @@
-/** The window of a VM's console in a real browser, over guests in memory (CON-1, CON-3). */
+/** The window of a VM's console in a real browser, over guests in memory. */
 import "../support/real/private-network.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";

@@ -1,4 +1,4 @@
-/** Consoles in a browser (CON-2): a ticket, and a WebSocket that carries the bytes. */
+/** Consoles in a browser: a ticket, and a WebSocket that carries the bytes. */
 import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { Duplex } from "node:stream";

@@ -1,5 +1,5 @@
 /**
- * Requests to every address of REST, well-formed and not, by an admin and by strangers (SEC-4): each gets an answer, and none shows a bug.
+ * Requests to every address of REST, well-formed and not, by an admin and by strangers: each gets an answer, and none shows a bug.
  * ROOST_REQUESTS=20000 node test/web/fuzz.test.ts sends more of them, ROOST_SEED repeats a run.
  */
 import t from "tap";

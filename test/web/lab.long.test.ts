@@ -1,5 +1,5 @@
 /**
- * The web page in Chromium, on three nodes of a lab with real guests (WEB-1..11, CON-1..3). It prints how long the page took, beside the aim.
+ * The web page in Chromium, on three nodes of a lab with real guests. It prints how long the page took, beside the aim.
  * With PICTURES=FOLDER it keeps a picture of each page that it checks.
  */
 import { writeFile, copyFile } from "node:fs/promises";

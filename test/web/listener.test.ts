@@ -1,4 +1,4 @@
-/** Who reaches the port for browsers, and how much of this process strangers can use (WEB-1, SEC-8). */
+/** Who reaches the port for browsers, and how much of this process strangers can use. */
 import http2 from "node:http2";
 import { request } from "node:https";
 import { connect } from "node:net";

@@ -1,5 +1,5 @@
 /**
- * Every form of the web page, in a real browser over a cluster in memory (WEB-3, WEB-9, WEB-10). Each is opened by its button, says what would happen
+ * Every form of the web page, in a real browser over a cluster in memory. Each is opened by its button, says what would happen
  * without doing it, and then does the same as the `roost` command and the YAML that it shows.
  */
 import "../support/real/private-network.ts";

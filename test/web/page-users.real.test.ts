@@ -1,4 +1,4 @@
-/** The web page in a real browser, for its different users: how they log in, and what they see (WEB-2, USR-2, USR-5). */
+/** The web page in a real browser, for its different users: how they log in, and what they see. */
 import "../support/real/private-network.ts";
 import t from "tap";
 import { userService } from "../../src/api/services/access/user.ts";

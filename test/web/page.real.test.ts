@@ -1,4 +1,4 @@
-/** The web page in a real browser, over a cluster in memory (WEB-1..11). */
+/** The web page in a real browser, over a cluster in memory. */
 import "../support/real/private-network.ts";
 import t from "tap";
 import { userService } from "../../src/api/services/access/user.ts";

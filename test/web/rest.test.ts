@@ -1,4 +1,4 @@
-/** REST (API-1, API-2): the same answers and rights as over gRPC, in JSON, sessions in a cookie, and events without a gap. */
+/** REST: the same answers and rights as over gRPC, in JSON, sessions in a cookie, and events without a gap. */
 import http2 from "node:http2";
 import type { IncomingMessage } from "node:http";
 import t from "tap";

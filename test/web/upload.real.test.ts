@@ -1,4 +1,4 @@
-/** An image file that is dropped on the page Images, in a real browser (WEB-10). */
+/** An image file that is dropped on the page Images, in a real browser. */
 import "../support/real/private-network.ts";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";

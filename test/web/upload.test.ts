@@ -1,4 +1,4 @@
-/** Images that are sent by the tus protocol (STO-7). The page's client is in upload.real.test.ts, a client of others in lab.long.test.ts. */
+/** Images that are sent by the tus protocol. The page's client is in upload.real.test.ts, a client of others in lab.long.test.ts. */
 import { request } from "node:https";
 import t from "tap";
 import { userService } from "../../src/api/services/access/user.ts";

@@ -1,4 +1,4 @@
-/** One running guest, as its node deals with its guest agent (NET-11). The agent gets one call at a time. */
+/** One running guest, as its node deals with its guest agent. The agent gets one call at a time. */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";

@@ -1,5 +1,5 @@
 /**
- * Jobs for volumes that belong to no VM, each beside its undo (TSK-5). All of them can be repeated after a crash at any point. The pool's mark has a
+ * Jobs for volumes that belong to no VM, each beside its undo. All of them can be repeated after a crash at any point. The pool's mark has a
  * stamp of each volume that a job makes. So the undo deletes nothing that somebody else has put there, or has written to since.
  */
 import { RoostError } from "../../base/errors.ts";

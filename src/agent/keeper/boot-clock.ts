@@ -1,6 +1,6 @@
 /**
  * Reads CLOCK_BOOTTIME without native code. This clock runs on during suspend and nobody
- * can set it, so deadlines are counted on it and never on wall clocks (HA-2).
+ * can set it, so deadlines are counted on it and never on wall clocks.
  */
 import { readFileSync } from "node:fs";
 import { readStartTicks } from "../../base/process/start-time.ts";

@@ -1,5 +1,5 @@
 /**
- * The guardian resets the host when agent and keeper are both gone (HA-3).
+ * The guardian resets the host when agent and keeper are both gone.
  * It runs outside their process tree. This file is the keeper's side of it.
  *
  * - `file`: the keeper writes the deadline to DIR/run/guardian. The node's init or a service manager polls the file and resets the host when an

@@ -1,7 +1,7 @@
 /**
  * The protocol between agent and keeper: JSON lines on a unix socket. All times are CLOCK_BOOTTIME of the node, ms. The
  * agent only relays heartbeats and acknowledgements. Everything that decides whether a VM may run stays in the keeper:
- * the nonce, the times at which heartbeats were minted, the deadline (HA-3).
+ * the nonce, the times at which heartbeats were minted, the deadline.
  */
 import type { KillRecipe } from "../../hypervisor/driver.ts";
 import type { Acknowledgement, Heartbeat, VmGeneration } from "../../model/ha/heartbeat.ts";
@@ -36,7 +36,7 @@ export type KeeperRequest =
   | ({ op: "unregister" } & VmGeneration)
   /** The agent has registered every domain that runs, so the keeper now knows all of them. */
   | { op: "settled" }
-  /** The parked claim is committed (HA-9). `seq` is a heartbeat minted before the park was proposed; the park counts from its mint time. */
+  /** The parked claim is committed. `seq` is a heartbeat minted before the park was proposed; the park counts from its mint time. */
   | { op: "park"; seq: number; durationMs: number }
   /** Ends the park: only acknowledged time counts again. The agent proposes `node.hello` only after the keeper answered ok. */
   | { op: "unpark" }

@@ -1,6 +1,6 @@
 /**
  * The agent's care for its keeper: starts it if needed and tells it the kill
- * lead. If no keeper can be started, the agent ends the VMs in its place (HA-3).
+ * lead. If no keeper can be started, the agent ends the VMs in its place.
  */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";

@@ -1,4 +1,4 @@
-/** Runs a NIC's script when the NIC comes up on this node (NET-3). A definition only chooses among the programs of the host's owner (SEC-10). */
+/** Runs a NIC's script when the NIC comes up on this node. A definition only chooses among the programs of the host's owner. */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, type RoostError, precondition } from "../../base/errors.ts";

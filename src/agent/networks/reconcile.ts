@@ -1,4 +1,4 @@
-/** What networks this node shall have, as the cluster's state says (NET-10). Pure. */
+/** What networks this node shall have, as the cluster's state says. Pure. */
 import { parseIp } from "../../model/network/ipv4.ts";
 import { type FirewallRule, listParsedRules, parseFirewallRule, splitRules } from "../../model/network/firewall.ts";
 import { findPortConflict, type ForwardedPort } from "../../model/network/port-forward.ts";

@@ -1,5 +1,5 @@
 /**
- * The probes folder (CLU-7). Every executable in it prints KEY=VALUE lines, which requirements and rank can use. If an operator's program does
+ * The probes folder. Every executable in it prints KEY=VALUE lines, which requirements and rank can use. If an operator's program does
  * something wrong, this is reported, and never delays the agent: each program has limits of time and size.
  */
 import { readdir, stat } from "node:fs/promises";

@@ -1,4 +1,4 @@
-/** What this node is (CLU-6): the part of NodeInfo that needs no hypervisor. */
+/** What this node is: the part of NodeInfo that needs no hypervisor. */
 import { readdir, stat } from "node:fs/promises";
 import { cpus, machine, totalmem } from "node:os";
 import { join } from "node:path";

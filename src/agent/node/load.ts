@@ -1,4 +1,4 @@
-/** How busy the node is (CLU-7). The values move in coarse steps, so that most reports are equal to the one before. */
+/** How busy the node is. The values move in coarse steps, so that most reports are equal to the one before. */
 import { readFile } from "node:fs/promises";
 import { cpus } from "node:os";
 

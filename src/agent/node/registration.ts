@@ -102,7 +102,7 @@ export class NodeReporter {
   }
 
   /**
-   * Commits a parked claim (HA-9): the VMs go on if an agent is back within the duration. The node counts from a heartbeat that was made before the
+   * Commits a parked claim: the VMs go on if an agent is back within the duration. The node counts from a heartbeat that was made before the
    * park was proposed. The leader counts from when it applied the park, so its time is never shorter.
    */
   async park(durationMs: number): Promise<void> {

@@ -1,6 +1,6 @@
 /**
  * Records which VMs run here, by watching the calls to the driver. The code that starts and ends domains does not know about this, and no decision
- * depends on it (HA-18).
+ * depends on it.
  */
 import type { Logger } from "../../base/log.ts";
 import type { DomainEvent, DomainRef, DomainStatus, Driver, Session } from "../../hypervisor/driver.ts";

@@ -1,5 +1,5 @@
 /**
- * Measures every few seconds what this node and its VMs use, and keeps it in memory for a day (HOST-12). It never goes through Raft. Whoever wants
+ * Measures every few seconds what this node and its VMs use, and keeps it in memory for a day. It never goes through Raft. Whoever wants
  * to know it asks the node.
  */
 import { type Clock, runEvery } from "../../base/clock.ts";

@@ -10,7 +10,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 
-// Where the CPUs of a VM may run on its node (SCH-4).
+// Where the CPUs of a VM may run on its node.
 
 type ClaimsView = Pick<View, "vms" | "nodes" | "claimsByNode">;
 

@@ -1,5 +1,5 @@
 /**
- * Carries out the plans of reconcile: the operations of one VM one after the other, several VMs at the same time up to a limit (VM-11). After a
+ * Carries out the plans of reconcile: the operations of one VM one after the other, several VMs at the same time up to a limit. After a
  * temporary failure the VM is looked at and planned again. A lasting failure becomes the job's answer.
  */
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";

@@ -343,7 +343,7 @@ export class Operations {
     }
   }
 
-  /** Logs out of the hypervisor, if the plan had logged in (VM-16). */
+  /** Logs out of the hypervisor, if the plan had logged in. */
   async close(): Promise<void> {
     this.#migration?.over();
     const session = await this.#session?.catch(() => null);

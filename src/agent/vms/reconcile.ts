@@ -1,5 +1,5 @@
 /**
- * Works out what a node must do so that its hypervisor runs the VMs that its claims name, and its jobs get done (HA-7, VM-10, VM-11, TSK-4). Pure:
+ * Works out what a node must do so that its hypervisor runs the VMs that its claims name, and its jobs get done. Pure:
  * claims, sent jobs, domains and the keeper's list go in, and at most one plan of operations for each VM comes out. It is called again after every
  * change and every finished plan. So it looks only at the present situation, never at the past. A job is a goal, and the parts that are done already
  * are not repeated. An event only means "look at this VM".

@@ -1,4 +1,4 @@
-/** What the answering node notes for the audit log (USR-3): refused calls, and those that matter though they change nothing in the cluster's state. */
+/** What the answering node notes for the audit log: refused calls, and those that matter though they change nothing in the cluster's state. */
 import { X509Certificate } from "node:crypto";
 import { asRoostError } from "../../base/errors.ts";
 import { normalizeSerial } from "../../base/rpc/peer-certificate.ts";

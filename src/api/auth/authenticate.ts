@@ -1,4 +1,4 @@
-/** Finds out who calls, from the certificate that TLS has verified, or from a token (USR-1, SEC-3). */
+/** Finds out who calls, from the certificate that TLS has verified, or from a token. */
 import { createHash } from "node:crypto";
 import { denied, RoostError } from "../../base/errors.ts";
 import type { CallInfo, ClientCertificate } from "../../base/rpc/grpc-call.ts";

@@ -1,4 +1,4 @@
-/** What callers may do (USR-1, SEC-3). src/api/methods.ts says what each method needs. */
+/** What callers may do. src/api/methods.ts says what each method needs. */
 import { MIGRATION_METHOD } from "../../agent/migration/protocol.ts";
 import { denied, invalid, type RoostError } from "../../base/errors.ts";
 import { findInvisibleChars } from "../../base/text/sanitize.ts";

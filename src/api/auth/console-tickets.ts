@@ -1,5 +1,5 @@
 /**
- * Tickets for consoles in a browser (CON-2). Each is for one use by one user. Only the node that made a ticket knows it, so nobody can use it twice.
+ * Tickets for consoles in a browser. Each is for one use by one user. Only the node that made a ticket knows it, so nobody can use it twice.
  */
 import { denied } from "../../base/errors.ts";
 import type { ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";

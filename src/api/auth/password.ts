@@ -1,4 +1,4 @@
-/** Passwords as argon2id hashes (USR-2), in the usual text form: `$argon2id$v=19$m=…,t=…,p=…$SALT$HASH`. */
+/** Passwords as argon2id hashes, in the usual text form: `$argon2id$v=19$m=…,t=…,p=…$SALT$HASH`. */
 import { argon2, randomBytes, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
 import { RoostError } from "../../base/errors.ts";

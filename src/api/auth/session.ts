@@ -1,5 +1,5 @@
 /**
- * The session of a user after a login (USR-2), or of root on a node that votes. It is a text with the user, its beginning and its end, signed with a key that only voters can have. So
+ * The session of a user after a login, or of root on a node that votes. It is a text with the user, its beginning and its end, signed with a key that only voters can have. So
  * a login writes nothing, and every voter can check the session.
  */
 import { createHmac, hkdfSync, timingSafeEqual } from "node:crypto";

@@ -1,5 +1,5 @@
 /**
- * Lets the calls of each user begin a few at a time (SEC-4). Without it the main thread answers all that one user has sent before it reads the next
+ * Lets the calls of each user begin a few at a time. Without it the main thread answers all that one user has sent before it reads the next
  * request of anybody else. Nothing is refused here: caller-memory-quota.ts limits how many calls a user can have waiting.
  */
 import { unavailable } from "../../base/errors.ts";

@@ -1,5 +1,5 @@
 /**
- * Limits what callers see and change if they have rights only in some vdcs (USR-1). Services need not know about this. They get a store that contains
+ * Limits what callers see and change if they have rights only in some vdcs. Services need not know about this. They get a store that contains
  * nothing else, and each change is checked by the vdcs that it concerns.
  */
 import type { Store } from "../../cluster/store.ts";
@@ -272,7 +272,7 @@ function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinitio
 }
 
 /**
- * On a bridge of the hosts a VM can take any address, also that of a VM of another vdc, and roost filters nothing there (NET-1). Virtual networks let
+ * On a bridge of the hosts a VM can take any address, also that of a VM of another vdc, and roost filters nothing there. Virtual networks let
  * each VM send by its own addresses only. On a LAN that holds, too, but a VM could ask for the MAC address of any machine there.
  */
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
@@ -287,7 +287,7 @@ function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinit
 
 /**
  * A disk that is copied from a volume of another vdc, or uses it in place, would show its data. A guest that writes to an image in place would change
- * the VMs that others make from it (SEC-4).
+ * the VMs that others make from it.
  */
 function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmDefinition, writers: Writers): void {
   const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];

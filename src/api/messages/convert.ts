@@ -91,7 +91,7 @@ function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnp
   ];
 }
 
-/** @param reader sees passwords and files of the guest only if he is an operator where the VM is (SEC-4) */
+/** @param reader sees passwords and files of the guest only if he is an operator where the VM is */
 export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
   const { vdc = DEFAULT_VDC } = vm.definition;
   const isOperator = reader.kind === "user" && hasRole(reader.grants, "operator", vdc);

@@ -1,6 +1,5 @@
 /**
- * Says in words what a VM or node waits for, and until when. Every wait has a reason, and an end unless the text says that there is none (HA-11,
- * HA-4).
+ * Says in words what a VM or node waits for, and until when. Every wait has a reason, and an end unless the text says that there is none.
  */
 import { formatDuration } from "../../base/units.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";

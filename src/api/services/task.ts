@@ -119,7 +119,7 @@ function latestTask(context: CallContext, task: Task): TaskMessage {
   return toTask(view, view.tasks.get(task.id) ?? task, context.nowMs());
 }
 
-// Limits: how many slots each pool has, and why a task waits for one (LIM-8).
+// Limits: how many slots each pool has, and why a task waits for one.
 
 const KINDS: readonly PoolView["kind"][] = ["compute", "device", "backup"];
 

@@ -1,4 +1,4 @@
-/** Who looks at the consoles of this node's VMs, so that people who type into the same one know of each other (CON-3). */
+/** Who looks at the consoles of this node's VMs, so that people who type into the same one know of each other. */
 import type { ConnectVmResponse } from "../../gen/roost/v1/console.ts";
 
 interface Viewer {

@@ -1,4 +1,4 @@
-/** Connections from this node to a port of a guest (NET-9). */
+/** Connections from this node to a port of a guest. */
 import { connect, type Socket } from "node:net";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { findNetworkByName } from "../../model/network/network.ts";

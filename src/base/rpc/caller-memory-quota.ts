@@ -1,5 +1,5 @@
 /**
- * Limits the memory that one known caller can hold at a port, with all his connections together (SEC-4). Without it any viewer, or a stolen worker,
+ * Limits the memory that one known caller can hold at a port, with all his connections together. Without it any viewer, or a stolen worker,
  * could fill a voter with open calls and with answers that he does not read. connection-limits.ts limits callers who are not known.
  */
 import { RoostError } from "../errors.ts";

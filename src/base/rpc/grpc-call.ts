@@ -57,7 +57,7 @@ export const QUOTA_EXCEEDED: Status = { code: CODE.resourceExhausted, details: Q
 
 /**
  * Largest request that the server accepts, and largest answer that a client
- * reads, bytes (SEC-4). Lists of 10,000 VMs are sent in pages far below this.
+ * reads, bytes. Lists of 10,000 VMs are sent in pages far below this.
  */
 export const MAX_REQUEST_BYTES = 4 * 2 ** 20;
 export const MAX_RESPONSE_BYTES = 64 * 2 ** 20;

@@ -1,4 +1,4 @@
-/** Limits of how many parts a request consists (SEC-4). An empty message takes two bytes in a request, and hundreds when it is decoded. */
+/** Limits of how many parts a request consists. An empty message takes two bytes in a request, and hundreds when it is decoded. */
 import protobuf from "protobufjs";
 import { invalid, type RoostError } from "../errors.ts";
 

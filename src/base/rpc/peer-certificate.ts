@@ -4,7 +4,7 @@ import type { ServerHttp2Session } from "node:http2";
 import type { TLSSocket } from "node:tls";
 import type { ClientCertificate } from "./grpc-call.ts";
 
-// Finds out to which node a certificate belongs, whatever the time is. Between peers expiry does not count (CLU-4): a clock that jumps must not end
+// Finds out to which node a certificate belongs, whatever the time is. Between peers expiry does not count: a clock that jumps must not end
 // VMs, so no clock may decide whether a heartbeat is accepted. A node is kept out by its removal, which is by its id in the replicated state.
 
 /** The certificates in a PEM text, one by one. While the CA is being replaced, two are trusted. */

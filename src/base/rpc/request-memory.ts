@@ -1,5 +1,5 @@
 /**
- * Limits the memory of large requests, for each caller and in all (SEC-4). A request of several frames is read only when there is room for all of it.
+ * Limits the memory of large requests, for each caller and in all. A request of several frames is read only when there is room for all of it.
  * Until then its caller has to wait, because HTTP/2 lets nobody send more than a window ahead. If too much waits already, the request is refused.
  */
 export const REQUEST_MEMORY = {

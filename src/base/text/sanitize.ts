@@ -1,5 +1,5 @@
 /**
- * Removes from text what could deceive a terminal or a reader (SEC-11): control characters, line ends, and marks that change the direction of the
+ * Removes from text what could deceive a terminal or a reader: control characters, line ends, and marks that change the direction of the
  * text after them (https://www.unicode.org/reports/tr9/).
  */
 // oxlint-disable-next-line no-control-regex -- control characters are what it looks for

@@ -1,4 +1,4 @@
-/** Which cluster is called, and as which user: from a context file, or by the local socket (IF-12). */
+/** Which cluster is called, and as which user: from a context file, or by the local socket. */
 import { denied, invalid, RoostError } from "../../base/errors.ts";
 import type { CallLimits, RpcClient } from "../../base/rpc/client.ts";
 import { CONFIG_RULES, socketPath } from "../../model/node/config.ts";

@@ -1,4 +1,4 @@
-/** Makes text that others wrote, in names, paths and messages, safe for a terminal (SEC-11). Only this file does so. */
+/** Makes text that others wrote, in names, paths and messages, safe for a terminal. Only this file does so. */
 import { sanitize, sanitizeLines } from "../../base/text/sanitize.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
 import { type Format, isHumanFormat } from "../output/format.ts";

@@ -126,7 +126,7 @@ export interface NameCheck<T> {
 }
 
 /**
- * Finds all named objects before anything is done to the first. So a list with a wrong name changes nothing (VM-20). Returns each object once, in the
+ * Finds all named objects before anything is done to the first. So a list with a wrong name changes nothing. Returns each object once, in the
  * order of the names. Commands then use the ids, because the names may belong to other objects by then.
  */
 export async function findAll<T extends { id: string; name: string }>(

@@ -1,4 +1,4 @@
-/** roost limits: how many jobs may run at the same time, which do now, and which wait (LIM-8). */
+/** roost limits: how many jobs may run at the same time, which do now, and which wait. */
 import { formatList } from "../../base/text/format-list.ts";
 import type { ExplainLimitsResponse__Output, LimitHolder__Output, LimitPool__Output } from "../../gen/roost/v1/task.ts";
 import type { RoostCommand } from "../command.ts";

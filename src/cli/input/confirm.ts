@@ -1,4 +1,4 @@
-/** Asks before something is destroyed (VM-20). */
+/** Asks before something is destroyed. */
 import { invalid } from "../../base/errors.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { type Io, isDryRun } from "../io.ts";

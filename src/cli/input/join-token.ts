@@ -1,4 +1,4 @@
-/** Where `roost join` gets its token from. Never from the command line, because every user of the host can read it with `ps` (SEC-8). */
+/** Where `roost join` gets its token from. Never from the command line, because every user of the host can read it with `ps`. */
 import { invalid } from "../../base/errors.ts";
 import type { Io } from "../io.ts";
 

@@ -1,5 +1,5 @@
 /**
- * The cluster's own CA and the certificates that it signs (CLU-2, SEC-3). All keys are ECDSA P-256. Each certificate says what it may be
+ * The cluster's own CA and the certificates that it signs. All keys are ECDSA P-256. Each certificate says what it may be
  * used for: only a node's can serve, so no user's certificate can pose as a node.
  */
 // Must come before the X.509 library, which needs it when it is loaded.

@@ -1,4 +1,4 @@
-/** Checks what a node may send (SEC-3). A node speaks for itself only, whatever its messages claim. */
+/** Checks what a node may send. A node speaks for itself only, whatever its messages claim. */
 import type { Entry, Message } from "../../raft/core/types.ts";
 import type { Peer } from "../../raft/transport/links.ts";
 import { MAX_COMMAND_BYTES, decodeEnvelope } from "../../state/codec.ts";

@@ -442,7 +442,7 @@ export class RaftPeer {
   }
 
   /**
-   * Whether heartbeats may be acknowledged (HA-2): this peer leads, has applied an entry of its own term, and no transfer of leadership is
+   * Whether heartbeats may be acknowledged: this peer leads, has applied an entry of its own term, and no transfer of leadership is
    * pending.
    */
   canAcknowledge(): boolean {

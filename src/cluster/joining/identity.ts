@@ -101,7 +101,7 @@ export function updateIdentity(dataDir: string, changes: Partial<Identity>): Pro
   return changed;
 }
 
-/** Deletes what an unfinished join wrote, so that the data folder can join again (CLU-2). */
+/** Deletes what an unfinished join wrote, so that the data folder can join again. */
 export async function deleteJoinFiles(dataDir: string): Promise<void> {
   // Delete the identity last: as long as it is there, the rest is known to be of an unfinished join.
   for (const name of ["state", "raft", "raft.acked", FILE]) await rm(join(dataDir, name), { recursive: true, force: true });

@@ -1,5 +1,5 @@
 /**
- * Joins a cluster, as seen from the new node (CLU-2). Nothing is written here: the daemon stores the result once everything has succeeded,
+ * Joins a cluster, as seen from the new node. Nothing is written here: the daemon stores the result once everything has succeeded,
  * so a join that fails half-way leaves the node as it was.
  */
 import { RoostError } from "../../base/errors.ts";

@@ -9,7 +9,7 @@ import { getSettings } from "../../model/placement/constraints.ts";
 import { nextMembershipStep } from "../membership.ts";
 import type { Replica } from "../replica.ts";
 
-/** A node that got its certificate must confirm within this time, or its join is undone (CLU-2). */
+/** A node that got its certificate must confirm within this time, or its join is undone. */
 export const JOIN_CONFIRM_MS = 60_000;
 
 export function joiningService(replica: Replica, clock: Clock): LeaderService {

@@ -1,4 +1,4 @@
-/** The text of a join token (CLU-3): `roost1.` and base64url of its parts as JSON. The secret exists in this text only. */
+/** The text of a join token: `roost1.` and base64url of its parts as JSON. The secret exists in this text only. */
 import { createHash } from "node:crypto";
 import { invalid } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
@@ -35,7 +35,7 @@ export function isJoinToken(text: string): boolean {
 
 /**
  * Reads a token's text.
- * @throws RoostError `invalid` on field `token`. The message never repeats the text itself (SEC-5).
+ * @throws RoostError `invalid` on field `token`. The message never repeats the text itself.
  */
 export function parseToken(text: string): JoinTokenPayload {
   const hint = "copy the whole line that `roost token create` printed; it begins with roost1.";

@@ -1,5 +1,5 @@
 /**
- * Hashes a replica's tables as they were at one index (STA-1), a slice at a time. Rows are never changed in place, so lists of them stay as
+ * Hashes a replica's tables as they were at one index, a slice at a time. Rows are never changed in place, so lists of them stay as
  * they are. Only making these lists holds up the main thread.
  */
 import { hash } from "node:crypto";

@@ -1,4 +1,4 @@
-/** A backup: the whole state at one index, as rows, in a checked file (RAFT-8; framing in src/base/files/framed-file.ts). */
+/** A backup: the whole state at one index, as rows, in a checked file (framing in src/base/files/framed-file.ts). */
 import { open } from "node:fs/promises";
 import { RoostError } from "../../base/errors.ts";
 import { STATE_BACKUP_MAGIC, FrameReader, FrameWriter } from "../../base/files/framed-file.ts";

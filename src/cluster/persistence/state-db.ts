@@ -1,6 +1,6 @@
 /**
  * The state's rows in LevelDB. Each applied batch is one atomic write, together with the position it leads to, so that rows and applied
- * index always match (RAFT-3). These writes are not fsynced, but Raft's log is: what a power cut takes from here is applied again from
+ * index always match. These writes are not fsynced, but Raft's log is: what a power cut takes from here is applied again from
  * there. Only `sync` makes a position durable, so that the log may be cut there.
  *
  * The database has two halves, one of which is valid. A checkpoint is written into the other half in slices; then one synced batch makes

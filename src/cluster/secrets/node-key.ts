@@ -1,6 +1,6 @@
 /**
  * The node's own key, to which the cluster seals the key of its secrets once the node votes. It lies outside the data folder, so that a copy of
- * that folder opens nothing (SEC-9). Where the host has a TPM, the file is sealed by it.
+ * that folder opens nothing. Where the host has a TPM, the file is sealed by it.
  */
 import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";

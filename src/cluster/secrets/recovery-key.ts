@@ -1,5 +1,5 @@
 /**
- * The recovery key: opens the secrets of a backup when all voters are lost (SEC-9). Only its public half is in the state. The text is shown once, to
+ * The recovery key: opens the secrets of a backup when all voters are lost. Only its public half is in the state. The text is shown once, to
  * be written down: 64 hexadecimal digits in groups, because nobody takes one of these for another.
  */
 import { invalid, RoostError } from "../../base/errors.ts";

@@ -1,6 +1,5 @@
 /**
- * The leader's service for the key of the cluster's secrets: voters have it, nobody else does, and when a node ceases to vote the key is replaced
- * (SEC-9).
+ * The leader's service for the key of the cluster's secrets: voters have it, nobody else does, and when a node ceases to vote the key is replaced.
  */
 import type { Logger } from "../../base/log.ts";
 import { formatList } from "../../base/text/format-list.ts";

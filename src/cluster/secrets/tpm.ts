@@ -1,5 +1,5 @@
 /**
- * Seals the node's key by the host's TPM2, so that a stolen disk does not open it (SEC-9). It is not bound to PCRs, which change with each update
+ * Seals the node's key by the host's TPM2, so that a stolen disk does not open it. It is not bound to PCRs, which change with each update
  * of the firmware. tpm2-tools does it and not systemd-creds: what systemd seals before version 256 counts each power cut as a wrong password, and
  * after some of them the TPM opens nothing for hours.
  */

@@ -1,6 +1,6 @@
 /**
  * The host stores, outside of the data folder, which node the folder has. An empty folder may mean that its disk is not mounted, or that somebody has
- * moved the data. A service manager that then starts `roost up` would make a second cluster there (HOST-10).
+ * moved the data. A service manager that then starts `roost up` would make a second cluster there.
  */
 import { chmod, mkdir, readdir, readFile, realpath, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";

@@ -1,4 +1,4 @@
-/** The information about this node, collected from host, driver, pools, keeper and probes (CLU-6, CLU-7). */
+/** The information about this node, collected from host, driver, pools, keeper and probes. */
 import { networkInterfaces } from "node:os";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import type { LoadMeter } from "../../agent/node/load.ts";

@@ -1,4 +1,4 @@
-/** Problems that prevent this host from being a good node, each with what to do, before anything runs on it (HOST-11). */
+/** Problems that prevent this host from being a good node, each with what to do, before anything runs on it. */
 import { accessSync, constants, existsSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { networkInterfaces } from "node:os";

@@ -1,5 +1,5 @@
 /**
- * What a node does with its VMs while its host shuts down (HOST-2, setting host.onShutdown). At the end the node has no claims, so the other nodes
+ * What a node does with its VMs while its host shuts down (setting host.onShutdown). At the end the node has no claims, so the other nodes
  * need not wait until they run out.
  */
 import type { Clock } from "../../base/clock.ts";

@@ -1,4 +1,4 @@
-/** Renews the node's own certificate while the agent runs (CLU-4). Nobody restarts for that. */
+/** Renews the node's own certificate while the agent runs. Nobody restarts for that. */
 import { asRoostError } from "../../base/errors.ts";
 import { newSecret } from "../../base/ids.ts";
 import { CertificateRenewer } from "../../cluster/certificates/renewal.ts";

@@ -1,4 +1,4 @@
-/** Protects what a thief could read on this node's disk (SEC-9): the node's own key, and secrets that older programs have left in clear text. */
+/** Protects what a thief could read on this node's disk: the node's own key, and secrets that older programs have left in clear text. */
 import { asRoostError } from "../../base/errors.ts";
 import { updateIdentity } from "../../cluster/joining/identity.ts";
 import { loadOrCreateNodeKey, rotateNodeKey, sealNodeKey } from "../../cluster/secrets/node-key.ts";

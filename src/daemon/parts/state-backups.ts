@@ -1,4 +1,4 @@
-/** Backs the cluster's own state up, off this host, if the node's options say where to (RAFT-8). */
+/** Backs the cluster's own state up, off this host, if the node's options say where to. */
 import { asRoostError } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
 import { openStateBackupTarget, deleteStagedBackup } from "../../cluster/persistence/backup-target.ts";

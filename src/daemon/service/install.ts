@@ -1,4 +1,4 @@
-/** `roost install` and `roost uninstall`: this one file as the host's service, without a package (HOST-1). */
+/** `roost install` and `roost uninstall`: this one file as the host's service, without a package. */
 import { chmod, copyFile, mkdir, readFile, rename, rm, rmdir, writeFile } from "node:fs/promises";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";

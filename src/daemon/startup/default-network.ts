@@ -1,4 +1,4 @@
-/** The network `default` of a new cluster (NET-0), in a range in which its first host reaches nothing else. */
+/** The network `default` of a new cluster, in a range in which its first host reaches nothing else. */
 import { readFile } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import { newId } from "../../base/ids.ts";

@@ -1,4 +1,4 @@
-/** `roost join` on a node that was away past the end of its certificate: the same node comes back (CLU-4). */
+/** `roost join` on a node that was away past the end of its certificate: the same node comes back. */
 import { type NodeConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, denied, precondition } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/client.ts";

@@ -66,7 +66,7 @@ export async function up(options: StartOptions & { clusterName: string | null })
   rejectNonServiceFlags(config, options);
   const known = await loadIdentity(config.data);
   if (known?.removed === true) throw nodeRemovedError(known.name, "as other nodes told it");
-  // Shown only on the terminal. An agent in the foreground writes to a log, where the token must not appear (SEC-5).
+  // Shown only on the terminal. An agent in the foreground writes to a log, where the token must not appear.
   const recovery = known === null && !options.foreground ? newRecoveryKey() : null;
   if (known === null) {
     const keys = {
@@ -105,7 +105,7 @@ async function waitForBootstrap(config: NodeConfig): Promise<void> {
 }
 
 /**
- * Returns true if there is nothing to start (HOST-5).
+ * Returns true if there is nothing to start.
  * @throws RoostError `invalid` for flags that would have no effect; `precondition` if an agent runs and does not answer, or if another one shall run
  * in the foreground
  */
@@ -290,7 +290,7 @@ async function stopKeeper(data: string): Promise<void> {
   keeper.close();
 }
 
-/** A join that fails leaves nothing behind (CLU-2). A node that existed before keeps its data. */
+/** A join that fails leaves nothing behind. A node that existed before keeps its data. */
 function isUnconfirmed(identity: Identity): boolean {
   return identity.joining !== null && identity.joining.again !== true;
 }

@@ -1,4 +1,4 @@
-/** Gives this host's node another version of roost (HOST-9). VMs keep running. If the new version does not get ready, the earlier one is restored. */
+/** Gives this host's node another version of roost. VMs keep running. If the new version does not get ready, the earlier one is restored. */
 import { chmod, copyFile, mkdir, readlink, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { UpgradeState } from "../../api/context.ts";

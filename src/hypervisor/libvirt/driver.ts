@@ -1,6 +1,6 @@
 /**
  * The driver for QEMU through libvirt. Domains are transient: `define` stores the spec in memory, and `start` gives libvirt the XML and runs it in
- * one call. So libvirt never has anything that it could start by itself (HA-7).
+ * one call. So libvirt never has anything that it could start by itself.
  */
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";

@@ -1,6 +1,6 @@
 /**
  * Finds the daemon's domains that belong to roost, to this cluster and this node, and their generations. Everything that the driver does to a domain
- * goes through `find`, so it cannot touch a domain without the mark (HA-7).
+ * goes through `find`, so it cannot touch a domain without the mark.
  */
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";

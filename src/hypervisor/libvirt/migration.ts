@@ -1,6 +1,6 @@
 /**
  * Live migration with libvirt's protocol, version 3. Its five steps are made one by one, so that the cluster can decide between "everything has
- * arrived" and "it runs there" (HA-8). The two libvirtds never talk to each other, and no QEMU listens on the network. Each side uses a unix socket
+ * arrived" and "it runs there". The two libvirtds never talk to each other, and no QEMU listens on the network. Each side uses a unix socket
  * to this process, which passes the bytes on.
  *
  *     source: BEGIN → definition, cookie        target: PREPARE → QEMU waits at its socket

@@ -1,4 +1,4 @@
-/** Domains that libvirt has and no roost made (CLU-6). They are never changed before a VM that was made of one starts. */
+/** Domains that libvirt has and no roost made. They are never changed before a VM that was made of one starts. */
 import { RoostError } from "../../base/errors.ts";
 import type { DomainRef, UnmanagedDefinition, UnmanagedDomain } from "../driver.ts";
 import { parseUnmanagedXml } from "./xml/adopted.ts";

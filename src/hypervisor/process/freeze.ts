@@ -1,5 +1,5 @@
 /**
- * Freezing a domain instead of ending it (HA-19): its CPUs stand, all its writes have ended, its disks are released, and its process is stopped by a
+ * Freezing a domain instead of ending it: its CPUs stand, all its writes have ended, its disks are released, and its process is stopped by a
  * signal. So nothing of it can run or write, and no other program can make it go on, until `thaw`. The keeper runs this with nothing but a KillRecipe.
  */
 import { RoostError, asRoostError } from "../../base/errors.ts";

@@ -1,5 +1,5 @@
 /**
- * Ends a domain with only its KillRecipe (HA-3): through libvirt with a short time limit, then by SIGKILL. It returns only when the process has gone.
+ * Ends a domain with only its KillRecipe: through libvirt with a short time limit, then by SIGKILL. It returns only when the process has gone.
  * The keeper runs this in a small process of its own, so this file imports only node's fs and the plain libvirt connection.
  */
 import { readFile, unlink } from "node:fs/promises";

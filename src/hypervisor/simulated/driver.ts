@@ -1,6 +1,6 @@
 /**
  * The simulated driver. It is deterministic, its clock is passed in, and tests can order faults. Its domains are in a DomainStore, in memory or as
- * files. It keeps the same contract as the real drivers, and passes the same suite (VM-14).
+ * files. It keeps the same contract as the real drivers, and passes the same suite.
  */
 import type { Duplex } from "node:stream";
 import type { Clock } from "../../base/clock.ts";

@@ -1,4 +1,4 @@
-/** What was done or refused, and for whom (USR-3). Nothing of it is a secret. */
+/** What was done or refused, and for whom. Nothing of it is a secret. */
 
 export interface AuditEntry {
   atMs: number;

@@ -1,4 +1,4 @@
-/** The identity provider (OpenID Connect) at which users may log in, and the roles that follow from what it says of them (USR-2). */
+/** The identity provider (OpenID Connect) at which users may log in, and the roles that follow from what it says of them. */
 import { objectSchema, list, oneOf, optional, text } from "../../base/schema.ts";
 import { applyGrantChanges, type Grants, hasRole, type Role, ROLES } from "./rbac.ts";
 

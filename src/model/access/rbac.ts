@@ -1,4 +1,4 @@
-/** What a user may do, and where: roles in the whole cluster and in single vdcs (USR-1). */
+/** What a user may do, and where: roles in the whole cluster and in single vdcs. */
 import { objectSchema, oneOf, optional, record, type Schema } from "../../base/schema.ts";
 
 /** `viewer` looks. `operator` also works with VMs. `admin` also changes nodes, pools, settings and users. Each may do what those before it may. */

@@ -1,4 +1,4 @@
-/** Users and their API tokens as the cluster keeps them (USR-1). It keeps no secret of theirs, only hashes. */
+/** Users and their API tokens as the cluster keeps them. It keeps no secret of theirs, only hashes. */
 import { objectSchema, list, number, optional, text } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 import { type Grants, grantsSchema, hasRole, intersectGrants } from "./rbac.ts";

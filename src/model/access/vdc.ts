@@ -1,4 +1,4 @@
-/** Virtual datacenters: a part of the cluster's VMs, and how much these may take together (VDC-1). */
+/** Virtual datacenters: a part of the cluster's VMs, and how much these may take together. */
 import { objectSchema, nullable, optional, type Schema, wholeNumber } from "../../base/schema.ts";
 import { formatBytes, formatMib } from "../../base/units.ts";
 import { definitionBytes } from "../vm/validate.ts";

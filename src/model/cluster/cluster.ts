@@ -5,12 +5,12 @@ import type { ClusterShutdown, Outage } from "./shutdown.ts";
 import type { Settings, VdcSettings } from "../settings.ts";
 
 export interface Cluster {
-  /** Made once and never changed (CLU-11). */
+  /** Made once and never changed. */
   id: string;
   name: string;
   /** Raised by `cluster recover` and restores. It is the upper part of every VM's generation. */
   generation: number;
-  /** The level that every node's program can apply (RAFT-7, src/state/feature-levels.ts). */
+  /** The level that every node's program can apply (src/state/feature-levels.ts). */
   level: number;
   createdAtMs: number;
   /** PEM. */
@@ -47,7 +47,7 @@ export function trustedCas({ caCertificate, nextCa, formerCa }: Cluster): string
   return caCertificate + (nextCa?.certificate ?? "") + (formerCa ?? "");
 }
 
-/** A join token; only the hash of its secret is kept (CLU-3). */
+/** A join token; only the hash of its secret is kept. */
 export interface JoinToken {
   id: string;
   secretHash: string;

@@ -1,4 +1,4 @@
-/** Hashes of the replicated tables at one index, to compare all replicas (STA-1). */
+/** Hashes of the replicated tables at one index, to compare all replicas. */
 import { objectSchema, list, object, text, wholeNumber } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 

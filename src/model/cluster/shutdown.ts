@@ -3,7 +3,7 @@ import { isResponsive, type Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
 
-// What the cluster must remember while it is switched off in good order, and on again (HOST-8).
+// What the cluster must remember while it is switched off in good order, and on again.
 
 export interface ClusterShutdown {
   /**
@@ -56,7 +56,7 @@ export function shouldStopWithCluster(view: Pick<View, "cluster" | "nodes">, me:
   return [...view.nodes.values()].every((node) => node.state === "removed" || node.run === shutdown.runs[node.id]);
 }
 
-// What the cluster remembers after all its hosts were off at once without a shutdown, as after a power cut (HOST-8).
+// What the cluster remembers after all its hosts were off at once without a shutdown, as after a power cut.
 
 export interface Outage {
   /** When the first hosts were on again, wall clock ms. */

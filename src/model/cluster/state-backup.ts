@@ -1,4 +1,4 @@
-/** Backups of the cluster's own state that nodes make by schedule (RAFT-8). Each node that has a place for them may make the next one. */
+/** Backups of the cluster's own state that nodes make by schedule. Each node that has a place for them may make the next one. */
 import { formatDuration } from "../../base/units.ts";
 import type { Problem } from "../health/alert.ts";
 import { resolveSettings } from "../settings.ts";

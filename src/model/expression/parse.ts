@@ -1,5 +1,5 @@
 /**
- * `requirements` and `rank` (SCH-9): a small language over a node's values and labels, parsed by this grammar and never
+ * `requirements` and `rank`: a small language over a node's values and labels, parsed by this grammar and never
  * run as code.
  *
  *     or      = and { ("|" | "||") and }
@@ -30,7 +30,7 @@ export interface ExpressionError {
 
 export type ParseResult = { ok: true; expression: Expression } | { ok: false; fault: ExpressionError };
 
-/** Longest text that is accepted, and how deep it may nest (SEC-4). */
+/** Longest text that is accepted, and how deep it may nest. */
 export const MAX_EXPRESSION_LENGTH = 1024;
 const MAX_DEPTH = 64;
 

@@ -1,5 +1,5 @@
 /**
- * How a claim begins and ends in the replicated state (HA-4). It is given only to a VM that has none, and ended only by a proof about its holder.
+ * How a claim begins and ends in the replicated state. It is given only to a VM that has none, and ended only by a proof about its holder.
  * The types ensure both, and test/tidy.test.ts checks that no other code under src/state removes a claim. (In a live migration the holder itself
  * hands the claim over, src/state/vm/migration.ts.)
  */

@@ -1,5 +1,5 @@
 /**
- * The options that a fence agent may get from roost (SEC-10). The agents run as root, and have options that name a program to run (`sudo_path`,
+ * The options that a fence agent may get from roost. The agents run as root, and have options that name a program to run (`sudo_path`,
  * `ssh_options`) or a file to write (`debug_file`). So this is a list of those that are known to do neither. Names are those of the project fence-agents.
  */
 import type { Violation } from "../../base/errors.ts";

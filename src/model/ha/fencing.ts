@@ -1,5 +1,5 @@
 /**
- * How a node is switched off from outside (HA-4), and how far an attempt has come. Kept
+ * How a node is switched off from outside, and how far an attempt has come. Kept
  * apart from the node's row, because that one goes into histories and exports.
  */
 import { objectSchema, number, record, text, wholeNumber } from "../../base/schema.ts";

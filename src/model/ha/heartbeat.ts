@@ -1,4 +1,4 @@
-/** What renews a node's claims: the node's heartbeat and the leader's answer (HA-2). Agent, keeper and leader use these types. */
+/** What renews a node's claims: the node's heartbeat and the leader's answer. Agent, keeper and leader use these types. */
 
 /**
  * Revisions of cluster generation g begin at g times this. Nodes of the old generation may live on behind a network cut, and keepers and
@@ -17,7 +17,7 @@ export interface VmGeneration {
   generation: number;
 }
 
-/** A node's sign of life. The keeper makes all of it, so that nothing else can renew its deadlines (HA-3). */
+/** A node's sign of life. The keeper makes all of it, so that nothing else can renew its deadlines. */
 export interface Heartbeat {
   bootId: string;
   /** Chosen by each keeper at its start. So acknowledgements of an earlier keeper's heartbeats do not count. */

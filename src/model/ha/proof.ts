@@ -1,5 +1,5 @@
 /**
- * Why it is certain that a VM runs nowhere, so that it may be placed elsewhere (HA-4). No code path places a claimed VM again without a proof. It
+ * Why it is certain that a VM runs nowhere, so that it may be placed elsewhere. No code path places a claimed VM again without a proof. It
  * is recorded with each recovery. Times are durations on the leader's monotonic clock, ms.
  */
 import { objectSchema, number, oneOf, text, wholeNumber } from "../../base/schema.ts";

@@ -1,4 +1,4 @@
-/** Which VMs stand still, and which are ended, when their node has had no quorum for as long as a claim lasts (HA-19). */
+/** Which VMs stand still, and which are ended, when their node has had no quorum for as long as a claim lasts. */
 import { splitReference } from "../vm/validate.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { getCacheMode } from "../storage/disk.ts";

@@ -1,4 +1,4 @@
-/** One run of a VM on one node, from that node's own records (HA-18). */
+/** One run of a VM on one node, from that node's own records. */
 
 export interface NodeRun {
   vmId: string;

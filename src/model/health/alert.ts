@@ -1,5 +1,5 @@
 /**
- * Alerts (OBS-2). An alert is a finding that lasts: what `doctor`, `cluster show` and `ha show` say. The leader keeps them as rows, sends them to
+ * Alerts. An alert is a finding that lasts: what `doctor`, `cluster show` and `ha show` say. The leader keeps them as rows, sends them to
  * receivers, and notes there what it has sent. So a new leader goes on where the last one stopped.
  */
 import { objectSchema, list, object, oneOf, optional, tagged, text, wholeNumber } from "../../base/schema.ts";

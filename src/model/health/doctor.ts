@@ -150,7 +150,7 @@ function describeTrashUsage(view: View, { name, shared }: Pool, nodeId: string):
   return sizeBytes === 0 ? "" : `roost trash empty frees up to ${formatBytes(sizeBytes)} there; or `;
 }
 
-/** Pools that run full, and guests that a disk has stopped (STO-13). */
+/** Pools that run full, and guests that a disk has stopped. */
 function poolSpaceFindings(view: View): Finding[] {
   const found: Finding[] = [];
   for (const pool of view.pools.values()) {
@@ -322,7 +322,7 @@ function mountFindings(view: View): Finding[] {
   );
 }
 
-/** Pools that were made before nodes said which folders may be pools, in folders that a node does not allow (SEC-10). */
+/** Pools that were made before nodes said which folders may be pools, in folders that a node does not allow. */
 function poolPathFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap(({ id, name }) =>
     [...view.nodes.values()].flatMap((node): Finding[] => {
@@ -334,7 +334,7 @@ function poolPathFindings(view: View): Finding[] {
   );
 }
 
-/** Power devices with options that their agents do not get, because they could run programs: from before this was checked (SEC-10). */
+/** Power devices with options that their agents do not get, because they could run programs: from before this was checked. */
 function fencingFindings(view: View): Finding[] {
   return [...view.fencing.values()].flatMap(({ nodeId, devices }) =>
     devices.flatMap((device): Finding[] => {
@@ -359,7 +359,7 @@ function fencingFindings(view: View): Finding[] {
   );
 }
 
-/** Nodes whose port for browsers and REST is taken (WEB-1). */
+/** Nodes whose port for browsers and REST is taken. */
 function webFindings(view: View): Finding[] {
   return [...view.nodes.values()].flatMap((node): Finding[] => {
     const problem = isResponsive(node) ? node.info?.problems?.find((text) => text.startsWith(WEB_DOWN_PREFIX)) : undefined;

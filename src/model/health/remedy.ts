@@ -1,5 +1,5 @@
 /**
- * What roost can do against a problem (WEB-3). It follows from the problem's code and from the state as it is now, because an alert may be days
+ * What roost can do against a problem. It follows from the problem's code and from the state as it is now, because an alert may be days
  * old. Pure.
  */
 import type { Problem } from "./alert.ts";

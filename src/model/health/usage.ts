@@ -1,4 +1,4 @@
-/** What VMs and nodes really use, as opposed to what they were promised (HOST-12), and how it was during the last day. */
+/** What VMs and nodes really use, as opposed to what they were promised, and how it was during the last day. */
 
 /** Totals since some start, as a hypervisor or a kernel counts them. */
 export interface Counters {

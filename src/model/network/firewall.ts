@@ -1,5 +1,5 @@
 /**
- * Firewalls: who may begin a connection to some VMs (NET-6). A VM that no firewall names is open to all. Rules are kept as people write them:
+ * Firewalls: who may begin a connection to some VMs. A VM that no firewall names is open to all. Rules are kept as people write them:
  * `tcp/80`, `udp/5000-5010`, `icmp`, `any`, each for everybody or for some: `tcp/22@10.0.0.0/8`, `tcp/5432@app=web`. Pure.
  */
 import type { Violation } from "../../base/errors.ts";

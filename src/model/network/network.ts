@@ -1,5 +1,5 @@
 /**
- * Virtual networks (NET-1): a range of addresses for VMs, the same on every node. Pure.
+ * Virtual networks: a range of addresses for VMs, the same on every node. Pure.
  *
  * The subnet of a network holds, from its lower end: the range that VMs get leases of, the nodes' own addresses, the gateway, the broadcast
  * address. Each node has the gateway's address, and one of its own by which it reaches VMs on other nodes.
@@ -248,7 +248,7 @@ export function findDefaultRouteNic<Nic extends { network?: string }>(view: View
   });
 }
 
-// An address of a network that a VM has, from its creation until it is deleted (NET-2).
+// An address of a network that a VM has, from its creation until it is deleted.
 
 export interface Lease {
   /** Also the row's key, since no two networks overlap. */

@@ -1,4 +1,4 @@
-/** Forwards: a port of every node leads to a port of a VM (NET-9). Pure. */
+/** Forwards: a port of every node leads to a port of a VM. Pure. */
 import type { Violation } from "../../base/errors.ts";
 import { splitHostPort, webPort } from "../../base/host-port.ts";
 import { objectSchema, oneOf, wholeNumber } from "../../base/schema.ts";

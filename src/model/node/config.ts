@@ -1,5 +1,5 @@
 /**
- * All options of one node. Each can be set in the config file, in the environment and by a flag; a later one of these wins (IF-10). What the whole
+ * All options of one node. Each can be set in the config file, in the environment and by a flag; a later one of these wins. What the whole
  * cluster shares are settings (src/model/settings.ts), not options.
  */
 import { RoostError, type Violation } from "../../base/errors.ts";

@@ -13,7 +13,7 @@ export type NodeState = "joining" | "ready" | "not-ready" | "disabled" | "draini
  */
 export type PeerRole = "voter" | "learner" | "follower" | "none";
 
-/** Longest planned restart, ms (HA-9). While a node is parked, its death frees no VM. */
+/** Longest planned restart, ms. While a node is parked, its death frees no VM. */
 export const MAX_PARK_MS = 3_600_000;
 
 export interface Node {
@@ -23,13 +23,13 @@ export interface Node {
   name: string;
   state: NodeState;
   stateSinceMs: number;
-  /** Who changed the state, and why (CLU-5). */
+  /** Who changed the state, and why. */
   stateWhy: string;
   /** An operator disabled the node, so nothing new is placed here. This outlasts silence, expiry and restarts, until the node is enabled again. */
   disabled?: boolean;
   /**
    * When the node's certificate ended, if the node was away then; wall clock ms. The node counts as
-   * disabled until it shows a join token (CLU-4). Absent: it has not lapsed.
+   * disabled until it shows a join token. Absent: it has not lapsed.
    */
   lapsed?: number;
   /** The node's VMs are leaving, or have left; absent: no drain. */
@@ -57,7 +57,7 @@ export interface Node {
   silence?: Unreachability;
   zone: string;
   labels: Record<string, string>;
-  /** VMs of one partition are never placed in another one (CLU-8). Absent: the partition without a name. */
+  /** VMs of one partition are never placed in another one. Absent: the partition without a name. */
   partition?: string;
   /** host:port of the public API, and of the peer port. */
   apiAddress: string;
@@ -73,7 +73,7 @@ export interface Node {
    */
   run?: string;
   formerRuns?: string[];
-  /** A planned restart is under way for so long, ms from its command, and expiry proofs wait for it (HA-9). 0 if the node is not parked. */
+  /** A planned restart is under way for so long, ms from its command, and expiry proofs wait for it. 0 if the node is not parked. */
   parkedMs: number;
   /** Wall clock time at which the last park ends, for people. */
   parkedUntilMs?: number;
@@ -85,7 +85,7 @@ export interface Node {
   revision: number;
 }
 
-/** What must still happen before a node is empty, and how (HA-15). It is in the node's row, so that every leader goes on with it. */
+/** What must still happen before a node is empty, and how. It is in the node's row, so that every leader goes on with it. */
 export interface Drain {
   actor: string;
   /** Wall clock, ms. */
@@ -140,7 +140,7 @@ export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; stat
   return `${formatList(away)} of ${voters.length} voters cannot be reached: without ${own.name}, too, VMs under HA would end on all nodes`;
 }
 
-/** Why no VM can be started on a node that answers (HOST-3). */
+/** Why no VM can be started on a node that answers. */
 export interface NotReadyReason {
   /** In a few words, for people: `libvirtd does not answer`. */
   why: string;
@@ -161,7 +161,7 @@ export interface Unreachability {
 /** How long VMs under HA wait for their node's agent after it was stopped in good order, ms. */
 export const PARK_MS = 10 * 60_000;
 
-/** The answer to every request of a node that was removed for good (CLU-9). */
+/** The answer to every request of a node that was removed for good. */
 export function nodeRemovedError(name: string, why: string): RoostError {
   return new RoostError(
     { kind: "precondition", reason: `node ${name} was removed from the cluster (${why})`, elsewhere: true },
@@ -183,10 +183,10 @@ export const ADDRESS_LOST_PREFIX = "its host has lost the address";
 /** How it begins for a node that browsers cannot reach. The reason follows, and after a semicolon what to do. */
 export const WEB_DOWN_PREFIX = "it serves neither the web page nor REST";
 
-/** What the agent found out about its node (CLU-6). Each report replaces all of it. */
+/** What the agent found out about its node. Each report replaces all of it. */
 export interface NodeInfo {
   bootId: string;
-  /** The level that the node's program can apply (RAFT-7); absent: 1. */
+  /** The level that the node's program can apply; absent: 1. */
   level?: number;
   version: string;
   /** When the node's certificate ends, wall clock ms; absent: not reported. */
@@ -197,9 +197,9 @@ export interface NodeInfo {
   publicKey?: string;
   driver: string;
   hypervisor: string;
-  /** Sessions that the driver allows at the same time; absent or null: as many as there are CPUs (LIM-1). */
+  /** Sessions that the driver allows at the same time; absent or null: as many as there are CPUs. */
   maxSessions?: number | null;
-  /** `vdcs`: the driver knows vdcs (LIM-3). `devices`: it is a cloud's driver and handles network devices as well (LIM-6). Absent: no. */
+  /** `vdcs`: the driver knows vdcs. `devices`: it is a cloud's driver and handles network devices as well. Absent: no. */
   vdcs?: boolean;
   devices?: boolean;
   /** Network devices and backup managers that this node has drivers for. */
@@ -223,7 +223,7 @@ export interface NodeInfo {
   /** Unused memory, and how busy all CPUs were lately. Measured in coarse steps, so that there are few reports. */
   freeMemoryMib?: number;
   cpuUsedPercent?: number;
-  /** What the programs in the probes folder printed, by key, sorted (CLU-7). */
+  /** What the programs in the probes folder printed, by key, sorted. */
   values?: Record<string, string>;
   /** What the driver can do besides starting and ending VMs, sorted; absent: not reported. */
   actions?: string[];
@@ -238,7 +238,7 @@ export interface NodeInfo {
   memoryMib: number;
   /** Memory kept for the node itself, MiB. */
   reserveMib: number;
-  /** What resets the host when agent and keeper are both gone (HA-3). If null, expiry proves nothing. */
+  /** What resets the host when agent and keeper are both gone. If null, expiry proves nothing. */
   guardian: string | null;
   /** The node's driver runs VMs that its keeper cannot kill, so expiry proves nothing. Since level 5. */
   keeperCannotKill?: true;
@@ -319,7 +319,7 @@ export interface PoolStatus {
 /** A virtual network as one node has it. */
 export interface NetworkStatus {
   networkId: string;
-  /** `outgoing`: the node may make no bridges. Its VMs reach out, and nobody reaches them (NET-0). */
+  /** `outgoing`: the node may make no bridges. Its VMs reach out, and nobody reaches them. */
   mode: "bridged" | "outgoing";
   /** Why VMs here are not on the network as they should be, for people; empty if they are. */
   problem: string;

@@ -1,6 +1,6 @@
 /**
  * How much VMs take from which node. The scheduler's filters and the check of a plan when
- * it is applied both use these functions (SCH-20), so they cannot disagree.
+ * it is applied both use these functions, so they cannot disagree.
  */
 import { findClaim, listClaims } from "../ha/claim.ts";
 import { unmanagedUsage, type Node } from "../node/node.ts";
@@ -20,7 +20,7 @@ export interface NodeUsage {
   cpus: number;
   /** Logical CPUs that single VMs have for themselves. The vCPUs of these VMs are in `cpus` too. */
   exclusiveCpus: number;
-  /** The same sums with the stopped VMs whose home is this node, for SCH-7. Stopped VMs reserve nothing. */
+  /** The same sums with the stopped VMs whose home is this node, for the score of stopped VMs. Stopped VMs reserve nothing. */
   placedVms: number;
   placedMemoryMib: number;
   placedCpus: number;
@@ -29,7 +29,7 @@ export interface NodeUsage {
 /** Sums over the cluster. They are mutable: `addVm` and `replaceVm` keep them up to date, so that no decision has to add up again. */
 export interface Usage {
   readonly nodes: Map<string, NodeUsage>;
-  /** vCPUs of all VMs in the cluster, wherever they are. SCH-6 divides by this. */
+  /** vCPUs of all VMs in the cluster, wherever they are. The score of running VMs divides by this. */
   totalCpus: number;
 }
 
@@ -41,7 +41,7 @@ export interface Reservation {
   pinned?: readonly PinnedCpus[];
 }
 
-/** Hard limits of a node (SCH-1). */
+/** Hard limits of a node. */
 export interface NodeLimits {
   /** (physical memory − reserve) × `scheduler.memoryRatio`, whole MiB. What VMs take that roost did not make is not in it. */
   memoryMib: number;
@@ -97,7 +97,7 @@ export function sumClaims(view: Pick<View, "vms" | "claimsByNode">, nodeId: stri
   return sum;
 }
 
-/** The node on which the VM counts for SCH-7: that of its claim or, without a claim, its home. Null if it has neither. */
+/** The node on which the VM counts in the score of stopped VMs: that of its claim or, without a claim, its home. Null if it has neither. */
 export function placedNodeId(vm: Vm): string | null {
   if (vm.state === "deleted") return null;
   return vm.claim?.nodeId ?? vm.homeNodeId;
@@ -117,7 +117,7 @@ export function getNodeLimits(node: Node, settings: Settings, exclusiveCpus = 0)
   return { memoryMib: Math.max(0, memoryMib - foreign.memoryMib), cpus: Math.max(0, cpus - foreign.cpus) };
 }
 
-/** The comparison of SCH-1. All code uses this one. */
+/** The one capacity check, shared so that the scheduler and the state always agree. */
 export function fits(used: number, asked: number, limit: number): boolean {
   return used + asked <= limit;
 }

@@ -1,6 +1,6 @@
 /**
- * May this VM be on this node? These are the hard checks of SCH-1 in their order, each with a code and its numbers. The scheduler filters with
- * them, and the state runs the same checks again when a plan is applied (SCH-20).
+ * May this VM be on this node? These are the hard constraints in order, each with a code and its numbers. The scheduler filters with
+ * them, and the state runs the same checks again when a plan is applied.
  */
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import { parseImageName } from "../storage/image-catalog.ts";
@@ -56,7 +56,7 @@ export interface PlacementOptions {
   usage?: Usage | undefined;
   /** Room that is promised on nodes but is not in the view yet, by node id. */
   inFlight?: ReadonlyMap<string, Reservation> | undefined;
-  /** `preferred`: a VM that asks for its own CPUs may be placed without them (HA recovery, SCH-4). Absent: `needed`. */
+  /** `preferred`: a VM that asks for its own CPUs may be placed without them (HA recovery). Absent: `needed`. */
   pinning?: "needed" | "preferred" | undefined;
   /** Where VMs are that the same plan has placed before. The view does not know it yet. */
   where?: LocationOverrides | undefined;
@@ -88,7 +88,7 @@ export function getSettings({ cluster }: Pick<View, "cluster">): Settings {
   return settings;
 }
 
-/** The checks of SCH-1 in order. The first one that refuses gives the reason. */
+/** The hard constraints in order (docs/scheduler.md). The first one that refuses gives the reason. */
 export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
     code: "requested-node",

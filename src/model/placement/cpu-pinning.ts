@@ -1,5 +1,5 @@
 /**
- * Logical CPUs that only one VM uses (SCH-4): which ones are free on a node, which ones a VM gets, and whether those it was
+ * Logical CPUs that only one VM uses: which ones are free on a node, which ones a VM gets, and whether those it was
  * given are still right when a plan is applied. Such a CPU counts for no other VM: the vCPU ratio applies only to the CPUs that
  * are left. One CPU is always left for the host and for VMs without pinning.
  */

@@ -1,5 +1,5 @@
 /**
- * Can this VM move to that node while it runs? Everything that prevents it is found and named before anything begins (HA-15). The usual checks say
+ * Can this VM move to that node while it runs? Everything that prevents it is found and named before anything begins. The usual checks say
  * whether the node has a place for the VM. This file checks what only a running guest needs.
  */
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";

@@ -1,5 +1,5 @@
 /**
- * What is kept of each plan (SCH-17): enough to make it again from the state's history, and to see at a glance how it came about. It is compact,
+ * What is kept of each plan: enough to make it again from the state's history, and to see at a glance how it came about. It is compact,
  * because it goes through the log with the plan, and every replica keeps it.
  */
 import {

@@ -1,5 +1,5 @@
 /**
- * Finds `must` policies that no placement can satisfy, whatever the sizes of the VMs (SCH-5). This needs no planning, so such policies are refused
+ * Finds `must` policies that no placement can satisfy, whatever the sizes of the VMs. This needs no planning, so such policies are refused
  * when they are written. If it reports a conflict, there is one. If it reports none, VMs may still find no place.
  */
 import { satisfiesPolicy, isHardPolicy, listPolicyMembers } from "./policy.ts";

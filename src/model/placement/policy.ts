@@ -1,5 +1,5 @@
 /**
- * Placement policies (SCH-2): what they are, and what they say about a VM on a node. A `must` excludes some
+ * Placement policies: what they are, and what they say about a VM on a node. A `must` excludes some
  * of the nodes that the hard checks left. A `prefer` only puts them in order.
  */
 import { flag, type FieldSchemas, objectSchema, list, number, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
@@ -34,7 +34,7 @@ export type PolicyTarget =
   | { kind: "zones"; zones: string[] }
   | { kind: "vms"; rule: "same-node" | "different-nodes" };
 
-/** Role of a zone in an active-active pair (SCH-3). */
+/** Role of a zone in an active-active pair. */
 export type ZoneRole = "primary" | "secondary";
 
 export const zoneRoleSchema = oneOf("primary", "secondary");
@@ -162,7 +162,7 @@ export function describePolicy(view: PolicyView, policy: Policy): string {
 
 /**
  * True if the node is not in the primary zone of an active-active cluster. Unless a zone policy says
- * otherwise, such nodes are used only when the primary zone is full (SCH-3).
+ * otherwise, such nodes are used only when the primary zone is full.
  */
 export function isSecondary(view: PolicyView, node: Node): boolean {
   return view.zoneRoles.size > 0 && view.zoneRoles.get(node.zone) !== "primary";

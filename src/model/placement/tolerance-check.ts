@@ -1,5 +1,5 @@
 /**
- * The small checker of N+k proofs (HA-16, BEY-4). It trusts nothing that the scheduler says, and shares no code with its planning. It goes through
+ * The small checker of N+k proofs. It trusts nothing that the scheduler says, and shares no code with its planning. It goes through
  * every loss itself, and uses only the check that is used when a placement is applied (`checkPlacement`). O(losses × VMs lost).
  */
 import { getNodeLimits, nodeUsage, replaceVm, computeUsage } from "./capacity.ts";

@@ -1,5 +1,5 @@
 /**
- * N+k (HA-16): would every VM under HA find a place again if these nodes died? This file defines the question, and
+ * N+k: would every VM under HA find a place again if these nodes died? This file defines the question, and
  * the evidence that answers it. The scheduler looks for evidence (src/scheduler/tolerance/tolerance.ts). A small checker
  * verifies it and trusts nothing (tolerance-check.ts). docs/design/013-admission.md.
  */
@@ -80,7 +80,7 @@ export function listLiveNodes(view: Pick<View, "cluster" | "nodes" | "vms" | "cl
 
 /**
  * True if HA must find a new place for the VM when its node dies. A VM whose disks
- * die with the node has no other place anyway (HA-13), so it does not count.
+ * die with the node has no other place anyway, so it does not count.
  */
 export function isAtRisk(view: Pick<View, "cluster" | "pools" | "poolIdByName">, vm: Vm | undefined): vm is Vm {
   if (vm === undefined || !vm.underHa || vm.desired.power !== "on" || vm.desired.deleted || vm.state === "deleted") return false;

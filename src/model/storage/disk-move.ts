@@ -1,4 +1,4 @@
-/** A VM that is off gets its own disks in another pool (STO-9). What the state, the agents and the messages have to agree on. Pure. */
+/** A VM that is off gets its own disks in another pool. What the state, the agents and the messages have to agree on. Pure. */
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";

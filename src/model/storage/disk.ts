@@ -1,7 +1,7 @@
 /** A VM's disk as pools, hypervisors and guests see it: its address, its cache mode and its serial number. */
 import type { DiskDefinition } from "../vm/vm.ts";
 
-/** Where a disk's bytes are, in words that pools and hypervisors share (STO-2). */
+/** Where a disk's bytes are, in words that pools and hypervisors share. */
 export type DiskAddress = FileAddress | BlockAddress | NetworkAddress;
 
 /** A file that this node sees. The path is absolute, without links. */

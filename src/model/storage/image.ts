@@ -1,5 +1,5 @@
 /**
- * Images: what VMs are made from, under a name that the whole cluster knows (STO-7). An image has no row of its own. It is a volume with the field
+ * Images: what VMs are made from, under a name that the whole cluster knows. An image has no row of its own. It is a volume with the field
  * `image`, or several if nodes have copies in pools of their own. Pure.
  */
 import { RoostError } from "../../base/errors.ts";

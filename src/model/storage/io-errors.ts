@@ -1,5 +1,5 @@
 /**
- * Guests that their hypervisor paused because a disk could not be read or written (STO-13). Nothing is lost by this. The guest continues at the same
+ * Guests that their hypervisor paused because a disk could not be read or written. Nothing is lost by this. The guest continues at the same
  * place, and repeats the same request. Pure.
  */
 import { objectSchema, list, oneOf, text } from "../../base/schema.ts";

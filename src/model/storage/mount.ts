@@ -1,5 +1,5 @@
 /**
- * What the file system of a shared pool means for HA (HA-20): how long the image locks of a dead node stay, and what is wrong with the mount. Pure.
+ * What the file system of a shared pool means for HA: how long the image locks of a dead node stay, and what is wrong with the mount. Pure.
  */
 
 import { parsePoolName } from "../placement/constraints.ts";

@@ -1,4 +1,4 @@
-/** A place where volumes are stored (STO-1). */
+/** A place where volumes are stored. */
 import { flag, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
 
@@ -19,13 +19,13 @@ export interface Pool {
   proven?: true;
   /** An operator said, at that Raft index, that this node shall use the folder as it is. */
   takeOver?: { nodeId: string; index: number };
-  /** Each node has it only where its own options allow its folder (SEC-10). Absent: the pool is older than that rule, and stays where it is. */
+  /** Each node has it only where its own options allow its folder. Absent: the pool is older than that rule, and stays where it is. */
   confined?: true;
   createdAtMs: number;
   revision: number;
 }
 
-/** The pool that each cluster has from its beginning. It is local to each node, in the node's data folder (STO-16). */
+/** The pool that each cluster has from its beginning. It is local to each node, in the node's data folder. */
 export const DEFAULT_POOL = "default";
 
 export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> {
@@ -70,7 +70,7 @@ export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "createdAtMs" |
   takeOver: optional(object({ nodeId: text, index: wholeNumber })),
 });
 
-// How full a pool may become (STO-13). Guests need the rest for their disks, so no new volumes are made long before the pool is full. Pure.
+// How full a pool may become. Guests need the rest for their disks, so no new volumes are made long before the pool is full. Pure.
 
 /** Shares of a pool's size. */
 const WARN_RATIO = 0.8;

@@ -1,4 +1,4 @@
-/** Deleted VMs whose disks are kept for a while (VM-20). Pure. */
+/** Deleted VMs whose disks are kept for a while. Pure. */
 import type { Vm } from "../vm/vm.ts";
 import { isOwnDisk } from "./written-disks.ts";
 

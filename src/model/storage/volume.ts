@@ -1,4 +1,4 @@
-/** Volumes: the data of disks, each a file of a pool (STO-3). Pure. */
+/** Volumes: the data of disks, each a file of a pool. Pure. */
 import { RoostError } from "../../base/errors.ts";
 import { objectSchema, nullable, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { Node } from "../node/node.ts";

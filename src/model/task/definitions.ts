@@ -142,7 +142,7 @@ export function isHypervisorJob(name: JobName): name is HypervisorJob {
   return Object.hasOwn(JOBS, name) && JOBS[name].pool === "compute";
 }
 
-/** Names of the steps in a job's course: the same whatever the driver (TSK-8). */
+/** Names of the steps in a job's course: the same whatever the driver. */
 export const STEPS = {
   downloaded: "download finished",
   copyStarted: "disk copy started",

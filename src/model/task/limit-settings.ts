@@ -1,5 +1,5 @@
 /**
- * The settings of concurrency limits (LIM-2): the general value, and with a prefix the one for a kind of driver, device or backup manager:
+ * The settings of concurrency limits: the general value, and with a prefix the one for a kind of driver, device or backup manager:
  * `vcd.openSession`, `nsx.device.openSession`, `veeam.backup.openSession.byvdc`.
  */
 import type { Cluster } from "../cluster/cluster.ts";
@@ -37,7 +37,7 @@ export function parseLimit(key: string, text: string): { ok: true; value: string
   return parsed.ok ? { ok: true, value: parsed.value } : parsed;
 }
 
-/** Settings that are set but have no effect, with the reason (LIM-3, LIM-6), in order of their keys. */
+/** Settings that are set but have no effect, with the reason, in order of their keys. */
 export function ignoredLimits(cluster: Cluster | null, nodes: Iterable<Node>): { key: string; why: string }[] {
   const infos = [...nodes].flatMap(({ info }) => (info === null ? [] : [info]));
   const found: { key: string; why: string }[] = [];

@@ -1,5 +1,5 @@
 /**
- * How many operations run at the same time on one connection (LIM-1): a node's hypervisor or a cloud endpoint, a network device, a backup manager. It
+ * How many operations run at the same time on one connection: a node's hypervisor or a cloud endpoint, a network device, a backup manager. It
  * says which pool a job's slot comes from, and how large the pool is. The orchestrator, the appliers and `roost limits` use it.
  */
 import { findPlaceJob } from "./flow.ts";
@@ -29,7 +29,7 @@ export interface Connection {
   driver: string;
   /** How many sessions its driver allows; null: it does not say. */
   sessions: number | null;
-  /** Its driver knows vdcs, so a limit can apply to each of them (LIM-3). */
+  /** Its driver knows vdcs, so a limit can apply to each of them. */
   vdcs: boolean;
   /** It is needed for a recovery. These have slots of their own, because they must end within seconds. */
   recovery?: true;
@@ -43,7 +43,7 @@ export function findJobConnection(task: Task, job: Job, node: Node): Connection 
     return task.action === "recover" ? { ...computeConnection(node), vdcs: false, recovery: true } : computeConnection(node);
   const found = node.info?.connections?.find((one) => one.pool === pool && one.name === task.connection);
   if (found === undefined) return null;
-  // LIM-6: one endpoint, one pool.
+  // Compute and network operations share one pool if they use the same endpoint.
   if (pool === "device" && node.info?.devices === true && found.driver === node.info.driver) return computeConnection(node);
   return { pool, id: found.name, driver: found.driver, sessions: found.maxSessions, vdcs: found.vdcs };
 }
@@ -54,7 +54,7 @@ export function computeConnection(node: Node): Connection {
   return { pool: "compute", id: node.id, driver: info?.driver ?? "", sessions, vdcs: info?.vdcs === true };
 }
 
-/** The slot that a job holds from when it is sent until it is answered; null: it needs none (LIM-4, LIM-5). */
+/** The slot that a job holds from when it is sent until it is answered; null: it needs none. */
 export function getJobSlot(cluster: Cluster | null, task: Task, job: Job, connection: Connection): Slot | null {
   const { takes } = JOBS[job.name];
   if (takes === "none") return null;
@@ -62,7 +62,7 @@ export function getJobSlot(cluster: Cluster | null, task: Task, job: Job, connec
   const deploys = `${key}/deploys`;
   const isDeploy = findPlaceJob(task) !== undefined;
   if (takes === "state-change" && fast) return isDeploy && job.name === "power-on" ? { key: deploys, size: null, deploys: null } : null;
-  // Each power-on follows its configure at once. So the number of deploys must be limited when they begin (LIM-7 e).
+  // Each power-on follows its configure at once. So the number of deploys must be limited when they begin.
   return { key, size, deploys: fast && isDeploy ? { key: deploys, size: 2 * size } : null };
 }
 

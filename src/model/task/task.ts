@@ -1,6 +1,6 @@
 /**
- * Tasks: every change of the world on one object, as a tree of jobs held as data (TSK-1). The rows live in the replicated
- * state, which is the queue (TSK-3); the leader's orchestrator sends jobs, agents do them and answer. What each action and
+ * Tasks: every change of the world on one object, as a tree of jobs held as data. The rows live in the replicated
+ * state, which is the queue; the leader's orchestrator sends jobs, agents do them and answer. What each action and
  * job is stands in definitions.ts.
  */
 import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
@@ -24,7 +24,7 @@ export type TaskAction =
   | "reconfigure"
   /** A VM that is off gets its own disks in another pool. */
   | "move-disks"
-  /** What a network device or a backup manager does for a VM; they wait in pools of their own (LIM-1). */
+  /** What a network device or a backup manager does for a VM; they wait in pools of their own. */
   | "update-devices"
   | "backup"
   /** An image file of a node becomes a volume of a pool. */
@@ -71,7 +71,7 @@ export type JobState =
   | "sent"
   | "done"
   | "failed"
-  /** It cannot be repeated, and nobody knows whether it happened (TSK-4). */
+  /** It cannot be repeated, and nobody knows whether it happened. */
   | "unknown"
   /** Never sent, because the task ended before. */
   | "skipped"
@@ -79,7 +79,7 @@ export type JobState =
   | "undo-sent"
   | "undone";
 
-/** A moment in the course of a job; the same names whatever the driver (TSK-8). */
+/** A moment in the course of a job; the same names whatever the driver. */
 export interface Step {
   atMs: number;
   name: string;
@@ -104,7 +104,7 @@ export const jobProgressSchema = objectSchema<JobProgress>({
 });
 
 export interface Job {
-  /** Place in the tree: `0`, `1`, `1.0`; with task and attempt the key of what is sent (TSK-4). */
+  /** Place in the tree: `0`, `1`, `1.0`; with task and attempt the key of what is sent. */
   path: string;
   name: JobName;
   /** Paths of the jobs that come right before it: the tree's order, so that the row needs no definition to be read. */
@@ -115,7 +115,7 @@ export interface Job {
   /** Where it was sent last, and under which claim; null before. */
   nodeId: string | null;
   generation: number;
-  /** Pool whose slot it holds while sent; null: none (LIM-4). */
+  /** Pool whose slot it holds while sent; null: none. */
   slot: string | null;
   /** A job that cannot be repeated: the run of the agent that began it, committed before it acts. */
   begunBy: string | null;
@@ -167,7 +167,7 @@ export interface Task {
   object: { kind: ObjectKind; id: string; name: string };
   /** Absent: nothing. */
   uses?: readonly ResourceUse[];
-  /** Whose share of the slots it takes (LIM-3, LIM-8). */
+  /** Whose share of the slots it takes. */
   vdc: string;
   state: TaskState;
   /** `user:alice`, `scheduler`, `node:ID`. */

@@ -1,4 +1,4 @@
-/** What a guest is told at its first boot, by cloud-init or a program that reads the same (NET-4). Pure. */
+/** What a guest is told at its first boot, by cloud-init or a program that reads the same. Pure. */
 import { REDACTED, type ReceivedDefinition } from "./definition-format.ts";
 import type { Violation } from "../../base/errors.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";

@@ -2,7 +2,7 @@
  * VM definitions as people write them (YAML or JSON, read into plain objects), and as the API takes them. The form follows from
  * the messages in proto/: `cpu_pinning` is the key `cpu-pinning`, and `memory_mib` is `memory`, with a unit in its value. So a new field needs nothing here.
  * Only the shape is checked. The server checks what the values mean (src/model/vm/validate.ts), and calls the fields by the same names, so that all
- * faults can be shown together (VM-5).
+ * faults can be shown together.
  */
 import { descriptor } from "../../gen/descriptor.ts";
 import type { VmDefinition, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";

@@ -1,4 +1,4 @@
-/** What the cluster knows of a running guest through its guest agent (NET-11). Pure. */
+/** What the cluster knows of a running guest through its guest agent. Pure. */
 import { parseIp } from "../network/ipv4.ts";
 
 export interface GuestAddress {

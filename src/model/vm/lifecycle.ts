@@ -1,5 +1,5 @@
 /**
- * The life cycle of a VM as one table (VM-6, VM-7). docs/lifecycle.md is drawn from it. A
+ * The life cycle of a VM as one table. docs/lifecycle.md is drawn from it. A
  * command that would make any other change of state is refused when it is applied.
  */
 import { oneOf, type Schema } from "../../base/schema.ts";
@@ -30,7 +30,7 @@ export function canTransition(from: VmState, to: VmState): boolean {
   return TRANSITIONS[from].includes(to);
 }
 
-/** What a user can ask of a VM (VM-8), as far as it is built. */
+/** What a user can ask of a VM, as far as it is built. */
 export type VmAction =
   | "start"
   | "shutdown"

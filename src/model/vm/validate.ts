@@ -1,5 +1,5 @@
 /**
- * Checks a VM definition (VM-1, VM-5). From what a user wrote it makes the complete VmDefinition with its defaults, or it returns every fault,
+ * Checks a VM definition. From what a user wrote it makes the complete VmDefinition with its defaults, or it returns every fault,
  * field by field. Pure. validate-in-cluster.ts checks whether pools and nodes exist.
  */
 import { LEVEL_5 } from "../cluster/feature-level.ts";
@@ -117,7 +117,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   },
   watchdog: { live: false, check: (said) => said || undefined },
   restart: { live: true, check: (said, key, faults) => faults.choice(key, said, VM_CHOICES.restart, "on-failure") },
-  // Whether the VM has a deadline is promised to its node's keeper, and holds until the VM ends there (HA-1).
+  // Whether the VM has a deadline is promised to its node's keeper, and holds until the VM ends there.
   ha: { live: (running, { priority }) => ({ ...running, priority }), check: validateHa },
   protected: { live: true, check: (said) => said || undefined },
 };
@@ -208,7 +208,7 @@ function isUuid(text: string): boolean {
 
 export const NAME_RULE = `1 to ${VM_LIMITS.nameLength} lower-case letters, digits and dashes, with no dash at either end`;
 
-/** `POOL/FILE` where FILE stays inside its pool (SEC-4); null if it is anything else. */
+/** `POOL/FILE` where FILE stays inside its pool; null if it is anything else. */
 export function splitReference(reference: string): { pool: string; file: string } | null {
   const slash = reference.indexOf("/");
   if (slash < 1) return null;

@@ -24,7 +24,7 @@ export const VM_CHOICES = {
 
 export const DEFAULT_VDC = "default";
 
-/** Files are references to volumes, `POOL/FILE`, so that no path can lead out of a pool (SEC-4). */
+/** Files are references to volumes, `POOL/FILE`, so that no path can lead out of a pool. */
 const boot = object({
   kernel: text,
   initrd: nullable(text),
@@ -54,7 +54,7 @@ const disk = object({
 });
 
 const nic = object({
-  /** The virtual network that it is on (NET-1). Absent: it is on a bridge that the nodes' operator made. */
+  /** The virtual network that it is on. Absent: it is on a bridge that the nodes' operator made. */
   network: optional(text),
   /** The address that the VM has in the network. Absent: it has none, or it is chosen when the VM is created. */
   ip: optional(text),
@@ -63,7 +63,7 @@ const nic = object({
   /** Empty: it follows from the address, which is chosen when the VM is created. */
   mac: text,
   model: oneOf(...VM_CHOICES.nicModel),
-  /** The name of a program that the node runs when the NIC comes up (NET-3). */
+  /** The name of a program that the node runs when the NIC comes up. */
   script: optional(text),
 });
 
@@ -92,8 +92,8 @@ const ha = object({
   /** VMs with a higher number are recovered first. */
   priority: number,
   /**
-   * What happens to the VM at its deadline, when its node has had no quorum for that long (HA-19). `freeze`: it stands still until there is a quorum
-   * again. `kill`: it is ended. `keep`: the VM has no deadline, and is placed elsewhere only after a release, a fence or an operator's word (HA-1).
+   * What happens to the VM at its deadline, when its node has had no quorum for that long. `freeze`: it stands still until there is a quorum
+   * again. `kill`: it is ended. `keep`: the VM has no deadline, and is placed elsewhere only after a release, a fence or an operator's word.
    * `stop`: nothing was said, so the setting `ha.onQuorumLoss` decides. Older programs have no other word for it.
    */
   onQuorumLoss: oneOf("stop", ...VM_CHOICES.onQuorumLoss),
@@ -107,7 +107,7 @@ const cpu = object({
 });
 
 /**
- * What a user asks for. It does not depend on the driver, fits on a page, and can be exported and read back unchanged (VM-1).
+ * What a user asks for. It does not depend on the driver, fits on a page, and can be exported and read back unchanged.
  * The fields have the names of the API's message, so a row is sent as it is. Rows of older programs lack newer fields: those are optional.
  * src/model/vm/validate.ts has the check and the default of each field.
  */
@@ -127,17 +127,17 @@ export const vmDefinitionSchema = object({
   boot: nullable(boot),
   disks: list(disk),
   nics: list(nic),
-  /** What the guest is told at its first boot (NET-4). Absent: it gets no seed. */
+  /** What the guest is told at its first boot. Absent: it gets no seed. */
   context: optional(context),
   labels: record(text),
-  /** The VM may only be on nodes of this partition. Absent: the partition without a name (CLU-8). */
+  /** The VM may only be on nodes of this partition. Absent: the partition without a name. */
   partition: optional(text),
-  /** A condition over a node's values that must hold (SCH-9). */
+  /** A condition over a node's values that must hold. */
   requirements: optional(nullable(text)),
-  /** A number that replaces the score; the highest wins (SCH-9). */
+  /** A number that replaces the score; the highest wins. */
   rank: optional(nullable(text)),
   /**
-   * Asks for logical CPUs that only this VM uses; absent or null: it shares them (SCH-4). `one`: all of them, and the VM's memory, are from one
+   * Asks for logical CPUs that only this VM uses; absent or null: it shares them. `one`: all of them, and the VM's memory, are from one
    * NUMA node. `any`: from wherever they are free.
    */
   cpuPinning: optional(nullable(object({ numa: oneOf(...VM_CHOICES.numa) }))),
@@ -159,7 +159,7 @@ export const vmDefinitionSchema = object({
   watchdog: optional(oneOf(true)),
   restart: oneOf(...VM_CHOICES.restart),
   ha,
-  /** The VM cannot be deleted until this is removed (VM-20). Absent: no. */
+  /** The VM cannot be deleted until this is removed. Absent: no. */
   protected: optional(oneOf(true)),
 });
 
@@ -172,7 +172,7 @@ export type HaDefinition = Infer<typeof ha>;
 export type CpuDefinition = Infer<typeof cpu>;
 export type Firmware = NonNullable<VmDefinition["firmware"]>;
 
-/** The states of VM-6. src/model/vm/lifecycle.ts lists the allowed changes between them. */
+/** The states of a VM. src/model/vm/lifecycle.ts lists the allowed changes between them. */
 export type VmState =
   | "pending"
   | "prolog"
@@ -189,7 +189,7 @@ export type VmState =
   | "unknown"
   | "deleted";
 
-/** A node's right to run a VM (HA-1). Each new placement has a higher generation. */
+/** A node's right to run a VM. Each new placement has a higher generation. */
 export interface Claim {
   nodeId: string;
   generation: number;
@@ -199,12 +199,12 @@ export interface Claim {
   sinceMs: number;
   /** Logical CPUs of the node that only this VM uses while it holds the claim: one for each vCPU, in their order. Absent: not pinned. */
   cpus?: number[];
-  /** Why the VM got no CPUs of its own although it asked: an HA recovery found no node with enough free ones (SCH-4). */
+  /** Why the VM got no CPUs of its own although it asked: an HA recovery found no node with enough free ones. */
   unpinned?: string;
 }
 
 /**
- * A live migration under way (HA-8). The VM's claim is the source's until the source has released
+ * A live migration under way. The VM's claim is the source's until the source has released
  * it. Then the target's `claim` takes its place, and this field is removed.
  *
  * `aborting`: the source keeps the VM, and the target has not confirmed yet that nothing is left of what had arrived. Until then the VM is placed
@@ -230,7 +230,7 @@ export interface DesiredState {
   deleted: boolean;
   /** For a deleted VM: its disks go into the trash. Absent: they are deleted at once. */
   keepDisks?: true;
-  /** The scheduler does not place the VM until a user deploys it by hand (SCH-16). */
+  /** The scheduler does not place the VM until a user deploys it by hand. */
   hold: boolean;
   /** The only node that will do; from `--node`. */
   nodeId: string | null;
@@ -261,7 +261,7 @@ export interface Vm {
   number: number;
   /** What the VM is. While a node has a claim for it, this is what it runs with. */
   definition: VmDefinition;
-  /** Of an adopted VM: the hypervisor's own definition that it had before (CLU-6). Its guest keeps that machine. Absent: roost made the VM. */
+  /** Of an adopted VM: the hypervisor's own definition that it had before. Its guest keeps that machine. Absent: roost made the VM. */
   hardware?: string;
   /**
    * Of an adopted VM that has not run since: its node, whose hypervisor still has a definition of its own and could start that. So the VM starts only
@@ -296,7 +296,7 @@ export interface Vm {
   /** Why the VM is in this state, if that is not obvious; for people. */
   reason: string | null;
   pendingReasons: PendingReason[];
-  /** The scheduler's last few decisions about the VM, oldest first; absent before the first (SCH-17). */
+  /** The scheduler's last few decisions about the VM, oldest first; absent before the first. */
   decisions?: VmDecision[];
   claim: Claim | null;
   /** Absent if no migration is under way. */
@@ -309,7 +309,7 @@ export interface Vm {
   givenUp?: string[];
   /** For a paused VM: the disk trouble because of which its hypervisor stopped it. Removed when the state changes. */
   diskTrouble?: DiskIoError;
-  /** The last time that the VM was frozen (HA-19), so that it is told once. `endedMs`: by its node's boot clock. Absent: never. */
+  /** The last time that the VM was frozen, so that it is told once. `endedMs`: by its node's boot clock. Absent: never. */
   frozen?: { generation: number; endedMs: number };
   /** Goes along in a live migration, and ends with the claim. Absent: nothing is known. */
   guest?: Guest;
@@ -317,9 +317,9 @@ export interface Vm {
   homeNodeId: string | null;
   /** True if the VM is under HA, according to its definition and its pools. */
   underHa: boolean;
-  /** Warnings that last: `disks are local to n1: cannot be recovered elsewhere` (HA-13). */
+  /** Warnings that last: `disks are local to n1: cannot be recovered elsewhere`. */
   warnings: string[];
-  /** Starts that failed since the VM last ran well. They decide how long the next pause is, and when to give up (HA-12). */
+  /** Starts that failed since the VM last ran well. They decide how long the next pause is, and when to give up. */
   failures: number;
   /**
    * How many times in a row the VM ended soon after its start although nothing was wrong with it: its guest powered off although it is to run
@@ -333,7 +333,7 @@ export interface Vm {
   /** The scheduler does not place the VM before this time, wall clock ms; 0: at once. */
   retryAtMs: number;
   history: HistoryEntry[];
-  /** The failover under way, or the last one (HA-17). */
+  /** The failover under way, or the last one. */
   failover: Failover | null;
 }
 
@@ -386,7 +386,7 @@ export interface Failover {
   runningMs: number | null;
 }
 
-/** Limits for what a user can write (SEC-4). Violations name them. */
+/** Limits for what a user can write. Violations name them. */
 export const VM_LIMITS = {
   nameLength: 63,
   cpus: 512,

@@ -1,4 +1,4 @@
-/** Links between nodes over gRPC streams with mutual TLS: one stream per peer, lane and direction, opened by the sender (RAFT-4). */
+/** Links between nodes over gRPC streams with mutual TLS: one stream per peer, lane and direction, opened by the sender. */
 import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Logger } from "../../base/log.ts";
 import { splitHostPort } from "../../base/host-port.ts";

@@ -1,6 +1,6 @@
 /**
  * The links between nodes: they carry frames of bytes on lanes, as well as they can. A frame may be lost, doubled or late, but never
- * changed. The sender is known from its certificate, not from what it says (SEC-3).
+ * changed. The sender is known from its certificate, not from what it says.
  */
 
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
@@ -103,7 +103,7 @@ export interface LinkEvents {
   onCheckpointRequest(nodeId: string, request: CheckpointRequest): AsyncIterable<WireChunk>;
   /** A node tells its address. Called for each stream that it opens. */
   onAddress?(nodeId: string, address: string): void;
-  /** A node proved that there is a later cluster generation: the cluster went on without this node (RAFT-6). */
+  /** A node proved that there is a later cluster generation: the cluster went on without this node. */
   outdated?(generation: number): void;
   /** The stream to the peer broke. Frames on their way may be lost. */
   onBroken(peer: Peer): void;

@@ -99,7 +99,7 @@ export function attemptValue(items: readonly Item[], node: Int32Array): number[]
   return value;
 }
 
-/** Positive if `a` is worth more: the first rank that differs decides (SCH-11: priority above number). */
+/** Positive if `a` is worth more: the first rank that differs decides (priority above number). */
 export function compareValues(a: readonly number[], b: readonly number[]): number {
   for (let rank = 0; rank < Math.max(a.length, b.length); rank++) {
     const difference = (a[rank] ?? 0) - (b[rank] ?? 0);

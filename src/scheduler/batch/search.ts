@@ -1,5 +1,5 @@
 /**
- * The bounded search of SCH-12: branch and bound over the VMs, largest first within a rank. Deterministic: its budget counts looks at a node, never
+ * A bounded search for batches that the greedy passes cannot place: branch and bound over the VMs, largest first within a rank. Deterministic: its budget counts looks at a node, never
  * time. If it has looked at everything, the result is proven.
  */
 import { freeCapacity } from "../arena.ts";

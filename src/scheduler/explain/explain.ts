@@ -1,5 +1,5 @@
 /**
- * Explains why a VM was placed where it is (SCH-17). The plan is made again
+ * Explains why a VM was placed where it is. The plan is made again
  * from the same view, request and seed, so only these three have to be kept.
  */
 import { computeUsage } from "../../model/placement/capacity.ts";
@@ -26,7 +26,7 @@ export interface Verdict {
   /** Lowest wins; null if refused. */
   score: number | null;
   /**
-   * The two parts of SCH-6 or SCH-7, whose mean is the balanced score. Null if
+   * The CPU and memory terms, whose mean is the balanced score. Null if
    * the node refused, has reported no facts, or was scored by another rule.
    */
   parts: { cpu: number; memory: number } | null;

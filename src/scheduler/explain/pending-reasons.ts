@@ -1,4 +1,4 @@
-/** Finds out why VMs stay pending (SCH-14). The whole filter chain is asked for every node, with the plan's placements made. */
+/** Finds out why VMs stay pending. The whole filter chain is asked for every node, with the plan's placements made. */
 import { fits, nodeUsage, computeUsage } from "../../model/placement/capacity.ts";
 import type { Reservation } from "../../model/placement/capacity.ts";
 import type { PinnedCpus } from "../../model/placement/cpu-pinning.ts";
@@ -152,7 +152,7 @@ export function countReasons(context: FilterContext, vm: Vm): PendingReason[] {
   const nodes = [...context.view.nodes.values()].filter((node) => node.state !== "removed");
   const first = nodes.map((node) => firstRejection(context, vm, node));
   for (const [k, node] of nodes.entries()) count(first[k]!, node);
-  // Report a violated policy even if other reasons exclude every node already (SCH-2).
+  // Report a violated policy even if other reasons exclude every node already.
   if (first.every((refusal) => refusal !== null && !POLICY_CODES.has(refusal.code))) {
     for (const node of nodes)
       count(

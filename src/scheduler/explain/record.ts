@@ -9,7 +9,7 @@ import type { Scorer } from "../scoring/scorers.ts";
 import type { Decision, Plan, PlanKind, PlanRequest } from "../types.ts";
 import { type Survey, surveyNodes } from "./survey.ts";
 
-// Repeats an attempt and notes what each decision saw (SCH-17).
+// Repeats an attempt and notes what each decision saw.
 
 const TOP_NODES = 5;
 
@@ -55,7 +55,7 @@ function countRejections(item: Item, seen: Survey): Record<string, number> {
   return refused;
 }
 
-// The record of a plan that is kept, so that the plan can be explained and made again (SCH-17). Pure.
+// The record of a plan that is kept, so that the plan can be explained and made again. Pure.
 
 export function toCertificate(plan: Plan, request: PlanRequest): Certificate {
   const { certificate } = plan;

@@ -29,7 +29,7 @@ export function surveyNodes(arena: Arena, item: Item, score: Scorer, count: numb
   const tiers = overlay?.tiers ?? item.class.tiers;
   const refused = { memory: 0, cpus: 0, pinning: 0, "vm-policy": 0 };
   const top: RankedNode[] = [];
-  // The formulas of SCH-6 and SCH-7 are written out, as in `pick`, because each decision of a plan passes through here.
+  // Both balance formulas are inlined, as in `pick`, because each decision of a plan passes through here.
   const running = score === scoreRunning;
   const byLoad = running || score === scoreStopped;
   const from = running ? USED_MEMORY : PLACED_MEMORY;

@@ -1,5 +1,5 @@
 /**
- * The score of `consolidate` when VMs are placed one at a time (SCH-10). It estimates from the sizes of the cluster's VMs how much
+ * The score of `consolidate` when VMs are placed one at a time. It estimates from the sizes of the cluster's VMs how much
  * room a placement wastes. Best fit asks how much room is left over. This score asks whether any VM can use what is left over.
  * Measured against best fit and similar scores in test/bench/scheduler.bench.ts.
  */

@@ -22,7 +22,7 @@ export function pickNode(arena: Arena, item: Item, score: Scorer): number {
   return pickByScore(arena, item, score);
 }
 
-/** `pickByScore` with the formulas of SCH-6 and SCH-7 written out, because most decisions are made in this loop. */
+/** `pickByScore` with both balance formulas inlined, because most decisions are made in this loop. */
 function pickByLoad(arena: Arena, item: Item, running: boolean): number {
   const { memory, cpus, tie } = item;
   const { eligible } = item.class;

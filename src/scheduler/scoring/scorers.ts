@@ -1,12 +1,12 @@
 /**
  * Scores; the lowest wins. `req` is the VM that is placed now. The sums are over the VMs on the node, without that VM itself:
  *
- * - running (SCH-6): cpu = (vCPUs of running VMs + req) / (vCPUs of all VMs in
+ * - running: cpu = (vCPUs of running VMs + req) / (vCPUs of all VMs in
  *   the cluster + req); mem = (memory of running VMs + req) / physical memory
- * - stopped (SCH-7): cpu = (vCPUs of all VMs + req) / logical CPUs; mem = (memory of all VMs + req) / physical memory
+ * - stopped: cpu = (vCPUs of all VMs + req) / logical CPUs; mem = (memory of all VMs + req) / physical memory
  * - score = (cpu + mem) / 2
  *
- * The denominators differ on purpose (SCH-8). A running VM is weighed by its share of the cluster's load.
+ * The denominators differ on purpose. A running VM is weighed by its share of the cluster's load.
  * A VM that is to start is weighed by how much of the machine it would fill.
  */
 import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_CPUS, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
@@ -17,7 +17,7 @@ import type { PlanKind, Scoring } from "../types.ts";
 export type Scorer = (arena: Arena, i: number, memory: number, cpus: number) => number;
 
 /**
- * SCH-6. `arena.totalCpus` includes the VM, which is one of the cluster's. Both formulas are written over a common denominator, so that numerators
+ * The score of a running VM. `arena.totalCpus` includes the VM, which is one of the cluster's. Both formulas are written over a common denominator, so that numerators
  * are whole numbers. So equal loads have exactly equal scores, and unequal loads never do.
  */
 export const scoreRunning: Scorer = (arena, i, memory, cpus) => {
@@ -27,7 +27,7 @@ export const scoreRunning: Scorer = (arena, i, memory, cpus) => {
   return ((arena.cells[at + USED_CPUS]! + cpus) * physical + (arena.cells[at + USED_MEMORY]! + memory) * share) / (2 * share * physical);
 };
 
-/** SCH-7. */
+/** The score of a stopped VM. */
 export const scoreStopped: Scorer = (arena, i, memory, cpus) => {
   const at = i * WIDTH;
   const logical = arena.cells[at + CPUS]!;
@@ -37,7 +37,7 @@ export const scoreStopped: Scorer = (arena, i, memory, cpus) => {
   );
 };
 
-/** The two parts of SCH-7 (`stopped`) or SCH-6, for display. Their mean is the score. */
+/** The CPU and memory terms for a stopped or running VM, for display. Their mean is the score. */
 export function scoreParts(arena: Arena, i: number, memory: number, cpus: number, stopped: boolean): { cpu: number; memory: number } {
   const cell = (column: number): number => arena.cells[i * WIDTH + column]!;
   return stopped
@@ -46,7 +46,7 @@ export function scoreParts(arena: Arena, i: number, memory: number, cpus: number
 }
 
 /**
- * SCH-10, packing: the share of the node's limits that stays free, so the fullest nodes come first. It is the mean of memory and vCPUs if vCPUs are
+ * The packing score: the share of the node's limits that stays free, so the fullest nodes come first. It is the mean of memory and vCPUs if vCPUs are
  * limited. If VMs are placed one at a time, `BinPacker` takes its place.
  */
 export const scoreConsolidate: Scorer = (arena, i, memory, cpus) => {

@@ -1,5 +1,5 @@
 /**
- * Finds the exact winner of `pick` for the spec's two scores, in O(log nodes) for any size of VM.
+ * Finds the exact winner of `pick` for the two balance scores, in O(log nodes) for any size of VM.
  *
  * Both scores are a sum of a node's load and of what the VM adds, with the same denominators:
  *

@@ -1,6 +1,6 @@
 /**
  * What would be lost with each node, and what can be said about a loss without the planner: by arithmetic, and by one
- * quick way of packing (HA-16). Kept for one decision. Within a decision views differ only in the VMs that were started.
+ * quick way of packing. Kept for one decision. Within a decision views differ only in the VMs that were started.
  * So the homeless VMs, and the answers of the fixed filters, stay the same. Pure.
  */
 import { getNodeLimits, nodeUsage, computeUsage } from "../../model/placement/capacity.ts";

@@ -1,5 +1,5 @@
 /**
- * Would all VMs under HA find a place after these losses (HA-16)? There are three answers for each loss. Shown: arithmetic covers many losses at
+ * Would all VMs under HA find a place after these losses? There are three answers for each loss. Shown: arithmetic covers many losses at
  * once, or every VM has a place. Impossible: a bound or a complete search says so. Open: neither. docs/design/013-admission.md. Pure.
  */
 import { computeUsage } from "../../model/placement/capacity.ts";

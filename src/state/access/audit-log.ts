@@ -1,4 +1,4 @@
-/** The audit log of changes (USR-3): a row for each command that a user asked for, whether it was applied or refused. */
+/** The audit log of changes: a row for each command that a user asked for, whether it was applied or refused. */
 import { describeError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { AUDIT_LIMITS, type AuditRow, LOCAL_SOCKET, truncateAuditText } from "../../model/access/audit.ts";

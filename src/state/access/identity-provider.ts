@@ -1,4 +1,4 @@
-/** The identity provider, and the users who log in there (USR-2). */
+/** The identity provider, and the users who log in there. */
 import { RoostError } from "../../base/errors.ts";
 import { formatGrants } from "../../model/access/rbac.ts";
 import { isActive } from "../../model/access/user.ts";

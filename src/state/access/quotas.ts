@@ -1,5 +1,5 @@
 /**
- * What vdcs may take (VDC-1), checked when a command is applied: two requests that race cannot exceed it together. The check looks at the rows that
+ * What vdcs may take, checked when a command is applied: two requests that race cannot exceed it together. The check looks at the rows that
  * the command changes and not at what it is called, so it holds for each new way to make a VM or disk larger.
  */
 import { invalid, RoostError } from "../../base/errors.ts";

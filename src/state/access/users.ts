@@ -1,4 +1,4 @@
-/** Users, their roles and their API tokens (USR-1). */
+/** Users, their roles and their API tokens. */
 import { RoostError } from "../../base/errors.ts";
 import { applyGrantChanges, formatGrants, hasRole } from "../../model/access/rbac.ts";
 import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";

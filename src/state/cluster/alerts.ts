@@ -1,4 +1,4 @@
-/** Alerts, and who receives them (OBS-2). */
+/** Alerts, and who receives them. */
 import { RoostError } from "../../base/errors.ts";
 import { type Alert, ALERT_LIMITS, type Receiver } from "../../model/health/alert.ts";
 import { LEVEL_5 } from "../../model/cluster/feature-level.ts";

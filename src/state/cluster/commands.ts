@@ -56,9 +56,9 @@ export const CLUSTER_COMMANDS = {
     },
     { byLeader: true },
   ),
-  /** Every node can apply what the level brings (RAFT-7). */
+  /** Every node can apply what the level brings. */
   "level.raise": command({ level: wholeNumber }, { byLeader: true }),
-  /** Each replica hashes its tables as they are at this command's index (STA-1). */
+  /** Each replica hashes its tables as they are at this command's index. */
   "digest.ask": command({
     /** Why: `verify`, `periodic`. */
     why: text,
@@ -91,7 +91,7 @@ export const CLUSTER_COMMANDS = {
   }),
   /** After `ha.claimMs` was made smaller: nothing that was granted with the longer one is in force any more. Valid in its term only. */
   "claims.shorten": command({ claimMs: number }, { byLeader: true }),
-  /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start (HOST-8). */
+  /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start. */
   "cluster.shut-down": command({
     /** How long the guests of one priority may take before they are ended by force, ms. */
     limitMs: number,

@@ -1,4 +1,4 @@
-/** Compares the replicas (STA-1). One node asks, all answer for the same index, and a difference is an event. */
+/** Compares the replicas. One node asks, all answer for the same index, and a difference is an event. */
 import { type DigestReport, diffDigests } from "../../model/cluster/digest.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";

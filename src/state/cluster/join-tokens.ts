@@ -1,4 +1,4 @@
-/** Join tokens (CLU-3): only hashes are stored. */
+/** Join tokens: only hashes are stored. */
 import { RoostError } from "../../base/errors.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { lacksVoters } from "../../model/cluster/membership.ts";

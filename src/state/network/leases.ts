@@ -1,4 +1,4 @@
-/** Gives VMs their addresses when they are created, and takes them back with them (NET-2): no lease is held by nobody. */
+/** Gives VMs their addresses when they are created, and takes them back with them: no lease is held by nobody. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatIp, parseIp } from "../../model/network/ipv4.ts";
 import { checkLeasable, ipToMac, leaseRange, macToIp, type Network, networkBridgeName, subnetRange } from "../../model/network/network.ts";

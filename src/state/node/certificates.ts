@@ -1,4 +1,4 @@
-/** Certificates of nodes (CLU-4): renewed ones, and nodes that were away past the end of theirs. */
+/** Certificates of nodes: renewed ones, and nodes that were away past the end of theirs. */
 import { RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";

@@ -13,7 +13,7 @@ export const joiningNodeSchema = object({
   labels: record(text),
   apiAddress: text,
   peerAddress: text,
-  /** The level that its program can apply (RAFT-7); absent: 1. */
+  /** The level that its program can apply; absent: 1. */
   level: optional(wholeNumber),
   /** It votes and runs no VMs. */
   witness: optional(flag),
@@ -34,7 +34,7 @@ export const NODE_COMMANDS = {
   "node.join-confirm": command({ nodeId: text }),
   /** Undoes a join that was not confirmed in time: deletes the row, and the token can be used once more. */
   "node.join-abort": command({ nodeId: text }, { byLeader: true }),
-  /** The agent has ended everything of older generations, and the node may run VMs (HA-7). */
+  /** The agent has ended everything of older generations, and the node may run VMs. */
   "node.hello": command({
     nodeId: text,
     /** This run of the agent: an id of its own for each start of the process. */
@@ -49,7 +49,7 @@ export const NODE_COMMANDS = {
     peerAddress: text,
   }),
   "node.info": command({ nodeId: text, info: nodeInfoSchema }),
-  /** A node that was away past the end of its certificate shows a new join token (CLU-4). */
+  /** A node that was away past the end of its certificate shows a new join token. */
   "node.readmit": command({ nodeId: text, tokenId: text, secretHash: text }),
   /** The leader misses heartbeats. The node is shown as unreachable, and keeps its rights. */
   "node.suspect": command(
@@ -62,7 +62,7 @@ export const NODE_COMMANDS = {
     { byLeader: true },
   ),
   "node.alive": command({ nodeId: text }, { byLeader: true }),
-  /** Ends those claims of a node that have a deadline. Refused unless it is applied in the term in which it was proposed (HA-4). */
+  /** Ends those claims of a node that have a deadline. Refused unless it is applied in the term in which it was proposed. */
   "node.expire": command(
     {
       nodeId: text,
@@ -76,7 +76,7 @@ export const NODE_COMMANDS = {
     },
     { byLeader: true },
   ),
-  /** The agent will restart. The node does not expire for this long (HA-9). */
+  /** The agent will restart. The node does not expire for this long. */
   "node.park": command({ nodeId: text, durationMs: number }),
   /** The VMs of the node shall leave. A repeated command changes the options. */
   "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: wholeNumber }),
@@ -87,7 +87,7 @@ export const NODE_COMMANDS = {
   "node.enable": command({ nodeId: text, enabled: flag }),
   /** An operator has made sure that the node is off. The proof of a power device comes with `fence.report`. */
   "node.fence": command({ nodeId: text, proof: operatorProofSchema }),
-  /** The node shall be removed for good (CLU-9). Refused while something on it is still needed. */
+  /** The node shall be removed for good. Refused while something on it is still needed. */
   "node.remove": command({
     nodeId: text,
     /** The node does not answer, and never will again. */
@@ -108,7 +108,7 @@ export const NODE_COMMANDS = {
     /** Whether the node may become a voter; absent leaves it unchanged. Since level 5. */
     voter: optional(flag),
   }),
-  /** The node has a new address from now on (HOST-7). It says so itself, because it must listen there. */
+  /** The node has a new address from now on. It says so itself, because it must listen there. */
   "node.readdress": command({
     nodeId: text,
     apiAddress: text,

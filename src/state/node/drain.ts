@@ -1,4 +1,4 @@
-/** A node that is to be emptied (HA-15). The wish is in its row, and the leader's service (placing/drain.ts) carries it out. */
+/** A node that is to be emptied. The wish is in its row, and the leader's service (placing/drain.ts) carries it out. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { CommandResult } from "../outcome.ts";

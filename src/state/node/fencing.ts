@@ -1,5 +1,5 @@
 /**
- * Switching nodes off (HA-4): the devices, and each attempt from its intent to its proof. This file decides when an observation is a proof. It must
+ * Switching nodes off: the devices, and each attempt from its intent to its proof. This file decides when an observation is a proof. It must
  * belong to a try of an open attempt, in the term in which the try began, and the node must not have been heard between intent and report. A node
  * that came back meanwhile may run VMs again, whatever was seen before (docs/design/012-fencing.md).
  */

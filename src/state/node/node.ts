@@ -153,7 +153,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
       "install the version that the other nodes run",
     );
   }
-  // The node has destroyed everything without a claim (HA-7), so it is known again what runs there.
+  // The node has destroyed everything without a claim, so it is known again what runs there.
   const { leftOut, ...known } = clearGiveUp(node, command.info);
   // For this long the node may still use what earlier leaders have granted. Expiry waits for it (never-twice.md, rule 7).
   const heldMs = leftOut === undefined ? 0 : Math.min(command.heldMs ?? 0, tx.hasLevel(LEVEL_5) ? MAX_HOLD_MS : Infinity);

@@ -1,5 +1,5 @@
 /**
- * How a node is removed for good (CLU-9). First somebody asks for it. Then Raft removes it (src/cluster/membership.ts). Then its row says `removed`
+ * How a node is removed for good. First somebody asks for it. Then Raft removes it (src/cluster/membership.ts). Then its row says `removed`
  * and stays: its id and peer id are never given again, and every node refuses its certificate.
  */
 import { RoostError } from "../../base/errors.ts";

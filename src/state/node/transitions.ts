@@ -55,7 +55,7 @@ export function markVmsUnknown(tx: Transaction, node: Node): void {
   }
 }
 
-/** A node can only report about itself (SEC-3). */
+/** A node can only report about itself. */
 export function requireOwnNode(tx: Transaction, nodeId: string): Node {
   const node = tx.requireNode(nodeId);
   if (tx.envelope.origin !== nodeId)

@@ -1,5 +1,5 @@
 /**
- * Every request is carried out once (STA-2). A repeat gets the first answer. If it is too old for this, it is refused. So an id says when it was
+ * Every request is carried out once. A repeat gets the first answer. If it is too old for this, it is refused. So an id says when it was
  * made. Which answers are kept, and what is refused, follows from the log alone, without the clock of a replica
  * (docs/design/007-state-guarantees.md).
  *
@@ -45,7 +45,7 @@ export function nodeRequestId(revision: number, text: string): string {
   return `#${revision}.${text}`;
 }
 
-/** A part of an id: the end of the node's own id, so that no other node can use up the id (SEC-7). */
+/** A part of an id: the end of the node's own id, so that no other node can use up the id. */
 export function nodeIdSuffix(nodeId: string): string {
   return `${nodeId.slice(-8)}:`;
 }
@@ -62,7 +62,7 @@ export function isOtherNodesRequest(requestId: string, nodeId: string): boolean 
  */
 export type RequestKey = Pick<Envelope, "requestId" | "asked">;
 
-/** The first answer, if it is kept. If another caller uses the same id, or asks for something else, it is a refusal (SEC-7). */
+/** The first answer, if it is kept. If another caller uses the same id, or asks for something else, it is a refusal. */
 export function findCachedOutcome(state: State, { requestId, asked }: RequestKey): Outcome | undefined {
   const caller = state.callers.get(requestId);
   if (caller === undefined) return state.requests.get(requestId)?.outcome;

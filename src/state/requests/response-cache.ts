@@ -1,5 +1,5 @@
 /**
- * Answers to callers' requests (STA-2, SEC-7). The newest are kept, by the time in their ids. If there is no room, the caller with the most answers
+ * Answers to callers' requests. The newest are kept, by the time in their ids. If there is no room, the caller with the most answers
  * loses his oldest. So no caller can displace the others.
  */
 import type { Outcome } from "../outcome.ts";

@@ -1,5 +1,5 @@
 /**
- * A VM that is off gets its own disks in another pool (STO-9). The VM stays as it is while a node makes the copies. The command with that node's answer
+ * A VM that is off gets its own disks in another pool. The VM stays as it is while a node makes the copies. The command with that node's answer
  * switches it over, and puts the old files into the trash. Meanwhile each copy of a disk has a row, so it counts for quotas, and its name is taken.
  */
 import { RoostError } from "../../base/errors.ts";

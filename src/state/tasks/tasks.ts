@@ -164,7 +164,7 @@ function requireWorkerTask(tx: Transaction, key: JobKey & { nodeId: string }): T
   return task;
 }
 
-/** The task of a job that was sent to exactly this node, because no node can report for another (SEC-3). */
+/** The task of a job that was sent to exactly this node, because no node can report for another. */
 function requireDispatchedTask(tx: Transaction, { taskId, path, nodeId }: JobKey & { nodeId: string }): Task {
   const node = requireOwnNode(tx, nodeId);
   const task = requireTask(tx, taskId);

@@ -12,7 +12,7 @@ import { afterRun } from "../node/commands.ts";
 /** Changes of a VM that do not come from a job. The answers of jobs report the others. */
 export type VmObservation =
   /**
-   * The node was unreachable, or somebody has unpaused the VM. `pause`: the VM had been frozen (HA-19), until that time of its node's
+   * The node was unreachable, or somebody has unpaused the VM. `pause`: the VM had been frozen, until that time of its node's
    * boot clock.
    */
   | { kind: "running"; pause?: { endedMs: number; lastedMs: number } }
@@ -81,17 +81,17 @@ export const VM_COMMANDS = {
   /** `expired`: from the leader, for VMs whose time in the trash is over. */
   "trash.purge": command({ vmIds: readonlyList(text), expired: flag }),
   /**
-   * The whole definition that the VM shall have from now on (VM-19). What it cannot take while it runs waits for its next start. `revision`: refused if
+   * The whole definition that the VM shall have from now on. What it cannot take while it runs waits for its next start. `revision`: refused if
    * somebody has changed the definition since; absent: not checked.
    */
   "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(wholeNumber) }),
-  /** A protected VM cannot be deleted (VM-20). */
+  /** A protected VM cannot be deleted. */
   "vm.protect": command({ vmId: text, protected: flag }),
-  /** A VM that is off gets its own disks in this pool (STO-9). */
+  /** A VM that is off gets its own disks in this pool. */
   "vm.move-disks": command({ vmId: text, pool: text }),
   /** Cold migration: a stopped VM gets another home node. */
   "vm.rehome": command({ vmId: text, nodeId: text }),
-  /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over (HA-8). */
+  /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over. */
   "vm.migrate": command({
     vmId: text,
     nodeId: text,
@@ -106,7 +106,7 @@ export const VM_COMMANDS = {
   }),
   /** Gives the present migration up. After the hand-over there is none. */
   "vm.migrate-abort": command({ vmId: text, why: text }),
-  /** A plan of the scheduler. Each placement is checked again here. Those that do not fit are named in the answer (SCH-20). */
+  /** A plan of the scheduler. Each placement is checked again here. Those that do not fit are named in the answer. */
   "vm.place": command(
     {
       /** `claim`: the VM's generation when the plan was made. If the VM was placed since, it is skipped. */

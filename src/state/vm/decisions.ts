@@ -1,4 +1,4 @@
-/** Divides the scheduler's certificate of a plan among the rows of its VMs (SCH-17). */
+/** Divides the scheduler's certificate of a plan among the rows of its VMs. */
 import { type Certificate, MAX_VM_DECISIONS, type VmDecision } from "../../model/placement/plan-record.ts";
 import type { Migration, Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";

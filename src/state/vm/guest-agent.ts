@@ -1,4 +1,4 @@
-/** What is known of running guests (NET-11). */
+/** What is known of running guests. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatDuration } from "../../base/units.ts";

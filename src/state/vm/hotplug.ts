@@ -1,5 +1,5 @@
 /**
- * Disks and network cards that a VM gets and loses while it runs (VM-19). Its node does this by the job `reconfigure`. The row says from the sending
+ * Disks and network cards that a VM gets and loses while it runs. Its node does this by the job `reconfigure`. The row says from the sending
  * on what the VM may have by then, so that nothing of it is given to others or deleted, wherever the job stops.
  */
 import { invalid } from "../../base/errors.ts";

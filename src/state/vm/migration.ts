@@ -1,5 +1,5 @@
 /**
- * Live migration in the replicated state (HA-8). Two commands decide it, and the log orders them. The source's `handed-over` moves the claim, and
+ * Live migration in the replicated state. Two commands decide it, and the log orders them. The source's `handed-over` moves the claim, and
  * `not-migrated`, from anybody, gives the migration up. After one of them the other has no effect. So the two sides never both believe that they may
  * run the VM (docs/design/014-live-migration.md).
  */

@@ -159,7 +159,7 @@ function backoffMs(times: number, mostMs: number): number {
   return times <= 1 ? 0 : Math.min(mostMs, BACKOFF_MIN_MS * 2 ** Math.min(times - 2, 30));
 }
 
-/** Back to `pending` after a pause, or failed for good (HA-12). The first retry after a good run is at once. */
+/** Back to `pending` after a pause, or failed for good. The first retry after a good run is at once. */
 export function scheduleRetry(tx: Transaction, vm: Vm, failures: number, why: string): Vm {
   if (failures >= tx.settings["ha.maxFailures"]) {
     const row = releaseVm(tx, vm, { to: "fail", why: `${why}; given up after ${failures} failures` });
@@ -168,7 +168,7 @@ export function scheduleRetry(tx: Transaction, vm: Vm, failures: number, why: st
   return releaseVm(tx, vm, { to: "restart", why, retryAtMs: tx.atMs + backoffMs(failures, BACKOFF_MAX_MS), failures });
 }
 
-/** Another node has its disk open. This is no failure of the VM, which only waits (HA-6). */
+/** Another node has its disk open. This is no failure of the VM, which only waits. */
 export function markDiskLocked(tx: Transaction, vm: Vm, why: string): Vm {
   const tries = (vm.heldTries ?? 0) + 1;
   const retryAtMs = tx.atMs + Math.min(LOCKED_RETRY_MAX_MS, LOCKED_RETRY_MIN_MS * tries);

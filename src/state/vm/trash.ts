@@ -1,5 +1,5 @@
 /**
- * The trash: deleted VMs whose disks are kept for a while (VM-20). Both bringing a VM back and deleting it for good begin by taking its row out of
+ * The trash: deleted VMs whose disks are kept for a while. Both bringing a VM back and deleting it for good begin by taking its row out of
  * the trash, so only one of them can happen. The final deletion is the same as for a VM that is off: a node that reaches its disks deletes them.
  */
 import { RoostError } from "../../base/errors.ts";

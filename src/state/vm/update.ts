@@ -1,4 +1,4 @@
-/** Users change what a VM is (VM-19). What a running VM cannot take at once waits in its row until its claim ends (`redefined` in transitions.ts). */
+/** Users change what a VM is. What a running VM cannot take at once waits in its row until its claim ends (`redefined` in transitions.ts). */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytes } from "../../base/units.ts";

@@ -98,7 +98,7 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
-/** Checked here and not where it was asked, because somebody may have protected or changed the VM first (VM-20). */
+/** Checked here and not where it was asked, because somebody may have protected or changed the VM first. */
 function checkPreconditions({ definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
   const { name } = definition;
   if (command.revision !== undefined && command.revision !== revision) {

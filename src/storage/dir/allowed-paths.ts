@@ -1,5 +1,5 @@
 /**
- * Which folders of this host users of the API may reach (SEC-10). The host's owner decides this with the node's own options. If every folder could
+ * Which folders of this host users of the API may reach. The host's owner decides this with the node's own options. If every folder could
  * become a pool, a guest could read and write the host's own files.
  */
 import { realpath } from "node:fs/promises";

@@ -1,5 +1,5 @@
 /**
- * Finds out whether another process has an image open, by QEMU's own image locks (HA-6). `qemu-img info` is not enough, because it does not notice
+ * Finds out whether another process has an image open, by QEMU's own image locks. `qemu-img info` is not enough, because it does not notice
  * writers of a raw image. The check takes some ms, changes no byte, and breaks no lock.
  */
 import { ProgramError, runProgram } from "../../base/process/run.ts";

@@ -1,5 +1,5 @@
 /**
- * Marks of generations beside volumes (HA-6): files `OWNER.generation-N`, one for each generation. With a new file for each generation no lock is
+ * Marks of generations beside volumes: files `OWNER.generation-N`, one for each generation. With a new file for each generation no lock is
  * needed. Each node first adds its own mark, and then looks. If two nodes do this at the same time, at least the one with the lower generation sees
  * the higher one, and gives up.
  */

@@ -1,5 +1,5 @@
 /**
- * Pool driver `dir`: qcow2 and raw files in a folder, also on a shared mount such as NFS (STO-2). The volumes that it makes are complete copies and
+ * Pool driver `dir`: qcow2 and raw files in a folder, also on a shared mount such as NFS. The volumes that it makes are complete copies and
  * never overlays, because an overlay breaks as soon as its template changes.
  */
 import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";

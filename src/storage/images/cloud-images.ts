@@ -1,4 +1,4 @@
-/** Finds a well-known cloud image in the list that its makers publish, and checks their signature of that list (STO-7). */
+/** Finds a well-known cloud image in the list that its makers publish, and checks their signature of that list. */
 import { existsSync } from "node:fs";
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

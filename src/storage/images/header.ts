@@ -1,6 +1,6 @@
 /**
  * Reads from its header what a disk image is. `qemu-img info` is not used, because it lets the file choose its format, and a qcow2 header can name a
- * backing or data file anywhere on the node. A copy would then contain that file (SEC-4). Source of the layout: QEMU docs/interop/qcow2.txt.
+ * backing or data file anywhere on the node. A copy would then contain that file. Source of the layout: QEMU docs/interop/qcow2.txt.
  */
 import { type FileHandle, open, realpath, stat } from "node:fs/promises";
 import { invalid, notFound } from "../../base/errors.ts";

@@ -1,4 +1,4 @@
-/** One tab stop for many links: arrows move among them (WEB-11). */
+/** One tab stop for many links: arrows move among them. */
 import type { RefObject } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 

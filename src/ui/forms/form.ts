@@ -1,4 +1,4 @@
-/** What a form is: fields, and the call that their values make. ui/components/form/dialog.tsx draws it, with its plan, its faults and the same as text (WEB-9). */
+/** What a form is: fields, and the call that their values make. ui/components/form/dialog.tsx draws it, with its plan, its faults and the same as text. */
 import { parseKeyValue } from "../../base/text/option-values.ts";
 import { roost } from "../format/shell-commands.ts";
 

@@ -1,4 +1,4 @@
-/** The pages that are loaded after the first one is drawn, so that the first one is small (WEB-1). */
+/** The pages that are loaded after the first one is drawn, so that the first one is small. */
 export { Alerts } from "./alerts.tsx";
 export { Audit } from "./access/audit-log.tsx";
 export { CreateVm } from "./vm/create.tsx";

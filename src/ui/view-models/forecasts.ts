@@ -1,4 +1,4 @@
-/** What the loss of a node or a zone would do (HA-16, HA-17): how the page reads it, and how it says it. */
+/** What the loss of a node or a zone would do: how the page reads it, and how it says it. */
 import type { ForecastHaResponse__Output, GetHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
 import { type QueryResult, useQuery } from "../client/store.ts";
 import { pluralize, convertToGib, formatNames, formatSeconds } from "../format/text.ts";

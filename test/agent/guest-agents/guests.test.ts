@@ -1,4 +1,4 @@
-/** A node and the agent of its guest, which may be absent, slow or hostile (NET-11). test/e2e/debian.long.test.ts has a real one. */
+/** A node and the agent of its guest, which may be absent, slow or hostile. test/e2e/debian.long.test.ts has a real one. */
 import { setImmediate } from "node:timers/promises";
 import t from "tap";
 import { GuestManager } from "../../../src/agent/guest-agents/guests.ts";

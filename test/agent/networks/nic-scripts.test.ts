@@ -1,4 +1,4 @@
-/** Which scripts of NICs are run, and what they are told (NET-3, SEC-10). test/e2e/lan.long.test.ts shows when. */
+/** Which scripts of NICs are run, and what they are told. test/e2e/lan.long.test.ts shows when. */
 import { chmod, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";

@@ -1,4 +1,4 @@
-/** What a node notes for the audit log of the calls that it answers and refuses (USR-3). */
+/** What a node notes for the audit log of the calls that it answers and refuses. */
 import { mkdtemp } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** Logging in at an identity provider, a real one on this machine (USR-2). */
+/** Logging in at an identity provider, a real one on this machine. */
 import t from "tap";
 import type { ErrorInfo, RoostError } from "../../../src/base/errors.ts";
 import { createClient, type RpcClient } from "../../../src/base/rpc/client.ts";

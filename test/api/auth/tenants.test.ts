@@ -1,4 +1,4 @@
-/** An operator of one vdc tries to reach beyond it (USR-1, SEC-4). users.test.ts has what he may see and do. */
+/** An operator of one vdc tries to reach beyond it. users.test.ts has what he may see and do. */
 import tap from "tap";
 import type { RpcClient } from "../../../src/base/rpc/client.ts";
 import { listParsedRules } from "../../../src/model/network/firewall.ts";

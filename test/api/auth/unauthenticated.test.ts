@@ -1,4 +1,4 @@
-/** What somebody without a certificate, or with another's request id, gets from the API: nothing (SEC-7, SEC-8). */
+/** What somebody without a certificate, or with another's request id, gets from the API: nothing. */
 import grpc from "@grpc/grpc-js";
 import tap from "tap";
 import { startApi } from "../../../src/api/server.ts";

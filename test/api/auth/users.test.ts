@@ -1,4 +1,4 @@
-/** Users as they call: with certificates and tokens over TLS, within their roles (USR-1). */
+/** Users as they call: with certificates and tokens over TLS, within their roles. */
 import tap from "tap";
 import { listRedactedKeys } from "../../../src/model/vm/definition-format.ts";
 import { RoostError } from "../../../src/base/errors.ts";

@@ -1,4 +1,4 @@
-/** The log of any node, from the node that is asked (HOST-6). */
+/** The log of any node, from the node that is asked. */
 import t from "tap";
 import { RoostError } from "../../../src/base/errors.ts";
 import { logMethods } from "../../../src/api/services/node/log.ts";

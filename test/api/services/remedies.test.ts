@@ -1,4 +1,4 @@
-/** What is found says what it is about, and which commands help now (WEB-3). */
+/** What is found says what it is about, and which commands help now. */
 import t from "tap";
 import { listProblems } from "../../../src/api/alert-sources.ts";
 import { listRemedies } from "../../../src/model/health/remedy.ts";

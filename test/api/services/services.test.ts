@@ -117,7 +117,7 @@ t.test("a repeated request gets its first answer, and creates nothing", async (t
   t.match(await faultOf(create(cluster, ["a"], { requestId: "r2@000001000000" })), { kind: "exists", name: "a" });
 });
 
-t.test("a repeat gets the first answer also where that is what speaks against it now (STA-2)", async (t) => {
+t.test("a repeat gets the first answer also where that is what speaks against it now", async (t) => {
   const cluster = await testCluster(2);
   const once = "once@000001000000";
   const created = await create(cluster, ["a", "b"], { requestId: "made@000001000000", stopped: true });
@@ -264,7 +264,7 @@ t.test("names, ids and beginnings of ids", async (t) => {
   t.match(await faultOf(get("aaaa")), { kind: "invalid", violations: [{ message: /beginning of 2 ids/ }] });
   t.match(await faultOf(get("aaa")), { kind: "not-found" }, "too short");
 
-  // Of what is to end, four characters may as well be a misspelt name (VM-20).
+  // Of what is to end, four characters may as well be a misspelt name.
   const end = (vm: string): Promise<unknown> =>
     vmService.DeleteVm({ vm, requestId: "", revision: 0, now: false, force: false, keepVolumes: false }, cluster.as());
   t.match(await faultOf(end("aaaa1")), { kind: "not-found", name: "aaaa1" });

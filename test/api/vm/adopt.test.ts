@@ -1,4 +1,4 @@
-/** VMs that libvirt has and roost did not make: they take room on their node, and become VMs of the cluster (CLU-6). */
+/** VMs that libvirt has and roost did not make: they take room on their node, and become VMs of the cluster. */
 import t from "tap";
 import { withDryRunField } from "../../../src/api/dry-run.ts";
 import { vmService } from "../../../src/api/services/vm/vm.ts";

@@ -1,4 +1,4 @@
-/** Logins to VMs (CON-1): served by two nodes over TLS, with simulated guests that print what is typed. */
+/** Logins to VMs: served by two nodes over TLS, with simulated guests that print what is typed. */
 import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";

@@ -1,4 +1,4 @@
-/** Who may ask what of a guest agent (NET-11), and changes of what cloud-init is told (NET-4). */
+/** Who may ask what of a guest agent, and changes of what cloud-init is told. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

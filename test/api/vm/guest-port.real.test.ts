@@ -1,4 +1,4 @@
-/** A guest on a bridge of its host names its address itself. It cannot lead a connection to another machine by that (NET-9). */
+/** A guest on a bridge of its host names its address itself. It cannot lead a connection to another machine by that. */
 import t from "tap";
 import { run } from "../../../scripts/lab/run.ts";
 import { labSkipReason } from "../../support/real/lab.ts";

@@ -1,4 +1,4 @@
-/** UpdateVm over a cluster in memory (VM-19). */
+/** UpdateVm over a cluster in memory. */
 import t from "tap";
 import { withDryRunField } from "../../../src/api/dry-run.ts";
 import { vmService } from "../../../src/api/services/vm/vm.ts";

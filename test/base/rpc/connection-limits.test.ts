@@ -1,4 +1,4 @@
-/** What connections without a certificate can take from a node: a few places for a short time, and little memory (SEC-8). */
+/** What connections without a certificate can take from a node: a few places for a short time, and little memory. */
 import { EventEmitter, once } from "node:events";
 import http2 from "node:http2";
 import type { Socket } from "node:net";

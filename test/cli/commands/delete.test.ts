@@ -1,4 +1,4 @@
-/** What destroys (VM-20): all names are looked up before the first is touched, a person is asked, a script says --yes. */
+/** What destroys: all names are looked up before the first is touched, a person is asked, a script says --yes. */
 import t from "tap";
 import type { Test } from "tap";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";

@@ -1,4 +1,4 @@
-/** Subscriptions survive their reader (IF-5): on the command line, and by REST for a user with few rights. */
+/** Subscriptions survive their reader: on the command line, and by REST for a user with few rights. */
 import t from "tap";
 import { userService } from "../../../src/api/services/access/user.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";

@@ -1,4 +1,4 @@
-/** roost vm set, edit and apply (VM-19). */
+/** roost vm set, edit and apply. */
 import t from "tap";
 import type { Io } from "../../../src/cli/io.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";

@@ -1,4 +1,4 @@
-/** Three agents with certificates of a few seconds (CLU-4): renewed under way, ended, away past their end, removed. */
+/** Three agents with certificates of a few seconds: renewed under way, ended, away past their end, removed. */
 import type { X509Certificate } from "node:crypto";
 import { mkdir, readFile, rmdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";

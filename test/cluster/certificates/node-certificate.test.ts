@@ -1,4 +1,4 @@
-/** Which CAs a node trusts, and which certificate its API shows, while the cluster's CA is replaced (SEC-9). */
+/** Which CAs a node trusts, and which certificate its API shows, while the cluster's CA is replaced. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** Another CA for a cluster that runs, with a node that is away meanwhile and comes back (SEC-9, CLU-4). */
+/** Another CA for a cluster that runs, with a node that is away meanwhile and comes back. */
 import { readFile, writeFile } from "node:fs/promises";
 import t from "tap";
 import { loadIdentity } from "../../../src/cluster/joining/identity.ts";

@@ -1,4 +1,4 @@
-/** Hashes of tables (STA-1): equal where the rows are, whatever their order and form; another hash for any other row. */
+/** Hashes of tables: equal where the rows are, whatever their order and form; another hash for any other row. */
 import t from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { computeDigests, snapshotTables } from "../../../src/cluster/persistence/digest.ts";

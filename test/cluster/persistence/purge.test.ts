@@ -1,4 +1,4 @@
-/** What was overwritten or deleted is gone from LevelDB's files, not only from its answers (SEC-9). */
+/** What was overwritten or deleted is gone from LevelDB's files, not only from its answers. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** What a thief finds on disks and in backups (SEC-9): real agents, and every byte that they have written. */
+/** What a thief finds on disks and in backups: real agents, and every byte that they have written. */
 import { createPrivateKey } from "node:crypto";
 import { writeFile } from "node:fs/promises";
 import t from "tap";

@@ -153,7 +153,7 @@ t.test("joining", async (t) => {
     formatToken({ id: "t", secret, caFingerprint: fingerprint(cluster.ca.certificatePem), addresses: [address], ...changes });
   await cluster.store.propose({ type: "token.create", id: "t", secretHash: hashSecret(secret), ttlMs: 60_000, uses: 1 }, { actor: "test" });
 
-  await t.test("a join that fails leaves both sides as they were (CLU-2)", async (t) => {
+  await t.test("a join that fails leaves both sides as they were", async (t) => {
     for (const [what, text, kind] of [
       ["no token", "hello", "invalid"],
       ["a wrong secret", token({ secret: "other" }), "denied"],

@@ -1,4 +1,4 @@
-/** `roost upgrade` with real binaries: the node gets the new one without losing anything, or its earlier one back (HOST-9). */
+/** `roost upgrade` with real binaries: the node gets the new one without losing anything, or its earlier one back. */
 import { appendFile, chmod, copyFile, mkdir, readFile, readlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";

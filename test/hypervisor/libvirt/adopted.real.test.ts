@@ -1,4 +1,4 @@
-/** A domain that somebody made with libvirt alone becomes roost's as it is, or stays as it was (CLU-6). */
+/** A domain that somebody made with libvirt alone becomes roost's as it is, or stays as it was. */
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";

@@ -1,4 +1,4 @@
-/** No option of a fence agent runs a program of the node's, or writes a file there (SEC-10). */
+/** No option of a fence agent runs a program of the node's, or writes a file there. */
 import t from "tap";
 import { validateFenceOptions, filterFenceOptions } from "../../../src/model/ha/fence-options.ts";
 

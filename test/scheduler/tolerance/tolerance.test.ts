@@ -1,5 +1,5 @@
 /**
- * N+k (HA-16) against trying everything, on small random clusters: nothing is called safe that is not, nothing refused that could be,
+ * N+k against trying everything, on small random clusters: nothing is called safe that is not, nothing refused that could be,
  * every proof passes the small checker, and a proof that was tampered with does not. The rules of the brute force are its own.
  */
 import t, { type Test } from "tap";

@@ -36,7 +36,7 @@ export const HA_MUTATIONS = [
   { name: "report-anyhow", takes: "that a sight of the power proves nothing once the node has spoken since", seed: 71 },
 ] as const;
 
-/** The same for VMs that are frozen (HA-19), in histories in which they are. */
+/** The same for VMs that are frozen, in histories in which they are. */
 export const FREEZE_MUTATIONS = [
   { name: "thaw-without-claim", takes: "that a frozen VM goes on only while the claim set still has its generation", seed: 16 },
   { name: "thaw-after-recover", takes: "that what was frozen before a recover never goes on", seed: 49 },

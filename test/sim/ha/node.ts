@@ -65,7 +65,7 @@ export interface Shared {
   broken(what: string): void;
   /** An acknowledgement on its way back is given to the node's agent. */
   sendBeat(host: SimHost, beat: Beat): void;
-  /** Another host stands still, or just went on, with a guest of this VM: its disks are locked (HA-6). */
+  /** Another host stands still, or just went on, with a guest of this VM: its disks are locked. */
   isLockedElsewhere(vmId: string, host: SimHost): boolean;
 }
 
@@ -369,7 +369,7 @@ export class SimHost {
     });
   }
 
-  /** A planned restart (HA-9). */
+  /** A planned restart. */
   park(durationMs: number): void {
     const { world } = this.#shared;
     const { consensus } = this.peer;

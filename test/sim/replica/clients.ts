@@ -112,7 +112,7 @@ export class Clients {
     });
   }
 
-  /** Asked again long after, the first answer comes again (STA-2). */
+  /** Asked again long after, the first answer comes again. */
   async #repeat(client: number): Promise<void> {
     const past = this.#past[this.#world.random.below(Math.max(1, this.#past.length))];
     if (past === undefined) return;

@@ -84,7 +84,7 @@ export class Invariants {
     this.#known = Math.max(this.#known, index);
   }
 
-  /** The run's own idea of what a command does; of one request only the first entry counts (STA-2), and none of a removed node (CLU-9). */
+  /** The run's own idea of what a command does; of one request only the first entry counts, and none of a removed node. */
   #replay(index: number, data: Uint8Array): void {
     const { requestId, origin, command } = decodeEnvelope(data);
     if (this.#first.has(requestId) || this.#removed.has(origin)) return;
@@ -136,7 +136,7 @@ export class Invariants {
     if (state.index % 64 === 0) this.checkSameTables(node);
   }
 
-  /** All tables of all nodes at one index are the same bytes (STA-1). */
+  /** All tables of all nodes at one index are the same bytes. */
   checkSameTables(node: SimNode): void {
     const state = node.replica!.view() as State;
     const rows = [...state.rows()].map((row) => JSON.stringify(row));
@@ -162,7 +162,7 @@ export class Invariants {
     this.#acknowledged.set(requestId, index);
   }
 
-  /** A stale read says its index: it must be the truth of that index, and never go back within one life of a node (RAFT-5). */
+  /** A stale read says its index: it must be the truth of that index, and never go back within one life of a node. */
   staleRead(node: SimNode, key: string, quietMs: number): void {
     const { replica, life, peer, skew } = node;
     const view = replica!.view() as State;

@@ -1,4 +1,4 @@
-/** The audit log of changes (USR-3): what users asked for is kept with its result, in bounds, the same on all replicas. */
+/** The audit log of changes: what users asked for is kept with its result, in bounds, the same on all replicas. */
 import t from "tap";
 import { AUDIT_LIMITS } from "../../../src/model/access/audit.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";

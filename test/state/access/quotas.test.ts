@@ -1,4 +1,4 @@
-/** Quotas of vdcs (VDC-1): whatever takes more is checked when it is applied, and what gives something back never is. */
+/** Quotas of vdcs: whatever takes more is checked when it is applied, and what gives something back never is. */
 import t from "tap";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { QuotaChanges } from "../../../src/model/access/vdc.ts";

@@ -1,4 +1,4 @@
-/** Users in the replicated state (USR-1). */
+/** Users in the replicated state. */
 import t from "tap";
 import type { ApiToken } from "../../../src/model/access/user.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";

@@ -1,4 +1,4 @@
-/** Going on from one replica (RAFT-6, RAFT-8): what is kept, and what must not start before it is known what others run. */
+/** Going on from one replica: what is kept, and what must not start before it is known what others run. */
 import t from "tap";
 import { reconcile } from "../../../src/agent/vms/reconcile.ts";
 import { listDispatchedJobs } from "../../../src/agent/vms/pending-jobs.ts";

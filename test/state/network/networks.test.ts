@@ -1,4 +1,4 @@
-/** Virtual networks, and the addresses that VMs get and give back (NET-1, NET-2). */
+/** Virtual networks, and the addresses that VMs get and give back. */
 import t from "tap";
 import { listResources } from "../../../src/model/resource.ts";
 import { PORT_FORWARD } from "../../../src/model/resources/port-forward.ts";

@@ -1,4 +1,4 @@
-/** Nodes that were away past the end of their certificate, and those that were not (CLU-4), as commands. */
+/** Nodes that were away past the end of their certificate, and those that were not, as commands. */
 import t from "tap";
 import { CommandLog } from "../log.ts";
 

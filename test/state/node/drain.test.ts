@@ -1,4 +1,4 @@
-/** A drain is a wish on the node's row: what it changes, and that the node is left as it was found (HA-15). */
+/** A drain is a wish on the node's row: what it changes, and that the node is left as it was found. */
 import t from "tap";
 import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";

@@ -1,4 +1,4 @@
-/** Nodes that answer and on which no VM can be started (HOST-3), and VMs that only one node will do for. */
+/** Nodes that answer and on which no VM can be started, and VMs that only one node will do for. */
 import t from "tap";
 import type { NodeInfo, NotReadyReason } from "../../../src/model/node/node.ts";
 import { CommandLog, definition } from "../log.ts";

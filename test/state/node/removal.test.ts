@@ -1,4 +1,4 @@
-/** A node's way out (CLU-9), as commands: what stands in the way, whose word frees what, and that it never comes back. */
+/** A node's way out, as commands: what stands in the way, whose word frees what, and that it never comes back. */
 import t from "tap";
 import { applyMembership } from "../../../src/state/apply.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";

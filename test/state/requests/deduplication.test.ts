@@ -1,4 +1,4 @@
-/** Exactly once by request ids (STA-2), against a model that forgets nothing. */
+/** Exactly once by request ids, against a model that forgets nothing. */
 import t from "tap";
 import { newRequestId } from "../../../src/base/ids.ts";
 import { encodeValue } from "../../../src/base/value-codec.ts";
@@ -219,7 +219,7 @@ t.test("of two requests made in one ms the forgotten one is not executed again w
   t.end();
 });
 
-t.test("an answer is for who asked, and for what was asked (SEC-7)", (t) => {
+t.test("an answer is for who asked, and for what was asked", (t) => {
   const log = CommandLog.withNodes(1);
   const alices = { requestId: `same${AT}`, actor: "user:alice", asked: "alice asks for a" };
   const first = log.apply(token("a"), alices);

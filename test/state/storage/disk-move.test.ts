@@ -1,4 +1,4 @@
-/** A VM that is off gets its disks in another pool (STO-9): it has the old ones until all copies are whole, and the old files are kept after that. */
+/** A VM that is off gets its disks in another pool: it has the old ones until all copies are whole, and the old files are kept after that. */
 import t from "tap";
 import { volumeReference } from "../../../src/model/storage/volume.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";

@@ -1,4 +1,4 @@
-/** An adopted VM first runs where it was, because the hypervisor there could still start it by itself (CLU-6). */
+/** An adopted VM first runs where it was, because the hypervisor there could still start it by itself. */
 import t from "tap";
 import { CommandLog, definition } from "../log.ts";
 

@@ -1,4 +1,4 @@
-/** VMs that stand still without a quorum (HA-19): which do, and what the cluster keeps of it. */
+/** VMs that stand still without a quorum: which do, and what the cluster keeps of it. */
 import t from "tap";
 import { deadlineRules, checkFreezable } from "../../../src/model/ha/quorum-loss.ts";
 import { findSourceBlocker } from "../../../src/model/placement/migration-blockers.ts";

@@ -96,7 +96,7 @@ t.test("actions", (t) => {
       const log = vmIn(state);
       const text = outcome(log, { type: "vm.desire", vmId: "v", action, nodeId: null });
       lines.push(row(state, action, text));
-      // Legal means that it is taken (VM-7); what is not may still hold already.
+      // Legal means that it is taken; what is not may still hold already.
       if (allowedActions(state).includes(action)) t.notMatch(text, /^refused/, `${action} is legal in ${state}`);
     }
   }
@@ -152,7 +152,7 @@ t.test("observations", (t) => {
   t.end();
 });
 
-t.test("failures: back-off doubles up to a minute, then the VM is given up (HA-12)", (t) => {
+t.test("failures: back-off doubles up to a minute, then the VM is given up", (t) => {
   const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
   log.ok({ type: "setting.update", key: "ha.maxFailures", value: 10 });

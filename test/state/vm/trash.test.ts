@@ -1,4 +1,4 @@
-/** The trash: what is deleted is kept for a while, and is either brought back or removed for good, never both (VM-20). */
+/** The trash: what is deleted is kept for a while, and is either brought back or removed for good, never both. */
 import t from "tap";
 import { diagnose } from "../../../src/model/health/doctor.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";

@@ -1,4 +1,4 @@
-/** Changing a VM (VM-19): what it takes at once, what waits for its next start, and what is refused. */
+/** Changing a VM: what it takes at once, what waits for its next start, and what is refused. */
 import t from "tap";
 import { chooseMachineType, countSockets } from "../../../src/model/vm/machine-layout.ts";
 import { listParsedRules } from "../../../src/model/network/firewall.ts";

@@ -57,7 +57,7 @@ t.test("vm.create: all or none", (t) => {
   t.end();
 });
 
-t.test("HA holds where the volumes can be recovered, unless said otherwise (HA-13)", (t) => {
+t.test("HA holds where the volumes can be recovered, unless said otherwise", (t) => {
   const cases = [
     // pool, ha.enabled → under HA, warned
     ["shared", null, true, 0],
@@ -131,7 +131,7 @@ t.test("vm.place", (t) => {
   t.end();
 });
 
-t.test("a claim has a deadline under HA, unless the VM is to be kept without quorum (HA-1)", (t) => {
+t.test("a claim has a deadline under HA, unless the VM is to be kept without quorum", (t) => {
   for (const [enabled, onQuorumLoss, deadline] of [
     [true, "stop", true],
     [true, "keep", false],
@@ -145,7 +145,7 @@ t.test("a claim has a deadline under HA, unless the VM is to be kept without quo
   t.end();
 });
 
-t.test("no number of plans made on the same view overbooks a node (SCH-20)", (t) => {
+t.test("no number of plans made on the same view overbooks a node", (t) => {
   for (let seed = 1; seed <= 60; seed++) {
     const random = seededRandom(seed);
     const log = CommandLog.withNodes(3);
@@ -265,7 +265,7 @@ t.test("reports count for the present claim only", (t) => {
   t.end();
 });
 
-t.test("a failover's time line: proof, planned, started, running, each once (HA-17)", (t) => {
+t.test("a failover's time line: proof, planned, started, running, each once", (t) => {
   const log = CommandLog.withNodes(2);
   log.running("v", "n2");
   log.suspect("n2");

@@ -1,4 +1,4 @@
-/** What of a host the API may reach (SEC-10): the option says it, and no link leads out. */
+/** What of a host the API may reach: the option says it, and no link leads out. */
 import { mkdirSync, realpathSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t, { type Test } from "tap";

@@ -1,5 +1,5 @@
 /**
- * The network or the agents of all nodes fail at once, and come back: every VM goes on where it was, and none starts again (HA-19). Or one node is cut
+ * The network or the agents of all nodes fail at once, and come back: every VM goes on where it was, and none starts again. Or one node is cut
  * off until about the time when the others get its VMs: then each goes on there, or starts elsewhere.
  */
 import { loadavg } from "node:os";

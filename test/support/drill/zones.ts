@@ -1,4 +1,4 @@
-/** The whole primary zone dies at once, with all VMs and now and then the leader: they come up in the other (HA-14, SCH-3). */
+/** The whole primary zone dies at once, with all VMs and now and then the leader: they come up in the other. */
 import { loadavg } from "node:os";
 import type { DrillCluster } from "./cluster.ts";
 import type { DrillOptions } from "./drill.ts";

@@ -1,5 +1,5 @@
 /**
- * The seed: a small disk from which cloud-init learns the guest's name, accounts and addresses at its first boot (NET-4). Every node makes the same
+ * The seed: a small disk from which cloud-init learns the guest's name, accounts and addresses at its first boot. Every node makes the same
  * bytes for the same VM. So a VM that migrates finds its seed on the new node.
  */
 import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";

@@ -1,4 +1,4 @@
-/** The consoles of this node's VMs (CON-1): the serial line, and the screen. */
+/** The consoles of this node's VMs: the serial line, and the screen. */
 import type { Duplex } from "node:stream";
 import { asRoostError, RoostError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";

@@ -1,5 +1,5 @@
 /**
- * What guests print on their serial consoles: one file for each VM, named after it and its id (SEC-12). The hypervisor appends to it, so nothing is
+ * What guests print on their serial consoles: one file for each VM, named after it and its id. The hypervisor appends to it, so nothing is
  * lost while the agent is stopped. The agent shortens files that grow too long, and deletes those of deleted VMs. A guest can print at most a few MB
  * a second. If libvirt has virtlogd, this shortens the files sooner, and keeps older parts as `.0`, `.1`, ….
  */

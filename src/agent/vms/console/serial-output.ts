@@ -8,7 +8,7 @@ import { basename, dirname } from "node:path";
 import { Notifier } from "../../../base/async/notifier.ts";
 import { RoostError, nullIfMissing } from "../../../base/errors.ts";
 
-/** What a reader gets of the past (CON-3). */
+/** What a reader gets of the past. */
 export const BACKLOG_BYTES = 256 * 1024;
 /** A reader that has lost its place gets a screen of the past, not all that it has seen already. */
 const SCREEN_BYTES = 4 * 1024;

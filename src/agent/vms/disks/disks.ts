@@ -1,7 +1,6 @@
 /**
  * A VM's volumes on this node. They are made before the VM starts (configure), deleted if that start is undone, and deleted with the VM
- * (unconfigure). All of this can be repeated, and survives a crash at any point. Nothing is touched if a higher generation of the VM has been here
- * (HA-6).
+ * (unconfigure). All of this can be repeated, and survives a crash at any point. Nothing is touched if a higher generation of the VM has been here.
  */
 import type { Clock } from "../../../base/clock.ts";
 import { invalid, RoostError, type Violation, precondition } from "../../../base/errors.ts";

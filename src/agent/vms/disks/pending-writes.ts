@@ -1,5 +1,5 @@
 /**
- * A VM that has ended may still have writes under way to disks that other nodes write to next (HA-20). The VM counts as gone only after these writes.
+ * A VM that has ended may still have writes under way to disks that other nodes write to next. The VM counts as gone only after these writes.
  */
 import { dirname, join } from "node:path";
 import { waitForWrites } from "../../../base/files/pending-writes.ts";

@@ -1,4 +1,4 @@
-/** Guests that were paused because of their disk (STO-13): which may go on now, and when to check the others again. */
+/** Guests that were paused because of their disk: which may go on now, and when to check the others again. */
 import { resumeAtMs } from "../../../model/storage/io-errors.ts";
 import type { View } from "../../../model/view.ts";
 import type { VmVolumes } from "../operations.ts";

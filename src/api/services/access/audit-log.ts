@@ -1,4 +1,4 @@
-/** The audit log: the cluster's changes, and the notes of all nodes that answer (USR-3). */
+/** The audit log: the cluster's changes, and the notes of all nodes that answer. */
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { AuditEntry as EntryMessage } from "../../../gen/roost/v1/audit.ts";

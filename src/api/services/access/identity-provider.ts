@@ -1,4 +1,4 @@
-/** Logging in at an identity provider, and its settings (USR-2). The command line and the web page call the same methods. */
+/** Logging in at an identity provider, and its settings. The command line and the web page call the same methods. */
 import { denied, invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { sealSecret } from "../../../cluster/secrets/vault.ts";

@@ -1,5 +1,5 @@
 /**
- * Links that log a browser in (WEB-2). Somebody who can call the API from his terminal gets one, and needs no password in the browser. Only the node
+ * Links that log a browser in. Somebody who can call the API from his terminal gets one, and needs no password in the browser. Only the node
  * that made a link knows it. So a link needs no quorum, and nobody can use it twice.
  */
 import { denied, invalid } from "../../../base/errors.ts";

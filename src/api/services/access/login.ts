@@ -1,4 +1,4 @@
-/** Login with a password (USR-2), for the command line and the web page. */
+/** Login with a password, for the command line and the web page. */
 import { denied, invalid, precondition, RoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { addressNetwork } from "../../../base/rpc/connection-limits.ts";

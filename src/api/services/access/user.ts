@@ -1,4 +1,4 @@
-/** Users, their roles and their tokens (USR-1). Nobody can give more rights than he has, or for a longer time. */
+/** Users, their roles and their tokens. Nobody can give more rights than he has, or for a longer time. */
 import { invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";

@@ -107,7 +107,7 @@ function apiAddresses(view: View, nodeId: string): string[] {
   return listEndpoints(view, nodeId).map(({ address }) => address);
 }
 
-/** A concurrency limit of one kind of driver (LIM-2). */
+/** A concurrency limit of one kind of driver. */
 async function updateLimit(request: UpdateSettingRequest__Output, context: CallContext): Promise<{ setting: SettingMessage | null }> {
   const { key } = request;
   if (request.vdc !== "")
@@ -124,7 +124,7 @@ async function updateLimit(request: UpdateSettingRequest__Output, context: CallC
   return { setting: toLimit(context.store.view(), key) };
 }
 
-/** The setting is refused if it is proven to be impossible (HA-16), but not if this is only unknown. */
+/** The setting is refused if it is proven to be impossible, but not if this is only unknown. */
 function requireTolerable(view: View, settings: Settings, key: SettingKey): void {
   if (key !== "ha.tolerate" && key !== "ha.tolerateZones") return;
   if (settings[key] <= requireCluster(view).settings[key]) return;
@@ -198,7 +198,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = requireCluster(view);
     const nodeId = deriveNodeId(request.certificateRequest, request.tokenSecret);
-    // A token that is not valid must cost neither a signature nor an entry in the log (SEC-8).
+    // A token that is not valid must cost neither a signature nor an entry in the log.
     if (!view.nodes.has(nodeId)) requireScoped(view, requireUsable(view.tokens.get(request.tokenId), shown, context.nowMs()));
     // Sign before the token is used up, so that a bad request changes nothing. Hand the certificate out only afterwards.
     const certificate = await issueCertificate(context.vault.ca(view, cluster), request.certificateRequest, {

@@ -173,7 +173,7 @@ export function downFindings(view: View): Finding[] {
   });
 }
 
-/** If HA could use another node, a node without a guardian keeps its VMs when it dies (HOST-4). */
+/** If HA could use another node, a node without a guardian keeps its VMs when it dies. */
 export function guardianFindings(view: View): Finding[] {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && node.witness !== true);
   if (nodes.length < 2) return [];

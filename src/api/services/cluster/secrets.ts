@@ -1,4 +1,4 @@
-/** The cluster's keys: another CA, and the recovery key (SEC-9). */
+/** The cluster's keys: another CA, and the recovery key. */
 import { denied, precondition, RoostError, unavailable } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { createCa } from "../../../cluster/certificates/ca.ts";

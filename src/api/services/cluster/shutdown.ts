@@ -1,4 +1,4 @@
-/** Switches the whole cluster off and on again (HOST-8). */
+/** Switches the whole cluster off and on again. */
 import { isVmInactive, listMissingNodes, listNodesStillDown, listVmsAwaitingHome, type Outage } from "../../../model/cluster/shutdown.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { ClusterShutdown } from "../../../gen/roost/v1/cluster.ts";

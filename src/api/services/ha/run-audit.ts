@@ -1,4 +1,4 @@
-/** Finds out whether a VM ran in two places (HA-18): collects the nodes' own records, compares their clocks, and has ha/run-audit.ts judge. */
+/** Finds out whether a VM ran in two places: collects the nodes' own records, compares their clocks, and has ha/run-audit.ts judge. */
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";

@@ -1,4 +1,4 @@
-/** What the agent and the keeper of any node have written to their logs (HOST-6). */
+/** What the agent and the keeper of any node have written to their logs. */
 import { invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { CallContext } from "../../context.ts";

@@ -1,4 +1,4 @@
-/** Gives a node another address while its VMs run (HOST-7). */
+/** Gives a node another address while its VMs run. */
 import { asRoostError, denied, invalid, precondition, unavailable } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";

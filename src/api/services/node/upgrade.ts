@@ -1,4 +1,4 @@
-/** Gives nodes another version of roost from afar (HOST-9). */
+/** Gives nodes another version of roost from afar. */
 import { denied, invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { CallContext } from "../../context.ts";

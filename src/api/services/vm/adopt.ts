@@ -1,4 +1,4 @@
-/** Makes VMs of the cluster of those that a node's hypervisor has already (CLU-6). */
+/** Makes VMs of the cluster of those that a node's hypervisor has already. */
 import { RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { UnmanagedDefinition } from "../../../hypervisor/driver.ts";

@@ -1,5 +1,5 @@
 /**
- * Streams of bytes to and from VMs: serial consoles, screens and ports (CON-1, NET-9). Any node takes the call. For a console it asks the node that has
+ * Streams of bytes to and from VMs: serial consoles, screens and ports. Any node takes the call. For a console it asks the node that has
  * the VM, and another one when the VM has moved. The right is checked where the user calls; between nodes only voters may ask.
  */
 import type { Duplex } from "node:stream";

@@ -1,4 +1,4 @@
-/** Calls for the guest agent of a VM (NET-11). The node that the user calls checks his right, and repeats the call at the node that has the VM. */
+/** Calls for the guest agent of a VM. The node that the user calls checks his right, and repeats the call at the node that has the VM. */
 import { findDriver } from "../../../hypervisor/drivers.ts";
 import type { Guest } from "../../../agent/guest-agents/guest.ts";
 import { invalid, precondition, RoostError } from "../../../base/errors.ts";

@@ -1,4 +1,4 @@
-/** UpdateVm: gives a VM another definition (VM-19). */
+/** UpdateVm: gives a VM another definition. */
 import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";
 import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
 import type { UpdateVmRequest__Output, UpdateVmResponse } from "../../../gen/roost/v1/vm.ts";
@@ -91,7 +91,7 @@ async function validateNewDisks(context: CallContext, view: View, vm: Vm, defini
   return faults.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));
 }
 
-/** Finds all faults at once, as for a new VM (VM-5). */
+/** Finds all faults at once, as for a new VM. */
 function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
   const present = vm.nextDefinition ?? vm.definition;
   const network = defaultNetwork(view);

@@ -40,7 +40,7 @@ import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts
 export const MAX_BATCH = 500;
 
 /**
- * Checks all definitions, and returns all their faults (VM-5). Each names the field of the definition. With several definitions `definitions[i].`
+ * Checks all definitions, and returns all their faults. Each names the field of the definition. With several definitions `definitions[i].`
  * comes before it.
  */
 function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
@@ -97,7 +97,7 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
   return candidates;
 }
 
-/** If only a preference speaks against the node, the user must say --force (SCH-16). */
+/** If only a preference speaks against the node, the user must say --force. */
 function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boolean): void {
   const reasons = node === null || force ? [] : listUnmetPreferences(view, vm, node.id);
   if (reasons.length === 0 || node === null) return;
@@ -107,7 +107,7 @@ function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boo
   );
 }
 
-/** If the node cannot take the VM, the user must learn this at once (SCH-16). */
+/** If the node cannot take the VM, the user must learn this at once. */
 function requirePlaceable(view: View, vm: Vm, node: Node | null, force: boolean): void {
   const { name } = vm.definition;
   const reasons = node === null ? [] : listHardRejections(view, vm, node);
@@ -217,7 +217,7 @@ async function requestAction(
   if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
   if (action === "unpause" && isStoppedBySignal(vm))
     throw precondition(`vm ${vm.definition.name}: ${vm.reason ?? ""}`, "roost doctor shows the command");
-  // A held VM is `pending` already. The start releases it to the scheduler (SCH-16). A VM that waits for a node can be started again, to name another
+  // A held VM is `pending` already. The start releases it to the scheduler. A VM that waits for a node can be started again, to name another
   // node or to remove the wish for one.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
   const resolved = action === "auto-start" ? (asksAnew ? "deploy" : "start") : action;

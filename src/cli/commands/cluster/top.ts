@@ -1,4 +1,4 @@
-/** roost top: what nodes and VMs use now, the busiest first (OBS-3). */
+/** roost top: what nodes and VMs use now, the busiest first. */
 import { invalid } from "../../../base/errors.ts";
 import { sleep } from "../../../base/async/sleep.ts";
 import type { ListUsageResponse__Output, NodeUsage__Output, Usage__Output, VmUsage__Output } from "../../../gen/roost/v1/usage.ts";

@@ -98,7 +98,7 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
   };
   const rest = answer.votersMayFail === 0 ? "if one more fails, nothing can be recovered" : `${answer.votersMayFail} more may fail`;
   const silent = answer.votersUnreachable === 0 ? "" : `, ${answer.votersUnreachable} silent`;
-  // Printed first, however much room there is: if a node's claims do not end with time, its VMs are not recovered when it dies (HOST-4).
+  // Printed first, however much room there is: if a node's claims do not end with time, its VMs are not recovered when it dies.
   const stuck = answer.withoutExpiry.filter(({ hint: todo }) => todo !== "");
   const voters = vmsUnderHa > 0 && answer.votersMayFail === 0 ? votersWarning(io, answer.votersUnreachable) : "";
   const lines = formatFields([

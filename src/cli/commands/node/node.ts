@@ -155,7 +155,7 @@ function formatNode(io: Io, node: NodeWithUsage): string {
   ].join("");
 }
 
-/** Disabling or removing nodes is never refused, but then there may be too little room for HA (HA-16). */
+/** Disabling or removing nodes is never refused, but then there may be too little room for HA. */
 async function warnAboutTolerance(session: Session): Promise<void> {
   const { call, consistency, io } = session;
   const { verdict, tolerate, tolerateZones, unsurvivable: impossible } = await call("HaService", "GetHa", { consistency });

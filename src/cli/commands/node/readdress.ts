@@ -1,4 +1,4 @@
-/** roost node set --address, and roost node readdress for nodes whose agents are stopped (HOST-7). */
+/** roost node set --address, and roost node readdress for nodes whose agents are stopped. */
 import { CONFIG_RULES } from "../../../model/node/config.ts";
 import { asRoostError, invalid, notFound, unavailable } from "../../../base/errors.ts";
 import type { RoostCommand } from "../../command.ts";

@@ -1,4 +1,4 @@
-/** roost upgrade: another version on this host, or on all nodes, one after the other (HOST-9). */
+/** roost upgrade: another version on this host, or on all nodes, one after the other. */
 import { CONFIG_RULES } from "../../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../../base/errors.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";

@@ -1,4 +1,4 @@
-/** roost vm adopt, and vm list --foreign: VMs that libvirt has and roost did not make (CLU-6). */
+/** roost vm adopt, and vm list --foreign: VMs that libvirt has and roost did not make. */
 import { invalid, notFound } from "../../../base/errors.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";
 import { formatMib } from "../../../base/units.ts";

@@ -1,5 +1,5 @@
 /**
- * A script for guests that have neither cloud-init nor a DHCP client (NET-4). The MAC address of a VM tells its IP address, so one script serves all
+ * A script for guests that have neither cloud-init nor a DHCP client. The MAC address of a VM tells its IP address, so one script serves all
  * VMs of a network. It can be part of an image.
  */
 import type { Network__Output } from "../../../gen/roost/v1/network.ts";

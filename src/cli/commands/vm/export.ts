@@ -1,4 +1,4 @@
-/** roost vm export: prints definitions with every default written out, so that reading them back changes nothing (VM-21). */
+/** roost vm export: prints definitions with every default written out, so that reading them back changes nothing. */
 import { EXPORT_NOTE, exportDefinition, listRedactedKeys } from "../../../model/vm/definition-format.ts";
 import { colorize } from "../../io.ts";
 import { printValue, toYaml } from "../../output/format.ts";

@@ -1,4 +1,4 @@
-/** Commands for existing VMs, one or several at a time. All names are looked up before anything is done to the first (VM-20). */
+/** Commands for existing VMs, one or several at a time. All names are looked up before anything is done to the first. */
 import { asRoostError, invalid, notFound, precondition } from "../../../base/errors.ts";
 import { rejectShortPrefix } from "../../../base/ids.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";

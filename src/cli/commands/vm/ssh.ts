@@ -1,4 +1,4 @@
-/** roost vm ssh and roost vm tunnel: connections to a guest's ports, through the cluster's API (NET-9). */
+/** roost vm ssh and roost vm tunnel: connections to a guest's ports, through the cluster's API. */
 import { setTimeout } from "node:timers/promises";
 import { invalid, RoostError } from "../../../base/errors.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";

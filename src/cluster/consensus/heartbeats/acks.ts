@@ -1,7 +1,7 @@
 /**
- * The leader's side of claims (HA-2): takes the nodes' heartbeats and acknowledges them. An acknowledgement is sent only by a leader that
+ * The leader's side of claims: takes the nodes' heartbeats and acknowledges them. An acknowledgement is sent only by a leader that
  * has applied an entry of its own term, and only after a quorum round that began after the heartbeat arrived. A node whose expiry is being
- * proposed gets none (HA-4).
+ * proposed gets none.
  */
 import type { Acknowledgement, Heartbeat } from "../../../model/ha/heartbeat.ts";
 import { GrantTracker } from "./grant-tracking.ts";
@@ -125,7 +125,7 @@ export class AckTracker {
     return [...this.#nodes].map(([nodeId, { lastBeatMs, lastAckedMs, grantedMs }]) => ({ nodeId, lastBeatMs, lastAckedMs, grantedMs }));
   }
 
-  /** Forgets what was seen and decided in an older term: a new leader knows no history (HA-5). */
+  /** Forgets what was seen and decided in an older term: a new leader knows no history. */
   #enterTerm(): void {
     const term = this.#effects.term();
     if (term === this.#term) return;

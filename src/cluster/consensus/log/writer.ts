@@ -1,6 +1,6 @@
 /**
  * Writes Raft's log to disk, in order. Writes that wait together share one fsync. Messages that promise what was written are sent only
- * after it (RAFT-3), and a checkpoint is recorded only after the state has it.
+ * after it, and a checkpoint is recorded only after the state has it.
  */
 import { type Checkpoint, type Message, NONE } from "../../../raft/core/types.ts";
 import type { LevelLog } from "../../../raft/storage/leveldb.ts";

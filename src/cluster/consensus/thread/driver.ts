@@ -446,8 +446,8 @@ export class ConsensusDriver {
   }
 
   /**
-   * The agent of a removed node ends its VMs and itself. So only a voter is believed: otherwise one stolen worker could end every node that calls it
-   * (SEC-3). A node without a state knows no voters yet, and has nothing to lose.
+   * The agent of a removed node ends its VMs and itself. So only a voter is believed: otherwise one stolen worker could end every node that calls it.
+   * A node without a state knows no voters yet, and has nothing to lose.
    */
   #onRemoved({ nodeId, peerId }: Peer): void {
     if (this.#trust.isVoter(peerId)) return this.#effects.post({ kind: "removed", by: nodeId });

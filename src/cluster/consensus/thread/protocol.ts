@@ -68,7 +68,7 @@ export interface MembershipChange {
   peerId: number;
 }
 
-/** A node's claims as the leader acknowledges them (HA-2). */
+/** A node's claims as the leader acknowledges them. */
 export interface ClaimSet {
   revision: number;
   items: VmGeneration[];

@@ -3,7 +3,7 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { UnreachableNode__Output } from "./doctor.ts";
 
 export interface AuditService {
-  /** Asks all nodes for their records of runs, and judges each VM: did it ever run in two places (HA-18)? */
+  /** Asks all nodes for their records of runs, and judges each VM: did it ever run in two places? */
   AuditRuns: Rpc<AuditRunsRequest__Output, AuditRunsResponse__Output>;
   /** The answering node's own records and clock; what AuditRuns asks of the others. */
   GetRunRecords: Rpc<GetRunRecordsRequest__Output, GetRunRecordsResponse__Output>;

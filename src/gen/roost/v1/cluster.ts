@@ -4,21 +4,21 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface ClusterService {
   GetCluster: Rpc<GetClusterRequest__Output, GetClusterResponse__Output>;
-  /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start (HOST-8). */
+  /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start. */
   ShutdownCluster: Rpc<ShutdownClusterRequest__Output, ShutdownClusterResponse__Output>;
   /** Starts them, whichever nodes are there; takes a shutdown back that is under way. */
   StartCluster: Rpc<StartClusterRequest__Output, StartClusterResponse__Output>;
-  /** Has every replica hash its tables at one index, and compares (STA-1). */
+  /** Has every replica hash its tables at one index, and compares. */
   VerifyCluster: Rpc<VerifyClusterRequest__Output, VerifyClusterResponse__Output>;
-  /** The whole state at one index, as a state backup file in chunks (RAFT-8). It carries the CA's key: admins only. */
+  /** The whole state at one index, as a state backup file in chunks. It carries the CA's key: admins only. */
   DownloadStateBackup: Rpc<DownloadStateBackupRequest__Output, DownloadStateBackupResponse__Output>;
-  /** What the answering node's replica has, asked of nodes while there is no quorum (RAFT-6). */
+  /** What the answering node's replica has, asked of nodes while there is no quorum. */
   InspectReplica: Rpc<InspectReplicaRequest__Output, InspectReplicaResponse__Output>;
   /** Lets a node in: needs no client certificate, only a token. The node is not a member until ConfirmJoin. */
   Join: Rpc<JoinRequest__Output, JoinResponse__Output>;
   /** The joining node has its certificate and serves; until then the join can be undone without a trace. */
   ConfirmJoin: Rpc<ConfirmJoinRequest__Output, ConfirmJoinResponse__Output>;
-  /** Lets the answering node in again, which was away past the end of its certificate (CLU-4): asked by whoever is on that node. */
+  /** Lets the answering node in again, which was away past the end of its certificate: asked by whoever is on that node. */
   Readmit: Rpc<ReadmitRequest__Output, ReadmitResponse__Output>;
   /** Signs a new certificate for a node that does not vote, and so cannot read the CA's key. It shows by its present certificate who it is, whose end does not matter. */
   RenewCertificate: Rpc<RenewCertificateRequest__Output, RenewCertificateResponse__Output>;
@@ -39,7 +39,7 @@ export interface ClusterService {
   IssueCertificate: Rpc<IssueCertificateRequest__Output, IssueCertificateResponse__Output>;
   /** Events from a revision on; 0 begins with the next one, or, with no_follow, with the oldest kept. */
   WatchEvents: Rpc<WatchEventsRequest__Output, WatchEventsResponse__Output>;
-  /** Failovers under way and finished, with their time lines (HA-17). */
+  /** Failovers under way and finished, with their time lines. */
   ListFailovers: Rpc<ListFailoversRequest__Output, ListFailoversResponse__Output>;
 }
 
@@ -60,7 +60,7 @@ export interface GetClusterResponse__Output {
   vms: number;
   hasQuorum: boolean;
   read: ReadInfo__Output | null;
-  /** Feature level: what every node can apply (RAFT-7). */
+  /** Feature level: what every node can apply. */
   level: number;
   /** Nodes whose programs hold back a level that the answering one has. */
   outdatedNodes: string[];
@@ -120,7 +120,7 @@ export interface StartClusterResponse__Output {
 export type StartClusterResponse = Sent<StartClusterResponse__Output>;
 
 export interface VerifyClusterRequest__Output {
-  /** Makes a repeated call return the first answer (STA-2), to the same caller for the same request; used for anything else it is refused. In all requests: a UUIDv7 or TEXT@UNIX_MS, for it must say when it was made, so that a repeat after the answer is forgotten is refused, and one from the future too. Empty mints one. */
+  /** Makes a repeated call return the first answer, to the same caller for the same request; used for anything else it is refused. In all requests: a UUIDv7 or TEXT@UNIX_MS, for it must say when it was made, so that a repeat after the answer is forgotten is refused, and one from the future too. Empty mints one. */
   requestId: string;
 }
 export type VerifyClusterRequest = Sent<VerifyClusterRequest__Output>;

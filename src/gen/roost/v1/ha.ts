@@ -5,7 +5,7 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 import type { PendingReason__Output } from "./vm.ts";
 
 export interface HaService {
-  /** What the cluster survives, with proof or without; who waits for what; failovers (HA-16, HA-17). */
+  /** What the cluster survives, with proof or without; who waits for what; failovers. */
   GetHa: Rpc<GetHaRequest__Output, GetHaResponse__Output>;
   /** Per loss: which VMs recover where and when, which do not and why. Changes nothing. */
   ForecastHa: Rpc<ForecastHaRequest__Output, ForecastHaResponse__Output>;

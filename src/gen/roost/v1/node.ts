@@ -14,7 +14,7 @@ export interface NodeService {
   /** Nothing new lands on a disabled node; what runs there goes on. */
   DisableNode: Rpc<DisableNodeRequest__Output, DisableNodeResponse__Output>;
   EnableNode: Rpc<EnableNodeRequest__Output, EnableNodeResponse__Output>;
-  /** Makes sure that a node that does not answer is off, by its power devices; or takes the operator's word for it (HA-4). Returns when the attempt is committed; ListFencing shows what becomes of it. */
+  /** Makes sure that a node that does not answer is off, by its power devices; or takes the operator's word for it. Returns when the attempt is committed; ListFencing shows what becomes of it. */
   FenceNode: Rpc<FenceNodeRequest__Output, FenceNodeResponse__Output>;
   /** A power device of a node, new or in the place of the one of its name. It is asked for its power state first. */
   SetFencing: Rpc<SetFencingRequest__Output, SetFencingResponse__Output>;
@@ -25,15 +25,15 @@ export interface NodeService {
   TestFencing: Rpc<TestFencingRequest__Output, TestFencingResponse__Output>;
   /** Labels, zone, partition: from the next placement on. */
   UpdateNode: Rpc<UpdateNodeRequest__Output, UpdateNodeResponse__Output>;
-  /** Takes a node out for good (CLU-9); returns when it is done, or with what is in the way. */
+  /** Takes a node out for good; returns when it is done, or with what is in the way. */
   RemoveNode: Rpc<RemoveNodeRequest__Output, RemoveNodeResponse__Output>;
-  /** The answering node is reached at another address from now on (HOST-7). It goes on listening at the old one until its agent starts anew. */
+  /** The answering node is reached at another address from now on. It goes on listening at the old one until its agent starts anew. */
   SetNodeAddress: Rpc<SetNodeAddressRequest__Output, SetNodeAddressResponse__Output>;
   /** For nodes: whether the caller is reached at these addresses from the answering node. */
   ReachNode: Rpc<ReachNodeRequest__Output, ReachNodeResponse__Output>;
-  /** Parks the claims of the answering node and stops its agent (HA-9); VMs keep running. */
+  /** Parks the claims of the answering node and stops its agent; VMs keep running. */
   StopAgent: Rpc<StopAgentRequest__Output, StopAgentResponse__Output>;
-  /** Gives the answering node a part of a program or package that it is to run (HOST-9). Only root on a node that votes may do this. */
+  /** Gives the answering node a part of a program or package that it is to run. Only root on a node that votes may do this. */
   SendProgram: Rpc<SendProgramRequest__Output, SendProgramResponse__Output>;
   /** Begins an upgrade of the answering node to a program that was sent, or with dry_run only says what it would do. Refused if the program is not signed, is older than the running one, or does not fit the cluster. Only root on a node that votes may do this. */
   UpgradeNode: Rpc<UpgradeNodeRequest__Output, UpgradeNodeResponse__Output>;
@@ -115,7 +115,7 @@ export interface Node__Output {
   unreachableSinceMs: number;
   /** Its VMs are to leave, or have left. */
   drain: Drain__Output | null;
-  /** A planned restart is under way (HA-9): nobody recovers its VMs before. 0: not parked. */
+  /** A planned restart is under way: nobody recovers its VMs before. 0: not parked. */
   parkedUntilMs: number;
   /** VMs that no roost has made. Those that run are counted in cpus_used and memory_used_mib. */
   foreign: ForeignVm__Output[];

@@ -3,7 +3,7 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface PolicyService {
-  /** What is wrong with policies, also under the loss of any one node or zone (SCH-5). Changes nothing. */
+  /** What is wrong with policies, also under the loss of any one node or zone. Changes nothing. */
   LintPolicies: Rpc<LintPoliciesRequest__Output, LintPoliciesResponse__Output>;
   ListZones: Rpc<ListZonesRequest__Output, ListZonesResponse__Output>;
   SetZone: Rpc<SetZoneRequest__Output, SetZoneResponse__Output>;

@@ -10,7 +10,7 @@ export interface SchedulerService {
   ReplayPlans: Rpc<ReplayPlansRequest__Output, ReplayPlansResponse__Output>;
   /** Plays statements on a copy of the state with the production code; changes nothing. */
   WhatIf: Rpc<WhatIfRequest__Output, WhatIfResponse__Output>;
-  /** Live migrations that would even out the cluster, step by step, each proven to fit (SCH-15); moves nothing. */
+  /** Live migrations that would even out the cluster, step by step, each proven to fit; moves nothing. */
   PlanRebalance: Rpc<PlanRebalanceRequest__Output, PlanRebalanceResponse__Output>;
   /** The cluster as a plan file (docs/planfile.md). */
   ExportPlanFile: Rpc<ExportPlanFileRequest__Output, ExportPlanFileResponse__Output>;
@@ -90,7 +90,7 @@ export interface NodeVerdict__Output {
   /** Lowest wins; absent if refused. */
   score?: number | undefined;
   _score?: "score" | undefined;
-  /** The score's halves (SCH-6, SCH-7); absent where another rule scored. */
+  /** The score's halves; absent where another rule scored. */
   cpuScore?: number | undefined;
   _cpuScore?: "cpuScore" | undefined;
   memoryScore?: number | undefined;

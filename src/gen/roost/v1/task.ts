@@ -8,13 +8,13 @@ export interface TaskService {
   GetTask: Rpc<GetTaskRequest__Output, GetTaskResponse__Output>;
   /** The task now and at each change of it; the stream ends with the task. */
   WatchTask: Rpc<WatchTaskRequest__Output, WatchTaskResponse__Output>;
-  /** Waiting, it is dropped; running, its present job is ended and what was done is undone (TSK-6). */
+  /** Waiting, it is dropped; running, its present job is ended and what was done is undone. */
   CancelTask: Rpc<CancelTaskRequest__Output, CancelTaskResponse__Output>;
   /** Runs a job on a VM in the background. It blocks no other task of the VM, and follows the VM to another node. */
   StartTask: Rpc<StartTaskRequest__Output, StartTaskResponse__Output>;
 }
 
-/** How many jobs may run at the same time (LIM-1..8). */
+/** How many jobs may run at the same time. */
 export interface LimitService {
   ListLimits: Rpc<ListLimitsRequest__Output, ListLimitsResponse__Output>;
   /** Which pools a task's jobs need, and who is before it. */

@@ -3,11 +3,11 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Consistency, FieldViolation__Output, ReadInfo__Output } from "./common.ts";
 
 export interface VmService {
-  /** Answers as soon as the VMs are in the replicated state; never waits for a hypervisor (VM-9). */
+  /** Answers as soon as the VMs are in the replicated state; never waits for a hypervisor. */
   CreateVm: Rpc<CreateVmRequest__Output, CreateVmResponse__Output>;
   /** What preparing the disks of such VMs on the answering node would run into; makes nothing. For nodes, which ask each other for a plan. */
   CheckDisks: Rpc<CheckDisksRequest__Output, CheckDisksResponse__Output>;
-  /** Makes a VM of the cluster of one that the hypervisor of a node has already and that is off (CLU-6). Its disks stay where they are. */
+  /** Makes a VM of the cluster of one that the hypervisor of a node has already and that is off. Its disks stay where they are. */
   AdoptVm: Rpc<AdoptVmRequest__Output, AdoptVmResponse__Output>;
   ListVms: Rpc<ListVmsRequest__Output, ListVmsResponse__Output>;
   GetVm: Rpc<GetVmRequest__Output, GetVmResponse__Output>;
@@ -44,7 +44,7 @@ export interface VmService {
   WatchVm: Rpc<WatchVmRequest__Output, WatchVmResponse__Output>;
 }
 
-/** Driver-neutral definition (VM-1). People write it in YAML with the same fields (src/model/vm/definition-format.ts), in this order. */
+/** Driver-neutral definition. People write it in YAML with the same fields (src/model/vm/definition-format.ts), in this order. */
 export interface VmDefinition__Output {
   /** Required. */
   name: string;

@@ -1,5 +1,5 @@
 /**
- * A libvirt connection that reconnects by itself (VM-17). It registers for life-cycle events. When the daemon goes away, it tells its listeners
+ * A libvirt connection that reconnects by itself. It registers for life-cycle events. When the daemon goes away, it tells its listeners
  * `disconnected` and tries again, with longer and longer pauses. When events arrive again, it tells them `connected`.
  */
 import { type RoostError, asRoostError, unavailable } from "../../../base/errors.ts";

@@ -1,5 +1,5 @@
 /**
- * Domains that roost did not make (CLU-6): what their definitions say in roost's words, and the definition with which roost starts them later. Such a
+ * Domains that roost did not make: what their definitions say in roost's words, and the definition with which roost starts them later. Such a
  * guest keeps its machine, device by device. Only what roost decides is replaced.
  */
 import type { DomainSpec, UnmanagedDefinition } from "../../driver.ts";

@@ -1,5 +1,5 @@
 /**
- * Checks the definition of a domain that arrives by migration (SEC-3). Its source may be stolen, and libvirt does as root whatever a definition says.
+ * Checks the definition of a domain that arrives by migration. Its source may be stolen, and libvirt does as root whatever a definition says.
  * So it may name nothing of this host that this node would not give the VM itself. What only describes the guest's machine may differ.
  */
 import { getAttributes, childElements, type Element, tagName } from "./elements.ts";

@@ -1,4 +1,4 @@
-/** Why the cluster survives the loss of a node, or why not (HA-16): what has to hold, and whether it does. */
+/** Why the cluster survives the loss of a node, or why not: what has to hold, and whether it does. */
 import type { ComponentChildren, JSX } from "preact";
 import { describeProtection, describeUnprotected, type HaStatus, useHaStatus } from "../../view-models/forecasts.ts";
 import { Code, Skeleton, ErrorMessage, StatusBadge } from "../../components/basics.tsx";

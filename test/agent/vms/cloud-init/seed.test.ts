@@ -1,4 +1,4 @@
-/** What cloud-init is told of a VM (NET-4). */
+/** What cloud-init is told of a VM. */
 import { readFile } from "node:fs/promises";
 import t from "tap";
 import { seedFiles, SeedStore } from "../../../../src/agent/vms/cloud-init/seed.ts";

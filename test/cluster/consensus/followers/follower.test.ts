@@ -71,7 +71,7 @@ t.test("followers apply, propose, read and are acknowledged as voters are", asyn
   whole(t, group);
 });
 
-t.test("a follower proposes for itself only (SEC-3)", async (t) => {
+t.test("a follower proposes for itself only", async (t) => {
   const group = await groupOf(t, 1);
   const [follower] = group.peers.slice(VOTERS) as [GroupPeer];
   follower.propose("forged", "n1");
@@ -265,7 +265,7 @@ t.test("reads under way when a voter becomes a follower, or a follower a voter, 
   whole(t, group);
 });
 
-t.test("a follower whose voters are all gone does not believe in their leader for ever (RAFT-6)", async (t) => {
+t.test("a follower whose voters are all gone does not believe in their leader for ever", async (t) => {
   const group = await groupOf(t, 1);
   const [follower] = group.peers.slice(VOTERS) as [GroupPeer];
   group.isolate(follower, true);
@@ -275,7 +275,7 @@ t.test("a follower whose voters are all gone does not believe in their leader fo
   whole(t, group);
 });
 
-t.test("who is no peer cannot raise the term, vote or lead (SEC-3)", async (t) => {
+t.test("who is no peer cannot raise the term, vote or lead", async (t) => {
   const group = await groupOf(t, 1);
   const [stranger] = group.peers.slice(VOTERS) as [GroupPeer];
   const lead = leaderOf(group);
@@ -302,7 +302,7 @@ t.test("who is no peer cannot raise the term, vote or lead (SEC-3)", async (t) =
   whole(t, group);
 });
 
-t.test("a node that does not vote cannot pose as the leader to one that has lost its voters (SEC-3)", async (t) => {
+t.test("a node that does not vote cannot pose as the leader to one that has lost its voters", async (t) => {
   const group = await groupOf(t, 2);
   const [bad, victim] = group.peers.slice(VOTERS) as [GroupPeer, GroupPeer];
   const term = victim.status!.term;

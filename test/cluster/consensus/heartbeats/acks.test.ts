@@ -1,4 +1,4 @@
-/** Which heartbeats are acknowledged, and when (HA-2, HA-4, HA-5): rule 2 and 6 of docs/never-twice.md. */
+/** Which heartbeats are acknowledged, and when: rule 2 and 6 of docs/never-twice.md. */
 import t from "tap";
 import { AckTracker } from "../../../../src/cluster/consensus/heartbeats/acks.ts";
 import type { Acknowledgement, Heartbeat } from "../../../../src/model/ha/heartbeat.ts";
@@ -79,7 +79,7 @@ t.test("none by who does not lead or has not applied an entry of its own term; i
   t.end();
 });
 
-t.test("none across terms, and a new term knows no history (HA-5)", (t) => {
+t.test("none across terms, and a new term knows no history", (t) => {
   const { world, sent, acks, beat, beginRound, endRound } = setUp();
   beat("n2");
   beginRound();

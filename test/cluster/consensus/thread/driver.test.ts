@@ -34,7 +34,7 @@ t.test("proposals of leader and followers are applied everywhere, in one order",
   noneFatal(t);
 });
 
-t.test("a peer proposes for itself only, sends under its own name only, and its rubbish is dropped (SEC-3)", async (t) => {
+t.test("a peer proposes for itself only, sends under its own name only, and its rubbish is dropped", async (t) => {
   const [from] = followers() as [GroupPeer];
   const to = leader();
   const proposal = (data: Uint8Array, kind: "normal" | "conf" = "normal", as = from.peer.peerId): Message => ({
@@ -239,7 +239,7 @@ t.test(
   },
 );
 
-t.test("a leader whose state lags behind its own term's first entry acknowledges nobody (HA-2)", async (t) => {
+t.test("a leader whose state lags behind its own term's first entry acknowledges nobody", async (t) => {
   const [next] = followers() as [GroupPeer];
   next.stalled = [];
   const old = leader();

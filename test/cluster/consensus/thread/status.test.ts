@@ -1,4 +1,4 @@
-/** What a stale read may say of its age (RAFT-5): when the state was last known to have all that was committed. */
+/** What a stale read may say of its age: when the state was last known to have all that was committed. */
 import t from "tap";
 import { StatusPublisher } from "../../../../src/cluster/consensus/thread/status.ts";
 import { EMPTY_MEMBERSHIP } from "../../../../src/model/cluster/membership.ts";
