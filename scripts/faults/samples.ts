@@ -6,14 +6,12 @@ import { readFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parse } from "yaml";
 import { createClient, type RpcClient } from "../../src/base/rpc/client.ts";
-import { seededRandom } from "../../src/base/random.ts";
-import type { Random } from "../../src/base/random.ts";
+import { type Random, seededRandom } from "../../src/base/random.ts";
 import { TASK_DEFINITIONS, flattenJobs } from "../../src/model/task/definitions.ts";
 import type { TaskAction } from "../../src/model/task/task.ts";
 import type { Task__Output } from "../../src/gen/roost/v1/task.ts";
 import type { Vm__Output } from "../../src/gen/roost/v1/vm.ts";
-import { clusterForTest, guestDefinition, readSerial, SOON_MS } from "../../test/support/real/e2e.ts";
-import type { Cluster } from "../../test/support/real/e2e.ts";
+import { type Cluster, clusterForTest, guestDefinition, readSerial, SOON_MS } from "../../test/support/real/e2e.ts";
 import type { LabNode } from "../lab/lab.ts";
 import { waitFor } from "../lab/wait.ts";
 

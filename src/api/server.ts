@@ -2,13 +2,11 @@
 import { MIGRATION_METHOD } from "../agent/migration/protocol.ts";
 import { asRoostError, denied, type RoostError } from "../base/errors.ts";
 import { formatGrants, hasRole } from "../model/access/rbac.ts";
-import { serviceDefinition } from "../base/rpc/rpc.ts";
-import type { ServiceMethods, ServiceName, TlsIdentity } from "../base/rpc/rpc.ts";
+import { serviceDefinition, type ServiceMethods, type ServiceName, type TlsIdentity } from "../base/rpc/rpc.ts";
 import { beginResponse, type CallInfo, CODE, type Status } from "../base/rpc/grpc-call.ts";
 import type { GrpcServer, Method } from "../base/rpc/grpc-server.ts";
 import { splitHostPort } from "../base/host-port.ts";
-import { createServer, serve } from "../base/rpc/serve.ts";
-import type { Adapter } from "../base/rpc/serve.ts";
+import { type Adapter, createServer, serve } from "../base/rpc/serve.ts";
 import { CALLER_QUOTA } from "../base/rpc/caller-memory-quota.ts";
 import { requestFingerprint } from "./request-fingerprint.ts";
 import type { View } from "../model/view.ts";

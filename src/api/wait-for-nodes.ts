@@ -1,6 +1,5 @@
 /** Waits until the nodes have looked at something new, because the answer should contain what they find. */
-import type { Node } from "../model/node/node.ts";
-import { isResponsive } from "../model/node/node.ts";
+import { isResponsive, type Node } from "../model/node/node.ts";
 import type { CallContext } from "./context.ts";
 
 const TIMEOUT_MS = 3_000;

@@ -1,8 +1,7 @@
 /** Exit codes (docs/cli-json.md), and how errors are printed. */
 import { asRoostError, describeError, type ErrorInfo, type RoostError } from "../base/errors.ts";
 import { sanitizeLines } from "../base/text/sanitize.ts";
-import { colorize } from "./io.ts";
-import type { Io } from "./io.ts";
+import { colorize, type Io } from "./io.ts";
 
 export const EXIT = {
   ok: 0,

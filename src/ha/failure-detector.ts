@@ -6,8 +6,7 @@
  * the last acknowledgement again and propose the expiry. Otherwise an acknowledgement could extend the claims after their end was proven.
  */
 import type { Node } from "../model/node/node.ts";
-import type { Proof } from "../model/ha/proof.ts";
-import { checkExpirable } from "../model/ha/proof.ts";
+import { checkExpirable, type Proof } from "../model/ha/proof.ts";
 
 /**
  * What the consensus thread knows of one node's heartbeats in this term. A node without

@@ -6,8 +6,7 @@ import { checkExpirable } from "../model/ha/proof.ts";
 import { formatList } from "../base/text/format-list.ts";
 import { findClaim } from "../model/ha/claim.ts";
 import { type FenceAttempt, type Fencing, findOpenAttempt } from "../model/ha/fencing.ts";
-import { isResponsive } from "../model/node/node.ts";
-import type { Node } from "../model/node/node.ts";
+import { isResponsive, type Node } from "../model/node/node.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
 

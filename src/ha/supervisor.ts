@@ -8,8 +8,7 @@ import { findClaim } from "../model/ha/claim.ts";
 import type { View } from "../model/view.ts";
 import { nodeIdSuffix, nodeRequestId } from "../state/requests/deduplication.ts";
 import { ExclusionTracker } from "./excluded-nodes.ts";
-import { detectFailures, nextCheckMs, expiryWait } from "./failure-detector.ts";
-import type { Decision, DetectorInput, NodeBeat } from "./failure-detector.ts";
+import { type Decision, detectFailures, type DetectorInput, expiryWait, nextCheckMs, type NodeBeat } from "./failure-detector.ts";
 import type { Command } from "../state/commands.ts";
 
 /** What the supervisor reads from the consensus thread, and asks of it. All times are Clock.monotonicMs. */

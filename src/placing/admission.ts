@@ -13,10 +13,8 @@ import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import type { PlannerCache } from "../scheduler/cache.ts";
 import { planPlacements } from "../scheduler/plan.ts";
-import { RiskModel } from "../scheduler/tolerance/risk.ts";
-import type { WorkBudget } from "../scheduler/tolerance/risk.ts";
-import { isShortfall, checkFailure, checkTolerance } from "../scheduler/tolerance/tolerance.ts";
-import type { Tolerance } from "../scheduler/tolerance/tolerance.ts";
+import { RiskModel, type WorkBudget } from "../scheduler/tolerance/risk.ts";
+import { checkFailure, checkTolerance, isShortfall, type Tolerance } from "../scheduler/tolerance/tolerance.ts";
 import type { Plan, PlanRequest, PlannedPlacement, Reserve } from "../scheduler/types.ts";
 import { PlacementOverlay } from "./tentative-view.ts";
 

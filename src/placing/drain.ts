@@ -7,16 +7,14 @@ import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import type { Drain, DrainBlock, Node } from "../model/node/node.ts";
-import { isResponsive } from "../model/node/node.ts";
+import { type Drain, type DrainBlock, isResponsive, type Node } from "../model/node/node.ts";
 import { findLocalPool } from "../model/placement/constraints.ts";
 import { localPoolHint } from "../model/storage/disk-move.ts";
 import { isLiveMigratable } from "../model/placement/migration-blockers.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
-import { planMigrations } from "./migration-plan.ts";
-import type { PlannedMigration } from "./migration-plan.ts";
+import { planMigrations, type PlannedMigration } from "./migration-plan.ts";
 
 export interface DrainStep {
   vm: Vm;

@@ -2,8 +2,7 @@
 import type { Certificate, VmDecision } from "../model/placement/plan-record.ts";
 import { listExcludedNodes } from "../model/node/node.ts";
 import type { Vm } from "../model/vm/vm.ts";
-import { explainPlacement } from "../scheduler/explain/explain.ts";
-import type { Explanation } from "../scheduler/explain/explain.ts";
+import { explainPlacement, type Explanation } from "../scheduler/explain/explain.ts";
 import { planPlacements } from "../scheduler/plan.ts";
 import { toCertificate } from "../scheduler/explain/record.ts";
 import { oldestHistoryIndex, HistoryCursor } from "../state/history.ts";

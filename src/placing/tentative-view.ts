@@ -1,6 +1,5 @@
 /** A view with placements that are not applied yet. They can be put in and taken out again. Pure. */
-import { replaceVm, computeUsage } from "../model/placement/capacity.ts";
-import type { Usage } from "../model/placement/capacity.ts";
+import { computeUsage, replaceVm, type Usage } from "../model/placement/capacity.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import type { PlannedPlacement } from "../scheduler/types.ts";

@@ -6,8 +6,7 @@
 import { finishSteps, type Steps } from "../base/async/steps.ts";
 import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
 import { formatNodeState, type Node, type NodeInfo } from "../model/node/node.ts";
-import { checkPlacement, findLocalPool, listRequiredPools, getSettings } from "../model/placement/constraints.ts";
-import type { Rejection } from "../model/placement/constraints.ts";
+import { checkPlacement, findLocalPool, getSettings, listRequiredPools, type Rejection } from "../model/placement/constraints.ts";
 import {
   satisfiesPolicy,
   describePolicy,

@@ -3,11 +3,9 @@
  * updated from plan to plan (cache.ts). So a decision touches no object.
  */
 import { listClaims } from "../model/ha/claim.ts";
-import { getNodeLimits, nodeUsage, placedNodeId, computeUsage } from "../model/placement/capacity.ts";
-import type { Reservation, Usage } from "../model/placement/capacity.ts";
+import { computeUsage, getNodeLimits, nodeUsage, placedNodeId, type Reservation, type Usage } from "../model/placement/capacity.ts";
 import type { PinnedCpus } from "../model/placement/cpu-pinning.ts";
-import { sizeKey } from "./scoring/waste.ts";
-import type { SizeCount } from "./scoring/waste.ts";
+import { type SizeCount, sizeKey } from "./scoring/waste.ts";
 import { hash32 } from "../model/placement/hash.ts";
 import type { Node } from "../model/node/node.ts";
 import { getSettings } from "../model/placement/constraints.ts";

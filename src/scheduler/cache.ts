@@ -5,8 +5,7 @@
 import type { Reservation, Usage } from "../model/placement/capacity.ts";
 import type { Node } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
-import { buildArena, updateArena } from "./arena.ts";
-import type { Arena } from "./arena.ts";
+import { type Arena, buildArena, updateArena } from "./arena.ts";
 import type { RequestClass } from "./items.ts";
 
 /** With more classes than this, all are forgotten. There are so many if many VMs each have wishes of their own. */

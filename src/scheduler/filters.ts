@@ -13,14 +13,14 @@ import { findAttachedVolume } from "../model/storage/volume.ts";
 import { isOwnDisk, isWritten } from "../model/storage/written-disks.ts";
 import type { DiskDefinition, Vm } from "../model/vm/vm.ts";
 import {
-  satisfiesPolicy,
-  isInterVmPolicy,
   isHardPolicy,
+  isInterVmPolicy,
   isSecondary,
-  otherMemberNodes,
   listVmPolicies,
+  otherMemberNodes,
+  type Policy,
+  satisfiesPolicy,
 } from "../model/placement/policy.ts";
-import type { Policy } from "../model/placement/policy.ts";
 import type { PlanRequest } from "./types.ts";
 
 export interface FilterContext extends PlacementContext {

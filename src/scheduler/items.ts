@@ -1,23 +1,17 @@
 /** The VMs of one request as the planners see them: numbers, and a class that carries the answers of the fixed filters. */
 import { checkRank } from "../model/expression/check.ts";
-import { nodeValue, evaluateRank } from "../model/expression/evaluate.ts";
-import type { Value } from "../model/expression/evaluate.ts";
+import { evaluateRank, nodeValue, type Value } from "../model/expression/evaluate.ts";
 import { fits } from "../model/placement/capacity.ts";
 import { hash32 } from "../model/placement/hash.ts";
-import { chooseCpus, isPinned, numaMemoryMib, listPinnedCpus } from "../model/placement/cpu-pinning.ts";
-import type { PinnedCpus } from "../model/placement/cpu-pinning.ts";
-import { satisfiesPolicy, isHardPolicy, otherMemberNodes } from "../model/placement/policy.ts";
-import type { LocationOverrides } from "../model/placement/policy.ts";
+import { chooseCpus, isPinned, listPinnedCpus, numaMemoryMib, type PinnedCpus } from "../model/placement/cpu-pinning.ts";
+import { isHardPolicy, type LocationOverrides, otherMemberNodes, satisfiesPolicy } from "../model/placement/policy.ts";
 import type { Settings } from "../model/settings.ts";
 import { getVdcName } from "../model/access/vdc.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH, sharedCpuLimit } from "./arena.ts";
-import type { Arena } from "./arena.ts";
-import { classKey, interVmPolicies, runStaticFilters, preferenceTier } from "./filters.ts";
-import type { FilterContext, MemberNodes } from "./filters.ts";
-import { getScorer } from "./scoring/scorers.ts";
-import type { Scorer } from "./scoring/scorers.ts";
+import { type Arena, CPUS, LIMIT_CPUS, LIMIT_MEMORY, sharedCpuLimit, USED_CPUS, USED_MEMORY, WIDTH } from "./arena.ts";
+import { classKey, type FilterContext, interVmPolicies, type MemberNodes, preferenceTier, runStaticFilters } from "./filters.ts";
+import { getScorer, type Scorer } from "./scoring/scorers.ts";
 import type { PlanKind, Scoring } from "./types.ts";
 
 /** Requests that the fixed filters and the preferences treat alike. */

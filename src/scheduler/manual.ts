@@ -5,8 +5,7 @@ import type { Node } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { collectRejections } from "./explain/explain.ts";
-import { runFilters } from "./filters.ts";
-import type { FilterContext } from "./filters.ts";
+import { type FilterContext, runFilters } from "./filters.ts";
 
 /** The refusals of all hard filters against starting the VM on the node now, without the node's name. Empty if the VM could be placed there. */
 export function listHardRejections(view: View, vm: Vm, node: Node): string[] {

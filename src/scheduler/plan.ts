@@ -2,31 +2,29 @@
  * The core of the scheduler: it takes a view and a request, and returns placements and reasons. Pure: the same inputs give the same bytes. Each
  * placement passes `checkPlacement` if they are applied in the given order.
  */
-import { computeUsage } from "../model/placement/capacity.ts";
-import type { Usage } from "../model/placement/capacity.ts";
+import { computeUsage, type Usage } from "../model/placement/capacity.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
 import { getVmSize, type PendingReason, type Vm } from "../model/vm/vm.ts";
-import { CPUS, LIMIT_MEMORY, MEMORY, USED_MEMORY, WIDTH, buildArena, copyColumn, markArena, rewindArena } from "./arena.ts";
-import type { Arena } from "./arena.ts";
-import { compareValues, placeGreedily, liftItem, countPlaced, topUp, attemptValue } from "./batch/attempt.ts";
-import type { Attempt } from "./batch/attempt.ts";
+import { type Arena, buildArena, copyColumn, CPUS, LIMIT_MEMORY, markArena, MEMORY, rewindArena, USED_MEMORY, WIDTH } from "./arena.ts";
+import { type Attempt, attemptValue, compareValues, countPlaced, liftItem, placeGreedily, topUp } from "./batch/attempt.ts";
 import { reachesBound } from "./batch/upper-bound.ts";
 import { certify, playback } from "./explain/record.ts";
 import { packOnFewestNodes } from "./batch/fewest-nodes.ts";
 import type { FilterContext } from "./filters.ts";
 import {
-  createClassifier,
   compareHaOrder,
+  createClassifier,
   createOverlay,
-  createVmScorers,
   createPinning,
-  ranksByPriority,
+  createVmScorers,
+  type Item,
   lookupVms,
+  ranksByPriority,
+  type RequestClass,
   selectScorer,
   tieBreaker,
 } from "./items.ts";
-import type { Item, RequestClass } from "./items.ts";
 import type { PlannerCache } from "./cache.ts";
 import { computePendingReasons } from "./explain/pending-reasons.ts";
 import { DEFAULT_REPACK_STEPS, repack } from "./batch/repack.ts";

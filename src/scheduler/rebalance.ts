@@ -5,16 +5,14 @@
  * weighs the same for VMs without mirrored disks, so both can be compared. Steps are planned one after the other. Each is the best single migration
  * that is left. A VM holds its room on the source until it has arrived.
  */
-import { fits, computeUsage } from "../model/placement/capacity.ts";
-import type { Usage } from "../model/placement/capacity.ts";
+import { computeUsage, fits, type Usage } from "../model/placement/capacity.ts";
 import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
 import { getVmSize, type Vm } from "../model/vm/vm.ts";
 import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, USED_CPUS, USED_MEMORY, WIDTH, buildArena, pinCpus, adjustUsage } from "./arena.ts";
 import type { Arena } from "./arena.ts";
 import type { FilterContext } from "./filters.ts";
-import { createClassifier, createOverlay, createPinning } from "./items.ts";
-import type { Item } from "./items.ts";
+import { createClassifier, createOverlay, createPinning, type Item } from "./items.ts";
 import { arenaReservations } from "./explain/pending-reasons.ts";
 
 export interface RebalanceOptions {

@@ -1,6 +1,5 @@
 /** The web page of roost: shows the cluster, and changes it by the same API as everybody else. */
-import { render } from "preact";
-import type { JSX } from "preact";
+import { type JSX, render } from "preact";
 import { AppLayout } from "./layout/frame.tsx";
 import { Login } from "./layout/login.tsx";
 import { Skeleton, ErrorMessage } from "./components/basics.tsx";

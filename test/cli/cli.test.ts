@@ -1,8 +1,7 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import t from "tap";
 import { parse } from "yaml";
-import { parseMemoryOption, resolveConfig } from "../../src/model/node/config.ts";
-import type { ConfigKey } from "../../src/model/node/config.ts";
+import { type ConfigKey, parseMemoryOption, resolveConfig } from "../../src/model/node/config.ts";
 import { isPrintable } from "../../src/base/text/sanitize.ts";
 import { RoostError } from "../../src/base/errors.ts";
 import { bashScript, fishScript, listCompletionSpecs, zshScript } from "../../src/cli/completion.ts";
@@ -12,8 +11,7 @@ import { readContextCertificate, type ContextFile } from "../../src/cli/client/c
 import { formatTimeline } from "../../src/cli/output/failover-timeline.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { nodeRemovedError } from "../../src/model/node/node.ts";
-import { cliHost, startFakeAgents } from "../support/api/cli.ts";
-import type { CliHost } from "../support/api/cli.ts";
+import { type CliHost, cliHost, startFakeAgents } from "../support/api/cli.ts";
 
 const A = "name: a\ncpus: 1\nmemory: 128MiB\n";
 

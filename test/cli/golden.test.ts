@@ -5,8 +5,7 @@ import type { RpcClient } from "../../src/base/rpc/client.ts";
 import type { NodeRun } from "../../src/model/ha/run.ts";
 import { placementService } from "../../src/placing/loop.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
-import { cliHost, startFakeAgents } from "../support/api/cli.ts";
-import type { JobResponder } from "../support/api/cli.ts";
+import { cliHost, type JobResponder, startFakeAgents } from "../support/api/cli.ts";
 import { golden, transcript } from "../support/api/golden.ts";
 
 const WEB = `name: web

@@ -2,11 +2,9 @@
  * Placement through the whole system: three agents with simulated hypervisors on the loopback, driven by the command line. Each
  * step changes something live and looks at where the next VM goes, and why another waits.
  */
-import { spawn } from "node:child_process";
-import type { ChildProcess } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { chmod, mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { createServer } from "node:net";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import t from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";

@@ -11,9 +11,8 @@ import { applyStrict } from "../support/cluster/apply.ts";
 import type { Command, Envelope } from "../../src/state/commands.ts";
 import type { CommandResult, Event, Outcome } from "../../src/state/outcome.ts";
 import { nodeRequestId } from "../../src/state/requests/deduplication.ts";
-import { changedObjects, State } from "../../src/state/state.ts";
+import { changedObjects, type RowChange, State } from "../../src/state/state.ts";
 import { snapshotTables } from "../../src/cluster/persistence/digest.ts";
-import type { RowChange } from "../../src/state/state.ts";
 import type { World } from "./world.ts";
 
 interface Entry {

@@ -1,9 +1,7 @@
 /** The whole matrix: every case, every moment, before and after it, every fault; several threads, each with its own worlds. */
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
-import { cases } from "./cases.ts";
-import type { Case } from "./cases.ts";
-import { faultsOf, faultText, moments, runFault } from "./run.ts";
-import type { Fault } from "./run.ts";
+import { type Case, cases } from "./cases.ts";
+import { type Fault, faultsOf, faultText, moments, runFault } from "./run.ts";
 
 export interface Entry {
   case: number;

@@ -1,14 +1,10 @@
 /** One case with one fault: the fault at its moment, then everything that must be so afterwards. */
 import { RoostError } from "../../src/base/errors.ts";
-import { diagnose, findingKey } from "../../src/model/health/doctor.ts";
-import type { Finding, Inspection } from "../../src/model/health/doctor.ts";
-import { FINISHED_STATES, isTaskId } from "../../src/model/task/task.ts";
-import type { Task } from "../../src/model/task/task.ts";
-import { bring, domainsOf, during, nameOf, standing } from "./cases.ts";
-import type { Case } from "./cases.ts";
+import { diagnose, type Finding, findingKey, type Inspection } from "../../src/model/health/doctor.ts";
+import { FINISHED_STATES, isTaskId, type Task } from "../../src/model/task/task.ts";
+import { bring, type Case, domainsOf, during, nameOf, standing } from "./cases.ts";
 import type { Host } from "./host.ts";
-import { World } from "./world.ts";
-import type { Call, WorldOptions } from "./world.ts";
+import { type Call, World, type WorldOptions } from "./world.ts";
 
 export const FAULTS = [
   /** The call fails for good, without its effect or after it; the second also in whatever takes it back, twice. */

@@ -1,13 +1,10 @@
 /** A whole cluster on virtual time: three machines, consensus, heartbeats, and one fault to come. */
 import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
-import { silentLogger, createLogger } from "../../src/base/log.ts";
-import type { Logger } from "../../src/base/log.ts";
+import { createLogger, type Logger, silentLogger } from "../../src/base/log.ts";
 import type { RoostError } from "../../src/base/errors.ts";
-import { seededRandom } from "../../src/base/random.ts";
-import type { Random } from "../../src/base/random.ts";
+import { type Random, seededRandom } from "../../src/base/random.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
-import { isDispatched } from "../../src/model/task/task.ts";
-import type { Task } from "../../src/model/task/task.ts";
+import { isDispatched, type Task } from "../../src/model/task/task.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";

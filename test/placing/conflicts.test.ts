@@ -6,8 +6,7 @@
 import t from "tap";
 import type { Clock } from "../../src/base/clock.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import { seededRandom } from "../../src/base/random.ts";
-import type { Random } from "../../src/base/random.ts";
+import { type Random, seededRandom } from "../../src/base/random.ts";
 import type { Store } from "../../src/cluster/store.ts";
 import { getNodeLimits, nodeUsage } from "../../src/model/placement/capacity.ts";
 import { checkPlacement, getSettings } from "../../src/model/placement/constraints.ts";

@@ -1,13 +1,11 @@
 /** The smallest change that would make a VM fit: by example, and on random clusters by trying. ROOST_SEED, ROOST_ROUNDS. */
 import t from "tap";
-import { seededRandom } from "../../src/base/random.ts";
-import type { Random } from "../../src/base/random.ts";
+import { type Random, seededRandom } from "../../src/base/random.ts";
 import { getNodeLimits, nodeUsage } from "../../src/model/placement/capacity.ts";
 import { getSettings } from "../../src/model/placement/constraints.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
 import { readPlanFiles, runSchedulerExplain } from "../../src/offline/planfile/run.ts";
-import { explainWhyNot } from "../../src/placing/why-not.ts";
-import type { SuggestedChange } from "../../src/placing/why-not.ts";
+import { explainWhyNot, type SuggestedChange } from "../../src/placing/why-not.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { State } from "../../src/state/state.ts";
 import { cloneSchedulerState } from "../../src/state/history.ts";

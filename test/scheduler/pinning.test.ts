@@ -1,8 +1,7 @@
 // CPUs that are one VM's alone. Which it gets, what is left for the others, and that no CPU is ever given twice.
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { replaceVm, computeUsage } from "../../src/model/placement/capacity.ts";
-import type { Reservation } from "../../src/model/placement/capacity.ts";
+import { computeUsage, replaceVm, type Reservation } from "../../src/model/placement/capacity.ts";
 import type { CpuTopology, Node } from "../../src/model/node/node.ts";
 import { chooseCpus, numaMemoryMib } from "../../src/model/placement/cpu-pinning.ts";
 import { verifyPlacement } from "../../src/model/placement/constraints.ts";

@@ -3,8 +3,7 @@ import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import type { Policy, PolicyTarget } from "../../src/model/placement/policy.ts";
 import type { View } from "../../src/model/view.ts";
-import { lint, findPolicyViolations } from "../../src/scheduler/policy-lint.ts";
-import type { Finding } from "../../src/scheduler/policy-lint.ts";
+import { type Finding, findPolicyViolations, lint } from "../../src/scheduler/policy-lint.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
 import { testNode, testView, testVm } from "../support/cluster/builders.ts";
 

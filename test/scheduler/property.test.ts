@@ -1,15 +1,13 @@
 // Properties of random clusters: what the scheduler answers passes the state's own check, placement by placement; the same
 // inputs give the same bytes; what it refuses does not fit.
 import t from "tap";
-import { seededRandom } from "../../src/base/random.ts";
-import type { Random } from "../../src/base/random.ts";
-import { emptyUsage, getNodeLimits, nodeUsage, replaceVm, computeUsage } from "../../src/model/placement/capacity.ts";
+import { type Random, seededRandom } from "../../src/base/random.ts";
+import { computeUsage, emptyUsage, getNodeLimits, nodeUsage, replaceVm, type Reservation } from "../../src/model/placement/capacity.ts";
 import { checkPlacement, getSettings } from "../../src/model/placement/constraints.ts";
 import type { Node } from "../../src/model/node/node.ts";
 import type { Policy, PolicyTarget } from "../../src/model/placement/policy.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
-import type { Reservation } from "../../src/model/placement/capacity.ts";
 import { planPlacements, solve } from "../../src/scheduler/plan.ts";
 import { countReasons } from "../../src/scheduler/explain/pending-reasons.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";

@@ -3,8 +3,7 @@ import t from "tap";
 import type { Policy } from "../../src/model/placement/policy.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
 import type { PlanRequest } from "../../src/scheduler/types.ts";
-import { fragmented, plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "../bench/scheduler/instances.ts";
-import type { Instance } from "../bench/scheduler/instances.ts";
+import { fragmented, type Instance, plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "../bench/scheduler/instances.ts";
 
 const rows: [instance: Instance, options: Pick<PlanRequest, "mode" | "scoring">, placed: number, memory: number][] = [
   [plantedPerfect(1, 100, 10), { mode: "batch", scoring: "balance" }, 0.99, 0.99],

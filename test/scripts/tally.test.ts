@@ -1,6 +1,5 @@
 import t from "tap";
-import type { Outcome } from "../../scripts/tests/command.ts";
-import { runCommand } from "../../scripts/tests/command.ts";
+import { type Outcome, runCommand } from "../../scripts/tests/command.ts";
 import { summaryLine, failedAssertions, type TestVerdict, getTier, judgeTest, filterFailureOutput } from "../../scripts/tests/tally.ts";
 
 const outcome = (stdout: string, ending = "exit 0"): Outcome => ({ stdout, stderr: "", ending, tookMs: 1 });

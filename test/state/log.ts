@@ -13,7 +13,6 @@ import {
 import type { Command, Envelope } from "../../src/state/commands.ts";
 import type { JoiningNode } from "../../src/state/node/commands.ts";
 import type { CommandResult, Event } from "../../src/state/outcome.ts";
-import type { Position, RowChange } from "../../src/state/state.ts";
 import { asRoostError, type ErrorInfo } from "../../src/base/errors.ts";
 import { encodeValue } from "../../src/base/value-codec.ts";
 import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
@@ -23,7 +22,7 @@ import { listJobCandidates } from "../../src/tasks/candidates.ts";
 import { findAttachedVolume, type Volume } from "../../src/model/storage/volume.ts";
 import { listDefinitions, type Vm, type VmDefinition } from "../../src/model/vm/vm.ts";
 import { nodeRequestId, packResult } from "../../src/state/requests/deduplication.ts";
-import { changedObjects, State } from "../../src/state/state.ts";
+import { changedObjects, type Position, type RowChange, State } from "../../src/state/state.ts";
 
 export interface Said {
   origin?: string;

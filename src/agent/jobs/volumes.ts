@@ -4,14 +4,15 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import type { Volume, VolumeMetadata } from "../../model/storage/volume.ts";
 import {
-  parseCaptureSource,
   findLastVmId,
-  isUrlSource,
-  volumeReference,
   formatSource,
+  isUrlSource,
+  parseCaptureSource,
   parseUploadSource,
+  type Volume,
+  type VolumeMetadata,
+  volumeReference,
 } from "../../model/storage/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { computeChecksum } from "../../storage/images/checksum.ts";

@@ -2,8 +2,7 @@
  * The agent's client of the keeper's socket; works on any thread. After an error the next call connects again. The client never repeats a request
  * itself: after an error the caller does not know whether the keeper carried it out, and may safely ask again.
  */
-import { createConnection } from "node:net";
-import type { Socket } from "node:net";
+import { createConnection, type Socket } from "node:net";
 import { RoostError } from "../../base/errors.ts";
 import {
   type Beat,

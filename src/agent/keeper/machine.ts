@@ -21,8 +21,7 @@ import {
   type Registration,
   type RejectReason,
 } from "./protocol.ts";
-import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
-import type { Acknowledgement, VmGeneration } from "../../model/ha/heartbeat.ts";
+import { type Acknowledgement, isRecoveredSince, type VmGeneration } from "../../model/ha/heartbeat.ts";
 import type { FreezeResult } from "../../hypervisor/process/freeze.ts";
 
 /** Heartbeats whose mint time is remembered. At the shortest interval (100 ms) they cover acknowledgements that take up to 25 s. */

@@ -4,21 +4,17 @@
  */
 import { randomBytes } from "node:crypto";
 import { chmodSync, existsSync, mkdirSync, readFileSync, statSync, unlinkSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
-import type { Server, Socket } from "node:net";
+import { createServer, type Server, type Socket } from "node:net";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { KillRecipe } from "../../hypervisor/driver.ts";
-import { freeze, thaw } from "../../hypervisor/process/freeze.ts";
-import type { FreezeResult } from "../../hypervisor/process/freeze.ts";
+import { freeze, type FreezeResult, thaw } from "../../hypervisor/process/freeze.ts";
 import { isGone, kill, refreshProcesses } from "../../hypervisor/process/kill.ts";
 import { maxWatchdogTimeoutMs } from "../../model/ha/timing.ts";
-import { openGuardian, readFeed } from "./guardian.ts";
-import type { Guardian, GuardianKind } from "./guardian.ts";
+import { type Guardian, type GuardianKind, openGuardian, readFeed } from "./guardian.ts";
 import { RunLog } from "../runs/log.ts";
 import type { Stamp } from "../runs/records.ts";
-import { openBootClock } from "./boot-clock.ts";
-import type { BootClock } from "./boot-clock.ts";
+import { type BootClock, openBootClock } from "./boot-clock.ts";
 import { type KeeperResponse, LineReader, parseRequest, type ResponseFrame } from "./protocol.ts";
 import { deadlineMs, initialKeeperState, keeperStatus, step, wakeAtMs } from "./machine.ts";
 import type { Feed, KeeperEffect, KeeperInput, KeeperState } from "./machine.ts";

@@ -6,8 +6,7 @@ import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { diffDefinitions } from "../../model/vm/validate.ts";
 import { redactContext } from "../../model/vm/cloud-init.ts";
 import { type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
-import { nodeUsage } from "../../model/placement/capacity.ts";
-import type { Usage } from "../../model/placement/capacity.ts";
+import { nodeUsage, type Usage } from "../../model/placement/capacity.ts";
 import { findStaleLock } from "../../model/storage/mount.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
@@ -17,8 +16,7 @@ import { defaultSettings, describeAllowedValues, SETTING_RULES } from "../../mod
 import type { SettingKey, Settings, VdcSettings } from "../../model/settings.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
-import { DEFAULT_VDC } from "../../model/vm/vm.ts";
-import type { HaDefinition, HistoryEntry, NicDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type HaDefinition, type HistoryEntry, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Event } from "../../state/outcome.ts";
 import type { Identity } from "../auth/authenticate.ts";
 import type {

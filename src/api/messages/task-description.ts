@@ -7,8 +7,7 @@ import { formatDuration } from "../../base/units.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
-import { FINISHED_STATES } from "../../model/task/task.ts";
-import type { Job, JobName, Task, TaskAction } from "../../model/task/task.ts";
+import { FINISHED_STATES, type Job, type JobName, type Task, type TaskAction } from "../../model/task/task.ts";
 import { JOBS, STEPS } from "../../model/task/definitions.ts";
 import { isStartTask, canStartJob, canUndoJob, findMigrationJob } from "../../model/task/flow.ts";
 import { getJobTarget } from "../../model/task/target.ts";
@@ -16,8 +15,7 @@ import { findBlockingTask } from "../../model/task/conflicts.ts";
 import { VM_JOBS } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { listSlotPools } from "../../tasks/queue-view.ts";
-import type { PoolView } from "../../tasks/queue-view.ts";
+import { listSlotPools, type PoolView } from "../../tasks/queue-view.ts";
 import { nodeName, resolveNodeNames } from "./convert.ts";
 
 export interface Wait {

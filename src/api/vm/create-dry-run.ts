@@ -6,8 +6,7 @@ import { volumeReference, type Volume } from "../../model/storage/volume.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { State } from "../../state/state.ts";
-import { nodeCaller, timeLeftMs } from "../context.ts";
-import type { CallContext } from "../context.ts";
+import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import type { Command } from "../../state/commands.ts";
 
 /** If a node does not answer, the results of the others must still be shown. */

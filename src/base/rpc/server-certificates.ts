@@ -1,7 +1,6 @@
 /** Reads the certificates that a server shows at an address, whoever it is. */
 import { X509Certificate } from "node:crypto";
-import { connect as connectTls } from "node:tls";
-import type { DetailedPeerCertificate } from "node:tls";
+import { connect as connectTls, type DetailedPeerCertificate } from "node:tls";
 import { certificateNodeId } from "./peer-certificate.ts";
 import { parseAddress } from "../host-port.ts";
 import { SERVER_NAME } from "./rpc.ts";

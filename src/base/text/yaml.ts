@@ -1,6 +1,5 @@
 /** Reads YAML so that texts stay as people wrote them. */
-import { parseDocument, visit } from "yaml";
-import type { Document } from "yaml";
+import { type Document, parseDocument, visit } from "yaml";
 import { invalid, RoostError } from "../errors.ts";
 
 /**

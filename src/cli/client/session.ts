@@ -10,8 +10,7 @@ import type { Consistency } from "../../gen/roost/v1/common.ts";
 import { connect, refreshIfStale, resolveTarget } from "./context.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
 import { guardDryRun, type Io, isDryRun } from "../io.ts";
-import { isHumanFormat, parseFormat, printList, printValue } from "../output/format.ts";
-import type { Column, Format } from "../output/format.ts";
+import { type Column, type Format, isHumanFormat, parseFormat, printList, printValue } from "../output/format.ts";
 import { sanitizingClient } from "./sanitizing-client.ts";
 
 export interface GlobalOptions {

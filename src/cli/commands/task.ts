@@ -7,10 +7,8 @@ import type { RoostCommand } from "../command.ts";
 import { followTask } from "../client/follow-task.ts";
 import type { Io } from "../io.ts";
 import { formatTime } from "../output/time.ts";
-import { printValue } from "../output/format.ts";
-import type { Column } from "../output/format.ts";
-import { forEachRow, findAll, showEach } from "../client/session.ts";
-import type { Session } from "../client/session.ts";
+import { type Column, printValue } from "../output/format.ts";
+import { findAll, forEachRow, type Session, showEach } from "../client/session.ts";
 import { colorTaskState, formatElapsed, formatTaskLine, formatTask, elapsedMs } from "../output/task.ts";
 
 const DEFAULT_LIMIT = 50;

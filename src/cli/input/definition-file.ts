@@ -1,6 +1,5 @@
 /** Files with VM definitions or manifests: one or several YAML documents, `vms: [...]`, or a JSON array. Faults have a line and column. */
-import { readDefinition } from "../../model/vm/definition-format.ts";
-import type { DefinitionInput } from "../../model/vm/definition-format.ts";
+import { type DefinitionInput, readDefinition } from "../../model/vm/definition-format.ts";
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 
 export interface DefinitionFile<T> {

@@ -1,7 +1,6 @@
 /** The time line of a failover for people: each step counted from the last heartbeat, and the total compared with the time limit. */
 import type { Failover__Output } from "../../gen/roost/v1/cluster.ts";
-import { colorize } from "../io.ts";
-import type { Io } from "../io.ts";
+import { colorize, type Io } from "../io.ts";
 import { formatTime } from "./time.ts";
 
 function formatSeconds(ms: number): string {

@@ -2,8 +2,7 @@
 import type { TransferRate } from "../../base/async/transfer-rate.ts";
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import type { Job__Output, Task__Output } from "../../gen/roost/v1/task.ts";
-import { colorize, statePainter } from "../io.ts";
-import type { Io } from "../io.ts";
+import { colorize, type Io, statePainter } from "../io.ts";
 import { formatTime } from "./time.ts";
 import { formatFields, formatTable } from "./table.ts";
 

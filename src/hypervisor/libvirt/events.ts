@@ -9,8 +9,7 @@ import type { ExitTracker } from "./stop-reason.ts";
 import type { Inventory } from "./inventory.ts";
 import type { DomainMetadata } from "./xml/domain.ts";
 import { formatUuid } from "./domain-mark.ts";
-import { constants } from "./rpc/protocol.gen.ts";
-import type { DomainEventLifecycleMsg, NonnullDomain } from "./rpc/protocol.gen.ts";
+import { constants, type DomainEventLifecycleMsg, type NonnullDomain } from "./rpc/protocol.gen.ts";
 
 /** How many events may wait for a lookup. Beyond that they are dropped, and the receiver is told to list again. */
 const MAX_QUEUED = 1000;

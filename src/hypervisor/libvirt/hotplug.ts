@@ -4,8 +4,7 @@ import type { Device, DeviceName, DomainDevices } from "../driver.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { buildDeviceXml, emptyDriveXml, readDevices, type ParsedDevice } from "./xml/domain.ts";
 import { chownForQemu, qemuOwner } from "./file-ownership.ts";
-import { constants } from "./rpc/protocol.gen.ts";
-import type { NonnullDomain } from "./rpc/protocol.gen.ts";
+import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 
 const LIVE = constants.VIR_DOMAIN_AFFECT_LIVE;
 /** A guest that is still booting, or does not know hot plug, never answers. */

@@ -9,12 +9,10 @@ import { VM_LIMITS } from "../../model/vm/vm.ts";
 import type { DomainRef, DomainState, DomainStatus } from "../driver.ts";
 import { isStopped } from "../process/kill.ts";
 import type { LibvirtClient } from "./rpc/client.ts";
-import { readMark } from "./xml/domain.ts";
-import type { DomainMetadata } from "./xml/domain.ts";
+import { type DomainMetadata, readMark } from "./xml/domain.ts";
 import { hasLibvirtCode } from "./rpc/errors.ts";
 import { processMark, uuidBytes, formatUuid } from "./domain-mark.ts";
-import { constants } from "./rpc/protocol.gen.ts";
-import type { NonnullDomain } from "./rpc/protocol.gen.ts";
+import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 
 /** Time limit for one domain. If its QEMU does not answer, the others must still be listed. */
 const LOOKUP_TIMEOUT_MS = 5_000;

@@ -14,8 +14,7 @@
 import { once } from "node:events";
 import { randomBytes } from "node:crypto";
 import { chmod, chown, mkdir, rm } from "node:fs/promises";
-import { createConnection, createServer } from "node:net";
-import type { Server, Socket } from "node:net";
+import { createConnection, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError, unavailable, precondition, invalid } from "../../base/errors.ts";
@@ -27,8 +26,7 @@ import type { LibvirtDriverContext } from "./context.ts";
 import { domainName } from "./domain-mark.ts";
 import { buildMigratedXml } from "./xml/migrated.ts";
 import { prepareHost } from "./file-ownership.ts";
-import { constants } from "./rpc/protocol.gen.ts";
-import type { NonnullDomain, TypedParam } from "./rpc/protocol.gen.ts";
+import { constants, type NonnullDomain, type TypedParam } from "./rpc/protocol.gen.ts";
 
 /**
  * UNSAFE: libvirt regards only network file systems that it recognises as shared, but the cluster knows which pools are. AUTO_CONVERGE: a guest that

@@ -9,8 +9,7 @@ import { findProcesses, signalProcess } from "./kill.ts";
 import { Connection } from "../libvirt/rpc/connection.ts";
 import { hasLibvirtCode } from "../libvirt/rpc/errors.ts";
 import { nameHasMark, uuidBytes } from "../libvirt/domain-mark.ts";
-import { constants } from "../libvirt/rpc/protocol.gen.ts";
-import type { Calls, NonnullDomain } from "../libvirt/rpc/protocol.gen.ts";
+import { type Calls, constants, type NonnullDomain } from "../libvirt/rpc/protocol.gen.ts";
 
 export interface FreezeResult {
   /** `untouched`: it was not begun, and the domain is as it was. `halted`: it failed on the way, so the domain may stand still, and may hold its disks. */

@@ -12,8 +12,7 @@ import { hasLibvirtCode } from "../libvirt/rpc/errors.ts";
 import { parseQemuArgv, nameHasMark, uuidBytes } from "../libvirt/domain-mark.ts";
 import { constants } from "../libvirt/rpc/protocol.gen.ts";
 import { WriteBarrier } from "./pending-writes.ts";
-import { ProcessTable } from "./processes.ts";
-import type { DomainMark, Process } from "./processes.ts";
+import { type DomainMark, type Process, ProcessTable } from "./processes.ts";
 
 export interface KillOptions {
   /** How long libvirt may take, with the connection, before the process is killed directly. */

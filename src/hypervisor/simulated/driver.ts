@@ -30,8 +30,7 @@ import { ALL_ACTIONS, simulatedCapabilities, type SimulatedDriverOptions } from 
 import { type Operation, type InjectedFault, FaultInjector } from "./faults.ts";
 import { blankScreen, echoLine, toDomainDevices, withDevice, withoutDevice } from "./devices.ts";
 import { decodeHandshake, encodeHandshake, MigrationSink, pushBytes } from "./migration.ts";
-import type { DomainStore, StoredDomain } from "./store.ts";
-import { MemoryDomainStore, storedDomain } from "./store.ts";
+import { type DomainStore, MemoryDomainStore, type StoredDomain, storedDomain } from "./store.ts";
 import { requireValidSpec } from "../validate-spec.ts";
 
 export interface SimulatedDriverDeps {

@@ -20,8 +20,7 @@ import {
 import { join } from "node:path";
 import { RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { domainExistsError } from "./store.ts";
-import type { DomainStore, StoredDomain } from "./store.ts";
+import { domainExistsError, type DomainStore, type StoredDomain } from "./store.ts";
 
 /** Every file has this length, filled up with blanks. So a change is one write in place, and no reader sees half of it. */
 const FILE_BYTES = 2048;

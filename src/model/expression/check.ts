@@ -1,7 +1,6 @@
 /** Checks names and types in expressions, so that a mistake is refused when it is written. Otherwise it would show only when a VM stays pending. */
 import { didYouMean } from "../../base/text/suggest.ts";
-import { parseExpression } from "./parse.ts";
-import type { Expression, ExpressionError } from "./parse.ts";
+import { type Expression, type ExpressionError, parseExpression } from "./parse.ts";
 
 export type ValueType = "number" | "text" | "truth";
 

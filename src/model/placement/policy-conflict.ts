@@ -2,8 +2,7 @@
  * Finds `must` policies that no placement can satisfy, whatever the sizes of the VMs. This needs no planning, so such policies are refused
  * when they are written. If it reports a conflict, there is one. If it reports none, VMs may still find no place.
  */
-import { satisfiesPolicy, isHardPolicy, listPolicyMembers } from "./policy.ts";
-import type { Policy } from "./policy.ts";
+import { isHardPolicy, listPolicyMembers, type Policy, satisfiesPolicy } from "./policy.ts";
 import type { View } from "../view.ts";
 
 export type ConflictView = Pick<View, "vms" | "nodes" | "policies" | "zoneRoles">;

@@ -2,8 +2,7 @@
  * The small checker of N+k proofs. It trusts nothing that the scheduler says, and shares no code with its planning. It goes through
  * every loss itself, and uses only the check that is used when a placement is applied (`checkPlacement`). O(losses × VMs lost).
  */
-import { getNodeLimits, nodeUsage, replaceVm, computeUsage } from "./capacity.ts";
-import type { Usage } from "./capacity.ts";
+import { computeUsage, getNodeLimits, nodeUsage, replaceVm, type Usage } from "./capacity.ts";
 import type { Node } from "../node/node.ts";
 import { getAwaitedHome } from "../cluster/shutdown.ts";
 import { isPinned } from "./cpu-pinning.ts";

@@ -10,17 +10,18 @@ import type { Violation } from "../../base/errors.ts";
 import {
   boolean,
   bytes,
+  type FieldCodec,
+  type Fields,
   integer,
   list,
   mib,
   object,
   readObject,
-  text,
-  stringMap,
   stringList,
+  stringMap,
+  text,
   writeObject,
 } from "../../base/text/input-shape.ts";
-import type { Fields, FieldCodec } from "../../base/text/input-shape.ts";
 
 /** What a caller says of a VM. Absent, null, empty and 0 all mean that nothing was said. */
 export type DefinitionInput = VmDefinition;

@@ -1,7 +1,6 @@
 /** Makes the row of a new VM. Used when the command is applied, and by code that asks what would become of such a VM. */
 import { LEVEL_5 } from "../cluster/feature-level.ts";
-import { GENERATIONS_PER_CLUSTER_GENERATION } from "../cluster/cluster.ts";
-import type { Cluster } from "../cluster/cluster.ts";
+import { type Cluster, GENERATIONS_PER_CLUSTER_GENERATION } from "../cluster/cluster.ts";
 import { isOwnDisk } from "../storage/written-disks.ts";
 import type { Vm, VmDefinition } from "./vm.ts";
 

@@ -1,8 +1,7 @@
 /** Reads and checks the texts of plan files. Each fault has its line and column. */
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import { locateInJson, locateInText } from "./error-position.ts";
-import { parsePlanCluster, parsePlanRequest } from "./schema.ts";
-import type { PlanCluster, PlanFileRequest } from "./schema.ts";
+import { parsePlanCluster, parsePlanRequest, type PlanCluster, type PlanFileRequest } from "./schema.ts";
 import { isJson, parseClusterText, parseRequestText } from "./text-format.ts";
 
 /** Each fault must be searched for in the text, and nobody reads more of them. */

@@ -1,6 +1,5 @@
 /** `roost scheduler rebalance --cluster FILE`: runs the real rebalancing on a cluster from a file. Pure. */
-import { rebalance } from "../../scheduler/rebalance.ts";
-import type { RebalanceOptions, RebalancePlan } from "../../scheduler/rebalance.ts";
+import { rebalance, type RebalanceOptions, type RebalancePlan } from "../../scheduler/rebalance.ts";
 import type { CommandOutput } from "./run.ts";
 import { readCluster } from "./read.ts";
 import { buildPlanState } from "./to-state.ts";

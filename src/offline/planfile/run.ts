@@ -1,16 +1,12 @@
 /** `roost scheduler plan --cluster FILE --request FILE`: runs the real scheduler on a cluster from a file. Pure. */
 import { invalid } from "../../base/errors.ts";
-import { whatIf } from "../../placing/what-if.ts";
-import type { WhatIf } from "../../placing/what-if.ts";
+import { whatIf, type WhatIf } from "../../placing/what-if.ts";
 import { parseWhatIf } from "../../placing/what-if-script.ts";
-import { explainWhyNot } from "../../placing/why-not.ts";
-import type { ChangeKind } from "../../placing/why-not.ts";
-import { explainPlacement } from "../../scheduler/explain/explain.ts";
-import type { Verdict } from "../../scheduler/explain/explain.ts";
+import { type ChangeKind, explainWhyNot } from "../../placing/why-not.ts";
+import { explainPlacement, type Verdict } from "../../scheduler/explain/explain.ts";
 import { planPlacements } from "../../scheduler/plan.ts";
-import type { Plan } from "../../scheduler/types.ts";
+import type { Plan, PlanRequest } from "../../scheduler/types.ts";
 import type { PendingReason } from "../../model/vm/vm.ts";
-import type { PlanRequest } from "../../scheduler/types.ts";
 import type { State } from "../../state/state.ts";
 import { parseJson } from "./text-format.ts";
 import { readCluster, readRequest } from "./read.ts";

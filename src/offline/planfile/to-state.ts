@@ -1,10 +1,9 @@
 /** Makes a state from the cluster of a plan file, and a request for the scheduler. The names are used as ids. */
 import { invalid } from "../../base/errors.ts";
-import type { Node } from "../../model/node/node.ts";
+import type { CpuTopology, Node } from "../../model/node/node.ts";
 import type { Policy } from "../../model/placement/policy.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { defaultSettings } from "../../model/settings.ts";
-import type { CpuTopology } from "../../model/node/node.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { PlanRequest } from "../../scheduler/types.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";

@@ -6,8 +6,7 @@ import { assert, AssertionError } from "../../base/errors.ts";
 import { Progress } from "./progress.ts";
 import type { Membership, PeerSets, Tracker } from "./tracker.ts";
 import { entersJoint, leavesJoint } from "./confdata.ts";
-import type { ConfChange, ConfState, PeerChange, PeerId } from "./types.ts";
-import { NONE } from "./types.ts";
+import { type ConfChange, type ConfState, NONE, type PeerChange, type PeerId } from "./types.ts";
 
 /**
  * Returns the membership after `change`, or why it is impossible.

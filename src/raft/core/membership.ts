@@ -3,11 +3,9 @@ import { assert, AssertionError } from "../../base/errors.ts";
 import { changeMembership, restoreMembership } from "./confchange.ts";
 import type { Raft } from "./raft.ts";
 import { broadcastAppend, broadcastUpdates } from "./replicate.ts";
-import type { Membership } from "./tracker.ts";
-import { Tracker } from "./tracker.ts";
+import { type Membership, Tracker } from "./tracker.ts";
 import { decodeConfChange } from "./confdata.ts";
-import type { ConfChange, ConfState, Entry } from "./types.ts";
-import { NONE } from "./types.ts";
+import { type ConfChange, type ConfState, type Entry, NONE } from "./types.ts";
 
 /** Replaces the membership by the one described. */
 export function restoreConfState(raft: Raft, state: ConfState): void {

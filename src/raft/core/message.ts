@@ -1,5 +1,4 @@
-import type { Entry, Message, MessageType, PeerId } from "./types.ts";
-import { APPEND_THREAD, APPLY_THREAD, NONE } from "./types.ts";
+import { APPEND_THREAD, APPLY_THREAD, type Entry, type Message, type MessageType, NONE, type PeerId } from "./types.ts";
 
 export const NO_DATA = new Uint8Array(0);
 // Not frozen: V8 reads all arrays several times slower at places where some of them are frozen.

@@ -7,22 +7,22 @@ import { Raft } from "./raft.ts";
 import { NO_HARD_STATE, storageAppend, storageAppendReply, storageApply, storageApplyReply } from "./ready.ts";
 import { entriesSize } from "./sizes.ts";
 import { step, tick } from "./step.ts";
-import type {
-  ConfChange,
-  ConfState,
-  Entry,
-  EntryId,
-  HardState,
-  Message,
-  PeerId,
-  RaftConfig,
-  RaftStatus,
-  Ready,
-  ReadState,
-  StepError,
-  SoftState,
+import {
+  type ConfChange,
+  type ConfState,
+  type Entry,
+  type EntryId,
+  type HardState,
+  type Message,
+  NONE,
+  type PeerId,
+  type RaftConfig,
+  type RaftStatus,
+  type ReadState,
+  type Ready,
+  type SoftState,
+  type StepError,
 } from "./types.ts";
-import { NONE } from "./types.ts";
 
 /** What `advance` has to do after one Ready in synchronous mode: the promises this peer made to itself, and the storage's acknowledgements. */
 interface Accepted {

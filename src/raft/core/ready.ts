@@ -1,8 +1,7 @@
 /** Builds what the driver receives: the Ready, and in asynchronous mode the messages with work for its storage threads. */
 import { newMessage } from "./message.ts";
 import type { Raft } from "./raft.ts";
-import type { HardState, Message, Ready } from "./types.ts";
-import { APPEND_THREAD, APPLY_THREAD } from "./types.ts";
+import { APPEND_THREAD, APPLY_THREAD, type HardState, type Message, type Ready } from "./types.ts";
 
 export const NO_HARD_STATE: HardState = { term: 0, vote: 0, commit: 0 };
 

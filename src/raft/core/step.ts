@@ -7,8 +7,7 @@ import { stepCandidate } from "./roles/candidate.ts";
 import { stepFollower } from "./roles/follower.ts";
 import { stepLeader } from "./roles/leader.ts";
 import { entriesSize, payloadSize } from "./sizes.ts";
-import type { Message, StepError } from "./types.ts";
-import { NONE } from "./types.ts";
+import { type Message, NONE, type StepError } from "./types.ts";
 
 /**
  * Processes one message. A refused message changes nothing, with one exception, as in etcd: after a membership change that was dropped for

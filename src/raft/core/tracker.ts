@@ -1,7 +1,6 @@
 import { Inflights } from "./inflights.ts";
 import type { Progress } from "./progress.ts";
-import type { VoteResult } from "./quorum.ts";
-import { jointCommittedIndex, jointVoteResult } from "./quorum.ts";
+import { jointCommittedIndex, jointVoteResult, type VoteResult } from "./quorum.ts";
 import type { ConfState, PeerId } from "./types.ts";
 
 /** The active membership as sets. `outgoing` is empty unless joint; learners and voters of either half never overlap. */

@@ -13,9 +13,9 @@ import { MemoryLog } from "./memory.ts";
 import { AckMarkFile } from "./acknowledged.ts";
 import { withPreallocation } from "./preallocate.ts";
 import type { AckMark, LogDatabase, LogOperation } from "./database.ts";
-import type { CheckpointMeta, LogState } from "./records.ts";
 import {
   CHECKPOINT_KEY,
+  type CheckpointMeta,
   encodeCheckpointMeta,
   encodeFormat,
   encodeOwner,
@@ -25,13 +25,13 @@ import {
   FIRST_KEY,
   FORMAT_KEY,
   LAST_KEY,
+  type LogState,
   OWNER_KEY,
   recordKey,
   START_KEY,
   STATE_KEY,
 } from "./records.ts";
-import type { RecoveredLog, RecordRange } from "./recovery.ts";
-import { corruptLogError, recoverLog } from "./recovery.ts";
+import { corruptLogError, type RecordRange, type RecoveredLog, recoverLog } from "./recovery.ts";
 
 /** One write: what a Ready or a `storage-append` message wants to be made durable. */
 export interface LogWrite {

@@ -1,10 +1,8 @@
 /** One way to place all VMs of a request, and how two ways compare. */
-import { pinCpus, markArena, rewindArena, adjustUsage, adjustForVm } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { adjustForVm, adjustUsage, type Arena, markArena, pinCpus, rewindArena } from "../arena.ts";
 import type { Item } from "../items.ts";
 import { BinPacker } from "../scoring/packing.ts";
-import { scoreConsolidate } from "../scoring/scorers.ts";
-import type { Scorer } from "../scoring/scorers.ts";
+import { scoreConsolidate, type Scorer } from "../scoring/scorers.ts";
 import { createPicker } from "../scoring/tree.ts";
 import type { PlanKind } from "../types.ts";
 

@@ -2,10 +2,8 @@
  * Plans a packing batch on the fewest nodes. The VMs that a plan has placed are placed again, on the nodes in use and on as few empty nodes as the
  * lower bound allows. As long as some VM is left out, one more node is opened.
  */
-import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import type { Arena } from "../arena.ts";
-import { placeGreedily, attemptValue } from "./attempt.ts";
-import type { Attempt } from "./attempt.ts";
+import { type Arena, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
+import { type Attempt, attemptValue, placeGreedily } from "./attempt.ts";
 import { resourceBound } from "./upper-bound.ts";
 import type { Item, RequestClass } from "../items.ts";
 import { repack } from "./repack.ts";

@@ -5,8 +5,7 @@
  * An exchange is made if it raises a sum of squares of the free room (see `WEIGHTS`). This moves room from fuller nodes to emptier ones, and free
  * memory and free vCPUs to the same nodes. Deterministic: the budget counts comparisons.
  */
-import { LIMIT_CPUS, LIMIT_MEMORY, copyColumn, freeCapacity, sharedCpuLimit } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { type Arena, copyColumn, freeCapacity, LIMIT_CPUS, LIMIT_MEMORY, sharedCpuLimit } from "../arena.ts";
 import type { Item } from "../items.ts";
 
 export const DEFAULT_REPACK_STEPS = 60_000_000;

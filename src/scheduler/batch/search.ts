@@ -2,8 +2,7 @@
  * A bounded search for batches that the greedy passes cannot place: branch and bound over the VMs, largest first within a rank. Deterministic: its budget counts looks at a node, never
  * time. If it has looked at everything, the result is proven.
  */
-import { freeCapacity } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { type Arena, freeCapacity } from "../arena.ts";
 import { compareValues } from "./attempt.ts";
 import type { Item } from "../items.ts";
 

@@ -1,7 +1,6 @@
 /** Computes without a search how many VMs any plan can place at most. A plan that reaches this bound is proven optimal. */
 import { fitsOnNode } from "../scoring/pick.ts";
-import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { type Arena, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
 import type { Item } from "../items.ts";
 
 /**

@@ -2,16 +2,14 @@
  * Explains why a VM was placed where it is. The plan is made again
  * from the same view, request and seed, so only these three have to be kept.
  */
-import { computeUsage } from "../../model/placement/capacity.ts";
-import type { Usage } from "../../model/placement/capacity.ts";
+import { computeUsage, type Usage } from "../../model/placement/capacity.ts";
 import type { Rejection } from "../../model/placement/constraints.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { PendingReason, Vm } from "../../model/vm/vm.ts";
 import { itemScorer } from "../batch/attempt.ts";
 import { playback } from "./record.ts";
-import { FILTERS, preferenceTier } from "../filters.ts";
-import type { FilterContext } from "../filters.ts";
+import { type FilterContext, FILTERS, preferenceTier } from "../filters.ts";
 import { solve } from "../plan.ts";
 import { arenaReservations } from "./pending-reasons.ts";
 import { scoreParts, scoreRunning, scoreStopped } from "../scoring/scorers.ts";

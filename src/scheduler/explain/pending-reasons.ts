@@ -1,17 +1,13 @@
 /** Finds out why VMs stay pending. The whole filter chain is asked for every node, with the plan's placements made. */
-import { fits, nodeUsage, computeUsage } from "../../model/placement/capacity.ts";
-import type { Reservation } from "../../model/placement/capacity.ts";
+import { computeUsage, fits, nodeUsage, type Reservation } from "../../model/placement/capacity.ts";
 import type { PinnedCpus } from "../../model/placement/cpu-pinning.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { Rejection } from "../../model/placement/constraints.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { PendingReason, Vm } from "../../model/vm/vm.ts";
-import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH, markArena, rewindArena } from "../arena.ts";
-import type { Arena } from "../arena.ts";
-import { liftItem, restoreItem, assignItem } from "../batch/attempt.ts";
-import type { Attempt } from "../batch/attempt.ts";
-import { FILTERS, runFilters } from "../filters.ts";
-import type { FilterContext } from "../filters.ts";
+import { type Arena, LIMIT_CPUS, LIMIT_MEMORY, markArena, rewindArena, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
+import { assignItem, type Attempt, liftItem, restoreItem } from "../batch/attempt.ts";
+import { type FilterContext, FILTERS, runFilters } from "../filters.ts";
 import type { Item, RequestClass } from "../items.ts";
 
 const POLICY_FILTERS = FILTERS.filter((filter) => filter.code === "policy" || filter.code === "vm-policy");

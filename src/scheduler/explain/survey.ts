@@ -1,11 +1,8 @@
 /** What one decision saw: the best nodes, and how many nodes had no room. Takes one pass over the nodes that the fixed filters left. */
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import type { Arena } from "../arena.ts";
-import { BLOCKED_BY_PINNING } from "../items.ts";
-import type { Item } from "../items.ts";
+import { type Arena, CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
+import { BLOCKED_BY_PINNING, type Item } from "../items.ts";
 import { winsTie } from "../scoring/pick.ts";
-import { scoreRunning, scoreStopped } from "../scoring/scorers.ts";
-import type { Scorer } from "../scoring/scorers.ts";
+import { type Scorer, scoreRunning, scoreStopped } from "../scoring/scorers.ts";
 
 export interface RankedNode {
   node: number;

@@ -3,13 +3,10 @@
  * room a placement wastes. Best fit asks how much room is left over. This score asks whether any VM can use what is left over.
  * Measured against best fit and similar scores in test/bench/scheduler.bench.ts.
  */
-import { LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { type Arena, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
 import type { Item } from "../items.ts";
-import { scoreFullEven } from "./scorers.ts";
-import type { Scorer } from "./scorers.ts";
-import { sizeKey, buildWasteTable } from "./waste.ts";
-import type { SizeCount } from "./waste.ts";
+import { scoreFullEven, type Scorer } from "./scorers.ts";
+import { buildWasteTable, type SizeCount, sizeKey } from "./waste.ts";
 
 /** Cost of using an empty node, in the measure of the waste table. It does not apply if the waiting VMs will need the node anyway. */
 const EMPTY_NODE_COST = 0.02;

@@ -1,10 +1,8 @@
 /** Finds the best node for one VM: lowest tier, then lowest score, then lowest tie, then lowest id. */
 import { fits } from "../../model/placement/capacity.ts";
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { type Arena, CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
 import type { Item } from "../items.ts";
-import { scoreRunning, scoreStopped } from "./scorers.ts";
-import type { Scorer } from "./scorers.ts";
+import { type Scorer, scoreRunning, scoreStopped } from "./scorers.ts";
 
 /** True if a VM of this size fits on node `i`, beside what the arena counts there. */
 export function fitsOnNode(arena: Arena, i: number, memory: number, cpus: number): boolean {

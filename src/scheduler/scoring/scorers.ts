@@ -9,8 +9,7 @@
  * The denominators differ on purpose. A running VM is weighed by its share of the cluster's load.
  * A VM that is to start is weighed by how much of the machine it would fill.
  */
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_CPUS, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { type Arena, CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_CPUS, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
 import type { PlanKind, Scoring } from "../types.ts";
 
 /** Score of a VM of `memory` MiB and `cpus` vCPUs on node `i`. The arena's sums must not contain the VM itself. */

@@ -13,12 +13,10 @@
  * with the node's hash, and a branch stands for one digit of the hash. So the search finds the winner among equals on its way.
  * Trees follow the arena's journal when they are used, not when nodes change.
  */
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_CPUS, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
-import type { Arena } from "../arena.ts";
+import { type Arena, CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_CPUS, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
 import type { Item, RequestClass } from "../items.ts";
 import { pickNode, fitsOnNode, winsTie } from "./pick.ts";
-import { scoreRunning, scoreStopped } from "./scorers.ts";
-import type { Scorer } from "./scorers.ts";
+import { type Scorer, scoreRunning, scoreStopped } from "./scorers.ts";
 
 /** With fewer nodes a scan is as fast, and nothing has to be kept. */
 const MIN_NODES = 160;

@@ -10,12 +10,9 @@ import { isInterVmPolicy, isHardPolicy, listVmPolicies } from "../../model/place
 import { listDisplacedVms, listVmsAtRisk, type Shortfall } from "../../model/placement/tolerance.ts";
 import type { View } from "../../model/view.ts";
 import { getVmSize, type Vm } from "../../model/vm/vm.ts";
-import { buildArena } from "../arena.ts";
-import type { Arena } from "../arena.ts";
-import { explainShortfall } from "../batch/infeasibility.ts";
-import type { FreeCapacity, SizedItem } from "../batch/infeasibility.ts";
-import { createClassifier } from "../items.ts";
-import type { RequestClass } from "../items.ts";
+import { type Arena, buildArena } from "../arena.ts";
+import { explainShortfall, type FreeCapacity, type SizedItem } from "../batch/infeasibility.ts";
+import { createClassifier, type RequestClass } from "../items.ts";
 import type { PlanRequest } from "../types.ts";
 
 /** A budget, counted in looks at one node for one VM. It is the same on every machine; a look takes some nanoseconds. */

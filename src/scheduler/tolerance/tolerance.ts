@@ -2,8 +2,7 @@
  * Would all VMs under HA find a place after these losses? There are three answers for each loss. Shown: arithmetic covers many losses at
  * once, or every VM has a place. Impossible: a bound or a complete search says so. Open: neither. docs/design/013-admission.md. Pure.
  */
-import { computeUsage } from "../../model/placement/capacity.ts";
-import type { Usage } from "../../model/placement/capacity.ts";
+import { computeUsage, type Usage } from "../../model/placement/capacity.ts";
 import {
   type Evidence,
   listLiveNodes,
@@ -18,8 +17,7 @@ import { freeCapacity } from "../arena.ts";
 import { explainShortfall } from "../batch/infeasibility.ts";
 import { viewAfterFailure } from "./after-failure.ts";
 import { solve } from "../plan.ts";
-import { RiskModel } from "./risk.ts";
-import type { Headroom, WorkBudget } from "./risk.ts";
+import { type Headroom, RiskModel, type WorkBudget } from "./risk.ts";
 import type { PlanRequest } from "../types.ts";
 
 export interface ToleranceOptions {

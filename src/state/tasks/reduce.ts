@@ -5,14 +5,14 @@
 import {
   FINISHED_STATES,
   isDispatched,
-  TASK_LIMITS,
   type Job,
   type JobProgress,
   type JobState,
   type Step,
   type Task,
+  TASK_LIMITS,
+  type TaskError,
 } from "../../model/task/task.ts";
-import type { TaskError } from "../../model/task/task.ts";
 import { JOBS } from "../../model/task/definitions.ts";
 import { isStopTask, isStartTask, findJob, canStartJob, canUndoJob, findMigrationJob, findPlaceJob } from "../../model/task/flow.ts";
 

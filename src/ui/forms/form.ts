@@ -75,14 +75,6 @@ export function choices(values: readonly string[]): Record<string, string> {
   return Object.fromEntries(values.map((value) => [value, value]));
 }
 
-/** `a, b` */
-export function parseList(text: string): string[] {
-  return text
-    .split(",")
-    .map((one) => one.trim())
-    .filter((one) => one !== "");
-}
-
 /** `a=1, b=2`. A comma that is not followed by a key belongs to the value. */
 export function parsePairs(field: string, text: string): Record<string, string> {
   return text === "" ? {} : Object.fromEntries(text.split(/\s*,\s*(?=[^\s,=]+=)/).map((pair) => parseKeyValue(field, pair)));

@@ -8,8 +8,7 @@ import { benchService } from "../../../src/api/services/cluster/bench.ts";
 import { StateDb } from "../../../src/cluster/persistence/state-db.ts";
 import { EMPTY_MEMBERSHIP } from "../../../src/model/cluster/membership.ts";
 import { decodeCheckpoint, encodeCheckpoint } from "../../state/log.ts";
-import { testCluster } from "../../support/api/cluster.ts";
-import type { TestCluster } from "../../support/api/cluster.ts";
+import { testCluster, type TestCluster } from "../../support/api/cluster.ts";
 
 async function enabled(value = "true"): Promise<TestCluster> {
   const cluster = await testCluster();

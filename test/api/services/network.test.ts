@@ -7,8 +7,7 @@ import { type AddressInfo, createServer, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import grpc from "@grpc/grpc-js";
 import t from "tap";
-import { startApi } from "../../../src/api/server.ts";
-import type { ApiServer } from "../../../src/api/server.ts";
+import { type ApiServer, startApi } from "../../../src/api/server.ts";
 import { type ErrorInfo, RoostError } from "../../../src/base/errors.ts";
 import { readRemoteClock } from "../../../src/base/rpc/remote-clock.ts";
 import { createClient, type RpcClient } from "../../../src/base/rpc/client.ts";
@@ -17,8 +16,7 @@ import { confirmJoin, joinCluster } from "../../../src/cluster/joining/join.ts";
 import type { Store } from "../../../src/cluster/store.ts";
 import { formatToken, parseToken } from "../../../src/cluster/joining/tokens.ts";
 import { nodeRemovedError } from "../../../src/model/node/node.ts";
-import { testCluster } from "../../support/api/cluster.ts";
-import type { TestCluster } from "../../support/api/cluster.ts";
+import { testCluster, type TestCluster } from "../../support/api/cluster.ts";
 
 const LIMITS = { timeoutMs: 5_000 };
 

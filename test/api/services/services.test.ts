@@ -10,8 +10,7 @@ import { type ErrorInfo, RoostError } from "../../../src/base/errors.ts";
 import type { RequestOut } from "../../../src/base/rpc/rpc.ts";
 import { parseToken } from "../../../src/cluster/joining/tokens.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
-import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
-import type { TestCluster } from "../../support/api/cluster.ts";
+import { nodeInfo, testCluster, type TestCluster } from "../../support/api/cluster.ts";
 import { asReceived } from "../../support/api/received-definition.ts";
 
 async function faultOf(call: Promise<unknown>): Promise<ErrorInfo> {

@@ -6,10 +6,8 @@ import { limitService, taskService } from "../../../src/api/services/task.ts";
 import { nodeService } from "../../../src/api/services/node/node.ts";
 import { vmService } from "../../../src/api/services/vm/vm.ts";
 import { RoostError } from "../../../src/base/errors.ts";
-import { testCluster } from "../../support/api/cluster.ts";
-import type { TestCluster } from "../../support/api/cluster.ts";
-import { startFakeAgents } from "../../support/api/cli.ts";
-import type { JobResponder } from "../../support/api/cli.ts";
+import { testCluster, type TestCluster } from "../../support/api/cluster.ts";
+import { type JobResponder, startFakeAgents } from "../../support/api/cli.ts";
 import { asReceived } from "../../support/api/received-definition.ts";
 import { faultOf } from "../../storage/support.ts";
 

@@ -1,6 +1,5 @@
 /** Instances with fixed seeds whose optimum is known because they are made by cutting up full nodes, and a verifier of its own. */
-import type { Random } from "../../../src/base/random.ts";
-import { seededRandom } from "../../../src/base/random.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { testNode, testView, testVm } from "../../support/cluster/builders.ts";
 import type { View } from "../../../src/model/view.ts";
 

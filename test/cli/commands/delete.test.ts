@@ -2,8 +2,7 @@
 import t from "tap";
 import type { Test } from "tap";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
-import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
-import type { CliHost } from "../../support/api/cli.ts";
+import { type CliHost, cliHost, startFakeAgents } from "../../support/api/cli.ts";
 
 const VMS = `vms:
   - {name: web, cpus: 1, memory: 64MiB, disks: [{pool: images, size: 10GiB}, {pool: images, source: images/base.qcow2}]}

@@ -2,8 +2,7 @@
 import t from "tap";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
-import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
-import type { JobResponder } from "../../support/api/cli.ts";
+import { cliHost, type JobResponder, startFakeAgents } from "../../support/api/cli.ts";
 import { golden, transcript } from "../../support/api/golden.ts";
 
 t.test("images, and VMs that are made from them", async (t) => {

@@ -1,7 +1,6 @@
 /** What `vm create` refuses or warns of because of the VMs and nodes that are there. */
 import t from "tap";
-import { cliHost } from "../../support/api/cli.ts";
-import type { CliResult } from "../../support/api/cli.ts";
+import { cliHost, type CliResult } from "../../support/api/cli.ts";
 
 t.test("two VMs never get one MAC address on one network unseen; a bridge that no node has is told", async (t) => {
   const cli = await cliHost(1);

@@ -2,7 +2,7 @@
  * Several ConsensusDrivers in one process: real logs on disk, links in memory that a test can cut or use to say what no
  * honest peer would, and a main thread each that only writes down what it applies.
  */
-import type { Command } from "../../../src/state/commands.ts";
+import type { Command, Envelope } from "../../../src/state/commands.ts";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -28,7 +28,6 @@ import { initialMembership, type Membership } from "../../../src/model/cluster/m
 import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
 import type { CheckpointRequest, LinkEvents, Peer, WireChunk } from "../../../src/raft/transport/links.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../../src/state/codec.ts";
-import type { Envelope } from "../../../src/state/commands.ts";
 import { MemoryInbox } from "../../support/fakes/checkpoint-inbox.ts";
 
 const decoder = new TextDecoder();

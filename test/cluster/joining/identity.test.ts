@@ -2,8 +2,7 @@ import { chmod, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from "n
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
-import type { Identity } from "../../../src/cluster/joining/identity.ts";
-import { loadIdentity, saveIdentity } from "../../../src/cluster/joining/identity.ts";
+import { type Identity, loadIdentity, saveIdentity } from "../../../src/cluster/joining/identity.ts";
 
 const root = await mkdtemp(join(tmpdir(), "roost-identity-"));
 t.teardown(() => rm(root, { recursive: true, force: true }));

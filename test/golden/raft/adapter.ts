@@ -6,22 +6,24 @@
 import { decodeConfChange, encodeConfChange } from "../../../src/raft/core/confdata.ts";
 import { newMessage, NO_DATA } from "../../../src/raft/core/message.ts";
 import { RaftNode } from "../../../src/raft/core/node.ts";
-import type {
-  ChangeKind,
-  Checkpoint,
-  ConfChange,
-  ConfState,
-  Entry,
-  EntryKind,
-  LogReader,
-  Message,
-  MessageType,
-  PeerId,
-  ProgressState,
-  StepError,
-  Role,
+import {
+  APPEND_THREAD,
+  APPLY_THREAD,
+  type ChangeKind,
+  type Checkpoint,
+  type ConfChange,
+  type ConfState,
+  type Entry,
+  type EntryKind,
+  type LogReader,
+  type Message,
+  type MessageType,
+  NO_LIMIT,
+  type PeerId,
+  type ProgressState,
+  type Role,
+  type StepError,
 } from "../../../src/raft/core/types.ts";
-import { APPEND_THREAD, APPLY_THREAD, NO_LIMIT } from "../../../src/raft/core/types.ts";
 import { MemoryLog } from "../../../src/raft/storage/memory.ts";
 
 export type WireId = number | "A" | "P";

@@ -1,6 +1,5 @@
 /** Transcript commands that act on a small world of peers, in an order that only they decide. */
-import { WireError } from "./adapter.ts";
-import type { WireMessage, WireSnapshot } from "./adapter.ts";
+import { WireError, type WireMessage, type WireSnapshot } from "./adapter.ts";
 import { describeEntry, describeMessage, describeProgress, describeReady, describeState } from "./describe.ts";
 import type { Directive } from "./transcript.ts";
 import { type Member, World } from "./world.ts";

@@ -4,8 +4,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
-import { MESSAGE_TYPES, WireError } from "./adapter.ts";
-import type { WireConfChange, WireConfig, WireMessage, WireSnapshot } from "./adapter.ts";
+import { MESSAGE_TYPES, type WireConfChange, type WireConfig, WireError, type WireMessage, type WireSnapshot } from "./adapter.ts";
 import { World } from "./world.ts";
 
 export interface Step {

@@ -5,8 +5,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { DomainRef } from "../../../src/hypervisor/driver.ts";
 import { buildDomainXml } from "../../../src/hypervisor/libvirt/xml/domain.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { driverContract } from "../../contract/driver.ts";
-import type { DriverHarness } from "../../contract/driver.ts";
+import { driverContract, type DriverHarness } from "../../contract/driver.ts";
 import { GUEST_UP, guestDisk } from "../../support/real/guest.ts";
 import { startLibvirtd } from "../../support/real/libvirtd.ts";
 

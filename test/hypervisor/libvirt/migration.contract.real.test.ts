@@ -3,11 +3,9 @@ import { join } from "node:path";
 import t from "tap";
 import { silentLogger } from "../../../src/base/log.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { migrationContract } from "../../contract/migration.ts";
-import type { MigrationHarness } from "../../contract/migration.ts";
+import { migrationContract, type MigrationHarness } from "../../contract/migration.ts";
 import { GUEST_UP, guestDisk } from "../../support/real/guest.ts";
-import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
-import type { PrivateLibvirtd } from "../../support/real/libvirtd.ts";
+import { createGuestDir, type PrivateLibvirtd, startLibvirtd } from "../../support/real/libvirtd.ts";
 
 t.setTimeout(600_000);
 

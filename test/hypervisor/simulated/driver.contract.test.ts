@@ -7,12 +7,10 @@ import { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { DriverAction } from "../../../src/hypervisor/driver.ts";
 import { FileDomainStore } from "../../../src/hypervisor/simulated/file-store.ts";
-import type { DomainStore } from "../../../src/hypervisor/simulated/store.ts";
-import { MemoryDomainStore } from "../../../src/hypervisor/simulated/store.ts";
+import { type DomainStore, MemoryDomainStore } from "../../../src/hypervisor/simulated/store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import type { Operation } from "../../../src/hypervisor/simulated/faults.ts";
-import { driverContract } from "../../contract/driver.ts";
-import type { DriverHarness } from "../../contract/driver.ts";
+import { driverContract, type DriverHarness } from "../../contract/driver.ts";
 
 const CLUSTER = "c1c1c1c1-0000-4000-8000-000000000001";
 

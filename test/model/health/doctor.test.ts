@@ -1,8 +1,7 @@
 import t from "tap";
-import { diagnose } from "../../../src/model/health/doctor.ts";
+import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
 import { buildVmVolumes } from "../../../src/model/storage/volume.ts";
 import { clockFindings, medianOffsetMs } from "../../../src/model/health/clock-skew.ts";
-import type { Inspection } from "../../../src/model/health/doctor.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { diskIn } from "../../state/log.ts";

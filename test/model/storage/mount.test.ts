@@ -1,6 +1,5 @@
 import t from "tap";
-import { lockTimeoutMs, findStaleLock, mountFindings, poolMountFindings } from "../../../src/model/storage/mount.ts";
-import type { PoolMount } from "../../../src/model/storage/mount.ts";
+import { findStaleLock, lockTimeoutMs, mountFindings, type PoolMount, poolMountFindings } from "../../../src/model/storage/mount.ts";
 import { diskIn } from "../../state/log.ts";
 import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
 

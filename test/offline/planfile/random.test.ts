@@ -1,7 +1,6 @@
 /** Random clusters, policies and requests through plan files, in both forms, against a checker that shares no code with the scheduler. */
 import t from "tap";
-import { seededRandom } from "../../../src/base/random.ts";
-import type { Random } from "../../../src/base/random.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { runSchedulerPlan } from "../../../src/offline/planfile/run.ts";
 import { PlanChecker } from "../../support/checkers/plan.ts";
 import type { CheckCluster, CheckNode, CheckPolicy, CheckVm, Meanings } from "../../support/checkers/plan.ts";

@@ -2,8 +2,7 @@
 import t from "tap";
 import { seededRandom } from "../../../src/base/random.ts";
 import { planPlacements } from "../../../src/scheduler/plan.ts";
-import { plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "../../bench/scheduler/instances.ts";
-import type { Instance } from "../../bench/scheduler/instances.ts";
+import { type Instance, plantedFlavours, plantedMemory, plantedPerfect, verify, viewOf } from "../../bench/scheduler/instances.ts";
 import { testNode, testView, testVm } from "../../support/cluster/builders.ts";
 
 const seed = Number(process.env["ROOST_SEED"] ?? 99);

@@ -1,14 +1,11 @@
 // The tournament trees must give exactly the scan's answer, whatever happens in between.
 import t from "tap";
 import { seededRandom } from "../../../src/base/random.ts";
-import { buildArena, markArena, rewindArena, adjustUsage } from "../../../src/scheduler/arena.ts";
+import { adjustUsage, type Arena, type ArenaMark, buildArena, markArena, rewindArena } from "../../../src/scheduler/arena.ts";
 import type { Item } from "../../../src/scheduler/items.ts";
-import type { Arena, ArenaMark } from "../../../src/scheduler/arena.ts";
 import { pickNode, fitsOnNode, winsTie } from "../../../src/scheduler/scoring/pick.ts";
-import { scoreRunning, scoreStopped } from "../../../src/scheduler/scoring/scorers.ts";
-import type { Scorer } from "../../../src/scheduler/scoring/scorers.ts";
-import { surveyNodes } from "../../../src/scheduler/explain/survey.ts";
-import type { Survey } from "../../../src/scheduler/explain/survey.ts";
+import { type Scorer, scoreRunning, scoreStopped } from "../../../src/scheduler/scoring/scorers.ts";
+import { type Survey, surveyNodes } from "../../../src/scheduler/explain/survey.ts";
 import { createPicker } from "../../../src/scheduler/scoring/tree.ts";
 import { testNode, testView, testVm } from "../../support/cluster/builders.ts";
 

@@ -3,8 +3,7 @@
  * every proof passes the small checker, and a proof that was tampered with does not. The rules of the brute force are its own.
  */
 import t, { type Test } from "tap";
-import { seededRandom } from "../../../src/base/random.ts";
-import type { Random } from "../../../src/base/random.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { Policy } from "../../../src/model/placement/policy.ts";
 import { describeShortfall, type ToleranceGoal } from "../../../src/model/placement/tolerance.ts";
 import { validateToleranceProof } from "../../../src/model/placement/tolerance-check.ts";

@@ -2,13 +2,11 @@
  * A whole Raft group in one process on a virtual clock: everything that happens follows from the seed. First faults of every
  * kind with the checks of test/sim/raft-invariants.ts; then all faults stop and the group must make progress.
  */
-import type { Random } from "../../../src/base/random.ts";
-import { seededRandom } from "../../../src/base/random.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { decodeMessage, encodeMessage } from "../../../src/raft/codec.ts";
 import type { Checkpoint, ConfChange, ConfState, Entry, Message, PeerChange, PeerId, RaftConfig } from "../../../src/raft/core/types.ts";
 import { Checks, Violation } from "../raft-invariants.ts";
-import type { DriverFaults, World } from "./peer.ts";
-import { SimPeer } from "./peer.ts";
+import { type DriverFaults, SimPeer, type World } from "./peer.ts";
 import { EventQueue } from "../event-queue.ts";
 
 /** Virtual milliseconds. */

@@ -1,6 +1,5 @@
 /** What an acknowledgement must not do to a keeper, whatever else still holds what it would let go. */
-import { deadlineMs } from "../../../src/agent/keeper/machine.ts";
-import type { KeeperState } from "../../../src/agent/keeper/machine.ts";
+import { deadlineMs, type KeeperState } from "../../../src/agent/keeper/machine.ts";
 import type { Phase } from "../../../src/agent/keeper/protocol.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
 import type { View } from "../../../src/model/view.ts";

@@ -10,8 +10,7 @@ import type { Command, Envelope } from "../../../src/state/commands.ts";
 import type { Outcome } from "../../../src/state/outcome.ts";
 import { nodeRequestId } from "../../../src/state/requests/deduplication.ts";
 import { State } from "../../../src/state/state.ts";
-import { Process } from "./world.ts";
-import type { World } from "./world.ts";
+import { Process, type World } from "./world.ts";
 
 export interface LogEntry {
   /** One more than the last, but for a recovery, which leaves room for what those of before may still count. */

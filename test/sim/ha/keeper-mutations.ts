@@ -1,6 +1,5 @@
 /** Guards of the keeper that a mutation takes away: what it is told, or what it knows, is changed before its step. */
-import { deadlineMs } from "../../../src/agent/keeper/machine.ts";
-import type { KeeperInput, KeeperState, TrackedVm } from "../../../src/agent/keeper/machine.ts";
+import { deadlineMs, type KeeperInput, type KeeperState, type TrackedVm } from "../../../src/agent/keeper/machine.ts";
 import type { Mutation } from "./mutations.ts";
 
 interface Step {

@@ -2,8 +2,7 @@
 import { ClaimFeed } from "../../../src/cluster/claim-feed.ts";
 import { AckTracker } from "../../../src/cluster/consensus/heartbeats/acks.ts";
 import { ExclusionTracker } from "../../../src/ha/excluded-nodes.ts";
-import { computeExpiry, detectFailures } from "../../../src/ha/failure-detector.ts";
-import type { Decision, DetectorInput, NodeBeat } from "../../../src/ha/failure-detector.ts";
+import { computeExpiry, type Decision, detectFailures, type DetectorInput, type NodeBeat } from "../../../src/ha/failure-detector.ts";
 import { PendingQueue } from "../../../src/placing/pending-vms.ts";
 import { orchestrate, RoundRobin } from "../../../src/tasks/orchestrate.ts";
 import type { Beat } from "../../../src/agent/keeper/protocol.ts";
@@ -11,8 +10,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import { clusterLevel, PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
-import { CLAIM_MS } from "./node.ts";
-import type { Shared, SimHost } from "./node.ts";
+import { CLAIM_MS, type Shared, type SimHost } from "./node.ts";
 import { heldClaims } from "./ack-invariants.ts";
 import { FAULT_PHASE_MS } from "./faults.ts";
 

@@ -3,8 +3,7 @@
  * who hears late or with pauses loses any. Here what one direction carries arrives for ever; TCP's window would end it after a second.
  */
 import { beginHistory, type History, checkLiveness } from "./simulation.ts";
-import { CLAIM_MS, HEARTBEAT_MS, RATE_ERROR } from "./node.ts";
-import type { SimHost } from "./node.ts";
+import { CLAIM_MS, HEARTBEAT_MS, RATE_ERROR, type SimHost } from "./node.ts";
 import type { Mutation } from "./mutations.ts";
 
 export const LINK_FAULTS = ["deaf", "deaf-leader", "slow", "pauses", "leader-pauses"] as const;

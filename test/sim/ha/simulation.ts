@@ -10,8 +10,7 @@ import { Consensus, Peer } from "./consensus.ts";
 import { Leader } from "./leader.ts";
 import type { Domain } from "./domains.ts";
 import { FREEZE_MUTATIONS, type Mutation } from "./mutations.ts";
-import { SimHost } from "./node.ts";
-import type { Shared } from "./node.ts";
+import { type Shared, SimHost } from "./node.ts";
 import { heal, FAULT_PHASE_MS, injectFaults } from "./faults.ts";
 import { World } from "./world.ts";
 

@@ -2,8 +2,7 @@
  * The deterministic world of the HA simulation: virtual time, processes that pause and die, a lossy network. Randomness
  * comes from one seed.
  */
-import { seededRandom } from "../../../src/base/random.ts";
-import type { Random } from "../../../src/base/random.ts";
+import { type Random, seededRandom } from "../../../src/base/random.ts";
 
 interface Timed {
   atMs: number;

@@ -13,8 +13,7 @@ import { JOBS } from "../../../src/model/task/definitions.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { orchestrate, RoundRobin } from "../../../src/tasks/orchestrate.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
-import { testCluster } from "./cluster.ts";
-import type { TestCluster } from "./cluster.ts";
+import { testCluster, type TestCluster } from "./cluster.ts";
 
 // Tables print local time; golden files are the same everywhere.
 process.env["TZ"] = "UTC";

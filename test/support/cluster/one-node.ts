@@ -2,8 +2,7 @@
 import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
 import { Agent } from "../../../src/agent/agent.ts";
 import type { Keeper, KeeperReply } from "../../../src/agent/keeper/client.ts";
-import { initialKeeperState, keeperStatus, step } from "../../../src/agent/keeper/machine.ts";
-import type { KeeperState } from "../../../src/agent/keeper/machine.ts";
+import { initialKeeperState, type KeeperState, keeperStatus, step } from "../../../src/agent/keeper/machine.ts";
 import type { KeeperResponse, KeeperRequest } from "../../../src/agent/keeper/protocol.ts";
 import type { VmVolumes } from "../../../src/agent/vms/operations.ts";
 import { systemClock } from "../../../src/base/clock.ts";

@@ -1,13 +1,10 @@
 /** A daemon that speaks libvirt's frames and says only what a test tells it to. */
 import { mkdtempSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
-import type { Socket } from "node:net";
+import { createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { FrameReader, encodeFrame } from "../../../src/hypervisor/libvirt/rpc/framing.ts";
-import type { Frame } from "../../../src/hypervisor/libvirt/rpc/framing.ts";
-import { calls, constants, schema } from "../../../src/hypervisor/libvirt/rpc/protocol.gen.ts";
-import type { Calls } from "../../../src/hypervisor/libvirt/rpc/protocol.gen.ts";
+import { encodeFrame, type Frame, FrameReader } from "../../../src/hypervisor/libvirt/rpc/framing.ts";
+import { calls, type Calls, constants, schema } from "../../../src/hypervisor/libvirt/rpc/protocol.gen.ts";
 import { encode } from "../../../src/hypervisor/libvirt/rpc/xdr.ts";
 
 export interface FakeLibvirtd {

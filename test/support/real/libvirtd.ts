@@ -3,8 +3,7 @@
  * state folders and a bridge `br0`, its socket reachable from outside. Nothing of the machine is changed, and all of it,
  * guests included, dies with the pid namespace: on `stop()`, or when the test's process ends in whatever way.
  */
-import { execFileSync, spawn } from "node:child_process";
-import type { ChildProcess } from "node:child_process";
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, readlinkSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

@@ -3,8 +3,7 @@ import { precondition, RoostError, type Violation } from "../../../base/errors.t
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { BENCH_LIMITS } from "../../../model/cluster/bench.ts";
 import type { View } from "../../../model/view.ts";
-import { propose, readState } from "../../context.ts";
-import type { CallContext } from "../../context.ts";
+import { type CallContext, propose, readState } from "../../context.ts";
 
 function isEnabled(view: View): boolean {
   return view.cluster?.settings["bench.enabled"] === "true";

@@ -15,22 +15,23 @@ import { latestStateBackup } from "../../../model/cluster/state-backup.ts";
 import { checkElectionTiming, checkWatchdogTiming, electionBudgetMs, maxWatchdogTimeoutMs } from "../../../model/ha/timing.ts";
 import { isValidName, validateLabels, NAME_RULE } from "../../../model/vm/validate.ts";
 import {
-  resolveSettings,
+  findSettingsConflict,
   isUnsettable,
   parseSetting,
+  resolveSettings,
   SETTING_KEYS,
   SETTING_PROFILES,
   SETTING_RULES,
-  findSettingsConflict,
+  type SettingKey,
+  type Settings,
   validateVdcSetting,
 } from "../../../model/settings.ts";
 import { parseLimitKey, parseLimit } from "../../../model/task/limit-settings.ts";
-import type { SettingKey, Settings } from "../../../model/settings.ts";
 import { describeShortfall, getToleranceGoal } from "../../../model/placement/tolerance.ts";
 import { checkTolerance } from "../../../scheduler/tolerance/tolerance.ts";
 import { requireUsable } from "../../../state/cluster/join-tokens.ts";
 import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature-levels.ts";
-import { ADDRESS_LOST_PREFIX } from "../../../model/node/node.ts";
+import { ADDRESS_LOST_PREFIX, type Node } from "../../../model/node/node.ts";
 import { lacksVoters } from "../../../model/cluster/membership.ts";
 import type { View } from "../../../model/view.ts";
 import type {
@@ -44,16 +45,14 @@ import { powerMethods, toShutdown } from "./shutdown.ts";
 import { listEndpoints } from "../../lookup.ts";
 import { actorName } from "../../auth/authenticate.ts";
 import { certificateSubject, computeExpiryMs } from "../../auth/user-admin.ts";
-import { findCachedResult, propose, readState, timeLeftMs } from "../../context.ts";
+import { type CallContext, findCachedResult, propose, readState, timeLeftMs } from "../../context.ts";
 import { rejectApiToken, requireStrongAuth } from "../../auth/authorize.ts";
-import type { CallContext } from "../../context.ts";
 import { nodeName, toEvent, toFailover, toLimit, toSetting, toToken } from "../../messages/convert.ts";
 import { isEventVisible } from "../../auth/vdc-scope.ts";
 import { watchEvents } from "../../watch.ts";
 import { secretsMethods, toCaChange } from "./secrets.ts";
 import { QUORUM_TIMEOUT_MS, listAlarms, listOutdatedNodes, stateMethods } from "./state.ts";
 import { nextUnackedRevision } from "./subscription.ts";
-import type { Node } from "../../../model/node/node.ts";
 
 const HOUR_MS = 3_600_000;
 const DEFAULT_TOKEN_MS = HOUR_MS;

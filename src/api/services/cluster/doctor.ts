@@ -9,15 +9,13 @@ import { checkGuarded } from "../../../ha/unguarded-nodes.ts";
 import type { Finding as FindingMessage } from "../../../gen/roost/v1/doctor.ts";
 import { type Problem, problemKey } from "../../../model/health/alert.ts";
 import { clockFindings, medianOffsetMs, type NodeClock } from "../../../model/health/clock-skew.ts";
-import { findingSubject, diagnose, findingKey } from "../../../model/health/doctor.ts";
-import type { Finding, Inspection } from "../../../model/health/doctor.ts";
+import { diagnose, type Finding, findingKey, findingSubject, type Inspection } from "../../../model/health/doctor.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { listRemedies } from "../../../model/health/remedy.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
 import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
-import { readState } from "../../context.ts";
-import type { CallContext } from "../../context.ts";
+import { type CallContext, readState } from "../../context.ts";
 
 /** Time between two looks. Work that was under way in the first look is finished in the second; otherwise it is a finding. */
 const RECHECK_MS = 1_500;

@@ -19,13 +19,11 @@ import {
 import { findStaleLock } from "../../../model/storage/mount.ts";
 import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
-import { forecastFailure } from "../../../placing/forecast.ts";
-import type { Forecast } from "../../../placing/forecast.ts";
+import { type Forecast, forecastFailure } from "../../../placing/forecast.ts";
 import { evaluateClusterHa } from "../../../placing/ha-verdict.ts";
 import { checkTolerance } from "../../../scheduler/tolerance/tolerance.ts";
 import type { HaForecast, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../../gen/roost/v1/ha.ts";
-import { readState } from "../../context.ts";
-import type { CallContext } from "../../context.ts";
+import { type CallContext, readState } from "../../context.ts";
 import { nodeName, toFailover } from "../../messages/convert.ts";
 import { findNode } from "../../lookup.ts";
 import { runPacedOnce } from "../../time-slicing.ts";

@@ -9,8 +9,7 @@ import type { TrashedVm } from "../../../model/storage/trash.ts";
 import { volumeReference } from "../../../model/storage/volume.ts";
 import { getVdcName } from "../../../model/access/vdc.ts";
 import type { View } from "../../../model/view.ts";
-import { findCachedResult, propose, readState } from "../../context.ts";
-import type { CallContext } from "../../context.ts";
+import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { toVm, resolveNodeNames } from "../../messages/convert.ts";
 
 /** Finds the deleted VM. If several had the same name, the user must say which. */

@@ -12,9 +12,8 @@ import { listUnmetPreferences, listHardRejections } from "../../../scheduler/man
 import type { CreateVmRequest__Output, CreateVmResponse, MigrateVmRequest__Output, Vm as VmMessage } from "../../../gen/roost/v1/vm.ts";
 import type { CommandResult } from "../../../state/outcome.ts";
 import { actorName } from "../../auth/authenticate.ts";
-import { findCachedResult, propose, readState } from "../../context.ts";
+import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { validateCloudConfig } from "../../vm/cloud-config.ts";
-import type { CallContext } from "../../context.ts";
 import { nodeName, toDefinition, toHistory, toVm } from "../../messages/convert.ts";
 import { precheckDisks, planCreate } from "../../vm/create-dry-run.ts";
 import { findDeletion, findNode, findVm, tryFindVolume, paginate, asState } from "../../lookup.ts";

@@ -5,8 +5,7 @@ import type { RoostCommand } from "../../command.ts";
 import { resolveTarget } from "../../client/context.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import type { Handlers } from "../../handlers.ts";
-import { colorize } from "../../io.ts";
-import type { Io } from "../../io.ts";
+import { colorize, type Io } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
 import { type GlobalOptions, withSession } from "../../client/session.ts";
 

@@ -5,8 +5,7 @@ import { formatDuration } from "../../../base/units.ts";
 import type { Failover__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { GetHaResponse__Output, HaForecast__Output } from "../../../gen/roost/v1/ha.ts";
 import type { RoostCommand } from "../../command.ts";
-import { colorize } from "../../io.ts";
-import type { Color, Io } from "../../io.ts";
+import { type Color, colorize, type Io } from "../../io.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 import { formatTimeline } from "../../output/failover-timeline.ts";
 

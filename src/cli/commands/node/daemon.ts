@@ -3,15 +3,15 @@ import { Option } from "commander";
 import {
   CONFIG_KEYS,
   CONFIG_RULES,
-  findConfigKey,
+  type ConfigKey,
   configPaths,
   fileKey,
+  findConfigKey,
   flagName,
+  resolveConfig,
   SAVED_KEYS,
   savedOptionsPath,
-  resolveConfig,
 } from "../../../model/node/config.ts";
-import type { ConfigKey } from "../../../model/node/config.ts";
 import { asRoostError, invalid, notFound, precondition, RoostError } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
@@ -23,8 +23,7 @@ import { confirm, YES } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
 import { readToken, TOKEN_HELP } from "../../input/join-token.ts";
 import { printList, printValue } from "../../output/format.ts";
-import type { GlobalOptions } from "../../client/session.ts";
-import { withSession } from "../../client/session.ts";
+import { type GlobalOptions, withSession } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 
 const SAVED_OPTIONS_HELP = `

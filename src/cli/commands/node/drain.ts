@@ -5,8 +5,7 @@ import { formatDuration, parseDuration } from "../../../base/units.ts";
 import type { DrainStep__Output, Drain__Output, Node__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import { colorize } from "../../io.ts";
-import type { Io } from "../../io.ts";
+import { colorize, type Io } from "../../io.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/watch.ts";
 

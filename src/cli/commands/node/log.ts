@@ -2,8 +2,7 @@
 import { invalid } from "../../../base/errors.ts";
 import { sanitize } from "../../../base/text/sanitize.ts";
 import type { RoostCommand } from "../../command.ts";
-import type { Io } from "../../io.ts";
-import { colorize } from "../../io.ts";
+import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { printLine } from "../../output/format.ts";
 import type { GlobalOptions } from "../../client/session.ts";

@@ -7,8 +7,7 @@ import { EXIT, Exit } from "../../exit.ts";
 import { followTask } from "../../client/follow-task.ts";
 import type { Io } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
-import type { Session } from "../../client/session.ts";
-import { withSession } from "../../client/session.ts";
+import { type Session, withSession } from "../../client/session.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 
 export interface RebalanceFlags {

@@ -9,16 +9,13 @@ import type {
 import type { PendingReason__Output } from "../../../gen/roost/v1/vm.ts";
 import type { RoostCommand } from "../../command.ts";
 import type { Handlers, OfflineResult } from "../../handlers.ts";
-import { colorize } from "../../io.ts";
-import type { Io } from "../../io.ts";
+import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { printValue } from "../../output/format.ts";
-import type { Session } from "../../client/session.ts";
-import { withSession } from "../../client/session.ts";
+import { type Session, withSession } from "../../client/session.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 import { parseVmFile } from "../../input/definition-file.ts";
-import { addRebalanceLimits, rebalanceLimits } from "./rebalance.ts";
-import type { RebalanceFlags } from "./rebalance.ts";
+import { addRebalanceLimits, type RebalanceFlags, rebalanceLimits } from "./rebalance.ts";
 
 export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   addExplain(program, io);

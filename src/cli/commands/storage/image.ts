@@ -12,8 +12,7 @@ import type { Handlers } from "../../handlers.ts";
 import type { Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
-import { forEachRow, findAll, showEach } from "../../client/session.ts";
-import type { Session } from "../../client/session.ts";
+import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 import { type UploadResult, uploadFile, uploadInput } from "../../client/upload.ts";
 

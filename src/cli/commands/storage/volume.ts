@@ -8,8 +8,7 @@ import { followTask } from "../../client/follow-task.ts";
 import type { Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
-import { forEachRow, findAll, showEach } from "../../client/session.ts";
-import type { Session } from "../../client/session.ts";
+import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 
 const WAIT = ["-w, --wait", "follow to the end, up to --timeout (default 5m)"] as const;

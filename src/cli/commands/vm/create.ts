@@ -9,10 +9,8 @@ import { colorize } from "../../io.ts";
 import { followTask } from "../../client/follow-task.ts";
 import { definitionFromFlags, type NewVmOptions } from "./create-options.ts";
 import { printValue } from "../../output/format.ts";
-import { forEachItem } from "../../client/session.ts";
-import type { Session } from "../../client/session.ts";
-import { parseVmFile, splitField } from "../../input/definition-file.ts";
-import type { DefinitionFile, FilePosition } from "../../input/definition-file.ts";
+import { forEachItem, type Session } from "../../client/session.ts";
+import { type DefinitionFile, type FilePosition, parseVmFile, splitField } from "../../input/definition-file.ts";
 import { formatTable } from "../../output/table.ts";
 
 export interface CreateOptions extends NewVmOptions {

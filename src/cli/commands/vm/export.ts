@@ -2,8 +2,7 @@
 import { EXPORT_NOTE, exportDefinition, listRedactedKeys } from "../../../model/vm/definition-format.ts";
 import { colorize } from "../../io.ts";
 import { printValue, toYaml } from "../../output/format.ts";
-import { forEachItem } from "../../client/session.ts";
-import type { Session } from "../../client/session.ts";
+import { forEachItem, type Session } from "../../client/session.ts";
 import { getVm } from "./lifecycle.ts";
 
 export async function exportVms(session: Session, names: string[]): Promise<void> {

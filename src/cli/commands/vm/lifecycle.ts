@@ -10,8 +10,7 @@ import { addUndelete } from "./trash.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { followTask } from "../../client/follow-task.ts";
 import type { Io } from "../../io.ts";
-import { forEachRow, findAll } from "../../client/session.ts";
-import type { Session } from "../../client/session.ts";
+import { findAll, forEachRow, type Session } from "../../client/session.ts";
 import { formatVmStatus } from "../../output/vm-status.ts";
 
 export const WAIT = ["-w, --wait", "follow to the goal, up to --timeout (default 5m)"] as const;

@@ -5,8 +5,7 @@
 import { type RoostError, asRoostError, unavailable } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
 import { Connection } from "./connection.ts";
-import { constants } from "./protocol.gen.ts";
-import type { Calls, DomainEventLifecycleMsg, NonnullDomain, QemuDomainMonitorEventMsg } from "./protocol.gen.ts";
+import { type Calls, constants, type DomainEventLifecycleMsg, type NonnullDomain, type QemuDomainMonitorEventMsg } from "./protocol.gen.ts";
 
 export interface LibvirtClientOptions {
   /** Tried in order: libvirtd's own socket, then the modular daemon's. */

@@ -2,14 +2,11 @@
  * A connection to the unix socket of a libvirt daemon: authentication "none", one opened URI, calls, events, keepalive. It never reconnects;
  * client.ts does. It imports nothing large, because the keeper uses it directly.
  */
-import { createConnection } from "node:net";
-import type { Socket } from "node:net";
+import { createConnection, type Socket } from "node:net";
 import { RoostError } from "../../../base/errors.ts";
 import { LibvirtFailure, libvirtError } from "./errors.ts";
-import { FrameReader, encodeFrame } from "./framing.ts";
-import type { Frame } from "./framing.ts";
-import { calls, constants, events, schema } from "./protocol.gen.ts";
-import type { Calls, Events, NetMessageError } from "./protocol.gen.ts";
+import { encodeFrame, type Frame, FrameReader } from "./framing.ts";
+import { calls, type Calls, constants, type Events, events, type NetMessageError, schema } from "./protocol.gen.ts";
 import { decode, encode } from "./xdr.ts";
 
 /** libvirtd's default `max_client_requests`. More calls would only wait inside the daemon, where we cannot see them. */

@@ -3,8 +3,7 @@
  * guest keeps its machine, device by device. Only what roost decides is replaced.
  */
 import type { DomainSpec, UnmanagedDefinition } from "../../driver.ts";
-import { buildDomainXml } from "./domain.ts";
-import type { DomainXmlOptions } from "./domain.ts";
+import { buildDomainXml, type DomainXmlOptions } from "./domain.ts";
 import {
   getAttributes,
   childElements,

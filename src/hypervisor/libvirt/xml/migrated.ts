@@ -9,8 +9,7 @@ import type { DomainSpec } from "../../driver.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { buildAdoptedXml } from "./adopted.ts";
 import { findUnexpectedParts } from "./validate-incoming.ts";
-import { buildDomainXml } from "./domain.ts";
-import type { DomainXmlOptions } from "./domain.ts";
+import { buildDomainXml, type DomainXmlOptions } from "./domain.ts";
 import {
   getAttributes,
   childElements,

@@ -1,8 +1,7 @@
 import { campaign } from "../election.ts";
 import type { Raft } from "../raft.ts";
 import { broadcastAppend } from "../replicate.ts";
-import type { Message, StepError } from "../types.ts";
-import { NONE } from "../types.ts";
+import { type Message, NONE, type StepError } from "../types.ts";
 import { handleAppend, handleCheckpoint, handleHeartbeat } from "./follower.ts";
 
 /** Handles messages for pre-candidates and candidates, which differ only in the replies that they wait for. */

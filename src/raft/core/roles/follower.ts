@@ -2,8 +2,7 @@ import { newMessage } from "../message.ts";
 import { maybeCampaign } from "../election.ts";
 import { restoreConfState } from "../membership.ts";
 import type { Raft } from "../raft.ts";
-import type { Checkpoint, Message, StepError } from "../types.ts";
-import { NONE } from "../types.ts";
+import { type Checkpoint, type Message, NONE, type StepError } from "../types.ts";
 
 export function stepFollower(raft: Raft, m: Message): StepError | null {
   switch (m.type) {

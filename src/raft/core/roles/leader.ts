@@ -4,8 +4,7 @@ import { newMessage, NO_DATA } from "../message.ts";
 import type { Progress } from "../progress.ts";
 import type { Raft } from "../raft.ts";
 import { broadcastAppend, broadcastHeartbeat, sendAppend, sendTimeoutNow } from "../replicate.ts";
-import type { Entry, Message, StepError } from "../types.ts";
-import { NONE } from "../types.ts";
+import { type Entry, type Message, NONE, type StepError } from "../types.ts";
 
 export function stepLeader(raft: Raft, m: Message): StepError | null {
   switch (m.type) {

@@ -1,7 +1,6 @@
 import t from "tap";
 import { silentLogger } from "../../../../src/base/log.ts";
-import { DEFAULT_CLIENT_OPTIONS, LibvirtClient } from "../../../../src/hypervisor/libvirt/rpc/client.ts";
-import type { LibvirtClientOptions } from "../../../../src/hypervisor/libvirt/rpc/client.ts";
+import { DEFAULT_CLIENT_OPTIONS, LibvirtClient, type LibvirtClientOptions } from "../../../../src/hypervisor/libvirt/rpc/client.ts";
 import { constants } from "../../../../src/hypervisor/libvirt/rpc/protocol.gen.ts";
 import { fakeLibvirtd } from "../../../support/fakes/libvirtd.ts";
 import { startLibvirtd } from "../../../support/real/libvirtd.ts";

@@ -1,13 +1,11 @@
 import t from "tap";
 import type { Test } from "tap";
 import { RoostError } from "../../../../src/base/errors.ts";
-import { Connection } from "../../../../src/hypervisor/libvirt/rpc/connection.ts";
-import type { ConnectionOptions, LibvirtEvent } from "../../../../src/hypervisor/libvirt/rpc/connection.ts";
+import { Connection, type ConnectionOptions, type LibvirtEvent } from "../../../../src/hypervisor/libvirt/rpc/connection.ts";
 import { hasLibvirtCode } from "../../../../src/hypervisor/libvirt/rpc/errors.ts";
 import { constants, schema } from "../../../../src/hypervisor/libvirt/rpc/protocol.gen.ts";
 import { encode } from "../../../../src/hypervisor/libvirt/rpc/xdr.ts";
-import { fakeLibvirtd } from "../../../support/fakes/libvirtd.ts";
-import type { FakeLibvirtd } from "../../../support/fakes/libvirtd.ts";
+import { fakeLibvirtd, type FakeLibvirtd } from "../../../support/fakes/libvirtd.ts";
 
 async function connected(
   t: Test,

@@ -1,6 +1,5 @@
 import t from "tap";
-import { FrameError, FrameReader, encodeFrame } from "../../../../src/hypervisor/libvirt/rpc/framing.ts";
-import type { Frame } from "../../../../src/hypervisor/libvirt/rpc/framing.ts";
+import { encodeFrame, type Frame, FrameError, FrameReader } from "../../../../src/hypervisor/libvirt/rpc/framing.ts";
 import { constants, schema } from "../../../../src/hypervisor/libvirt/rpc/protocol.gen.ts";
 import { decode, encode } from "../../../../src/hypervisor/libvirt/rpc/xdr.ts";
 import { seededRandom } from "../../../../src/base/random.ts";

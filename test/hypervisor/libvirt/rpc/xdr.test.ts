@@ -1,9 +1,7 @@
 import t from "tap";
-import { seededRandom } from "../../../../src/base/random.ts";
-import type { Random } from "../../../../src/base/random.ts";
+import { type Random, seededRandom } from "../../../../src/base/random.ts";
 import { schema } from "../../../../src/hypervisor/libvirt/rpc/protocol.gen.ts";
-import { XdrError, decode, encode } from "../../../../src/hypervisor/libvirt/rpc/xdr.ts";
-import type { Schema, XdrType } from "../../../../src/hypervisor/libvirt/rpc/xdr.ts";
+import { decode, encode, type Schema, XdrError, type XdrType } from "../../../../src/hypervisor/libvirt/rpc/xdr.ts";
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 
