@@ -1,7 +1,4 @@
-/**
- * The agent's loop. It reads claims and domains, gets plans from reconcile.ts, and has the executor carry them out. An event of the driver, a change
- * of the state, or the regular poll only means "look again".
- */
+/** The agent's loop: reads claims and domains, plans with reconcile.ts and runs the plans. Events and polls only trigger a pass. */
 import { runsOnHost } from "../hypervisor/drivers.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Clock } from "../base/clock.ts";
@@ -187,10 +184,7 @@ export class Agent {
     }
   }
 
-  /**
-   * The cluster has removed this node. Its claims are over, and its VMs may run elsewhere. Ends the VMs that still run here, and resolves when none
-   * is left.
-   */
+  /** Destroys all local VMs after this node was removed, because they may now run elsewhere. Resolves when none is left. */
   retire(): Promise<void> {
     const ended = new Promise<void>((resolve) => {
       this.#retired = resolve;
@@ -213,10 +207,7 @@ export class Agent {
     return ends;
   }
 
-  /**
-   * Asks the guests on this node to power off, or ends them at once. The cluster hears that the host did this, and starts them again. Returns how
-   * many there were.
-   */
+  /** Shuts down or destroys the local guests and returns their number. The cluster blames the host, so it restarts them. */
   async stopGuestsForShutdown(how: "shutdown" | "destroy"): Promise<number> {
     const domains = (await this.#hypervisor.list()).filter(({ state }) => state === "running" || state === "paused");
     for (const { vmId } of domains) this.#stoppedForShutdown.add(vmId);

@@ -1,6 +1,6 @@
 /**
- * The node's hypervisor as the agent uses it. The agent checks regularly whether VMs can be started, so that the cluster knows within seconds if they
- * cannot. While the hypervisor's daemon does not answer, sessions work without it (`Driver.login`).
+ * Probes the hypervisor so that the cluster learns within seconds when VMs cannot start here. While the hypervisor's daemon is
+ * unresponsive, sessions bypass it (`Driver.login`).
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
@@ -54,10 +54,7 @@ export class Hypervisor {
     return this.#notReady ?? this.#hostShutdown;
   }
 
-  /**
-   * From now on no VM is started here. VMs that run may go on until the host ends them.
-   * @param leaving the cluster shall move VMs away that can move while they run
-   */
+  /** Refuses further starts; running VMs continue. With `leaving`, the cluster live-migrates the VMs that it can. */
   markHostShutdown(leaving: boolean): void {
     if (this.#hostShutdown !== null) return;
     this.#hostShutdown = { why: "the host is shutting down", blind: false, ...(leaving ? { leaving } : {}) };
@@ -83,9 +80,7 @@ export class Hypervisor {
     this.#scheduleProbe(1);
   }
 
-  /**
-   * A session whose calls fail with `unavailable` as soon as it is known that the daemon does not answer. So no caller waits for a daemon that hangs.
-   */
+  /** Opens a session whose calls fail with `unavailable` once the daemon is known to be unresponsive, so that no caller hangs. */
   async login(how?: "direct"): Promise<Session> {
     const { driver, clock } = this.#deps;
     const isDirect = how === "direct" || this.#notReady?.blind === true;

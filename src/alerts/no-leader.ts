@@ -1,7 +1,4 @@
-/**
- * Without a quorum there is no leader that could send alerts. Then each voter that is left says so itself. It cannot write down that it did, and cannot
- * ask the others. So a receiver may hear it from two nodes.
- */
+/** Without quorum no leader can send alerts, so each remaining voter does. They cannot coordinate, so duplicates are possible. */
 import { type Clock, runEvery } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";

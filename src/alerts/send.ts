@@ -5,10 +5,7 @@ import type { AlertNotification } from "./message.ts";
 
 const TIMEOUT_MS = 10_000;
 
-/**
- * @param secret the webhook's address, or the password at the mail server; null: there is none
- * @throws RoostError if the other side has not accepted the message
- */
+/** Throws if delivery fails. `secret` is the webhook URL or the SMTP password, if any. */
 export type SendNotification = (receiver: Pick<Receiver, "by">, secret: string | null, message: AlertNotification) => Promise<void>;
 
 export const sendNotification: SendNotification = async ({ by }, secret, message) => {

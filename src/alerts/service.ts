@@ -1,7 +1,4 @@
-/**
- * The leader's service for alerts: turns findings that last into rows, and tells the receivers. What was sent is noted after it was sent. So if
- * the leader dies in between, the next one sends it again, under the same id, and nothing is lost.
- */
+/** Turns persistent findings into alerts and notifies receivers. Delivery is at least once: a new leader resends under the same id. */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";

@@ -1,7 +1,4 @@
-/**
- * What becomes an alert: all that `roost doctor`, `roost cluster show` and `roost ha show` find wrong. Nothing is judged here again. One part follows
- * from the state alone. For the other all nodes are asked.
- */
+/** Alerts are the findings of `roost doctor`, `roost cluster show` and `roost ha show`. Some need only the state; others poll nodes. */
 import { certificateFindings } from "../cluster/certificates/renewal.ts";
 import { secretsFindings } from "../cluster/secrets/service.ts";
 import type { Finding } from "../gen/roost/v1/doctor.ts";

@@ -88,10 +88,7 @@ export interface Hooks {
   runs: () => Promise<NodeRuns>;
   /** A client that calls another node as this one. The caller must close it. */
   nodeClient: (nodeId: string, apiAddress: string) => RpcClient;
-  /**
-   * Gives the answering node another address. `check` is called when the node listens there as well, and `commit` then makes the change. If one of
-   * them throws, nothing has changed.
-   */
+  /** Readdresses this node: listens on the new address too, then calls `check` and `commit`. If either throws, nothing changes. */
   readdress: (address: string, steps: { check: ReaddressStep; commit: ReaddressStep }) => Promise<void>;
   /** Of this node's VMs. */
   consoles: Pick<Consoles, "serial" | "screen">;
@@ -103,9 +100,7 @@ export interface Hooks {
   upload: (piece: { pool: string; name: string; offset: number; data: Uint8Array }) => Promise<number>;
   /** Receives a VM from another node's agent. */
   receiveMigration: (from: string, stream: Duplex) => void;
-  /**
-   * Parks the claims of this node for `parkMs` (0: not at all), and stops the agent when the call is answered. Resolves when the park is committed.
-   */
+  /** Parks this node's claims for `parkMs` (0: not at all) and resolves once committed. The agent stops after responding. */
   stopAgent: (request: { parkMs: number; actor: string }) => Promise<void>;
   upgrades: UpgradesHook;
 }
@@ -161,10 +156,7 @@ export interface CallContext extends ServerContext {
 export const MAX_WAIT_MS = 30_000;
 const DEFAULT_WAIT_MS = 10_000;
 
-/**
- * A tenth of the remaining time is kept for sending the answer, within these limits. Otherwise the caller would see a time-out instead of the refusal
- * with its reason.
- */
+/** A tenth of the remaining time, within these bounds, is reserved so that the caller gets the actual error instead of a timeout. */
 const REPLY_MARGIN_MIN_MS = 50;
 /** If less time than this is left, a larger part of it is used. */
 const REPLY_MARGIN_MAX_RATIO = 0.5;

@@ -1,7 +1,4 @@
-/**
- * The services that every gRPC tool expects: health and reflection. Their interfaces are written here, because the usual packages read .proto files
- * from the disk at run time, and the single binary has no such files.
- */
+/** gRPC health and reflection, defined inline because the usual packages load .proto files that the single binary lacks. */
 import type grpc from "@grpc/grpc-js";
 import { fromJSON } from "@grpc/proto-loader";
 import { ReflectionV1Implementation } from "@grpc/reflection/build/src/implementations/reflection-v1.js";

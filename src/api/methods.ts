@@ -1,7 +1,4 @@
-/**
- * Every method of the API, with the right that it needs, the kind of object that it concerns, and its address in the REST API. gRPC and REST
- * (src/web/rest.ts) check this table before they call a service. Every other way to call the services must check it, too.
- */
+/** Every API method with its permission, object kind and REST route. Every transport must check this table before dispatching. */
 import { isReadMethod } from "../base/rpc/read-methods.ts";
 import type { MethodName, ServiceName } from "../base/rpc/rpc.ts";
 import type { Role } from "../model/access/rbac.ts";
@@ -25,10 +22,7 @@ export interface MethodRule {
   about: string;
   /** The right in a single vdc is enough. Reads then return only what is in the caller's vdcs, and each change is checked (src/api/auth/vdc-scope.ts). */
   inVdc?: true;
-  /**
-   * Whose agents may call it with the node's certificate. What only an admin may read, only nodes that vote may read, because any other node speaks
-   * for itself only.
-   */
+  /** Which agents may call it with a node certificate. Admin-only reads are limited to voters; other nodes act only for themselves. */
   nodes?: "all" | "voters";
   /**
    * A session that somebody finds open, or steals, is not enough for it (src/api/auth/authorize.ts). `recent`: it gives access that outlasts the session, or reaches what

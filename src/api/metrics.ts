@@ -1,7 +1,4 @@
-/**
- * What a node tells Prometheus. Each node tells of itself and of the VMs that run there, and only the leader tells of the cluster as a whole. So
- * each fact is told once, and the number of series grows with nodes and VMs, not with their product.
- */
+/** Prometheus metrics. Each node reports itself and its VMs, and only the leader reports the cluster, so no series is duplicated. */
 import { Counter, Gauge, Registry } from "prom-client";
 import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";

@@ -1,7 +1,4 @@
-/**
- * Corrects the file descriptors that protobufjs derives, before server reflection serves them. Go's protobuf runtime, and with it grpcurl,
- * rejects the uncorrected ones. A test compares the result with what buf compiles from proto/.
- */
+/** Fixes the descriptors from protobufjs, which Go's protobuf runtime (and so grpcurl) rejects. A test compares them with buf's. */
 import type { PackageDefinition } from "@grpc/proto-loader";
 import descriptors, { type IDescriptorProto, type IFileDescriptorProto } from "protobufjs/ext/descriptor/index.js";
 

@@ -1,10 +1,7 @@
 /** A hash of what a caller asked. A repeat has the same hash, and only a repeat gets the first answer. */
 import { createHash } from "node:crypto";
 
-/**
- * Of these fields only the name is hashed, not the value. The hash is in the log, and somebody who reads the log could find a short password by
- * trying.
- */
+/** Only the names of these fields are hashed: the hash is logged, and a short password could be brute-forced from it. */
 const SECRET_FIELD_PATTERN = /secret|password/i;
 
 /** @param request the decoded request. Clients may write the entries of a map in any order, also when they repeat a request. */

@@ -57,19 +57,13 @@ export interface ApiServer {
   calls: ApiDispatcher;
   /** New connections use the renewed certificate. */
   updateIdentity(identity: TlsIdentity): void;
-  /**
-   * Listens at these addresses and at no others.
-   * @throws RoostError `precondition` if an address cannot be used; then nothing has changed
-   */
+  /** Listens on exactly these addresses. Throws `precondition` and changes nothing if one is unusable. */
   listenAt(addresses: readonly string[]): Promise<void>;
   /** Calls that are under way may take `drainMs` more. */
   close(drainMs?: number): Promise<void>;
 }
 
-/**
- * The methods of the API for a door that is not gRPC. Its callers have tokens and no certificates. Their rights are the same as over gRPC, and what they
- * are refused is in the audit log, too.
- */
+/** Exposes the API to non-gRPC listeners, whose callers use tokens. Permissions and auditing are the same as over gRPC. */
 export interface ApiDispatcher {
   /** By gRPC path, `/roost.v1.VmService/ListVms`. */
   methods: ReadonlyMap<string, Method>;
@@ -244,10 +238,7 @@ function logCallError(context: ServerContext, error: RoostError, info: CallInfo,
   context.log.error("a call failed because of a bug", { path: info.path, reason: error.message, stack: cause.stack ?? "" });
 }
 
-/**
- * Refuses a call if the caller has neither a verified certificate nor a valid token, unless the method is open. This happens before any service sees
- * the call. So a new service is closed until somebody opens it on purpose. `authorize` decides the rest.
- */
+/** Rejects unauthenticated calls to non-public methods before dispatch, so new services are closed by default. */
 function checkAuthenticated(info: CallInfo, identify: (info: CallInfo) => Identity): Status | null {
   if (isPublicMethod(info.path) || identify(info).kind !== "anonymous") return null;
   return {

@@ -1,7 +1,4 @@
-/**
- * Runs expensive read-only calculations, such as what-if, in slices. After each slice the main thread is left to other work for three times as long
- * as the slice took, so all callers together get at most a quarter of it.
- */
+/** Runs expensive read-only work, such as what-if, in slices that together use at most a quarter of the main thread. */
 import { setImmediate, setTimeout } from "node:timers/promises";
 import { unavailable } from "../base/errors.ts";
 import type { Steps } from "../base/async/steps.ts";

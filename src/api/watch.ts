@@ -4,10 +4,7 @@ import type { Change, Store } from "../cluster/store.ts";
 import type { View } from "../model/view.ts";
 import type { Event } from "../state/outcome.ts";
 
-/**
- * Returns the present view, and then a new one after each change that `concerns` (or that changes one of these rows), until the signal. A slow reader
- * misses views in between, but never the newest. So there is no queue that could become too long, and the rows contain their own history.
- */
+/** Yields the current view, then one per relevant change until aborted. Slow readers skip to the newest, so nothing queues up. */
 export async function* watchChanges(
   store: Store,
   concerns: readonly string[] | ((change: Change) => boolean),

@@ -73,9 +73,8 @@ export async function runCli(argv: readonly string[], handlers: Handlers): Promi
 }
 
 /**
- * Ends the process when all its output is written. grpc-js continues a connection attempt even if its channel is closed. So if a node does not answer
- * at all, a finished command would hang until the kernel gives up, for two minutes. An agent that could not start would also continue, with the
- * threads that it has started.
+ * Exits once output is flushed. Otherwise a pending grpc-js connection attempt would keep the process alive for two minutes, and
+ * the threads of an agent that failed to start would do so forever.
  */
 async function flushAndExit(code: number): Promise<never> {
   for (const stream of [process.stdout, process.stderr]) await new Promise<void>((resolve) => stream.write("", () => resolve()));

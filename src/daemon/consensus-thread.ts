@@ -1,7 +1,4 @@
-/**
- * Starts the consensus thread: makes its effects and runs the driver. Its heap is small and nothing else runs here, so its pauses are short. The main
- * thread may stop for seconds without a missed heartbeat.
- */
+/** Starts the consensus thread. Its small, separate heap keeps GC pauses short, so main-thread stalls cannot delay heartbeats. */
 import { getHeapStatistics } from "node:v8";
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { KeeperClient } from "../agent/keeper/client.ts";
@@ -30,8 +27,8 @@ const GC_MIN_ELECTION_MS = 1_000;
 const GC_MAX_HEAP_BYTES = 64 * 2 ** 20;
 
 /**
- * After a leader's death the election and the first writes take about 100 ms. An agent that started a short while ago would compile most of this code
- * just then. On a busy host this would double the time.
+ * Failover takes about 100 ms after the leader fails. A freshly started agent would compile this code just then, which doubles
+ * that on a busy host.
  */
 const FAILOVER_BOOST_MS = 500;
 

@@ -1,7 +1,4 @@
-/**
- * The agent, part by part, in the order in which the parts start. Each file in `parts/` has one part. A part gets what it needs, and says how it
- * ends. The parts end in the reverse order. docs/checklists/new-daemon-part.md says how to add one.
- */
+/** Starts the agent's parts (`parts/`) in order, and stops them in reverse. See docs/checklists/new-daemon-part.md. */
 import { mkdir } from "node:fs/promises";
 import { openBootClock } from "../agent/keeper/boot-clock.ts";
 import { systemClock } from "../base/clock.ts";

@@ -16,10 +16,7 @@ import { evacuateHost, type HostShutdownDeps } from "./host/shutdown.ts";
 import type { PartContext } from "./parts/context.ts";
 import { isService } from "./service/systemd.ts";
 
-/**
- * Time between the committed park and the stop. The answer must still be sent. If all agents stop together, the others need this one to commit their
- * parks. Without a quorum the last one would be refused, and its VMs would be ended.
- */
+/** Delay between parking and stopping, to send the response and to keep quorum while other stopping agents commit their parks. */
 export const LINGER_MS = 1_000;
 const LEADER_LINGER_MS = 3_000;
 
@@ -31,10 +28,7 @@ export const RESTART_PARK_MS = 60_000;
 /** Without a quorum the park cannot be recorded. */
 const PARK_TIMEOUT_MS = 5_000;
 
-/**
- * Stops the agent when the whole cluster is switched off. The leader stays for a moment, so that the others hear of it.
- * @param run names this run of the agent
- */
+/** Stops the agent on cluster shutdown. The leader lingers so that the others learn of it. `run` identifies this agent run. */
 export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, store: Store, run: string): void {
   const unwatch = store.subscribe(({ view }) => {
     if (stopping.isStopping || !shouldStopWithCluster(view, { nodeId: identity.nodeId, run })) return;

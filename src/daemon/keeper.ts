@@ -34,10 +34,7 @@ export async function keeperMain(words: readonly string[]): Promise<number> {
   return 0;
 }
 
-/**
- * The keeper does little, for months, on every host. Compiled code would take more memory than it saves time, and after the start the young
- * generation can be small. Measured by `npm run bench -- binary`.
- */
+/** The keeper is mostly idle, so it saves memory with no JIT and a small young generation. See `npm run bench -- binary`. */
 function limitMemory(): void {
   for (const flag of ["--no-opt", "--no-maglev", "--no-sparkplug", "--semi-space-growth-factor=1"]) setFlagsFromString(flag);
   collectGarbage();

@@ -28,11 +28,7 @@ export class Readdresser {
     this.#effects = effects;
   }
 
-  /**
-   * One move after the other. The other nodes hear the new address before it is committed, because a node that has lost its old address would not
-   * hear about the commit.
-   * @throws the reason if the move fails; then nothing has changed
-   */
+  /** Serialized; a failure changes nothing. Peers learn the address first, or a node that lost its old one would miss the commit. */
   readdress(text: string, steps: { check: Step; commit: Step }): Promise<void> {
     return this.#moves.run(() => this.#run(text, steps));
   }

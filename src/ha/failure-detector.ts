@@ -8,10 +8,7 @@
 import type { Node } from "../model/node/node.ts";
 import { checkExpirable, type Proof } from "../model/ha/proof.ts";
 
-/**
- * What the consensus thread knows of one node's heartbeats in this term. A node without
- * heartbeats in this term has no entry. Times are monotonic ms of the leader.
- */
+/** A node's heartbeats in this term, in the leader's monotonic ms. A node that has sent none has no entry. */
 export interface NodeBeat {
   nodeId: string;
   /** When the node's last heartbeat arrived. A node that does not receive our acknowledgements counts as silent, whatever it sends. */
@@ -31,17 +28,11 @@ export interface DetectorInput {
   beats: ReadonlyMap<string, NodeBeat>;
   /** Nodes that the consensus thread no longer acknowledges in this term, and has confirmed so. */
   stopped: ReadonlySet<string>;
-  /**
-   * Nodes whose expiry was proposed and is neither applied nor refused yet. Their heartbeats are not acknowledged: the expiry may still be applied,
-   * and an acknowledgement before that would extend the claims that it ends.
-   */
+  /** Nodes with a pending expiry proposal. Their heartbeats go unacknowledged, as that would extend claims that it may still end. */
   expiring: ReadonlySet<string>;
   /** For parked nodes: when the leader first saw the present park. */
   parkedSinceMs: ReadonlyMap<string, number>;
-  /**
-   * For nodes that a recover had left out: when the leader first saw that they
-   * are accounted for. Until then other nodes may have acknowledged them.
-   */
+  /** When the leader first saw each node excluded by a recovery accounted for. Until then, others may have acknowledged it. */
   accountedMs: ReadonlyMap<string, number>;
   /** Nodes that hold at least one claim with a deadline. Only these have something to expire. */
   deadlineHolders: ReadonlySet<string>;

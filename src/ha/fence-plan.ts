@@ -1,7 +1,4 @@
-/**
- * Decides which silent nodes are switched off, and which node does it. Pure: the state and the leader's monotonic times are passed in. Each
- * decision becomes a command, so a majority knows of it before anything is switched off.
- */
+/** Decides which unreachable nodes to fence, and from where. Pure. Each decision is committed before any power is cut. */
 import { checkExpirable } from "../model/ha/proof.ts";
 import { formatList } from "../base/text/format-list.ts";
 import { findClaim } from "../model/ha/claim.ts";
@@ -104,10 +101,7 @@ function planAttempt(node: Node, fencing: Fencing, attempt: FenceAttempt, input:
   return planNext(attempt, able, about, null, waitedMs);
 }
 
-/**
- * Chooses the next node that has not tried yet. When all have tried, an automatic attempt
- * starts another round after a pause, and one that an operator ordered fails.
- */
+/** Picks the next untried node. After all have tried, an automatic attempt pauses and starts over; a manual one fails. */
 function planNext(
   attempt: FenceAttempt,
   able: readonly string[],
@@ -127,10 +121,7 @@ function planNext(
   return { kind: "try", ...about, executorId: first, newRound: true, gaveUp };
 }
 
-/**
- * Nodes that can switch the target off. Only voters can read its devices' passwords, if they have any. The leader is first, because it needs no other
- * node for it. The target itself is never asked.
- */
+/** Other nodes that can power off the target, the leader first. Only voters can read device passwords. */
 function listExecutors(target: Node, { devices }: Fencing, { view, leaderId }: FencePlanInput): string[] {
   const hasSecrets = devices.some(({ secrets }) => Object.keys(secrets).length > 0);
   const answers = (node: Node): boolean => node.id === leaderId || isResponsive(node);

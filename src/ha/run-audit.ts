@@ -1,7 +1,4 @@
-/**
- * Checks whether a VM ran in two places at once, from the records that the nodes wrote themselves. The nodes' clocks are compared within a
- * known error. Pure: the nodes' answers are passed in.
- */
+/** Checks the nodes' own run records for a VM that ran in two places at once, allowing for known clock error. Pure. */
 import type { NodeRun, NodeRuns } from "../model/ha/run.ts";
 
 /** A node's records, and how its wall clock differs from the auditor's. */

@@ -20,10 +20,7 @@ export interface HeartbeatSource {
   beats(): readonly NodeBeat[];
   /** How long each acknowledgement grants now, ms, as the consensus thread last reported in this term; 0 before its first report. */
   grantingMs(): number;
-  /**
-   * Stops acknowledging a node in this term; `ok: false` if the term is over. `lastAckedMs`
-   * is read after the stop, so no later acknowledgement exists in this term.
-   */
+  /** Stops acknowledging a node for this term, and only then reads `lastAckedMs`, so it is final. `ok` is false if the term ended. */
   stopAcking(nodeId: string, term: number): Promise<{ ok: false } | { ok: true; lastAckedMs: number | null }>;
   resumeAcking(nodeId: string): void;
 }
@@ -254,10 +251,7 @@ export class Supervisor {
     }
   }
 
-  /**
-   * Estimates when the node's last heartbeat was. A leader that never heard of the
-   * node itself takes the time at which it last heard of the previous leader.
-   */
+  /** Estimates the node's last heartbeat. A leader that never received one uses its last contact with the previous leader. */
   #lastHeartbeat(nodeId: string, wallMs: number, silentMs: number): { lastHeartbeatMs: number; leaderChanged: boolean } {
     const { source, clock } = this.#deps;
     const heardMs = source.formerLeaderHeardMs();

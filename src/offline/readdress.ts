@@ -42,10 +42,7 @@ export async function readdress(options: { dataDir: string; addresses: ReadonlyM
   return report;
 }
 
-/**
- * The addresses in the node's own state.
- * @throws RoostError if its agent runs, because that has the state open
- */
+/** Reads the addresses from the node's local state. Throws if the agent is running, because it locks the state. */
 async function loadNodes(dataDir: string): Promise<Node[]> {
   const db = await StateDb.open(join(dataDir, "state"));
   try {

@@ -105,10 +105,7 @@ interface LogReplay {
   changes: RowChange[];
 }
 
-/**
- * Applies everything in the log, even entries of which this node did not know whether they were committed. Without the other nodes nobody can say,
- * and committed entries must not be lost. Writes nothing.
- */
+/** Applies the whole log in memory, including possibly uncommitted entries: without peers, any of them may have been committed. */
 async function replayLog(dataDir: string, state: State): Promise<LogReplay> {
   const log = await LevelLog.open(join(dataDir, "raft"));
   try {

@@ -27,10 +27,7 @@ export async function schedulerExplain(
   return runSchedulerExplain(cluster, request, question.vm, question.whyNot);
 }
 
-/**
- * Without a request, uses the recording in the cluster's file.
- * @param answer path of what `plan -o json` printed earlier; null compares two new plans
- */
+/** Defaults to the request recorded in the cluster file. Compares with saved `plan -o json` output, or else two fresh plans. */
 export async function schedulerReplay(
   files: { cluster: string; request: string | null },
   options: { answer: string | null; from: number; to: number; settings: Record<string, string> },

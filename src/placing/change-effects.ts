@@ -15,10 +15,7 @@ interface VmInState {
   vm: Vm;
 }
 
-/**
- * VMs with the same effect stand together.
- * @param after a copy of `before`. Rows that were not changed are the same objects in both.
- */
+/** Groups VMs with the same effect. `after` is a copy of `before` that shares its unchanged row objects. */
 export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => boolean): DryRunEffect[] {
   const hasOtherRules = before.cluster?.settings !== after.cluster?.settings || diffVm(before.policies, after.policies);
   const hasOtherFirewalls = diffVm(before.firewalls, after.firewalls);

@@ -73,10 +73,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
   /** VMs that could not be moved, and until when they are not tried again, monotonic ms. */
   const pauses = new Map<string, { failures: number; untilMs: number; generation: number; why: string }>();
   const started = new Map<string, number>();
-  /**
-   * By node: since when this leader knows of its drain, monotonic ms. The start time in the row comes from the clock of the node that took the
-   * request, and the clocks of nodes may be hours apart. So a drain's time limit counts from here, and a new leader grants it once more in full.
-   */
+  /** When this leader learned of each drain (monotonic ms). The row's time may be skewed, so each leader restarts the timeout. */
   const known = new Map<string, { beganMs: number; sinceMs: number }>();
   let ownTerm = 0;
   const propose = async (command: Command): Promise<string | null> => {

@@ -1,7 +1,4 @@
-/**
- * Forecasts what happens if these nodes die now: which VMs recover, where and when, and
- * why the others do not. It uses the code that plans real recoveries. Pure.
- */
+/** Forecasts which VMs recover if these nodes fail now, where and when, and why others do not. Uses the real planner. Pure. */
 import { parseImageName } from "../model/storage/image-catalog.ts";
 import { formatDuration } from "../base/units.ts";
 import { needsDeadline } from "../model/ha/claim.ts";
@@ -38,10 +35,7 @@ export interface Forecast {
   quorum: boolean;
   /** In HA order. */
   fates: VmOutcome[];
-  /**
-   * Medians of the failovers that the cluster remembers, ms: `startMs` from the proof
-   * to the start, `bootMs` from the start to running. Null if there are none.
-   */
+  /** Median ms of recorded failovers, or null: `startMs` from proof to start, `bootMs` from start to running. */
   startMs: number | null;
   bootMs: number | null;
   measured: number;

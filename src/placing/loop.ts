@@ -1,7 +1,6 @@
 /**
- * The scheduler's loop on the leader. It plans the VMs that wait on the present view, and proposes the plan. Nothing
- * is locked, because each placement is checked again when it is applied. A plan leaves room for earlier
- * plans that are still on their way, so that both do not use the same room.
+ * The leader's scheduling loop. It needs no locks, because placements are revalidated when applied, and each plan reserves
+ * capacity for earlier plans still in flight.
  */
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";

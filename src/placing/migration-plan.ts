@@ -1,7 +1,4 @@
-/**
- * Plans where running VMs could migrate to, and tells what prevents the others. Pure.
- * Used for a user's migration, a drain and its preview, and the rebalancing.
- */
+/** Plans migration targets for running VMs and explains the rest. Pure. Used by manual migration, drains and rebalancing. */
 import { computeUsage } from "../model/placement/capacity.ts";
 import { findSourceBlocker } from "../model/placement/migration-blockers.ts";
 import type { View } from "../model/view.ts";

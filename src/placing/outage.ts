@@ -1,7 +1,4 @@
-/**
- * After all hosts were off at once, as in a power cut, VMs wait for the nodes on which they ran. Otherwise the hosts that boot first would get all of
- * them. The cluster's row says that they wait. Kept here are only times.
- */
+/** After a full outage, VMs wait for their previous nodes so that the first hosts to boot do not get them all. Holds only timers. */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";

@@ -1,7 +1,4 @@
-/**
- * Makes plans again from the state's history, and compares them byte for byte. Each plan is made on the view that it was first
- * made on. So any difference comes from the policy, the settings or the release. Pure.
- */
+/** Replays recorded plans on their original views, so any byte that differs is due to the policy, settings or release. Pure. */
 import type { Certificate } from "../model/placement/plan-record.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";

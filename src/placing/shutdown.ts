@@ -1,7 +1,4 @@
-/**
- * Switches the cluster off and on in order of priority. What a new leader must know is in the cluster's row, also for the first leader
- * after the hosts were off. Kept here are only times.
- */
+/** Stops and starts the cluster in priority order. Progress is stored in the cluster row for new leaders; only timers are kept here. */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";

@@ -1,7 +1,4 @@
-/**
- * `roost what-if`: statements played on a copy of the state with the code that production runs: commands through
- * `apply`, plans through the scheduler, checked where they are applied. Nothing leaves the copy. Pure.
- */
+/** `roost what-if`: runs statements through the production appliers and scheduler on a copy of the state. Pure. */
 import { invalid, RoostError } from "../base/errors.ts";
 import { finishSteps, type Steps } from "../base/async/steps.ts";
 import { suggest } from "../base/text/suggest.ts";

@@ -1,7 +1,4 @@
-/**
- * Gives a browser's connection to a node that votes, because only these can check sessions. The connection stays encrypted from the browser to that
- * node, so this node never sees a session.
- */
+/** Proxies a browser connection to a voter, which can verify sessions. TLS is end to end, so this node never sees a session. */
 import { connect, type Socket } from "node:net";
 import { parseAddress } from "../base/host-port.ts";
 

@@ -1,6 +1,6 @@
 /**
- * Copies the files of a VM that is off into another pool, and undoes that. The old files are only read. Both can be repeated after a crash at any
- * point: the VM's mark of the move's generation has a stamp of each copy, so no other file is taken for a copy, or deleted.
+ * Copies a stopped VM's disks to another pool, or rolls that back; the originals are only read. Both are idempotent across
+ * crashes: the mark of the move's generation stamps each copy, so no other file is mistaken for one or deleted.
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";

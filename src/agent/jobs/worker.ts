@@ -1,6 +1,6 @@
 /**
- * Runs the jobs that are sent to this node, except those that start, stop or change a domain (agent/vms/reconcile.ts plans these). It enforces each
- * job's timeout, reports its progress, and repeats its answer until the cluster has it. If the agent dies, the next one runs the same attempt again.
+ * Runs this node's jobs, except domain operations (agent/vms/reconcile.ts). Enforces timeouts, reports progress and resends
+ * results until they are committed. After a crash, the next agent reruns the same attempt.
  */
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
 import { withTimeout } from "../../base/async/timeout.ts";

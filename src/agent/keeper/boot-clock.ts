@@ -1,7 +1,4 @@
-/**
- * Reads CLOCK_BOOTTIME without native code. This clock runs on during suspend and nobody
- * can set it, so deadlines are counted on it and never on wall clocks.
- */
+/** Reads CLOCK_BOOTTIME without native code. Deadlines use it because it advances during suspend and cannot be set. */
 import { readFileSync } from "node:fs";
 import { readStartTicks } from "../../base/process/start-time.ts";
 

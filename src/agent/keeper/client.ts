@@ -1,7 +1,4 @@
-/**
- * The agent's client of the keeper's socket; works on any thread. After an error the next call connects again. The client never repeats a request
- * itself: after an error the caller does not know whether the keeper carried it out, and may safely ask again.
- */
+/** Keeper client for any thread. It reconnects on the next call but never retries; after an error the caller may safely resend. */
 import { createConnection, type Socket } from "node:net";
 import { RoostError } from "../../base/errors.ts";
 import {

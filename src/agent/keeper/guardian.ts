@@ -76,10 +76,7 @@ export interface GuardianOptions {
   nowMs: () => number;
 }
 
-/**
- * Every kind of guardian writes the feed file, because the next keeper reads
- * the deadline from it. Only for kind `file` must another process poll it.
- */
+/** Every guardian writes the feed file, because the next keeper reads the deadline from it. Only kind `file` needs a poller. */
 export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guardian {
   const { feedPath, bootId, maxTimeoutMs, inherited, nowMs, log } = options;
   const fd = openFeedFile(feedPath);

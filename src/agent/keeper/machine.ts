@@ -81,9 +81,7 @@ export interface KeeperState {
   /** For each VM, the highest generation that ran out on this node. */
   readonly dead: ReadonlyMap<string, number>;
   readonly settled: boolean;
-  /**
-   * Deadline of the armed feed that this keeper found at its start. Until `settled`, domains may run that it does not know of. 0 if there was none.
-   */
+  /** Deadline of the armed feed found at startup, or 0. Until `settled`, domains unknown to this keeper may be running. */
   readonly inheritedMs: number;
   /** The agent has stopped. The keeper ends too, as soon as no VM here has a deadline. */
   readonly leaving: boolean;
@@ -122,10 +120,7 @@ export interface StepResult {
   answer: KeeperResponse | null;
 }
 
-/**
- * The first state of a new keeper. `feed` is what an earlier keeper of this boot told the guardian; null if
- * there is none, or if it is from another boot, of which nothing runs any more.
- */
+/** Returns the initial state. `feed` is what an earlier keeper last wrote during this boot, or null. */
 export function initialKeeperState(options: {
   bootId: string;
   nonce: string;
@@ -499,10 +494,7 @@ function mayBeRunning({ phase, dueMs }: TrackedVm): boolean {
   return phase !== "gone" && phase !== "frozen" && dueMs !== Infinity;
 }
 
-/**
- * The guardian is armed while a VM with a deadline may run. A generation that was seen gone needs no guardian,
- * even if a start was under way: the VM comes up paused and is never confirmed.
- */
+/** Armed while a VM with a deadline may run. A generation seen gone is exempt: a racing start stays paused and unconfirmed. */
 function computeFeed(state: KeeperState): Feed {
   // Only the agent knows which domains the earlier keeper was responsible for. Until it has registered them, their deadline is not extended.
   let armed = state.inheritedMs > 0;

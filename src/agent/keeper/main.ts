@@ -1,7 +1,4 @@
-/**
- * The keeper's process: the socket, timers, kills and the guardian around the pure state machine (machine.ts). It must stay small and outlive the
- * agent, so it imports only base, the bare kill and node's own modules.
- */
+/** The keeper process around machine.ts. It must stay small and outlive the agent, so it imports only base, kill and Node.js. */
 import { randomBytes } from "node:crypto";
 import { chmodSync, existsSync, mkdirSync, readFileSync, statSync, unlinkSync, writeFileSync } from "node:fs";
 import { createServer, type Server, type Socket } from "node:net";
@@ -47,10 +44,7 @@ export interface DomainControl {
 /** After this time the process is killed, whatever libvirt does. Short compared with the default lead of 500 ms. */
 const LIBVIRT_TIMEOUT_MS = 200;
 const KILL_TIMEOUT_MS = 2_000;
-/**
- * A disk that does not answer holds a freeze or a thaw up. That harms nobody as long as time is acknowledged; when it runs out, the VM is killed,
- * whatever is under way.
- */
+/** A hung disk can block a freeze or thaw. That is safe: when acknowledged time runs out, the VM is killed regardless. */
 const FREEZE_TIMEOUT_MS = 30_000;
 /** Pause before the guardian is asked again to watch over a VM that could go on. */
 const THAW_RETRY_MS = 100;
@@ -73,10 +67,7 @@ export interface RunningKeeper {
   abandon(): void;
 }
 
-/**
- * Runs the keeper of one data folder. A keeper that hangs is killed first.
- * @throws `exists` if a keeper answers there already
- */
+/** Runs the keeper of a data directory, killing a hung predecessor first. Throws `exists` if a keeper already responds there. */
 export async function runKeeper(options: KeeperOptions, effects: KeeperEffects): Promise<RunningKeeper> {
   const paths = keeperPaths(options.dataDir);
   mkdirSync(paths.runDir, { recursive: true, mode: 0o700 });

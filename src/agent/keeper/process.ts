@@ -50,8 +50,8 @@ export async function pingKeeper(dataDir: string, limitMs: number): Promise<bool
 }
 
 /**
- * Kills a keeper that does not answer (stopped, stuck): two keepers would write the same feed. The process is identified by pid and start time, so
- * that a reused pid is never hit. The guardian still enforces the deadline of its domains.
+ * Kills an unresponsive keeper, because two would write the same feed. Matching the start time protects a reused pid. The
+ * guardian still enforces the deadline of its domains.
  */
 export function killStaleKeeper(dataDir: string, log: Logger): void {
   let text: string;
@@ -72,10 +72,7 @@ export function killStaleKeeper(dataDir: string, log: Logger): void {
   }
 }
 
-/**
- * Environment of a keeper's process, to keep it small: one heap of the allocator for all
- * threads, and few threads, save megabytes. Four threads suffice even if two hang.
- */
+/** One malloc arena and a small thread pool save megabytes. Four threads suffice even if two hang. */
 const LOW_MEMORY_ENV = { MALLOC_ARENA_MAX: "1", UV_THREADPOOL_SIZE: "4", ...NO_EXTRA_CAS };
 
 /** Has the host's service manager run a command, with this beside its usual environment; resolves once it has started. */

@@ -1,7 +1,4 @@
-/**
- * The agent's care for its keeper: starts it if needed and tells it the kill
- * lead. If no keeper can be started, the agent ends the VMs in its place.
- */
+/** Starts the keeper when needed and sends it the kill lead. If no keeper can start, the agent kills the VMs itself. */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";

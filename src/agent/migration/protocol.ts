@@ -1,6 +1,6 @@
 /**
- * Messages between two agents during a migration, on one HTTP/2 stream of the API's TLS port. It carries words (JSON) and the bytes of the
- * hypervisors, in one order. When the stream ends, each side knows that the other has gone, and does not wait any longer.
+ * The migration protocol: JSON messages and hypervisor bytes share one ordered HTTP/2 stream on the API's TLS port. The end of
+ * the stream tells each agent that its peer is gone.
  */
 import { Duplex } from "node:stream";
 import { asRoostError, type ErrorInfo, RoostError } from "../../base/errors.ts";
@@ -71,9 +71,7 @@ export class MigrationWire {
     if (!this.closed.aborted) this.#writeFrame(FRAME_KIND.word, Buffer.from(JSON.stringify(word)), () => {});
   }
 
-  /**
-   * Returns the next message, which must be `expected`. Throws the error that the other side has sent, `unavailable` if it has gone, or `timeout`.
-   */
+  /** Returns the next message, which must be `expected`. Throws the peer's error, `unavailable` if it is gone, or `timeout`. */
   async receive<S extends WireMessage["say"]>(expected: S, limitMs: number): Promise<Extract<WireMessage, { say: S }>> {
     const word = await withTimeout(this.#next(), limitMs, `waiting for the other node's ${expected}`);
     if (word.say === "failed") throw new RoostError(word.fault);

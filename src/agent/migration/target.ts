@@ -1,6 +1,4 @@
-/**
- * The target's part of a live migration. A call of the source's agent begins it, and it goes on as long as the cluster's state names this migration.
- */
+/** The target side of a live migration. The source agent starts it, and it lasts while the cluster state lists the migration. */
 import { once } from "node:events";
 import { appendFile } from "node:fs/promises";
 import { pipeline } from "node:stream/promises";
@@ -19,10 +17,7 @@ export interface TargetDeps {
   nodeId: string;
   /** Reads the row linearizably, because the call may be faster than the log. */
   read(): Promise<View>;
-  /**
-   * Does `run` as the only work for the VM here; returns false if there is other work. `register` registers the VM with the keeper, before anything
-   * of it exists.
-   */
+  /** Runs `run` exclusively for the VM, or returns false if it is busy. Call `register` (with the keeper) before creating anything. */
   runExclusive(
     ref: DomainRef,
     run: (tools: { session: Session; signal: AbortSignal; register: () => Promise<void> }) => Promise<void>,
@@ -35,10 +30,7 @@ export interface TargetDeps {
 
 const OFFER_TIMEOUT_MS = 10_000;
 
-/**
- * In the serial log, behind what the guest has printed on another node. It is a command (OSC) that no terminal knows, so nobody sees it. Whoever
- * compares the logs of several nodes can tell copies from what was printed here.
- */
+/** An invisible OSC sequence that follows output copied from another node, so that log readers can tell copies from local output. */
 const MIGRATED_BANNER = Buffer.from("\x1b]7701;arrived\x07");
 
 /** @param caller the node whose certificate was used for the call */

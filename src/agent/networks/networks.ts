@@ -52,10 +52,7 @@ const RELEVANT_EVENTS: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
 export class NetworkReconciler {
   readonly #deps: NetworksDeps;
   #statuses: NetworkStatus[] = [];
-  /**
-   * Networks that were as they should be once. What goes wrong later is told, and keeps no VM from this node: in an emergency a VM that has to be
-   * looked after is better than none.
-   */
+  /** Networks that were set up once. Later errors are reported but do not block VMs: in a failover, a degraded VM beats none. */
   readonly #usable = new Set<string>();
   /** Addresses of hosts by name, as they were known last. */
   readonly #addresses = new Map<string, string[]>();

@@ -9,10 +9,7 @@ import type { NicDefinition, Vm } from "../../model/vm/vm.ts";
 
 const TIMEOUT_MS = 10_000;
 
-/**
- * Throws `precondition` if a script is missing or fails.
- * @param devices asks the hypervisor, which knows the interfaces that it has made
- */
+/** Throws `precondition` if a script is missing or fails. `devices` queries the hypervisor for the interfaces that it created. */
 export type NicUpHook = (
   vm: Vm,
   nics: readonly NicDefinition[],

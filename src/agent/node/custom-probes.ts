@@ -1,6 +1,6 @@
 /**
- * The probes folder. Every executable in it prints KEY=VALUE lines, which requirements and rank can use. If an operator's program does
- * something wrong, this is reported, and never delays the agent: each program has limits of time and size.
+ * Runs each executable in the probes directory, which prints KEY=VALUE lines for requirements and rank. Time and size limits keep
+ * a broken probe from delaying the agent.
  */
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";

@@ -1,7 +1,4 @@
-/**
- * What a node tells the cluster about itself: its hello, when nothing without a claim is left on it; its information, when that changes; and that it
- * parks its claims for a planned restart.
- */
+/** What a node reports about itself: its hello once nothing unclaimed remains, changes to its info, and parked claims. */
 import { RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Node, NodeInfo } from "../../model/node/node.ts";
@@ -53,10 +50,7 @@ export class NodeReporter {
     this.#options = { ...this.#options, apiAddress, peerAddress };
   }
 
-  /**
-   * Says hello. All VMs that run here must be registered with the keeper, and nothing older may be left. Returns false if the keeper does not accept
-   * this yet.
-   */
+  /** Sends the hello once all local VMs are registered and nothing stale remains. Returns false if the keeper is not ready for it. */
   async sendHello(node: Node): Promise<boolean> {
     const { keeper, propose, nodeInfo, log } = this.#deps;
     // The node must give up a park before the cluster forgets it (docs/never-twice.md, rule 9). A node that was left out gets no time before it is
@@ -90,10 +84,7 @@ export class NodeReporter {
     this.#lastReported = text;
   }
 
-  /**
-   * Another keeper may have another guardian, and a guardian may come and go. The cluster must know soon if there is none, because then expiry is no
-   * proof.
-   */
+  /** The guardian can change or disappear. The cluster must learn that promptly, because without one expiry is no proof. */
   async reportKeeper({ nonce, guardian }: Pick<KeeperStatus, "nonce" | "guardian">): Promise<void> {
     const keeper = `${nonce} ${guardian}`;
     if (this.#due || keeper === this.#keeper) return;

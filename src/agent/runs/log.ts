@@ -1,6 +1,6 @@
 /**
- * A file of run records (records.ts). It only grows at its end. When it is large enough, it becomes the older half, and a new file begins. Waiting
- * lines are written together. A caller can wait until its record is on the disk, but never for long, because a VM must not wait for its own history.
+ * An append-only file of run records with one rotated predecessor. Writes are batched. Waiting for durability is bounded, because
+ * a VM must not block on its own history.
  */
 import { type FileHandle, mkdir, open, readFile, rename } from "node:fs/promises";
 import { dirname } from "node:path";

@@ -1,7 +1,4 @@
-/**
- * Records which VMs run here, by watching the calls to the driver. The code that starts and ends domains does not know about this, and no decision
- * depends on it.
- */
+/** Records which VMs run here by observing driver calls. It is transparent to callers, and no decision depends on it. */
 import type { Logger } from "../../base/log.ts";
 import type { DomainEvent, DomainRef, DomainStatus, Driver, Session } from "../../hypervisor/driver.ts";
 import type { NodeRuns } from "../../model/ha/run.ts";
@@ -180,10 +177,7 @@ export class RunRecorder {
     if (record !== null) this.#log.record(record);
   }
 
-  /**
-   * The VM is paused and is about to continue elsewhere. If this is taken back, its run begins again. The record is on the disk before anybody is
-   * told.
-   */
+  /** Durably records that the VM is paused for handover, before anyone is notified. A rollback starts a new run. */
   async #onMigratedOut(ref: DomainRef, movedTo: number): Promise<void> {
     this.#migratedOut.add(runKey(ref));
     const record = this.#close(ref, "moved on by live migration", movedTo);

@@ -1,7 +1,4 @@
-/**
- * What a node records about the runs of its VMs, and how the runs are read from these records. Agent and keeper each have a file of their own,
- * because each sees ends that the other may miss.
- */
+/** Run records and how runs are derived from them. Agent and keeper write separate files, as each sees exits the other may miss. */
 import type { NodeRun, NodeRuns } from "../../model/ha/run.ts";
 
 /** A moment on one node. Within a boot, order and durations follow from `bootMs`. Between boots the wall clock is used. */
@@ -15,10 +12,7 @@ export interface Stamp {
 export type RunRecord = Stamp &
   (
     | { op: "agent" }
-    /**
-     * The complete guest has arrived by live migration, and is paused. This is on the disk before the source is told, and only then the source hands
-     * the VM over.
-     */
+    /** The migrated guest is complete and paused. This is durable before the source is notified and hands the VM over. */
     | { op: "arrived"; vmId: string; generation: number }
     /** The guest is about to run. This is on the disk before it does. */
     | { op: "begin"; vmId: string; generation: number; arrived?: true }
@@ -26,14 +20,9 @@ export type RunRecord = Stamp &
     | { op: "runs"; vmId: string; generation: number }
     /** The guest is paused until it is seen running again. */
     | { op: "paused"; vmId: string; generation: number }
-    /**
-     * The guest was seen gone. `seenMs`: when it was last seen running, by the same clock as bootMs. `movedTo`: the generation under which it
-     * continued on another node.
-     */
+    /** The guest exited. `seenMs`: last seen running, on the clock of bootMs. `movedTo`: its generation on the migration target. */
     | { op: "end"; vmId: string; generation: number; how: string; seenMs?: number; movedTo?: number }
-    /**
-     * The keeper could not end it before its deadline. This is on the disk before the guardian resets the host for it, if the disk is fast enough.
-     */
+    /** The keeper failed to kill it by its deadline. Written before the guardian resets the host, if the disk is fast enough. */
     | { op: "overdue"; vmId: string; generation: number }
     | { op: "lost"; count: number }
   );

@@ -1,7 +1,4 @@
-/**
- * Measures every few seconds what this node and its VMs use, and keeps it in memory for a day. It never goes through Raft. Whoever wants
- * to know it asks the node.
- */
+/** Samples node and VM usage every few seconds and keeps a day of it in memory. Readers query the node; Raft is not involved. */
 import { type Clock, runEvery } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";

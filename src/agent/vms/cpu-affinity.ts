@@ -1,7 +1,4 @@
-/**
- * Keeps VMs without CPUs of their own off the CPUs that belong to other VMs. This also applies to VMs that already ran there when a pinned VM came,
- * and it is undone when the pinned VM goes. A VM that starts beside a pinned one is confined from its start (operations.ts).
- */
+/** Keeps unpinned VMs off dedicated CPUs as pinned VMs come and go. operations.ts confines a new VM from its start. */
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { CpuPlacement } from "../../hypervisor/driver.ts";

@@ -1,6 +1,6 @@
 /**
- * Reports what the running domains really have: their machine type, their PCI addresses, and which disks and NICs are missing. A guest can release a
- * device at any time, either because of an old unplug request or on its own. Nothing here has to survive a restart: a new agent checks every VM.
+ * Reports the machine type, PCI addresses and missing devices of running domains, because a guest can release a device at any
+ * time. It keeps no durable state: a new agent rechecks every VM.
  */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";

@@ -1,7 +1,4 @@
-/**
- * Carries out the plans of reconcile: the operations of one VM one after the other, several VMs at the same time up to a limit. After a
- * temporary failure the VM is looked at and planned again. A lasting failure becomes the job's answer.
- */
+/** Runs reconcile plans: serially per VM, concurrently across VMs. Transient errors replan; permanent ones fail the job. */
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Session } from "../../hypervisor/driver.ts";
@@ -82,10 +79,7 @@ export class Executor {
     this.#startQueued();
   }
 
-  /**
-   * Does `run` as the only work for the VM; returns false if the VM already has work. The next look finds what `run` leaves behind. `run` must end
-   * when the signal is given.
-   */
+  /** Runs `run` exclusively for the VM, or returns false if it is busy. `run` must honor the signal; the next pass cleans up. */
   runExclusive(plan: Plan, run: (tools: PlanContext) => Promise<void>): boolean {
     if (this.#stopped || this.#active.has(plan.vmId) || this.#queue.has(plan.vmId)) return false;
     const work: ActivePlan = { plan, run, abort: new AbortController(), next: null };
@@ -189,10 +183,7 @@ export class Executor {
     }
   }
 
-  /**
-   * The source keeps its VM, and the cluster tells the target. This is not done after an abort, which has told the target already, or when the agent
-   * stops.
-   */
+  /** The source keeps its VM and the cluster notifies the target. Skipped on shutdown, and after an abort, which already did so. */
   async #onMigrationFailed(work: ActivePlan, operations: Operations, error: unknown, log: Logger): Promise<void> {
     const { message } = asRoostError(error);
     log.warn("a VM was not migrated", { reason: message });

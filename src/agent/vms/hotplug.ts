@@ -1,7 +1,4 @@
-/**
- * Which disks and network cards a running VM must get and lose, so that it has what its row asks for. Pure: the row and what the domain has go in. It
- * can be worked out again after a crash at any point. Devices that the row does not know, such as the seed or what somebody else has added, stay.
- */
+/** Diffs a running domain's disks and NICs against its row. Pure, so crash-safe. Unknown devices, such as the seed, are kept. */
 import type { DomainDevices, NicAttachment } from "../../hypervisor/driver.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";

@@ -39,10 +39,7 @@ function toDispatchedJob(view: View, task: Task, job: Job & { name: HypervisorJo
   };
 }
 
-/**
- * A claim of an earlier cluster generation, whose start had not ended in this state. The nodes of that generation may have finished it, so the guest
- * may have run and written data.
- */
+/** A claim whose start was pending in an earlier cluster generation. The start may have finished, so the guest may have written. */
 function mayHaveBegun(view: View, { name, generation }: Job): boolean {
   const isOfBefore = generation < (view.cluster?.generation ?? 1) * GENERATIONS_PER_CLUSTER_GENERATION;
   return isOfBefore && (name === "configure" || name === "power-on");

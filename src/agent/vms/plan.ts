@@ -49,9 +49,7 @@ export interface Plan {
   /** The generation of the domain or claim that the actions concern. */
   generation: number;
   goal: Goal;
-  /**
-   * The job that the plan works on. Null: the plan belongs to no job. It ends what may not run here, or reports what happened, and waits for nothing.
-   */
+  /** The job that the plan serves. Null for plans that only destroy unclaimed domains or report, which never wait. */
   job: DispatchedJob | null;
   actions: Action[];
 }

@@ -46,10 +46,7 @@ export function planCancel(vmId: string, job: DispatchedJob): Plan | null {
   return { vmId, generation: job.generation, goal: "cancel", job, actions: [reportAction(CANCELLED)] };
 }
 
-/**
- * Whether the present work for the VM is still wanted. If a migration was given up, it ends on both sides. After the hand-over the target only has to
- * let the VM run.
- */
+/** Whether the VM's current work is still wanted. An aborted migration ends on both sides; after handover the target only resumes. */
 export function isStillWanted(vm: Vm | null, nodeId: string, plan: { goal: Goal; generation: number }): boolean {
   const { migration } = vm ?? {};
   if (plan.goal === "immigrate") return migration?.phase === "incoming" && migration.claim.generation === plan.generation;

@@ -59,10 +59,7 @@ export function hasUsers({ users }: View): boolean {
   return users !== undefined && users.size > 0;
 }
 
-/**
- * @param at the node that answers, and its wall clock
- * @throws RoostError `denied` if certificate or token are not valid, or not any more
- */
+/** Throws `denied` for an invalid or expired certificate or token. `at` is the serving node and its wall clock. */
 export function authenticate({ certificate, token }: Pick<CallInfo, "certificate" | "token">, view: View, at: AuthContext): Identity {
   // If a caller sends both, the token counts, because he sends it on purpose.
   if (token !== null) return authenticateToken(token, view, at);

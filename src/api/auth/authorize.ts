@@ -78,10 +78,7 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   throw permissionError(identity, view, { right, scope: null, what: method });
 }
 
-/**
- * @param what for the message
- * @throws RoostError `denied` if the caller only has a session, and the method wants more (src/api/methods.ts)
- */
+/** Throws `denied` if the caller has only a session and the method requires more (src/api/methods.ts). */
 export function requireStrongAuth({ session, name }: UserIdentity, what: string, proof: "recent" | "certificate"): void {
   if (session === undefined || (proof === "recent" && session === "recent")) return;
   if (proof === "certificate")
@@ -95,10 +92,7 @@ export function requireStrongAuth({ session, name }: UserIdentity, what: string,
   );
 }
 
-/**
- * For changes that lead to the cluster's secrets. API tokens are stored in scripts and CI systems, where they leak most easily.
- * @throws RoostError `denied` if the caller uses an API token
- */
+/** Throws `denied` for API tokens, which leak easily from scripts and CI. Guards changes that expose the cluster's secrets. */
 export function rejectApiToken(identity: Identity, what: string, alternative = ""): void {
   if (identity.kind !== "user" || identity.token === undefined) return;
   throw denied(
@@ -107,10 +101,7 @@ export function rejectApiToken(identity: Identity, what: string, alternative = "
   );
 }
 
-/**
- * @param needed `what` is what the caller wants to do, for the message
- * @throws RoostError `denied` unless the caller has the right there
- */
+/** Throws `denied` unless the caller has the permission. `needed.what` describes the action in the error message. */
 export function requireRole(identity: Identity, view: View, needed: { right: Role; scope: Scope; what: string }): void {
   if (identity.kind === "user" && hasRole(identity.grants, needed.right, needed.scope)) return;
   throw permissionError(identity, view, needed);

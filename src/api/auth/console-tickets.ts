@@ -1,6 +1,4 @@
-/**
- * Tickets for consoles in a browser. Each is for one use by one user. Only the node that made a ticket knows it, so nobody can use it twice.
- */
+/** Single-use, per-user tickets for browser consoles. Only the issuing node knows a ticket, so it cannot be replayed. */
 import { denied } from "../../base/errors.ts";
 import type { ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
 

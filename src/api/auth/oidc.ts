@@ -44,11 +44,7 @@ export async function beginOidcLogin(
   });
 }
 
-/**
- * Exchanges the provider's answer for the claims of the user.
- * @param answer the whole URL to which the provider sent the browser back
- * @throws RoostError `denied` if the answer does not belong to these checks
- */
+/** Exchanges the provider's full callback URL for the user's claims. Throws `denied` if it does not match these checks. */
 export async function exchangeCode(
   provider: Provider,
   secret: string | undefined,

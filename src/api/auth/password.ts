@@ -41,10 +41,7 @@ export async function hashPassword(password: string): Promise<string> {
   return `$argon2id$v=19$m=${memory},t=${passes},p=${parallelism}$${unpaddedBase64(salt)}$${unpaddedBase64(hash)}`;
 }
 
-/**
- * @param known absent: there is no such user, or he has no password. The check then takes just as long, so that nobody can find out which users
- * exist.
- */
+/** Takes equally long when `known` is absent (no such user, or no password), to prevent user enumeration. */
 export async function verifyPassword(password: string, known: string | undefined): Promise<boolean> {
   const [, memory, passes, parallelism, salt = "", hash = ""] =
     /^\$argon2id\$v=19\$m=(\d+),t=(\d+),p=(\d+)\$([A-Za-z0-9+/]+)\$([A-Za-z0-9+/]+)$/.exec(known ?? "") ?? [];

@@ -1,7 +1,4 @@
-/**
- * The session of a user after a login, or of root on a node that votes. It is a text with the user, its beginning and its end, signed with a key that only voters can have. So
- * a login writes nothing, and every voter can check the session.
- */
+/** Sessions are signed with a key that only voters hold, so a login writes nothing and every voter can verify it. */
 import { createHmac, hkdfSync, timingSafeEqual } from "node:crypto";
 import { unavailable } from "../../base/errors.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
@@ -26,10 +23,7 @@ export function sessionTtlMs(of: Session["of"]): number {
   return "userId" in of ? 12 * HOUR_MS : 2 * HOUR_MS;
 }
 
-/**
- * When its user last showed a password or a certificate, wall clock, ms. A session that was cut short, because what he had shown ended earlier, seems to
- * be older than it is.
- */
+/** Wall-clock ms of the last authentication. A session shortened to its credential's expiry appears older than it is. */
 export function sessionStartMs({ of, endsMs }: Session): number {
   return endsMs - sessionTtlMs(of);
 }
@@ -98,10 +92,7 @@ function computeSignature(said: string, key: Buffer): Buffer {
 /** The last key, and the CA key from which it was made. */
 let cachedKey: { caKey: string; key: Buffer } | null = null;
 
-/**
- * The key is derived from the private key of the cluster's CA. When that one is replaced, all sessions end.
- * @throws RoostError `precondition` if this node does not vote, and so cannot read the CA's key
- */
+/** Derived from the CA's private key, so CA rotation ends all sessions. Throws `precondition` on a non-voter, which lacks that key. */
 export function sessionKey(vault: Vault, view: View): Buffer {
   const { cluster } = view;
   if (cluster === null) throw unavailable("the cluster's state is not here yet");

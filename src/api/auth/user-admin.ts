@@ -37,10 +37,7 @@ export function requireSelfOrAdmin(context: CallContext, view: View, user: User,
   if (caller.name !== user.name && !canAdminister(caller, user)) requireRole(caller, view, { right: "admin", scope: null, what });
 }
 
-/**
- * When something that the caller issues ends: never later than his own certificate, token or session.
- * @param askedMs 0: `usualMs`, or less if the caller's own ends before
- */
+/** Returns the expiry of a new credential, never later than the caller's own. A requested lifetime of 0 selects the default. */
 export function computeExpiryMs(context: CallContext, askedMs: number, usualMs: number): number {
   const { name, endsMs: shownEndsMs, hasPassword = false } = requireUserCaller(context);
   const endsMs = hasPassword ? Infinity : shownEndsMs;

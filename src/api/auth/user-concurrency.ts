@@ -1,7 +1,4 @@
-/**
- * Lets the calls of each user begin a few at a time. Without it the main thread answers all that one user has sent before it reads the next
- * request of anybody else. Nothing is refused here: caller-memory-quota.ts limits how many calls a user can have waiting.
- */
+/** Admits each user's calls a few at a time so that one user cannot starve others. caller-memory-quota.ts bounds the queue. */
 import { unavailable } from "../../base/errors.ts";
 
 /** Calls of one user that are under way at the same time. */

@@ -1,6 +1,4 @@
-/**
- * Describes a task's row for people: what happened, what it waits for, what to do (docs/tasks.md). Pure: a view and the time go in, texts come out.
- */
+/** Describes a task for people: what happened, what it is waiting for, and what to do (docs/tasks.md). Pure. */
 import { parseImageName } from "../../model/storage/image-catalog.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { formatDuration } from "../../base/units.ts";

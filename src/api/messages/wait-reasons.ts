@@ -1,6 +1,4 @@
-/**
- * Says in words what a VM or node waits for, and until when. Every wait has a reason, and an end unless the text says that there is none.
- */
+/** Describes what a VM or node is waiting for. Every wait has a reason, and a deadline unless the text says otherwise. */
 import { formatDuration } from "../../base/units.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import type { Node } from "../../model/node/node.ts";

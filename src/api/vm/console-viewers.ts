@@ -10,10 +10,7 @@ interface Viewer {
 /** By VM. */
 const viewersByVm = new Map<string, Set<Viewer>>();
 
-/**
- * What is `sent` of a VM's console to somebody called `name`, and between that where the VM is and who else looks at it: first, and whenever that changes.
- * @param where `web1 on n2`
- */
+/** Interleaves a VM's console output with its location (`web1 on n2`) and other viewers, initially and on every change. */
 export async function* withViewerUpdates(
   { vmId, name, where }: { vmId: string; name: string; where: string },
   sent: AsyncGenerator<ConnectVmResponse>,

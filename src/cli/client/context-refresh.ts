@@ -23,10 +23,7 @@ export function isFresh({ seenMs = 0 }: ContextFile, nowMs: number): boolean {
   return nowMs - seenMs < REFRESH_INTERVAL_MS;
 }
 
-/**
- * Returns the updated context, or the old one if too few nodes answer.
- * @param open makes a client of one endpoint, as the context's user
- */
+/** Returns the updated context, or the old one if too few nodes respond. `open` connects to one endpoint as the context's user. */
 export async function refreshContext(context: ContextFile, nowMs: number, open: (endpoint: string) => RpcClient): Promise<ContextFile> {
   const asked = context.endpoints.slice(0, MAX_QUERIED);
   const answers = await Promise.all(
@@ -50,11 +47,7 @@ export async function refreshContext(context: ContextFile, nowMs: number, open: 
   return { ...context, endpoints, nodes: members.map(({ id }) => id), voters, seenMs: nowMs };
 }
 
-/**
- * While the cluster replaces its CA, a context gets a certificate of the new one, as long as its present one is still worth something. A copy of the
- * file on another machine does the same for itself.
- * @param client calls nodes that vote, as the context's user
- */
+/** Renews a context's certificate from a voter during CA rotation, while the old one is valid. Each copy of the file renews itself. */
 export async function renewForCurrentCa(context: ContextFile, client: RpcClient): Promise<ContextFile> {
   const { ca, cert } = context;
   if (cert === undefined) return context;

@@ -20,10 +20,7 @@ export interface ContextFile {
   key?: string;
   /** An API token. */
   token?: string;
-  /**
-   * Ids of the cluster's nodes when they were last asked, and that time, wall clock ms (context-refresh.ts). Absent: every node with a certificate is
-   * trusted.
-   */
+  /** Node ids at the last refresh, and its wall-clock ms (context-refresh.ts). If absent, any node with a certificate is trusted. */
   nodes?: string[];
   /** Those of them that vote. A token is sent only to these. */
   voters?: string[];
@@ -214,10 +211,7 @@ async function withCurrentCa(context: ContextFile, target: Omit<Target, "file">)
 /** The id of a key that only this process has. */
 const FAILOVER_CERT_TTL_MS = 30 * 24 * 3_600_000;
 
-/**
- * A client that continues if the called node goes away. Over a socket it gets a certificate of its own, with which it can call the other nodes. A
- * context already names several. The caller must close it.
- */
+/** Returns a client that fails over to other nodes; over a socket it obtains a certificate for that. The caller must close it. */
 export async function connectWithFailover(
   io: Io,
   flags: TargetFlags,

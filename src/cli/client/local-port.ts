@@ -9,11 +9,7 @@ export interface LocalPort {
   close(): void;
 }
 
-/**
- * Each connection becomes one of its own to the VM.
- * @param listen `port` 0: a free one
- * @param failed is told why a connection could not be made, or was lost
- */
+/** Forwards each local connection to the VM. Port 0 picks a free port. `failed` receives connection errors. */
 export async function openLocalPort(
   client: RpcClient,
   door: Partial<ConsoleTarget>,

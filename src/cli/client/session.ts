@@ -49,10 +49,7 @@ export interface Session {
 const CALL_TIMEOUT_MS = 15_000;
 const WAIT_TIMEOUT_MS = 300_000;
 
-/**
- * Runs a client command, and closes the connection in any case.
- * @param votersOnly for requests that contain a secret, which the owner of another node could keep
- */
+/** Runs a command and always disconnects. Use `votersOnly` for requests with secrets, which another node's owner could capture. */
 export async function withSession(
   io: Io,
   command: Command,
@@ -96,10 +93,7 @@ export async function withSession(
 
 const CONCURRENCY = 16;
 
-/**
- * Shows all named objects, in the order of the names. Missing ones are reported and set the exit code, and the others are still printed. Programs get
- * one object for one name, and an array for several.
- */
+/** Shows the named objects in order; missing ones only set the exit code. JSON is an object for one name, an array for several. */
 export async function showEach<T>(
   { io, format }: Session,
   names: string[],
@@ -124,10 +118,7 @@ export interface NameCheck<T> {
   destroys?: boolean;
 }
 
-/**
- * Finds all named objects before anything is done to the first. So a list with a wrong name changes nothing. Returns each object once, in the
- * order of the names. Commands then use the ids, because the names may belong to other objects by then.
- */
+/** Resolves and deduplicates all names first, so that a typo changes nothing. Use the ids afterwards: names can be reassigned. */
 export async function findAll<T extends { id: string; name: string }>(
   io: Io,
   names: string[],
@@ -148,10 +139,7 @@ export async function findAll<T extends { id: string; name: string }>(
   return [...new Map(rows.map((row) => [row.id, row])).values()];
 }
 
-/**
- * Does something for each item, several at a time. A failure is printed with its item, and the others continue. The exit code is that of the first
- * failure.
- */
+/** Processes the items concurrently, printing failures without stopping. The first failure sets the exit code. */
 export async function forEachItem(io: Io, items: string[], act: (item: string) => Promise<void>): Promise<void> {
   const unique = [...new Set(items)];
   const codes: number[] = unique.map(() => EXIT.ok);

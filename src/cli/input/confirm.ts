@@ -5,10 +5,7 @@ import { type Io, isDryRun } from "../io.ts";
 
 export const YES = ["-y, --yes", "do not ask for a confirmation; needed in scripts"] as const;
 
-/**
- * Returns if the command may continue: a person has answered y on the terminal, or `--yes` was given.
- * @param losses a line for each thing that would be lost; if there is none, nothing is asked
- */
+/** Returns once the user confirms or passed `--yes`. `losses` lists what would be lost; if it is empty, there is no prompt. */
 export async function confirm(io: Io, losses: readonly string[], question: string, yes: boolean): Promise<void> {
   if (yes || isDryRun(io) || losses.length === 0) return;
   for (const line of losses) io.err(`${line}\n`);

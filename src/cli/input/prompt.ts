@@ -3,10 +3,7 @@ import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 import { EXIT, Exit } from "../exit.ts";
 
-/**
- * Reads a line from the terminal, without showing what is typed.
- * @throws Exit if the user interrupts
- */
+/** Reads a line from the terminal without echo. Throws `Exit` if interrupted. */
 export function promptSecret(question: string): Promise<string> {
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: process.stdin, output: nowhere, terminal: true });

@@ -1,7 +1,4 @@
-/**
- * Writes control characters, and characters that change the direction of text, as `\u001b`. Labels, file names and errors of other programs come from
- * people who must not control the user's terminal. Colours and the meaning of JSON stay.
- */
+/** Escapes control and bidi characters as `\u001b`, so that untrusted text cannot drive the terminal. Colors and JSON stay intact. */
 export function escapeControl(text: string): string {
   return text.replace(CONTROL_PATTERN, (found) => {
     const code = found.charCodeAt(0);

@@ -1,7 +1,4 @@
-/**
- * Times, by the same rule everywhere. People read and write the local time of their machine, with its offset from UTC. Programs get milliseconds
- * since 1970.
- */
+/** People read and write local time with its UTC offset; programs get Unix milliseconds. */
 import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
 
@@ -19,10 +16,7 @@ export function formatTime(ms: number, precision: "seconds" | "milliseconds" = "
 
 const TIMESTAMP_PATTERN = /^\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,3})?)?(?:Z|[+-]\d\d:?\d\d)?)?$/;
 
-/**
- * Reads a time as tables print it, RFC 3339, a local time or day without a zone, or how long ago, `2h`.
- * @returns ms since 1970
- */
+/** Parses a time as tables print it, RFC 3339, a local time or date, or an age such as `2h`, into Unix milliseconds. */
 export function parseTime(option: string, text: string, nowMs: number): number {
   const ago = parseDuration(text);
   if (ago.ok) return nowMs - ago.value;

@@ -1,7 +1,4 @@
-/**
- * Stores the result of the test for hardware virtualisation, for an agent that restarts soon. Where KVM does not work, this test takes long, and the
- * deadlines of the node's VMs run meanwhile.
- */
+/** Caches the KVM probe across quick restarts. Without KVM the probe is slow, and the VMs' deadlines keep running meanwhile. */
 import { mkdir, readFile, rename, stat, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { openBootClock } from "../../agent/keeper/boot-clock.ts";
@@ -24,9 +21,7 @@ interface CachedProbe {
 const CACHE_TTL_MS = 10 * 60_000;
 const PROBE_TIMEOUT_MS = 10_000;
 
-/**
- * Returns the stored result if it is recent, and of this boot and this QEMU. Otherwise makes a new one and stores it. Throws what the test throws.
- */
+/** Returns the cached result if it is recent and matches this boot and QEMU. Otherwise reruns the probe, which may throw. */
 export async function probeAccelerationCached(
   options: ProbeCacheOptions,
   effects: { nowMs: () => number; log: Logger; probe?: typeof probeAcceleration },

@@ -1,7 +1,4 @@
-/**
- * The host stores, outside of the data folder, which node the folder has. An empty folder may mean that its disk is not mounted, or that somebody has
- * moved the data. A service manager that then starts `roost up` would make a second cluster there.
- */
+/** Records outside the data directory which node it holds, so that `roost up` on an unmounted disk cannot create a second cluster. */
 import { chmod, mkdir, readdir, readFile, realpath, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { asRoostError, precondition, RoostError } from "../../base/errors.ts";

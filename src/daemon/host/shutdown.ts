@@ -1,7 +1,4 @@
-/**
- * What a node does with its VMs while its host shuts down (setting host.onShutdown). At the end the node has no claims, so the other nodes
- * need not wait until they run out.
- */
+/** Applies host.onShutdown to the VMs and releases all claims, so that other nodes need not wait for them to expire. */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";

@@ -44,10 +44,7 @@ export interface AgentPart {
   troubles: Map<string, string>;
   /** Names this run of the agent. */
   run: string;
-  /**
-   * Reports what the node has now.
-   * @param what what has changed, for the log
-   */
+  /** Reports the node's current info. `what` names the change for the log. */
   report(what: string): Promise<void>;
   start(): void;
 }
@@ -220,10 +217,7 @@ interface PoolReports {
   report: () => Promise<void>;
 }
 
-/**
- * Every node must know a new pool before VMs can be placed on it. A pool that is not available yet is checked again soon. Returns a function that
- * stops this.
- */
+/** Reports new pools, which placement requires, and retries unavailable ones. Returns a function that stops watching. */
 function reportPools({ clock, log }: PartContext, { replica, pools, ready, report }: PoolReports): () => void {
   let stopLook = (): void => {};
   const lookOnce = async (): Promise<void> => {

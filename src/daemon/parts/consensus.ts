@@ -30,10 +30,7 @@ export interface Consensus {
   replica: Replica;
   /** Resolves when the node takes part in the cluster. The keeper must run, because it holds the deadlines that the heartbeats renew. */
   start(): Promise<void>;
-  /**
-   * Listens for other nodes there, and tells them the address.
-   * @throws RoostError `precondition` if an address cannot be used
-   */
+  /** Listens for peers on the address and announces it. Throws `precondition` if an address is unusable. */
   listenPeers(place: LinkAddresses): Promise<void>;
   /** Resolves when other nodes say that the cluster has removed this one. */
   removed: Promise<void>;

@@ -24,8 +24,8 @@ export interface PartContext {
 }
 
 /**
- * For files of this node that programs of other users must read, because they cannot read the data folder. The files are gone when the host restarts.
- * An agent that is not root runs such programs as its own user.
+ * For files that other users' programs must read, unlike the data directory. Cleared on reboot. A non-root agent runs such
+ * programs as its own user.
  */
 export function publicDir({ config, identity }: Pick<PartContext, "config" | "identity">): string {
   return process.getuid?.() === 0 ? join(RUN_DIR, identity.nodeId) : join(config.data, "run");

@@ -1,6 +1,4 @@
-/**
- * Power devices of other nodes, used through the fence agents of this host. The leader tells a node to use them, and operators ask for their state.
- */
+/** Controls other nodes' power devices through this host's fence agents, for the leader's fencing and operators' status queries. */
 import { join } from "node:path";
 import type { FencingHook } from "../../api/context.ts";
 import type { Store } from "../../cluster/store.ts";

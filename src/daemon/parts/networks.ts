@@ -18,10 +18,7 @@ const START_TIMEOUT_MS = 5_000;
 /** capabilities(7) */
 const CAP_NET_ADMIN = 1n << 12n;
 
-/**
- * Resolves when this node has made the networks that the local state names.
- * @param removed resolves when the cluster has removed this node; then its networks are deleted
- */
+/** Resolves once the networks in the local state exist. They are deleted when `removed` resolves. */
 export async function startNetworks(context: PartContext, store: Store, removed: Promise<void>): Promise<NetworkReconciler> {
   const { identity, stopping, clock, log } = context;
   const { nodeId } = identity;
@@ -65,10 +62,7 @@ async function isLoopback(address: string): Promise<boolean> {
   return ip.startsWith("127.");
 }
 
-/**
- * Only one agent may change a host's network. An abstract socket belongs to a network namespace and disappears with its process (unix(7)). So it
- * works as a lock for exactly this. Null: another agent has it.
- */
+/** Locks the host's network with an abstract socket, which is per namespace and dies with its process. Null if already locked. */
 async function lockHostNetwork(): Promise<(() => void) | null> {
   const server = createServer();
   return await new Promise((resolve) => {

@@ -20,11 +20,7 @@ interface KeyContext extends Pick<PartContext, "vault" | "log" | "fatal"> {
   stopping: Pick<PartContext["stopping"], "onStop">;
 }
 
-/**
- * The node can read the cluster's secrets while it votes: then the host's TPM seals its key, if there is one. When it stops voting, it gets
- * another key.
- * @param report tells the cluster the new key
- */
+/** Only voters can read secrets. A voter seals its key in the TPM, if any; on demotion it gets a new key, which `report` publishes. */
 export function maintainNodeKey(
   { identity, vault, stopping, log, fatal }: KeyContext,
   store: Pick<Store, "view" | "subscribe">,

@@ -31,10 +31,7 @@ export class Lifecycle {
     return this.#stopping !== null;
   }
 
-  /**
-   * Runs `end` when the agent stops, before everything that was registered earlier. So the parts end in the reverse order of their start. If one
-   * throws, the others still end.
-   */
+  /** Registers `end` to run when the agent stops. Hooks run in reverse order, and one that throws does not block the rest. */
   onStop(end: () => void | Promise<void>): void {
     this.#cleanups.defer(end);
   }
@@ -45,10 +42,7 @@ export class Lifecycle {
     return this.#stopping;
   }
 
-  /**
-   * Stops after `delayMs`, so that pending answers are still sent. Resolves when a `roost up` that follows at once can see that the agent is
-   * stopping.
-   */
+  /** Stops after `delayMs` so that pending responses are sent. Resolves once a following `roost up` can see the agent stopping. */
   async stopAfter(delayMs: number): Promise<void> {
     this.#effects.clock.after(delayMs, () => void this.stop().catch((thrown: unknown) => this.#effects.fatal(thrown)));
     await this.#recordStopping();

@@ -8,9 +8,7 @@ import type { Position, State } from "../../state/state.ts";
 import { checkDriverSwitch } from "../../hypervisor/drivers.ts";
 import type { PartContext } from "./context.ts";
 
-/**
- * Raft's log is durable at once. The tables are written at this interval, each changed row once. After a crash the log is applied again from there.
- */
+/** Dirty rows are flushed at this interval. The Raft log is always durable and is replayed from the last flush after a crash. */
 const COALESCE_MS = 1_000;
 
 export interface LoadedState {

@@ -52,10 +52,7 @@ export interface WebDeps {
   troubles: Map<string, string>;
 }
 
-/**
- * Returns a function that makes the port follow the API's addresses. It never throws: if the port is taken, the node works without it, says so, and
- * tries again until it gets the port.
- */
+/** Returns a function that rebinds the port to the API's addresses. It never throws: a busy port is reported and retried. */
 export function openWeb(
   { config, identity, certificate, stopping, clock, log: allLog }: WebContext,
   store: Store,

@@ -28,10 +28,7 @@ export function startLogRotation({ config, stopping, clock }: PartContext): void
   stopping.onStop(runEvery(clock, { rhythmMs: 0, periodMs: () => ROTATE_INTERVAL_MS }, cut));
 }
 
-/**
- * The last lines, oldest first.
- * @param follow further ones come as they are written
- */
+/** Yields the last lines, oldest first, and with `follow` new ones as they are written. */
 export async function* readLogs(
   config: Pick<NodeConfig, "data">,
   { lines, follow }: { lines: number; follow: boolean },

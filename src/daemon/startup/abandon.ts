@@ -26,8 +26,8 @@ export function otherClusterError({ name, clusterName }: Identity): RoostError {
 }
 
 /**
- * Tells the agent to end. Nothing is deleted yet, because the other cluster may refuse the token.
- * @throws RoostError `precondition` if the cluster has anything that somebody could miss; then the agent goes on
+ * Stops the agent but deletes nothing yet, because the other cluster may reject the token. Throws `precondition`, leaving the
+ * agent running, if this cluster has anything worth keeping.
  */
 export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: Identity, confirm: ConfirmAbandon): Promise<void> {
   const client = createClient({ endpoints: [socketPath(config.data)] });

@@ -7,10 +7,7 @@ import type { Identity } from "../../cluster/joining/identity.ts";
 const CALL_TIMEOUT_MS = 10_000;
 const RETRY_MS = 500;
 
-/**
- * Confirms until the cluster has the confirmation. Throws `precondition` if the cluster has undone the join meanwhile. Then this node was never a
- * part of it.
- */
+/** Retries until the join is confirmed. Throws `precondition` if the cluster rolled it back, so this node was never a member. */
 export async function confirmJoinWithRetry(identity: Identity, endpoints: string[], log: Logger): Promise<void> {
   for (;;) {
     try {

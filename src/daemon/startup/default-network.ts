@@ -7,10 +7,7 @@ import { DEFAULT_NETWORK, defaultRange, MTU, type NewNetwork, VXLAN_OVERHEAD_BYT
 import { parseRoutes, ROUTES_PATH } from "../../network/routes.ts";
 import { splitListen } from "../../base/host-port.ts";
 
-/**
- * @param peerAddress the address at which other nodes will reach this one
- * @returns null if all private ranges are in use
- */
+/** Returns null if all private ranges are in use. `peerAddress` is where other nodes will reach this one. */
 export async function buildDefaultNetwork(peerAddress: string, log: Logger): Promise<NewNetwork | null> {
   const routes = parseRoutes(await readFile(ROUTES_PATH, "utf8").catch(() => ""));
   const range = defaultRange(routes);

@@ -1,6 +1,4 @@
-/**
- * The agent as a process of its own, which continues after the command that started it. It is the host's service, or a process without a supervisor.
- */
+/** Runs the agent as a system service or an unsupervised process that outlives the command that started it. */
 import { mkdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { toFlags, type SavedOptions, type NodeConfig, socketPath } from "../../model/node/config.ts";
@@ -18,10 +16,7 @@ import { AGENT_UNIT } from "../service/units.ts";
 const START_TIMEOUT_MS = 30_000;
 const CALL_TIMEOUT_MS = 2_000;
 
-/**
- * Starts the agent with these options, which it also uses at later starts. Resolves when it serves.
- * @throws RoostError `unavailable` with its last message if it ends before that; `timeout`
- */
+/** Saves the options, starts the agent and waits until it is ready. Throws `timeout`, or `unavailable` with its last message. */
 export async function startAgent(config: NodeConfig, kept: SavedOptions, configFile: string | null): Promise<void> {
   if (!isService(config)) {
     await detach(selfCommand(), config, configFile);
@@ -38,10 +33,7 @@ export async function startAgent(config: NodeConfig, kept: SavedOptions, configF
   }
 }
 
-/**
- * Starts another program as the agent, with the options of the one that ran before. Resolves when it serves.
- * @param program path; the host's service knows it already
- */
+/** Starts `program` as the agent with the previous options, and waits until it is ready. A system service already has the path. */
 export async function restartAgent(program: string, config: NodeConfig): Promise<void> {
   await (isService(config) ? startService(config) : detach([program], config, null));
 }

@@ -51,10 +51,7 @@ export function listIgnoredFlags(identity: Identity, flags: Partial<NodeConfig>,
   });
 }
 
-/**
- * Returns a line for each flag that needs a restart of the running agent.
- * @param running the options with which it runs; null: not known
- */
+/** Returns a line for each flag that requires restarting the agent. `running` holds its current options, or null if unknown. */
 export function listRestartFlags(running: NodeConfig | null, flags: Partial<NodeConfig>): Violation[] {
   return CONFIG_KEYS.filter((key) => key !== "data" && !isIdentityKey(key)).flatMap((key) => {
     const given = flags[key];

@@ -13,10 +13,7 @@ const TIMEOUT_MS = 60_000;
 const CALL_TIMEOUT_MS = 5_000;
 const RETRY_MS = 200;
 
-/**
- * Returns the token, if this is such a node.
- * @throws RoostError for any other existing node: it need not join, and needs no token
- */
+/** Returns the token if this node needs readmission. Throws for any other existing node, which needs no token. */
 export function parseReadmitToken(config: NodeConfig, { name, clusterId, tls }: Identity, text: string, nowMs: number): JoinTokenPayload {
   const isGood = expiresAtMs(tls.cert) > nowMs;
   // Also if the text is no token: then this is not what is wrong with it.
@@ -34,10 +31,7 @@ export function hasDifferentCa(tls: TlsIdentity, { caFingerprint }: JoinTokenPay
   return issuerFingerprint(tls) !== caFingerprint;
 }
 
-/**
- * A certificate of the cluster's new CA, for a token. The agent must not run: it could not speak with anybody.
- * @throws RoostError `denied` if the token's cluster does not know this node
- */
+/** Trades a token for a certificate from the new CA while the agent is stopped. Throws `denied` if the node is unknown there. */
 export async function requestNewCertificate({ nodeId, name }: Identity, token: JoinTokenPayload): Promise<TlsIdentity> {
   const pinned = await findJoinTarget(token.addresses, token.caFingerprint, Date.now() + TIMEOUT_MS);
   const { keyPem, requestPem } = await createKeyAndRequest();

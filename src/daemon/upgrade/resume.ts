@@ -1,7 +1,4 @@
-/**
- * Finishes an upgrade whose process was killed. Between the end of the earlier agent and the start of the next one, nobody else would start an agent,
- * and the VMs under HA of this node would start elsewhere.
- */
+/** Finishes an interrupted upgrade. Otherwise nothing would start the next agent, and this node's HA VMs would fail over. */
 import { readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";

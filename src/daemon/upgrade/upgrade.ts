@@ -41,19 +41,13 @@ export function upgradeDir(data: string): string {
   return join(data, "upgrade");
 }
 
-/**
- * Finds out what an upgrade to this file would do, and changes nothing.
- * @throws RoostError if the file does not fit this host or the cluster, or if the agent is needed now
- */
+/** Plans an upgrade without changing anything. Throws if the file is incompatible or the agent cannot be stopped now. */
 export async function planUpgrade(file: string, data: string): Promise<Upgrade> {
   await using prepared = await prepare(file, data);
   return prepared.upgrade;
 }
 
-/**
- * Runs in a process of its own, because the agent ends meanwhile.
- * @throws RoostError `unavailable` with the reason, if the earlier program had to be restored
- */
+/** Runs in its own process, because the agent exits meanwhile. Throws `unavailable` if it had to roll back. */
 export async function upgradeLocalNode(file: string, data: string): Promise<Upgrade> {
   await using prepared = await prepare(file, data);
   const { upgrade } = prepared;

@@ -14,10 +14,7 @@ export function releaseKeyDirectory(env: NodeJS.ProcessEnv): string {
   return join(env["ROOST_ETC"] ?? "/etc/roost", "release-keys");
 }
 
-/**
- * @param keyDirectory holds the trusted public keys, one in each `*.pem` file
- * @throws RoostError unless one of these keys has signed a program with this checksum
- */
+/** Throws unless one of the public keys (`*.pem`) in `keyDirectory` has signed a program with this checksum. */
 export async function verifyRelease(sha256: string, { checksums, signature }: ReleaseSignature, keyDirectory: string): Promise<void> {
   const keys = await readKeys(keyDirectory);
   if (keys.length === 0)
@@ -35,10 +32,7 @@ export async function verifyRelease(sha256: string, { checksums, signature }: Re
     throw refuse(`the signed ${CHECKSUMS_FILE} does not list this file as roost or its package`);
 }
 
-/**
- * A signature never expires, so an attacker could otherwise bring back a release with a known vulnerability.
- * @param upgrade versions as `0.1.0 (abcdef0)`
- */
+/** Signatures never expire, so an attacker could otherwise reinstall a vulnerable release. Versions look like `0.1.0 (abcdef0)`. */
 export function rejectDowngrade({ from, to }: { from: string; to: string }): void {
   const [running, offered] = [parseVersion(from), parseVersion(to)];
   const compare = new Intl.Collator("en", { numeric: true }).compare;

@@ -1,7 +1,4 @@
-/**
- * A cluster and a request as a file: for tests, bug reports and capacity planning without any cluster (docs/planfile.md).
- * This file is the JSON form's shape and check; every fault is reported, each with its field.
- */
+/** The schema and validation of plan files, which hold a cluster and a request for offline planning (docs/planfile.md). */
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { checkRank, checkRequirements, formatExpressionError } from "../../model/expression/check.ts";
 

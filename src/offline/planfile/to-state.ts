@@ -12,10 +12,7 @@ import type { PlanCluster, PlanFileRequest, PlanNode, PlanPolicy, PlanVm } from 
 
 const ARCH = "x86_64";
 
-/**
- * Returns the state at index 1. The new VMs of `request` are in it, pending. Throws `invalid` if the request names an unknown VM, or gives a new one
- * a name that is taken.
- */
+/** Returns the state at index 1 with the request's new VMs pending. Throws `invalid` for an unknown VM or a duplicate name. */
 export function buildPlanState(cluster: PlanCluster, request: PlanFileRequest | null): { state: State; request: PlanRequest | null } {
   const known = new Set(cluster.vms.map((vm) => vm.name));
   const all: PlanVm[] = [...cluster.vms];

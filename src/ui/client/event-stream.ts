@@ -1,7 +1,4 @@
-/**
- * Follows the cluster's events by `GET /events` (server-sent events, docs/rest.md). After a cut it goes on behind the last revision that it has seen, so
- * no event is missed or seen twice.
- */
+/** Follows `GET /events` (docs/rest.md). It resumes after the last revision seen, so no event is missed or repeated. */
 import { computed, signal } from "@preact/signals";
 import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
 

@@ -1,7 +1,4 @@
-/**
- * What the pages know of the cluster: read once, then kept up to date by the events. Only measurements and progress are asked for again without an
- * event. A page reads signals, and is drawn again when they change.
- */
+/** The web UI's cluster state as signals: fetched once, then updated by events. Only measurements and progress are polled. */
 import { computed, type ReadonlySignal, signal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
 import { type Role, ROLES } from "../../model/access/rbac.ts";
@@ -75,10 +72,7 @@ const MAX_CHANGED = 2_000;
 const RETRY_MS = 1_000;
 /** Changes within this time are read together. */
 const COALESCE_MS = 150;
-/**
- * The pause after a reading is so many times as long as the reading was. In a large cluster something changes all the time, and the node has other work:
- * so the pauses grow while the changes do not stop.
- */
+/** Each fetch is followed by a pause of this multiple of its duration, so that constant changes cannot overload the node. */
 const PAUSE_FACTOR = { first: 3, most: 12 };
 const MAX_PAUSE_MS = 30_000;
 
@@ -239,10 +233,7 @@ function reloadOn(load: () => Promise<unknown>, concerns: (event: Event) => bool
   };
 }
 
-/**
- * One reading at a time, so that an old answer never replaces a newer one. What is asked for meanwhile is one more reading after it. A reading that takes
- * long is repeated seldom. One that got no answer is tried again; until then the page keeps what it knows.
- */
+/** Serializes and coalesces fetches, so a stale response never replaces a newer one. Failures keep the old data and retry. */
 export function coalesce(load: () => Promise<unknown>): () => void {
   let asked = false;
   let busy = false;

@@ -7,11 +7,7 @@ const RETRY_MS = 1_000;
 const TIMEOUT_MS = 300_000;
 const TUS = { "tus-resumable": "1.0.0" };
 
-/**
- * Returns the id of the task that makes the image; empty if the answer with it was lost.
- * @param sent called with the bytes that the node has
- * @throws Refusal
- */
+/** Returns the id of the import task, or "" if that response was lost. The callback receives the byte count. Throws on rejection. */
 export async function upload(
   file: File,
   about: { image: string; checksum: string; pool: string },

@@ -31,10 +31,7 @@ interface ConsoleTarget {
   after?: () => string;
 }
 
-/**
- * Connects, and again after each loss, until the VM is off or the cluster refuses it.
- * @param use gets each connection before anything has come. It is told binary messages only.
- */
+/** Reconnects until the VM stops or the cluster refuses. `use` gets each connection before any data, and only binary messages. */
 export async function keepConnected(
   { vm, kind, signal, after = () => "" }: ConsoleTarget,
   use: (socket: WebSocket) => void,

@@ -51,10 +51,7 @@ export function parseSortOrder(text: string): { column: Column; down: boolean } 
   return { column, down };
 }
 
-/**
- * Those that need someone come first, whatever the order is.
- * @param vms in the order of their names
- */
+/** Sorts VMs that need attention first, whatever the chosen order. `vms` must be sorted by name. */
 export function sortVms(vms: readonly VmRow[], { column, down }: { column: Column; down: boolean }, loads: Loads): VmRow[] {
   // Many VMs have the same key, so there is less to sort.
   const groups = [...Map.groupBy(vms, (vm) => SORT_KEYS[column](vm, loads))].sort(([a], [b]) =>

@@ -1,7 +1,4 @@
-/**
- * The files of a seed, in the two formats that guests read. docs.cloud-init.io/en/latest/reference/datasources/ describes them, in nocloud.html and
- * configdrive.html.
- */
+/** The NoCloud and ConfigDrive seed formats; see docs.cloud-init.io/en/latest/reference/datasources/. */
 import { formatIp } from "../../../model/network/ipv4.ts";
 
 /** A network card, as version 1 of cloud-init's network-config has it. */

@@ -1,7 +1,4 @@
-/**
- * The seed: a small disk from which cloud-init learns the guest's name, accounts and addresses at its first boot. Every node makes the same
- * bytes for the same VM. So a VM that migrates finds its seed on the new node.
- */
+/** Builds the cloud-init seed disk. The bytes are identical on every node, so a migrated VM finds the same seed on its target. */
 import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { buildIsoImage } from "../../../base/files/iso9660.ts";
@@ -13,9 +10,7 @@ import type { View } from "../../../model/view.ts";
 import type { ContextDefinition, NicDefinition, Vm } from "../../../model/vm/vm.ts";
 import { SEED_FORMATS, type SeedNic } from "./formats.ts";
 
-/**
- * The last possible target, so that later disks do not take its place. Virtio, because Debian's kernel for clouds has no drivers for SATA and IDE.
- */
+/** The last target, so that disks added later cannot displace it. Virtio, because Debian's cloud kernel lacks SATA and IDE. */
 const SEED_TARGET = "vdz";
 
 /** Texts by file name. */

@@ -40,10 +40,7 @@ export class SerialLogs {
     this.#log = log;
   }
 
-  /**
-   * The file for a VM's console. The name in it is for people; the id says which VM it belongs to. A VM that gets another name keeps its file, because
-   * its hypervisor goes on writing there.
-   */
+  /** Returns a VM's console log path. The id identifies it: a renamed VM keeps its file, which the hypervisor still has open. */
   path({ id, definition }: Pick<Vm, "id" | "definition">): string {
     const name = readdirSync(this.#dir).find((one) => one.endsWith(`-${id}.log`));
     return join(this.#dir, name ?? `${definition.name}-${id}.log`);

@@ -1,7 +1,4 @@
-/**
- * What a guest prints, for whoever looks at its serial console. It is read from the log on the disk. So any number of readers see the same, a slow one
- * holds up neither the guest nor the others, and nothing is kept in memory for it.
- */
+/** Serves serial output from the log file, so all readers see the same bytes, need no buffer, and cannot block the guest. */
 import { watch } from "node:fs";
 import { type FileHandle, open, stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";

@@ -1,6 +1,4 @@
-/**
- * A VM that has ended may still have writes under way to disks that other nodes write to next. The VM counts as gone only after these writes.
- */
+/** A stopped VM may still have writes in flight to shared disks. It counts as gone only after they complete. */
 import { dirname, join } from "node:path";
 import { waitForWrites } from "../../../base/files/pending-writes.ts";
 import { listNvramDisks } from "../../../model/storage/nvram.ts";
@@ -12,9 +10,7 @@ import { parseVolumeReference } from "../../../storage/names.ts";
 
 const TIMEOUT_MS = 10_000;
 
-/**
- * Paths of the VM's disks that other nodes can write to. They follow from the cluster's rows, so it does not matter which pools this node has open.
- */
+/** Paths of the VM's shared disks. They come from the cluster state, regardless of which pools this node has open. */
 export function sharedDiskPaths(
   view: Pick<View, "pools" | "poolIdByName" | "volumes">,
   { id, definition, plugging }: Pick<Vm, "id" | "definition" | "plugging">,

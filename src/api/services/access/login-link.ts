@@ -1,7 +1,4 @@
-/**
- * Links that log a browser in. Somebody who can call the API from his terminal gets one, and needs no password in the browser. Only the node
- * that made a link knows it. So a link needs no quorum, and nobody can use it twice.
- */
+/** Single-use links that log a CLI user into the web UI. Only the issuing node knows a link, so it needs no quorum. */
 import { denied, invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { findUserByName, isActive, rootUserName } from "../../../model/access/user.ts";

@@ -19,10 +19,7 @@ export const subscriptionService: ServiceMethods<"SubscriptionService", CallCont
   },
 };
 
-/**
- * The first revision that its reader has not dealt with.
- * @throws RoostError `not-found`; `precondition` if events were dropped that he has not seen
- */
+/** Returns the first unacknowledged revision. Throws `not-found`, or `precondition` if unread events were dropped. */
 export function nextUnackedRevision(context: CallContext, view: View, name: string): number {
   const subscription = findSubscription(context, view, name);
   if (subscriptionState(view, subscription) !== "overrun") return subscription.acknowledged + 1;

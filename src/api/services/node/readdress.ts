@@ -60,10 +60,7 @@ async function retryUntilConnected(context: CallContext, run: (timeoutMs: number
   }
 }
 
-/**
- * If the other nodes could not reach the new address, the node would count as dead, and its VMs under HA would end. So the voters are asked, because
- * they keep the node alive. A voter that does not answer does not count.
- */
+/** Asks the voters to probe the new address: if unreachable, the node would be fenced. Voters that do not respond are ignored. */
 async function requireReachable({ hooks, nodeId, signal, store }: CallContext, { apiAddress, peerAddress }: Addresses): Promise<void> {
   const voters = [...store.view().nodes.values()].filter((node) => node.id !== nodeId && node.role === "voter" && isResponsive(node));
   const asked = voters.map(async (node) => {

@@ -30,8 +30,8 @@ function requireHash(sha256: string): void {
 }
 
 /**
- * The program runs as root on the host. Root on a voter can do everything in the cluster anyway (docs/stolen-credentials.md). A user's certificate or token,
- * even an admin's, does not open the hosts.
+ * The program runs as root, so even an admin's credential is not enough. Root on a voter already controls the cluster
+ * (docs/stolen-credentials.md).
  */
 function requireRoot({ identity }: CallContext): void {
   if (isHostRoot(identity)) return;

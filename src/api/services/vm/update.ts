@@ -140,10 +140,7 @@ function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinit
   );
 }
 
-/**
- * A disk without a target is known by its place in the list. If the first of two such disks is taken out of a file, the second takes its place, and the
- * VM would lose the wrong one.
- */
+/** Disks without a target are matched by position, so removing the first of two from a file would remove the wrong disk. */
 function validateDiskIdentity(said: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
   const lost = listRemovedDisks(present.disks, wanted.disks);
   return wanted.disks.flatMap((disk, i) => {

@@ -38,10 +38,7 @@ import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts
 /** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
 export const MAX_BATCH = 500;
 
-/**
- * Checks all definitions, and returns all their faults. Each names the field of the definition. With several definitions `definitions[i].`
- * comes before it.
- */
+/** Validates all definitions. Each violation names its field, prefixed with `definitions[i].` if there are several. */
 function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
   const { definitions } = request;
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");

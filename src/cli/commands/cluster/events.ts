@@ -83,9 +83,7 @@ async function readEvents(session: Session, { fromRevision, subscription, onEven
   return upTo;
 }
 
-/**
- * Follows the events until it is interrupted. After a lost connection it continues after the last bookmark, and leaves out what was printed already.
- */
+/** Follows events until interrupted. After a disconnect it resumes from the last bookmark without printing duplicates. */
 async function followEvents(
   session: Session,
   flags: GlobalOptions,

@@ -1,7 +1,4 @@
-/**
- * A script for guests that have neither cloud-init nor a DHCP client. The MAC address of a VM tells its IP address, so one script serves all
- * VMs of a network. It can be part of an image.
- */
+/** A script for guests without cloud-init or DHCP. It derives the IP address from the MAC, so one copy serves a whole network. */
 import type { Network__Output } from "../../../gen/roost/v1/network.ts";
 
 type NetworkInfo = Pick<Network__Output, "name" | "subnet" | "gateway" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed">;

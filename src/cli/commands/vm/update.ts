@@ -244,11 +244,7 @@ async function editVm(session: Session, name: string): Promise<void> {
   }
 }
 
-/**
- * Lets the user edit until the text has no faults and he agrees with its changes.
- * @returns null if the text changes nothing
- * @throws Exit if he gives up
- */
+/** Reopens the editor until the text is valid and confirmed. Returns null if nothing changed; throws `Exit` if the user cancels. */
 async function editUntilValid(
   session: Session,
   before: Vm__Output,
