@@ -322,8 +322,8 @@ export class Agent {
       if (!this.#isAwaitingEvent(plan, vms, nowMs)) executor.submit(plan);
     }
     // Nobody tells of a process that goes on after a signal has stopped it.
-    const isUntold = isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
-    this.#scheduleJobDeadline(jobs, nowMs, nowMs + Math.min(isUntold ? DEGRADED_POLL_MS : Infinity, againMs));
+    const isUnreported = isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
+    this.#scheduleJobDeadline(jobs, nowMs, nowMs + Math.min(isUnreported ? DEGRADED_POLL_MS : Infinity, againMs));
     if (!isBlind) this.#confiner.update(view);
     // Only a guest on this host has a PCI bus, and can release a device by itself.
     if (!isBlind && this.#fresh && runsOnHost(this.#deps.driver.kind)) this.#devices.check();
@@ -500,7 +500,7 @@ export class Agent {
 
   /** Reads the claims linearizably, before anything is destroyed or started. */
   async #refresh(): Promise<void> {
-    let told = "";
+    let lastReported = "";
     while (this.#running && !this.#fresh) {
       try {
         await this.#deps.store.read({ timeoutMs: READ_TIMEOUT_MS });
@@ -509,8 +509,8 @@ export class Agent {
         const reason = asRoostError(error).message;
         // Log each reason once, although its number of seconds grows. A node that a recover left out waits for ever.
         const kind = reason.replaceAll(/\d+/g, "");
-        if (kind !== told) this.#log.info("waiting until the cluster can say which VMs this node may run", { reason });
-        told = kind;
+        if (kind !== lastReported) this.#log.info("waiting until the cluster can say which VMs this node may run", { reason });
+        lastReported = kind;
         this.requestReconcile(); // what matches the claims as last known is registered meanwhile
         await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
       }

@@ -33,7 +33,7 @@ export function buildNotification(
     ...ended.map((alert) => toNotifiedAlert(alert, "ended")),
   ];
   const [first] = alerts;
-  const said = [
+  const summary = [
     ...began.map(({ id }) => `${id}.began`),
     // A repeat because the alert lasts is another message.
     ...lasting.map(({ id, told }) => `${id}.lasts.${told[receiver]?.atMs ?? 0}`),
@@ -43,7 +43,7 @@ export function buildNotification(
   const title = alerts.length === 1 && first !== undefined ? formatSummary(first) : counts.join(", ");
   return {
     // Receivers drop a second message with the same id. So it must be another one if a further alert is in it.
-    id: said.length === 1 ? said.join() : createHash("sha256").update(said.join()).digest("hex").slice(0, 32),
+    id: summary.length === 1 ? summary.join() : createHash("sha256").update(summary.join()).digest("hex").slice(0, 32),
     cluster: cluster.name,
     title: `[roost ${cluster.name}] ${title}`,
     text: alerts.map(formatDetails).join("\n"),

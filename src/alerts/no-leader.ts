@@ -29,7 +29,7 @@ export function watchForLeader(deps: NoLeaderDeps): () => void {
   const sinceMs = clock.monotonicMs();
   let alert: Alert | null = null;
   /** Names of the receivers that know of it. */
-  let told = new Set<string>();
+  let notified = new Set<string>();
   const look = async (): Promise<void> => {
     const view = store.view();
     const { term, silentMs } = store.leadership();
@@ -40,11 +40,11 @@ export function watchForLeader(deps: NoLeaderDeps): () => void {
       alert ??= noLeaderAlert(view, { nodeId, term, beganAtMs: Math.round(clock.wallMs() - silentForMs) });
       const began = { began: [alert], lasting: [], ended: [] };
       for (const receiver of view.receivers.values())
-        if (!told.has(receiver.name) && (await notify(deps, view, receiver, began))) told.add(receiver.name);
+        if (!notified.has(receiver.name) && (await notify(deps, view, receiver, began))) notified.add(receiver.name);
     } else if (alert !== null && silentMs < CHECK_INTERVAL_MS) {
       const ended = { began: [], lasting: [], ended: [{ ...alert, endedAtMs: clock.wallMs() }] };
-      const knowing = told;
-      [alert, told] = [null, new Set()];
+      const knowing = notified;
+      [alert, notified] = [null, new Set()];
       for (const receiver of view.receivers.values()) if (knowing.has(receiver.name)) await notify(deps, view, receiver, ended);
     }
   };
@@ -78,13 +78,13 @@ async function notify(
   { vault, send, clock, log }: NoLeaderDeps,
   view: View,
   receiver: Receiver,
-  news: PendingNotifications,
+  notifications: PendingNotifications,
 ): Promise<boolean> {
   const { name, secret: text, pausedUntilMs = 0 } = receiver;
   if (view.cluster === null || pausedUntilMs > clock.wallMs()) return false;
   try {
     const secret = text === undefined ? null : vault.open(view, { place: receiverSecretPath(name), text });
-    await send(receiver, secret, buildNotification(view.cluster, name, news));
+    await send(receiver, secret, buildNotification(view.cluster, name, notifications));
     return true;
   } catch (thrown) {
     log.warn("an alert could not be sent", { receiver: name, reason: asRoostError(thrown).message });

@@ -85,15 +85,15 @@ export function alertsService(deps: AlertDeps): LeaderService {
 
   const tell = async (receiver: Receiver, term: number): Promise<void> => {
     const view = store.view();
-    const news = getPendingNotifications(receiver, view.alerts.values(), clock.wallMs());
+    const notifications = getPendingNotifications(receiver, view.alerts.values(), clock.wallMs());
     const retry = retries.get(receiver.name);
-    if (!hasNotifications(news) || view.cluster === null || (retry !== undefined && clock.monotonicMs() < retry.atMs)) return;
-    const alertIds = [...news.began, ...news.lasting, ...news.ended].map(({ id }) => id);
+    if (!hasNotifications(notifications) || view.cluster === null || (retry !== undefined && clock.monotonicMs() < retry.atMs)) return;
+    const alertIds = [...notifications.began, ...notifications.lasting, ...notifications.ended].map(({ id }) => id);
     let problem: string | null = null;
     try {
       const secret =
         receiver.secret === undefined ? null : vault.open(view, { place: receiverSecretPath(receiver.name), text: receiver.secret });
-      await send(receiver, secret, buildNotification(view.cluster, receiver.name, news));
+      await send(receiver, secret, buildNotification(view.cluster, receiver.name, notifications));
       retries.delete(receiver.name);
     } catch (thrown) {
       problem = asRoostError(thrown).message;

@@ -46,12 +46,12 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
 
 /** What `listProblems` cannot see. Takes seconds. */
 export async function inspectProblems(context: CallContext): Promise<Problem[]> {
-  const { findings, unreachableNodes: unasked } = await doctorService.Diagnose({}, context);
+  const { findings, unreachableNodes } = await doctorService.Diagnose({}, context);
   const view = context.store.view();
   const known = new Set(listProblems(view, context.nowMs(), null).map(problemKey));
   const found = (findings ?? []).map(fromFinding).filter((finding) => !known.has(problemKey(finding)));
-  const unseen = (unasked ?? []).flatMap(({ node = "", reason: why }): Problem[] => {
-    const what = `answers, but could not be asked what is there: ${why}`;
+  const unseen = (unreachableNodes ?? []).flatMap(({ node = "", reason }): Problem[] => {
+    const what = `answers, but could not be asked what is there: ${reason}`;
     const isKnown = known.has(problemKey({ code: "node", where: node ?? "", subject: `node ${node}` }));
     return isKnown
       ? []
@@ -90,8 +90,8 @@ export function recoveryProblems(view: View, nowMs: number): Problem[] {
     const { name } = vm.definition;
     // Every attempt changes the VM's state, so the time in its state says nothing here.
     if ((vm.heldTries ?? 0) >= MAX_BLOCKED_STARTS && vm.desired.power === "on") {
-      const why = vm.history.findLast(({ state }) => state === "recovering" || state === "pending")?.why ?? "";
-      const what = `cannot start, because another node may still write to its disks: ${why}`;
+      const reason = vm.history.findLast(({ state }) => state === "recovering" || state === "pending")?.why ?? "";
+      const what = `cannot start, because another node may still write to its disks: ${reason}`;
       return [{ code: "recovery", severity: "error", where: "cluster", ...findingSubject("vm", name), what, do: `roost vm tasks ${name}` }];
     }
     if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < RECOVERY_OVERDUE_MS) return [];

@@ -69,7 +69,7 @@ export interface Hooks {
   ) => Promise<InspectNodeResponse__Output>;
   /** The wall clock of another node, ms, accurate to half a second. */
   readRemoteClock: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
-  /** Why the answering node refuses a pool in that folder; null if it accepts it. */
+  /** Why the answering node refuses a pool in that directory; null if it accepts it. */
   checkPoolPath: (path: string) => Promise<RoostError | null>;
   /** Reads the list of checksums of a well-known cloud image, by the answering node's way to the internet. */
   findPublished: typeof findPublished;

@@ -43,9 +43,9 @@ function truncate(text: string, length: number): string {
 }
 
 /** A name of 30 kB is cut. For a file with thousands of faults the first ones are shown, with the number of the others. */
-function truncateDetail(fault: ErrorInfo): ErrorInfo {
-  if (fault.kind !== "invalid") {
-    const short = Object.entries(fault).map(([key, value]) => [
+function truncateDetail(info: ErrorInfo): ErrorInfo {
+  if (info.kind !== "invalid") {
+    const short = Object.entries(info).map(([key, value]) => [
       key,
       typeof value === "string" ? truncate(value, key === "reason" ? MAX_REASON : MAX_NAME) : value,
     ]);
@@ -53,13 +53,13 @@ function truncateDetail(fault: ErrorInfo): ErrorInfo {
   }
   const shown: Violation[] = [];
   let size = 0;
-  for (const { field, message } of fault.violations) {
+  for (const { field, message } of info.violations) {
     const short = { field: field.slice(0, 200), message: truncate(message, MAX_MESSAGE) };
     size += Buffer.byteLength(short.field) + Buffer.byteLength(short.message);
     if (size > MAX_TEXT) break;
     shown.push(short);
   }
-  const rest = fault.violations.length - shown.length;
+  const rest = info.violations.length - shown.length;
   if (rest > 0) shown.push({ field: "", message: `and ${rest} more faults` });
   return { kind: "invalid", violations: shown };
 }

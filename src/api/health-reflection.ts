@@ -108,10 +108,10 @@ export class Health {
     this.listeners.add(ring);
     signal.addEventListener("abort", ring, { once: true });
     try {
-      let told: string | null = null;
+      let lastSent: string | null = null;
       while (!signal.aborted) {
         const now = this.get(service) ?? "SERVICE_UNKNOWN";
-        if (now !== told) yield (told = now);
+        if (now !== lastSent) yield (lastSent = now);
         else await new Promise<void>((resolve) => (wake = resolve));
       }
     } finally {

@@ -10,13 +10,13 @@ export async function* watchChanges(
   concerns: readonly string[] | ((change: Change) => boolean),
   signal: AbortSignal,
 ): AsyncGenerator<View> {
-  const bell = new Notifier(signal);
+  const notifier = new Notifier(signal);
   const stop = store.subscribe((change) => {
-    if (typeof concerns === "function" ? concerns(change) : concerns.some((id) => change.changedIds.has(id))) bell.notify();
+    if (typeof concerns === "function" ? concerns(change) : concerns.some((id) => change.changedIds.has(id))) notifier.notify();
   });
   try {
     yield store.view();
-    while (await bell.wait()) yield store.view();
+    while (await notifier.wait()) yield store.view();
   } finally {
     stop();
   }
@@ -29,13 +29,13 @@ export async function waitForChange<T>(
   look: (view: View) => T | null,
 ): Promise<T | null> {
   const over = AbortSignal.any([limits.signal, AbortSignal.timeout(Math.max(0, Math.round(limits.untilMs - limits.nowMs())))]);
-  const bell = new Notifier(over);
-  const stop = store.subscribe(() => bell.notify());
+  const notifier = new Notifier(over);
+  const stop = store.subscribe(() => notifier.notify());
   try {
     do {
       const found = look(store.view());
       if (found !== null) return found;
-    } while (await bell.wait());
+    } while (await notifier.wait());
     return null;
   } finally {
     stop();
@@ -56,8 +56,8 @@ export type EventOrBookmark = { event: Event } | { upTo: number };
  * error. Without `follow` the stream ends with the newest event.
  */
 export async function* watchEvents(store: Store, revision: number, follow: boolean, signal: AbortSignal): AsyncGenerator<EventOrBookmark> {
-  const bell = new Notifier(signal);
-  const stop = store.subscribe(() => bell.notify());
+  const notifier = new Notifier(signal);
+  const stop = store.subscribe(() => notifier.notify());
   let next = revision === 0 && follow ? store.view().index + 1 : revision;
   let marked = -1;
   try {
@@ -73,7 +73,7 @@ export async function* watchEvents(store: Store, revision: number, follow: boole
       }
       next = Math.max(next, upTo + 1);
       if (isWhole && !follow) return;
-      if (isWhole && !(await bell.wait())) return;
+      if (isWhole && !(await notifier.wait())) return;
       if (signal.aborted) return;
     }
   } finally {

@@ -13,7 +13,7 @@ export interface DaemonOptions {
 
 /** Handlers that are processes of their own resolve with the exit code. */
 export interface Handlers {
-  /** Makes a cluster with one node in an empty data folder, or starts the node that is in the folder. */
+  /** Makes a cluster with one node in an empty data directory, or starts the node that is in the directory. */
   up: (options: DaemonOptions & { clusterName: string | null }) => Promise<number>;
   /** `abandon` asks the user whether the listed contents of this host's present cluster may be deleted. */
   join: (
@@ -36,7 +36,7 @@ export interface Handlers {
   licenses: () => Promise<string>;
   /** The feature level of this program. */
   level: () => Promise<number>;
-  /** For a stopped agent, on its data folder. Without `yes` nothing is changed. */
+  /** For a stopped agent, on its data directory. Without `yes` nothing is changed. */
   recover: (options: RecoverOptions) => Promise<RecoverReport>;
   rejoin: (options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }) => Promise<RejoinReport>;
   /** Problems that prevent this host from being a good node. Needs no agent. */

@@ -85,9 +85,9 @@ const ANSI_CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 }
 export type Color = keyof typeof ANSI_CODES;
 
 /** Colours only on a terminal; https://no-color.org */
-export function colorize(io: Io, colour: Color, text: string, where: "out" | "err" = "out"): string {
+export function colorize(io: Io, color: Color, text: string, where: "out" | "err" = "out"): string {
   const on = (where === "out" ? io.isTerminal : io.isErrTerminal) && (io.env["NO_COLOR"] ?? "") === "" && io.env["TERM"] !== "dumb";
-  return on ? `\u001b[${ANSI_CODES[colour]}m${text}\u001b[0m` : text;
+  return on ? `\u001b[${ANSI_CODES[color]}m${text}\u001b[0m` : text;
 }
 
 /** Returns a function that paints each state in its colour, and leaves other states plain. */

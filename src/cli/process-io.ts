@@ -40,11 +40,11 @@ export async function createFile(path: string): Promise<NewFile> {
       await file.sync();
       await file.close();
       await rename(partial, path);
-      const folder = await open(dirname(path), "r");
+      const dir = await open(dirname(path), "r");
       try {
-        await folder.sync();
+        await dir.sync();
       } finally {
-        await folder.close();
+        await dir.close();
       }
     },
     async discard() {

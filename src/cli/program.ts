@@ -49,7 +49,7 @@ import { type GlobalOptions, type Session, withSession } from "./client/session.
 export interface ProgramOptions {
   io: Io;
   handlers: Handlers;
-  /** Names of the files in a folder; empty if there is none. */
+  /** Names of the files in a directory; empty if there is none. */
   listDir: (path: string) => Promise<string[]>;
 }
 
@@ -116,7 +116,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });
     dryRun.addTo(command, commandPath(command).join(" "));
-    // Whatever is asked of an agent of this host can name it by its data folder, as `roost up` does.
+    // Whatever is asked of an agent of this host can name it by its data directory, as `roost up` does.
     const hasOwn = (flag: string): boolean => command.options.some(({ long }) => long === flag);
     if (command.commands.length === 0 && !hasOwn("--data"))
       command.addOption(new Option("--data <dir>", "data folder of the agent on this host that is asked").hideHelp());

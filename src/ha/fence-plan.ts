@@ -70,10 +70,10 @@ function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   // After all hosts were off it may be booting.
   if (input.view.cluster?.outage?.boots[node.id] !== undefined) return null;
   const { settings } = input;
-  const patienceMs = input.silentBefore.has(node.id) ? settings["ha.suspectMs"] : settings["ha.fenceAfterMs"];
+  const timeoutMs = input.silentBefore.has(node.id) ? settings["ha.suspectMs"] : settings["ha.fenceAfterMs"];
   const silentMs = input.silentMs(node.id);
   // A planned restart may take as long as the node's park.
-  if (silentMs < Math.max(patienceMs, node.parkedMs)) return null;
+  if (silentMs < Math.max(timeoutMs, node.parkedMs)) return null;
   return { kind: "begin", nodeId: node.id, why: `silent for ${Math.round(silentMs)} ms, ${formatList(waiting)} wait for it to be off` };
 }
 

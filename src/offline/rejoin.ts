@@ -112,7 +112,7 @@ interface LocalNodeState {
 
 /**
  * Returns the node's generation, and a certificate that is valid now. Its own may have ended while it was off, and a node that was left out does not
- * renew it. Also makes sure that no agent runs on the folder, because an agent locks the database.
+ * renew it. Also makes sure that no agent runs on the directory, because an agent locks the database.
  */
 async function loadLocalState({ nodeId, generation = 1, tls }: Identity, dataDir: string): Promise<LocalNodeState> {
   const path = join(dataDir, "state");

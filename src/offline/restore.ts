@@ -103,7 +103,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
     await rm(statePath, { recursive: true, force: true });
     throw new RoostError(asRoostError(thrown).fault, "nothing was restored: free space on its disk, and restore again", { cause: thrown });
   }
-  // Written last, because with it the folder belongs to a node.
+  // Written last, because with it the directory belongs to a node.
   await saveIdentity(config.data, {
     ...place,
     clusterId: cluster.id,

@@ -61,9 +61,9 @@ export function planWithReserve(view: View, request: PlanRequest, seed: string, 
     checkTolerance(after, goal, { first: true, plans: Infinity, work, blame, risk });
   for (let round = 0; ; round++) {
     const supposed = new PlacementOverlay(view, options.promised ?? []);
-    const asked = made.plan.placements.filter(({ vmId }) => !hasRunBefore(view.vms.get(vmId)));
+    const placements = made.plan.placements.filter(({ vmId }) => !hasRunBefore(view.vms.get(vmId)));
     supposed.place(made.plan.placements);
-    const tolerance = asked.length === 0 ? null : look(supposed.view, new Set(asked.map(({ vmId }) => vmId)));
+    const tolerance = placements.length === 0 ? null : look(supposed.view, new Set(placements.map(({ vmId }) => vmId)));
     const impossible = tolerance?.impossible[0];
     if (impossible === undefined) {
       const more =
@@ -76,10 +76,11 @@ export function planWithReserve(view: View, request: PlanRequest, seed: string, 
       const after = look(all.view, new Set(again.plan.placements.map(({ vmId }) => vmId)));
       return after.impossible.length === 0 ? { ...again, tolerance: after } : { ...made, tolerance };
     }
-    supposed.unplace(asked);
+    supposed.unplace(placements);
     // Too much was asked for at once. Half of the VMs wait for the next plan, then half of the rest, until the remaining ones pass.
-    if (round >= MAX_ROUNDS || blaming.left <= 0) reserve.push(deferPlacements(supposed.view, asked.slice(asked.length >> 1), impossible));
-    else reserve.push(...new ReserveFinder(supposed, impossible, risk, blaming).find(asked));
+    if (round >= MAX_ROUNDS || blaming.left <= 0)
+      reserve.push(deferPlacements(supposed.view, placements.slice(placements.length >> 1), impossible));
+    else reserve.push(...new ReserveFinder(supposed, impossible, risk, blaming).find(placements));
     made = make(mergeReserves(reserve));
   }
 }
@@ -148,23 +149,23 @@ class ReserveFinder {
     this.#work = work;
   }
 
-  find(asked: readonly PlannedPlacement[]): Reserve[] {
-    this.#admit(asked);
+  find(placements: readonly PlannedPlacement[]): Reserve[] {
+    this.#admit(placements);
     return [...this.#closed.values()].filter(({ vms }) => vms.length > 0);
   }
 
   /** Halves the list until single VMs are found that are too much. VMs that passed before keep their room. */
-  #admit(asked: readonly PlannedPlacement[]): void {
-    const open = asked.filter((one) => !this.#isClosed(one));
+  #admit(placements: readonly PlannedPlacement[]): void {
+    const open = placements.filter((one) => !this.#isClosed(one));
     if (open.length === 0) return;
     this.#overlay.place(open);
-    const why = this.#findShortfall();
-    if (why === null) return;
+    const reason = this.#findShortfall();
+    if (reason === null) return;
     this.#overlay.unplace(open);
     if (open.length > 1) {
       this.#admit(open.slice(0, open.length >> 1));
       this.#admit(open.slice(open.length >> 1));
-    } else this.#close(open[0]!, why);
+    } else this.#close(open[0]!, reason);
   }
 
   #isClosed(one: PlannedPlacement): boolean {
@@ -175,7 +176,7 @@ class ReserveFinder {
   }
 
   /** Closes the nodes on which this VM is too much. The answer holds for all VMs of its kind, because further ones find even less room. */
-  #close(one: PlannedPlacement, why: Shortfall): void {
+  #close(one: PlannedPlacement, reason: Shortfall): void {
     const { view } = this.#overlay;
     const all = readyNodes(view);
     const nodes =
@@ -188,7 +189,7 @@ class ReserveFinder {
             this.#overlay.unplace([{ ...one, nodeId }]);
             return closed;
           });
-    this.#closed.set(this.#classKey(one.vmId), { vms: [one.vmId], nodes, why: describeReserve(view, why, [one]) });
+    this.#closed.set(this.#classKey(one.vmId), { vms: [one.vmId], nodes, why: describeReserve(view, reason, [one]) });
   }
 
   #findShortfall(): Shortfall | null {
@@ -210,8 +211,8 @@ class ReserveFinder {
   }
 }
 
-function deferPlacements(view: View, placements: readonly PlannedPlacement[], why: Shortfall): Reserve {
-  return { vms: placements.map(({ vmId }) => vmId), nodes: readyNodes(view), why: describeReserve(view, why, placements) };
+function deferPlacements(view: View, placements: readonly PlannedPlacement[], reason: Shortfall): Reserve {
+  return { vms: placements.map(({ vmId }) => vmId), nodes: readyNodes(view), why: describeReserve(view, reason, placements) };
 }
 
 function readyNodes(view: View): string[] {
@@ -219,10 +220,10 @@ function readyNodes(view: View): string[] {
 }
 
 /** The people of the waiting VMs read it. They may not know the VMs of other vdcs. */
-function describeReserve(view: View, why: Shortfall, waiting: readonly PlannedPlacement[]): string {
+function describeReserve(view: View, reason: Shortfall, waiting: readonly PlannedPlacement[]): string {
   const vdcOfId = (id: string): string => getVdcName(view.vms.get(id)?.definition ?? {});
   const mayName = (id: string): boolean => waiting.every(({ vmId }) => vdcOfId(vmId) === vdcOfId(id));
-  return `room is kept: ${describeShortfall(view, why, mayName)}`;
+  return `room is kept: ${describeShortfall(view, reason, mayName)}`;
 }
 
 /** Merges entries with the same nodes and the same reason. */

@@ -58,8 +58,8 @@ function describeRunState({ vm: was }: VmInState, { state, vm }: VmInState): str
   const waited = was.claim === null && was.desired.power === "on";
   // Other changes do not concern a VM that waits anyway.
   if (waited && vm.definition === was.definition && vm.desired === was.desired) return null;
-  const why = vm.pendingReasons.map(({ detail }) => detail).join("; ") || vm.reason || "no node takes it now";
-  return `${waited ? "still " : ""}wait: ${why}`;
+  const reason = vm.pendingReasons.map(({ detail }) => detail).join("; ") || vm.reason || "no node takes it now";
+  return `${waited ? "still " : ""}wait: ${reason}`;
 }
 
 function describeProtection(was: VmInState, is: VmInState): string | null {
@@ -96,8 +96,8 @@ function describeNextStart(was: VmInState, is: VmInState): string | null {
     if (node === undefined) return null;
     return checkPlacement(state, { ...vm, definition: vm.nextDefinition ?? vm.definition }, node, { usage: state.usage })?.detail ?? null;
   };
-  const why = is.vm.claim?.generation === was.vm.claim?.generation ? refusalOf(is) : null;
-  return why === null || why === refusalOf(was) ? null : `go on running, but need another node at the next start: ${why}`;
+  const reason = is.vm.claim?.generation === was.vm.claim?.generation ? refusalOf(is) : null;
+  return reason === null || reason === refusalOf(was) ? null : `go on running, but need another node at the next start: ${reason}`;
 }
 
 function describePolicies(was: VmInState, is: VmInState): string[] {

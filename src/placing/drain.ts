@@ -46,7 +46,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     { seed: node.id },
   );
   const byVm = new Map(moves.map((move) => [move.vmId, move]));
-  const why = new Map(blocked.map(({ vmId, reasons }) => [vmId, reasons]));
+  const reason = new Map(blocked.map(({ vmId, reasons }) => [vmId, reasons]));
   const steps = vms.map((vm): DrainStep => {
     const move = byVm.get(vm.id) ?? null;
     if (move !== null) return { vm, action: "migrate", move, reasons: [] };
@@ -55,7 +55,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
       const how = `it cannot move while ${node.name} is so; \`roost node fence ${node.name} --confirmed\` ends it there and starts it elsewhere`;
       return { vm, action: "blocked", move: null, reasons: [`${notReady.why}: ${how}`] };
     }
-    const reasons = why.get(vm.id);
+    const reasons = reason.get(vm.id);
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`is ${vm.state}`] };
     const local = findLocalPool(view, vm.definition);
     if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };

@@ -58,8 +58,8 @@ export function forecastFailure(
   const findObstacle = failoverObstacles(view, about.whyNoExpiry)(lost);
   const stays = new Map(
     held.flatMap((vm) => {
-      const why = findObstacle(vm);
-      return why === null ? [] : [[vm.id, why] as const];
+      const reason = findObstacle(vm);
+      return reason === null ? [] : [[vm.id, reason] as const];
     }),
   );
   // VMs that wait already compete for the room with those of this loss.

@@ -32,7 +32,7 @@ const USAGE: Readonly<Record<string, string>> = {
 /** Statements divided by `;` or lines. @throws RoostError `invalid` with every fault and its column. */
 export function parseWhatIf(text: string): Statement[] {
   if (text.length > WHAT_IF_LIMITS.text) throw invalid("script", `expected at most ${WHAT_IF_LIMITS.text} characters`);
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   const statements: Statement[] = [];
   let column = 1;
   for (const part of text.split(/[;\n]/)) {
@@ -41,15 +41,14 @@ export function parseWhatIf(text: string): Statement[] {
     const words = part.trim().split(/\s+/);
     if (part.trim() === "") continue;
     const parsed = parseStatement(words, part.trim(), begin);
-    if (typeof parsed === "string") faults.push({ field: `column ${begin}`, message: parsed });
+    if (typeof parsed === "string") violations.push({ field: `column ${begin}`, message: parsed });
     else statements.push(parsed);
   }
-  if (statements.length === 0 && faults.length === 0)
-    faults.push({ field: "script", message: `expected statements such as ${USAGE["fail"]}` });
+  if (statements.length === 0 && violations.length === 0)
+    violations.push({ field: "script", message: `expected statements such as ${USAGE["fail"]}` });
   if (statements.length > WHAT_IF_LIMITS.statements)
-    faults.push({ field: "script", message: `expected at most ${WHAT_IF_LIMITS.statements} statements, not ${statements.length}` });
-  if (faults.length > 0)
-    throw new RoostError({ kind: "invalid", violations: faults }, `a question is such as 'fail n1; add 20 web; drain n2'`);
+    violations.push({ field: "script", message: `expected at most ${WHAT_IF_LIMITS.statements} statements, not ${statements.length}` });
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `a question is such as 'fail n1; add 20 web; drain n2'`);
   return statements;
 }
 

@@ -191,9 +191,9 @@ class Search {
   /** Confirms with the production planner that the VM would be placed on this node. */
   #isConfirmed(): boolean {
     const vm = this.#vm;
-    const asked: RowChange = { table: "vms", key: vm.id, row: { ...vm, desired: { ...vm.desired, nodeId: this.#nodeId } } };
+    const pinChange: RowChange = { table: "vms", key: vm.id, row: { ...vm, desired: { ...vm.desired, nodeId: this.#nodeId } } };
     return this.#withEdit(
-      asked,
+      pinChange,
       () => planPlacements(this.#state, singleVmRequest(vm), "why-not", this.#state.usage).placements[0]?.nodeId === this.#nodeId,
     );
   }
@@ -238,7 +238,7 @@ function dedupeByKind(best: readonly SuggestedChange[], others: readonly Suggest
 
 /** Changes that could solve a refusal. `partial`: also changes that make only some of the room that is needed. */
 function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, partial: boolean): SuggestedChange[] {
-  const why = refusal.detail.slice(node.name.length + 2);
+  const reason = refusal.detail.slice(node.name.length + 2);
   const vmAs = (text: string, kind: ChangeKind, make: (row: Vm) => Vm): SuggestedChange => ({
     kind,
     text,
@@ -282,7 +282,7 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
       if (ids.includes(undefined)) return [];
       const reached = ids.map((poolId) => ({ poolId: poolId ?? "", available: true, problem: "", totalBytes: 0, freeBytes: 0 }));
       const others = (info: NodeInfo): NodeInfo["pools"] => info.pools.filter(({ poolId }) => !ids.includes(poolId));
-      const text = `make its pools reachable from ${node.name}: ${why}`;
+      const text = `make its pools reachable from ${node.name}: ${reason}`;
       return [nodeAs(text, "storage", (row) => withInfo(row, (info) => ({ ...info, pools: [...others(info), ...reached] })))];
     }
     case "pool-full": {
@@ -290,7 +290,7 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
         ...info,
         pools: info.pools.map((pool) => ({ ...pool, freeBytes: pool.totalBytes })),
       });
-      const text = `free up space on ${node.name}, where ${why} (roost trash list shows what deleted VMs still use)`;
+      const text = `free up space on ${node.name}, where ${reason} (roost trash list shows what deleted VMs still use)`;
       return [nodeAs(text, "storage", (row) => withInfo(row, emptied))];
     }
     case "home-node": {
@@ -303,13 +303,13 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
           ...nodeAs(`label ${node.name} ${name}=${value}`, "label", (row) => ({ ...row, labels: { ...row.labels, [name]: value } })),
           remedy: remedy("node set", [node.name], { label: `${name}=${value}` }),
         })),
-        defined(`change the VM's requirements: ${why}`, { requirements: null }),
+        defined(`change the VM's requirements: ${reason}`, { requirements: null }),
       ];
     case "cpu":
-      return [defined(`ask for another CPU: ${why}`, { cpu: null })];
+      return [defined(`ask for another CPU: ${reason}`, { cpu: null })];
     case "pinning":
       return [
-        defined(`do without pinned CPUs: ${why}`, { cpuPinning: null }),
+        defined(`do without pinned CPUs: ${reason}`, { cpuPinning: null }),
         ...migrationChanges(state, vm, node, { memoryMib: 0, cpus: 1 }, partial),
       ];
     case "policy":

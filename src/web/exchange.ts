@@ -39,10 +39,10 @@ export interface Exchange {
  */
 export async function readBody(exchange: Exchange): Promise<Buffer> {
   const { request, isKnown } = exchange;
-  const most = isKnown ? MAX_REQUEST_BYTES : UNAUTHENTICATED.requestBytes;
-  const said = Number(request.headers["content-length"] ?? most);
-  if (said > most) throw tooLargeError(most);
-  if (said > SMALL_BYTES) await reserveMemory(exchange, said);
+  const maxBytes = isKnown ? MAX_REQUEST_BYTES : UNAUTHENTICATED.requestBytes;
+  const declaredBytes = Number(request.headers["content-length"] ?? maxBytes);
+  if (declaredBytes > maxBytes) throw tooLargeError(maxBytes);
+  if (declaredBytes > SMALL_BYTES) await reserveMemory(exchange, declaredBytes);
   const late = setTimeout(
     () => request.destroy(new RoostError({ kind: "timeout", what: "the request", afterMs: BODY_TIMEOUT_MS })),
     BODY_TIMEOUT_MS,
@@ -52,7 +52,7 @@ export async function readBody(exchange: Exchange): Promise<Buffer> {
   try {
     for await (const part of request as AsyncIterable<Buffer>) {
       bytes += part.length;
-      if (bytes > most) throw tooLargeError(most);
+      if (bytes > maxBytes) throw tooLargeError(maxBytes);
       parts.push(part);
     }
   } finally {
@@ -90,8 +90,8 @@ export async function* readChunks(exchange: Exchange, pieceBytes: number): Async
   if (bytes > 0) yield Buffer.concat(parts);
 }
 
-function tooLargeError(most: number): RoostError {
-  return invalid("", `the body is larger than ${most} bytes`);
+function tooLargeError(maxBytes: number): RoostError {
+  return invalid("", `the body is larger than ${maxBytes} bytes`);
 }
 
 /** Resolves when there is room. It is free again when the answer has ended. */

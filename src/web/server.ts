@@ -186,10 +186,10 @@ function admit(request: IncomingMessage, share: CallerQuota, { admitted, limits 
 }
 
 /** Ends the connection of a stranger who asks for more than a login can need. */
-function exceedsAnonymousLimit(request: IncomingMessage, asked: ServerState["asked"]): boolean {
+function exceedsAnonymousLimit(request: IncomingMessage, requestCounts: ServerState["asked"]): boolean {
   const connection = getConnection(request);
-  const count = (asked.get(connection) ?? 0) + 1;
-  asked.set(connection, count);
+  const count = (requestCounts.get(connection) ?? 0) + 1;
+  requestCounts.set(connection, count);
   if (count > UNAUTHENTICATED.calls) connection.destroy();
   return count > UNAUTHENTICATED.calls;
 }

@@ -61,9 +61,9 @@ async function createUpload(calls: ApiDispatcher, exchange: Exchange): Promise<U
   if (image === "") throw invalid("Upload-Metadata", "expected image, the name that it gets, or filename");
   const violations = validateChecksum(checksum);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
-  const asked = { upload: newId(), image, bytes, checksum, pool, node };
-  const place = await appendChunk(calls, exchange, asked);
-  return { ...asked, pool: place.pool, node: place.node };
+  const request = { upload: newId(), image, bytes, checksum, pool, node };
+  const place = await appendChunk(calls, exchange, request);
+  return { ...request, pool: place.pool, node: place.node };
 }
 
 /** Takes a body of any length. Returns how many bytes the node has then. */

@@ -57,7 +57,7 @@ export function findUiAsset(path: string): UiAsset {
   return file;
 }
 
-/** @throws RoostError `not-found` if the sources run as they are: then each package has its licence in its own folder */
+/** @throws RoostError `not-found` if the sources run as they are: then each package has its licence in its own directory */
 export function readLicenses(): string {
   const file = typeof __ROOST_VERSION__ === "undefined" ? undefined : loadAssets().get(LICENSES_PATH);
   if (file !== undefined) return gunzipSync(file.body).toString("utf8");

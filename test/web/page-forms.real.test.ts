@@ -131,7 +131,7 @@ const CASES: Record<string, Case> = {
     would: /disks\[vdb]: added/,
   },
   resetVm: { at: "/vms/shop1", press: ["More", "Reset"], would: /shop1/ },
-  abortMove: {
+  abortMigration: {
     before: async () => {
       await cluster.create({ mover: 128 });
       await shell("roost vm migrate mover");
@@ -140,8 +140,8 @@ const CASES: Record<string, Case> = {
     press: ["Give up the move"],
     would: /mover/,
   },
-  moveVm: { before: () => cluster.create({ mover2: 128 }), at: "/vms/mover2", press: ["Move"], would: /mover2 would move to n\d/ },
-  turnOffVm: { at: "/vms/shop1", press: ["More", "Turn off at once"], would: /shop1 would stop/ },
+  migrateVm: { before: () => cluster.create({ mover2: 128 }), at: "/vms/mover2", press: ["Move"], would: /mover2 would move to n\d/ },
+  forceStopVm: { at: "/vms/shop1", press: ["More", "Turn off at once"], would: /shop1 would stop/ },
   captureImage: {
     at: "/vms/shop1",
     press: ["More", "Make an image"],
@@ -397,7 +397,7 @@ const CASES: Record<string, Case> = {
     press: ["Use n2 again"],
     would: /n2/,
   },
-  formOfRemedy: {
+  remedyForm: {
     before: () =>
       must(
         "roost node enable n2",

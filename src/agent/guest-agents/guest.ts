@@ -183,9 +183,9 @@ export class Guest {
     return hold;
   }
 
-  async #thaw(hold: QuiesceHold, why: Command<"guest.unquiesced">["why"]): Promise<boolean> {
+  async #thaw(hold: QuiesceHold, reason: Command<"guest.unquiesced">["why"]): Promise<boolean> {
     const wasQuiesced = await this.#deps.agents.unquiesce(this.ref);
-    await this.#reportThaw(hold, why);
+    await this.#reportThaw(hold, reason);
     return wasQuiesced;
   }
 

@@ -18,7 +18,7 @@ import { openPool } from "../../storage/drivers.ts";
 import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 
-/** When to check a pool again that is not available. At first another node may still be marking the folder; later a person must create it. */
+/** When to check a pool again that is not available. At first another node may still be marking the directory; later a person must create it. */
 const NEW_POOL_MS = 60_000;
 const RETRY_MS = { young: 500, old: 5_000 };
 
@@ -37,12 +37,12 @@ interface Effects {
 /** Attached volumes may grow to their full size. Other files keep theirs. */
 function provisionedBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]): number {
   const attached = new Set([...view.volumes.values()].flatMap((row) => (row.vmId !== null && row.pool === pool.name ? row.file : [])));
-  const most = ({ name, sizeBytes, allocatedBytes }: VolumeInfo): number =>
+  const maxBytes = ({ name, sizeBytes, allocatedBytes }: VolumeInfo): number =>
     attached.has(name) ? Math.max(sizeBytes, allocatedBytes) : allocatedBytes;
-  return volumes.reduce((sum, volume) => sum + most(volume), 0);
+  return volumes.reduce((sum, volume) => sum + maxBytes(volume), 0);
 }
 
-/** What the node may do with a pool's folder that has no marker. */
+/** What the node may do with a pool's directory that has no marker. */
 type MarkerPolicy = "never" | "if-unmarked" | "take-over";
 
 export class PoolManager {
@@ -130,7 +130,7 @@ export class PoolManager {
       const isOpen = opened?.revision === pool.revision;
       const marking = this.#markerPolicy(pool);
       if (isOpen && marking === "never") continue;
-      // If there is nothing in the pool yet, no work can be under way. So the pool is opened again until its folder exists and can be marked.
+      // If there is nothing in the pool yet, no work can be under way. So the pool is opened again until its directory exists and can be marked.
       if (!isOpen || !(await opened.pool.status()).available) await this.#open(pool, marking);
       if (!isOpen) this.#log.info("pool opened", { pool: pool.name, place: poolLocation(pool) });
       if ((await this.#opened.get(pool.id)?.pool.status())?.available !== true) continue;
@@ -179,7 +179,7 @@ export class PoolManager {
 
   /**
    * One node marks a shared pool: the first that answers and runs VMs. Nobody marks it once two nodes had it, a VM was placed with it, or it has a volume.
-   * Then a missing marker means a missing mount. Before that it may be marked twice, because the share may be mounted later over the folder that was
+   * Then a missing marker means a missing mount. Before that it may be marked twice, because the share may be mounted later over the directory that was
    * marked.
    */
   #shouldMark(pool: Pool): boolean {
@@ -191,7 +191,7 @@ export class PoolManager {
   }
 }
 
-// Which pools this node has had, as one small file for each in the data folder. If the folder of such a pool has no marker any more, it is an empty
+// Which pools this node has had, as one small file for each in the data directory. If the directory of such a pool has no marker any more, it is an empty
 // mount point or a new disk. Then it is not marked again automatically.
 
 export class KnownPools {
@@ -199,16 +199,16 @@ export class KnownPools {
   /** By pool: the Raft index of the last take-over on this node; 0 for none. */
   readonly #pools: Map<string, number>;
 
-  private constructor(folder: string, pools: Map<string, number>) {
-    this.#dir = folder;
+  private constructor(dir: string, pools: Map<string, number>) {
+    this.#dir = dir;
     this.#pools = pools;
   }
 
-  static async open(folder: string): Promise<KnownPools> {
-    await mkdir(folder, { recursive: true, mode: 0o700 });
-    const ids = (await readdir(folder)).filter((name) => !name.endsWith(".new"));
-    const read = async (id: string): Promise<[string, number]> => [id, Number(await readFile(join(folder, id), "utf8")) || 0];
-    return new KnownPools(folder, new Map(await Promise.all(ids.map(read))));
+  static async open(dir: string): Promise<KnownPools> {
+    await mkdir(dir, { recursive: true, mode: 0o700 });
+    const ids = (await readdir(dir)).filter((name) => !name.endsWith(".new"));
+    const read = async (id: string): Promise<[string, number]> => [id, Number(await readFile(join(dir, id), "utf8")) || 0];
+    return new KnownPools(dir, new Map(await Promise.all(ids.map(read))));
   }
 
   /** null: it was never here. */

@@ -87,19 +87,19 @@ export class JobWorker {
   async #run(key: string, task: Task, job: Job): Promise<void> {
     const work: ActiveJob = { task, job, abort: new AbortController(), steps: [], progress: null };
     this.#active.set(key, work);
-    const stopTelling = this.#startProgressReports(work);
-    let said: JobReport;
+    const stopReporting = this.#startProgressReports(work);
+    let report: JobReport;
     try {
       const result = await this.#callHandler(work);
       const hasResults = clusterLevel(this.#store.view()) >= LEVEL_5;
-      said = { outcome: { ok: true }, ...(hasResults && result !== undefined ? { result } : result) };
+      report = { outcome: { ok: true }, ...(hasResults && result !== undefined ? { result } : result) };
     } catch (thrown) {
       const isCancelled = work.abort.signal.aborted && task.cancel === null && this.#isCancelled(task);
-      said = { outcome: { ok: false, error: isCancelled ? CANCELLED : toTaskError(thrown) } };
+      report = { outcome: { ok: false, error: isCancelled ? CANCELLED : toTaskError(thrown) } };
     }
-    stopTelling();
+    stopReporting();
     try {
-      if (this.#running) await this.#reportResult(work, said);
+      if (this.#running) await this.#reportResult(work, report);
     } finally {
       this.#active.delete(key);
     }
@@ -151,14 +151,14 @@ export class JobWorker {
   #startProgressReports(work: ActiveJob): () => void {
     const { clock, log } = this.#effects;
     const { task, job, steps } = work;
-    let told: JobProgress | null = null;
+    let lastReported: JobProgress | null = null;
     let cancel = (): void => {};
     const again = (): void => {
       cancel = clock.after(PROGRESS_INTERVAL_MS, () => {
         const { progress } = work;
         again();
-        if (progress === told) return;
-        told = progress;
+        if (progress === lastReported) return;
+        lastReported = progress;
         const key = { taskId: task.id, path: job.path, attempt: job.attempt };
         this.#store
           .propose({ type: "task.progress", ...key, nodeId: this.#nodeId, steps: [...steps], progress }, { actor: `node:${this.#nodeId}` })
@@ -171,9 +171,9 @@ export class JobWorker {
   }
 
   /** Repeats the answer until the cluster has it, or does not need it any more. */
-  async #reportResult({ task, job, steps }: ActiveJob, said: JobReport): Promise<void> {
+  async #reportResult({ task, job, steps }: ActiveJob, report: JobReport): Promise<void> {
     const { path, attempt, generation } = job;
-    const command = { type: "task.answer", taskId: task.id, path, attempt, nodeId: this.#nodeId, generation, ...said, steps } as const;
+    const command = { type: "task.answer", taskId: task.id, path, attempt, nodeId: this.#nodeId, generation, ...report, steps } as const;
     while (this.#running) {
       try {
         await this.#store.propose(command, { actor: `node:${this.#nodeId}` });

@@ -133,8 +133,8 @@ export class KeeperClient implements Keeper {
     };
     const reader = new LineReader((value) => this.#onFrame(value));
     socket.on("data", (chunk: Buffer) => {
-      const fault = reader.push(chunk);
-      if (fault !== null) gone(fault);
+      const error = reader.push(chunk);
+      if (error !== null) gone(error);
     });
     socket.on("error", (error) => gone(error.message));
     socket.on("close", () => gone("the keeper closed the connection"));

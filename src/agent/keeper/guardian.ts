@@ -87,10 +87,9 @@ export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guar
   const file = { feed: write, close: () => closeSync(fd) };
   if (kind.kind === "watchdog") {
     const { device } = kind;
-    const sysFolder = `${options.sysPath ?? "/sys/class/watchdog"}/${basename(device) === "watchdog" ? "watchdog0" : basename(device)}`;
-    const timeoutMs = readTimeoutMs(sysFolder);
-    if (timeoutMs !== null && timeoutMs <= maxTimeoutMs)
-      return new Watchdog({ device, sysDir: sysFolder, timeoutMs, inherited, file, nowMs, log });
+    const sysDir = `${options.sysPath ?? "/sys/class/watchdog"}/${basename(device) === "watchdog" ? "watchdog0" : basename(device)}`;
+    const timeoutMs = readTimeoutMs(sysDir);
+    if (timeoutMs !== null && timeoutMs <= maxTimeoutMs) return new Watchdog({ device, sysDir, timeoutMs, inherited, file, nowMs, log });
     log.error(
       "NO GUARDIAN: the watchdog's time-out is unknown or longer than a claim allows, so VMs of this node are not recovered by expiry",
       {
@@ -118,10 +117,10 @@ export function isLocked(path: string): boolean {
 }
 
 function hasFileOpen(pid: string, file: { dev: bigint; ino: bigint }): boolean {
-  const folder = `/proc/${pid}/fd`;
+  const dir = `/proc/${pid}/fd`;
   try {
-    return readdirSync(folder).some((fd) => {
-      const open = statSync(`${folder}/${fd}`, { bigint: true, throwIfNoEntry: false });
+    return readdirSync(dir).some((fd) => {
+      const open = statSync(`${dir}/${fd}`, { bigint: true, throwIfNoEntry: false });
       return open?.ino === file.ino && open.dev === file.dev;
     });
   } catch {

@@ -378,19 +378,19 @@ function acknowledge(state: KeeperState, ack: Acknowledgement, nowMs: number): H
   return acceptWithDeadline({ ...next, heard, grantedMs, ackedMs: isTooLate ? next.ackedMs : Math.max(next.ackedMs, untilMs) });
 }
 
-function register(state: KeeperState, asked: Registration, nowMs: number): HandleResult {
-  const { vmId, generation } = asked;
+function register(state: KeeperState, request: Registration, nowMs: number): HandleResult {
+  const { vmId, generation } = request;
   if ((state.dead.get(vmId) ?? -1) >= generation) return reject(state, "dead", `generation ${generation} ran out here`);
-  if (asked.revision <= state.claimRevision && state.claims.get(vmId) !== generation) {
+  if (request.revision <= state.claimRevision && state.claims.get(vmId) !== generation) {
     return reject(state, "left-out", `claim set ${state.claimRevision} does not have generation ${generation}`);
   }
-  if (asked.deadline && nowMs >= deadlineMs(state) - state.killLeadMs)
+  if (request.deadline && nowMs >= deadlineMs(state) - state.killLeadMs)
     return reject(state, "expired", "the node holds no acknowledged time");
   const here = state.vms.get(vmId);
   if (here !== undefined && here.generation !== generation)
     return reject(state, "busy", `generation ${here.generation} is still registered`);
   if (here === undefined && state.vms.size >= MAX_REGISTERED) return reject(state, "limit", `${MAX_REGISTERED} VMs are registered`);
-  const { revision, deadline, recipe } = asked;
+  const { revision, deadline, recipe } = request;
   const fresh: TrackedVm = {
     vmId,
     generation,
@@ -412,22 +412,22 @@ function register(state: KeeperState, asked: Registration, nowMs: number): Handl
   );
 }
 
-function confirm(state: KeeperState, asked: VmGeneration): HandleResult {
-  const vm = state.vms.get(asked.vmId);
-  if (vm === undefined || vm.generation !== asked.generation)
-    return reject(state, "not-registered", `generation ${asked.generation} is not registered`);
+function confirm(state: KeeperState, request: VmGeneration): HandleResult {
+  const vm = state.vms.get(request.vmId);
+  if (vm === undefined || vm.generation !== request.generation)
+    return reject(state, "not-registered", `generation ${request.generation} is not registered`);
   if (vm.phase === "live") return acceptWithDeadline(state);
   if (vm.phase === "dying" || vm.phase === "gone")
-    return reject(state, "dead", `generation ${asked.generation} ${vm.why === "left-out" ? "was left out of the claim set" : "ran out"}`);
+    return reject(state, "dead", `generation ${request.generation} ${vm.why === "left-out" ? "was left out of the claim set" : "ran out"}`);
   return reject(state, "frozen", "it is frozen until the node holds acknowledged time again");
 }
 
-function unregister(state: KeeperState, asked: VmGeneration): HandleResult {
-  const vm = state.vms.get(asked.vmId);
-  if (vm === undefined || vm.generation !== asked.generation) return accept(state);
+function unregister(state: KeeperState, request: VmGeneration): HandleResult {
+  const vm = state.vms.get(request.vmId);
+  if (vm === undefined || vm.generation !== request.generation) return accept(state);
   if (vm.phase === "dying") return reject(state, "not-gone", "it is being killed and was not seen gone yet");
   const vms = new Map(state.vms);
-  vms.delete(asked.vmId);
+  vms.delete(request.vmId);
   return accept({ ...state, vms });
 }
 

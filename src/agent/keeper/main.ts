@@ -231,8 +231,8 @@ class Keeper {
     }
     if (!this.#closed) {
       clearTimeout(this.#timer);
-      const mostMs = this.#state.vms.size === 0 && !this.#state.fed.armed ? IDLE_SLEEP_MS : MAX_SLEEP_MS;
-      this.#timer = setTimeout(() => this.#tick(), Math.min(mostMs, Math.max(1, wakeAtMs(this.#state) - nowMs)));
+      const maxMs = this.#state.vms.size === 0 && !this.#state.fed.armed ? IDLE_SLEEP_MS : MAX_SLEEP_MS;
+      this.#timer = setTimeout(() => this.#tick(), Math.min(maxMs, Math.max(1, wakeAtMs(this.#state) - nowMs)));
     }
     return answer;
   }
@@ -340,9 +340,9 @@ class Keeper {
     this.#connections.add(socket);
     const reader = new LineReader((value) => this.#handleRequest(socket, value));
     socket.on("data", (chunk: Buffer) => {
-      const fault = reader.push(chunk);
-      if (fault === null) return;
-      this.#log.warn("closing a connection", { reason: fault });
+      const error = reader.push(chunk);
+      if (error === null) return;
+      this.#log.warn("closing a connection", { reason: error });
       socket.destroy();
     });
     socket.on("error", (error) => this.#log.debug("a connection failed", { reason: error.message }));

@@ -32,7 +32,7 @@ export function keeperPaths(dataDir: string): KeeperPaths {
   };
 }
 
-/** True if a keeper answers on the folder's socket within the limit. */
+/** True if a keeper answers on the directory's socket within the limit. */
 export async function pingKeeper(dataDir: string, limitMs: number): Promise<boolean> {
   return await new Promise((resolve) => {
     const socket = createConnection(keeperPaths(dataDir).socket);
@@ -89,7 +89,7 @@ export interface SpawnOptions {
 }
 
 /**
- * Makes sure that a keeper serves the data folder. A keeper that answers is kept; one that hangs
+ * Makes sure that a keeper serves the data directory. A keeper that answers is kept; one that hangs
  * is killed. A new one is started detached, so that it survives its parent.
  * @throws `timeout` if the new keeper does not answer in time, `unavailable` if it cannot be started
  */

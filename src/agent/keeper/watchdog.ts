@@ -10,7 +10,7 @@ import type { Feed } from "./machine.ts";
 
 export interface WatchdogOptions {
   device: string;
-  /** The device's folder in /sys/class/watchdog. */
+  /** The device's directory in /sys/class/watchdog. */
   sysDir: string;
   timeoutMs: number;
   /** What an earlier keeper of this boot told the guardian. Its VMs may still run. */
@@ -22,14 +22,14 @@ export interface WatchdogOptions {
 }
 
 /** The device's time-out, ms; null if its driver does not say it. The keeper cannot change it, because Node has no ioctl. */
-export function readTimeoutMs(sysFolder: string): number | null {
-  const timeoutMs = Number(readAttribute(sysFolder, "timeout")) * 1_000;
+export function readTimeoutMs(sysDir: string): number | null {
+  const timeoutMs = Number(readAttribute(sysDir, "timeout")) * 1_000;
   return timeoutMs > 0 ? timeoutMs : null;
 }
 
-function readAttribute(sysFolder: string, name: string): string | null {
+function readAttribute(sysDir: string, name: string): string | null {
   try {
-    return readFileSync(`${sysFolder}/${name}`, "latin1").trim();
+    return readFileSync(`${sysDir}/${name}`, "latin1").trim();
   } catch {
     return null; // old drivers have no folder there
   }

@@ -47,9 +47,9 @@ export class MigrationWire {
       final: (done) => this.#writeFrame(FRAME_KIND.bytesEnd, new Uint8Array(0), done),
     });
     this.body.on("error", () => {}); // told to whoever reads or writes
-    const lost = (why: string): void => {
+    const lost = (reason: string): void => {
       if (this.closed.aborted) return;
-      this.#closed.abort(new RoostError({ kind: "unavailable", reason: why }));
+      this.#closed.abort(new RoostError({ kind: "unavailable", reason }));
       this.#wake();
       this.body.destroy(asRoostError(this.closed.reason));
     };
@@ -57,8 +57,8 @@ export class MigrationWire {
       const messages = reader.push(chunk);
       if (!Array.isArray(messages)) return this.close(`the other node sent something that is not a migration: ${messages.details}`);
       for (const message of messages) {
-        const fault = this.#onFrame(message);
-        if (fault !== null) return this.close(fault);
+        const error = this.#onFrame(message);
+        if (error !== null) return this.close(error);
       }
     });
     stream.on("error", (error: Error) => lost(`the connection to the other node broke: ${error.message}`));
@@ -79,8 +79,8 @@ export class MigrationWire {
     return word as Extract<WireMessage, { say: S }>;
   }
 
-  close(why = "closed here"): void {
-    if (!this.closed.aborted) this.#closed.abort(new RoostError({ kind: "unavailable", reason: why }));
+  close(reason = "closed here"): void {
+    if (!this.closed.aborted) this.#closed.abort(new RoostError({ kind: "unavailable", reason }));
     this.#wake();
     this.body.destroy();
     // The last message must still be sent. If the other side does not take it, the connection is cut.

@@ -64,7 +64,7 @@ export async function sendMigration(
     connection.close();
   };
   try {
-    const beganMs = performance.now();
+    const startedMs = performance.now();
     const emigration = await session.emigrate(ref);
     try {
       wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer) });
@@ -91,27 +91,27 @@ export async function sendMigration(
       const printed = path === null ? Buffer.alloc(0) : await readBacklog(path).catch(() => Buffer.alloc(0));
       wire.send({ say: "receipt", receipt: toBase64(receipt), printed: toBase64(printed) });
       await wire.receive("complete", COMPLETE_TIMEOUT_MS);
-      log.info("pushed", { tookMs: Math.round(performance.now() - beganMs) });
+      log.info("pushed", { tookMs: Math.round(performance.now() - startedMs) });
       return { over };
     } finally {
       await emigration.close();
     }
   } catch (error) {
     // If the other side has sent a reason, it is better than the error of a closed stream.
-    const said = wire.closed.aborted ? await wire.receive("complete", 100).catch((thrown: unknown) => asRoostError(thrown)) : null;
+    const reply = wire.closed.aborted ? await wire.receive("complete", 100).catch((thrown: unknown) => asRoostError(thrown)) : null;
     over();
     if (late.aborted && !signal.aborted)
       throw new RoostError({ kind: "timeout", what: "the migration", afterMs: timeoutMs, setting: "vm.migrateTimeoutMs" });
-    throw said instanceof RoostError && asRoostError(error).fault.kind !== "timeout" ? said : error;
+    throw reply instanceof RoostError && asRoostError(error).fault.kind !== "timeout" ? reply : error;
   }
 }
 
 /** Reports the progress, at most every five seconds. The first report also comes after five seconds, so a short migration reports nothing. */
 export function throttleProgress(nowMs: () => number, tell: (progress: PushProgress) => void): (progress: PushProgress) => void {
-  let toldMs = nowMs();
+  let reportedMs = nowMs();
   return (progress) => {
-    if (nowMs() - toldMs < PROGRESS_INTERVAL_MS) return;
-    toldMs = nowMs();
+    if (nowMs() - reportedMs < PROGRESS_INTERVAL_MS) return;
+    reportedMs = nowMs();
     tell(progress);
   };
 }

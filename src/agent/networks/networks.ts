@@ -212,7 +212,7 @@ export class NetworkReconciler {
     };
     const [own = ""] = await ipOf(wanted.underlay.own);
     const others = (await Promise.all(wanted.underlay.others.map(ipOf))).flat();
-    const why =
+    const reason =
       unknown.length === 0 ? "" : `VMs on other nodes may not be reached, for their addresses are not known (${unknown.join("; ")})`;
     const peers = (wanted.tunnel?.peers ?? []).flatMap((peer) => {
       const host = this.#addresses.get(peer.host)?.[0];
@@ -226,7 +226,7 @@ export class NetworkReconciler {
         return { ...group, addresses: [...new Set(addresses.flat())].toSorted() };
       }),
     );
-    return { wanted: { ...wanted, ...tunnel, restricted, underlay: { own, others } }, unknown: why };
+    return { wanted: { ...wanted, ...tunnel, restricted, underlay: { own, others } }, unknown: reason };
   }
 
   /** Returns the last known addresses and refreshes them in the background, because a slow DNS server must not delay a VM's rules. */

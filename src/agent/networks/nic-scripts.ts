@@ -17,12 +17,12 @@ export type NicUpHook = (
   signal: AbortSignal,
 ) => Promise<void>;
 
-export function createNicUpHook(folder: string): NicUpHook {
+export function createNicUpHook(dir: string): NicUpHook {
   return async (vm, nics, devices, signal) => {
     for (const { script, mac, ip = "", network = "" } of nics) {
       if (script === undefined) continue;
-      const path = join(folder, script);
-      const refusal = (why: string): RoostError => precondition(`the script of NIC ${mac}: ${why}`, `check ${path} on the node`);
+      const path = join(dir, script);
+      const refusal = (reason: string): RoostError => precondition(`the script of NIC ${mac}: ${reason}`, `check ${path} on the node`);
       const file = isScriptName(script) ? await stat(path).catch(() => null) : null;
       const why = file === null ? "there is no such file" : checkTrustedFile(file);
       if (why !== null) throw refusal(`${path}: ${why}`);
@@ -37,7 +37,7 @@ export function createNicUpHook(folder: string): NicUpHook {
         ROOST_NETWORK: network,
         ROOST_IP: ip,
       };
-      await runProgram(path, [], { timeoutMs: TIMEOUT_MS, signal, cwd: folder, env }).catch((thrown: unknown) => {
+      await runProgram(path, [], { timeoutMs: TIMEOUT_MS, signal, cwd: dir, env }).catch((thrown: unknown) => {
         throw signal.aborted ? thrown : refusal(asRoostError(thrown).message);
       });
     }

@@ -135,7 +135,7 @@ function listPortForwards(view: View, nodeId: string, { ip, vmId }: Lease, forwa
   const allow = listIngressRules(view, vm);
   const usable = forwards.filter((forward) => findLocalPortConflict(view, nodeId, forward) === null);
   return usable.map((forward) => {
-    const sources = allow?.filter((passage) => allowsForward(passage, forward)).map(({ from }) => from) ?? [null];
+    const sources = allow?.filter((rule) => allowsForward(rule, forward)).map(({ from }) => from) ?? [null];
     const { protocol, port, vmPort } = forward;
     return { protocol, port, vmPort, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };
   });
@@ -161,7 +161,7 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
       if (network === undefined || ip === undefined) return [];
       // What is forwarded comes from a node, which has judged the real sender already.
       const forwarded = (forwardsByIp.get(ip) ?? [])
-        .filter((forward) => allow?.some((passage) => allowsForward(passage, forward)) === true)
+        .filter((forward) => allow?.some((rule) => allowsForward(rule, forward)) === true)
         .map(({ protocol, vmPort }): IngressRule => ({
           protocol,
           ports: [vmPort, vmPort],

@@ -39,8 +39,8 @@ export class ProbeRunner {
   #cancel: (() => void) | null = null;
   #running = false;
 
-  constructor(folder: string, deps: { clock: Clock; log: Logger; changed: () => void }) {
-    this.#dir = folder;
+  constructor(dir: string, deps: { clock: Clock; log: Logger; changed: () => void }) {
+    this.#dir = dir;
     this.#deps = deps;
   }
 
@@ -72,17 +72,17 @@ export class ProbeRunner {
   }
 }
 
-/** Runs every executable of the folder once, a few at a time. Without a folder there are no probes. */
-export async function runProbes(folder: string, limits: ProbeLimits = LIMITS): Promise<ProbeResults> {
+/** Runs every executable of the directory once, a few at a time. Without a directory there are no probes. */
+export async function runProbes(dir: string, limits: ProbeLimits = LIMITS): Promise<ProbeResults> {
   const problems: string[] = [];
-  const files = await listExecutables(folder, problems);
+  const files = await listExecutables(dir, problems);
   const answers = new Map<string, { text: string } | { problem: string }>();
   let next = 0;
   const worker = async (): Promise<void> => {
     for (let i = next++; i < files.length; i = next++) {
       const file = files[i]!;
       const { timeoutMs, bytes: maxBytes } = limits;
-      const answer = runProgram(join(folder, file), [], { timeoutMs, maxBytes, cwd: folder, env: process.env });
+      const answer = runProgram(join(dir, file), [], { timeoutMs, maxBytes, cwd: dir, env: process.env });
       await answer.then(
         ({ stdout }) => answers.set(file, { text: stdout }),
         (thrown: unknown) => answers.set(file, { problem: asRoostError(thrown).message }),
@@ -99,9 +99,9 @@ export async function runProbes(folder: string, limits: ProbeLimits = LIMITS): P
     else parseOutput(file, answer.text, values, problems);
   }
   const sorted = [...values].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([key, { value }]) => [key, value]);
-  const told =
+  const report =
     problems.length > MAX_PROBLEMS ? [...problems.slice(0, MAX_PROBLEMS), `and ${problems.length - MAX_PROBLEMS} more`] : problems;
-  return { values: Object.fromEntries(sorted) as Record<string, string>, problems: told };
+  return { values: Object.fromEntries(sorted) as Record<string, string>, problems: report };
 }
 
 function parseOutput(file: string, text: string, values: Map<string, { value: string; file: string }>, problems: string[]): void {
@@ -120,14 +120,14 @@ function parseOutput(file: string, text: string, values: Map<string, { value: st
 }
 
 /** Returns the names, sorted. Hidden files and files that are not executable are left out. Files that other users can write are not run as root. */
-async function listExecutables(folder: string, problems: string[]): Promise<string[]> {
-  const names = (await readdir(folder).catch(() => [])).filter((name) => !name.startsWith(".")).toSorted();
+async function listExecutables(dir: string, problems: string[]): Promise<string[]> {
+  const names = (await readdir(dir).catch(() => [])).filter((name) => !name.startsWith(".")).toSorted();
   const found: string[] = [];
   for (const name of names) {
-    const row = await stat(join(folder, name)).catch(() => null);
+    const row = await stat(join(dir, name)).catch(() => null);
     if (row === null || !row.isFile() || (row.mode & 0o111) === 0) continue;
-    const why = checkTrustedFile(row);
-    if (why !== null) problems.push(`${name}: ${why}`);
+    const reason = checkTrustedFile(row);
+    if (reason !== null) problems.push(`${name}: ${reason}`);
     else if (found.length >= MAX_FILES) problems.push(`${name}: there are ${MAX_FILES} probes already: not run`);
     else found.push(name);
   }

@@ -11,7 +11,7 @@ export interface ProbeOptions {
   reserveMib: number | null;
   /** Memory of the node, MiB; null: that of the machine. Set it if several nodes share a machine. */
   memoryMib: number | null;
-  /** The folder that describes network interfaces, `/sys/class/net`. It must belong to the agent's own network namespace. */
+  /** The directory that describes network interfaces, `/sys/class/net`. It must belong to the agent's own network namespace. */
   netDir?: string;
 }
 
@@ -34,12 +34,12 @@ export function defaultReserveMib(memoryMib: number): number {
   return Math.min(Math.floor(memoryMib / 10), 1024);
 }
 
-/** Names of the bridges, sorted. An interface is one if the kernel gives it a `bridge` folder (Documentation/ABI/testing/sysfs-class-net). */
-async function listBridges(netFolder: string): Promise<string[]> {
+/** Names of the bridges, sorted. An interface is one if the kernel gives it a `bridge` directory (Documentation/ABI/testing/sysfs-class-net). */
+async function listBridges(netDir: string): Promise<string[]> {
   const found: string[] = [];
-  for (const name of await listDir(netFolder)) {
+  for (const name of await listDir(netDir)) {
     try {
-      if ((await stat(join(netFolder, name, "bridge"))).isDirectory()) found.push(name);
+      if ((await stat(join(netDir, name, "bridge"))).isDirectory()) found.push(name);
     } catch {
       // This is not a bridge, or it has disappeared since the folder was read.
     }
@@ -47,9 +47,9 @@ async function listBridges(netFolder: string): Promise<string[]> {
   return found.sort();
 }
 
-async function listDir(folder: string): Promise<string[]> {
+async function listDir(dir: string): Promise<string[]> {
   try {
-    return await readdir(folder);
+    return await readdir(dir);
   } catch {
     // There is no sysfs, as in a bare container. Then no bridges are reported.
     return [];

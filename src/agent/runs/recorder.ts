@@ -114,9 +114,9 @@ export class RunRecorder {
         });
       },
       list: async () => {
-        const askedMs = this.#options.clock.nowMs();
+        const requestedMs = this.#options.clock.nowMs();
         const domains = await session.list();
-        this.#onList(domains, askedMs);
+        this.#onList(domains, requestedMs);
         return domains;
       },
     });
@@ -143,21 +143,21 @@ export class RunRecorder {
     else if (event.kind === "paused" && this.#open.has(runKey(event))) this.#markPaused(event, this.#write("paused", event).bootMs);
   }
 
-  #onList(domains: readonly DomainStatus[], askedMs: number): void {
+  #onList(domains: readonly DomainStatus[], requestedMs: number): void {
     const there = new Set<string>();
     for (const domain of domains) {
       if (domain.clusterId !== this.#options.clusterId || domain.state === "defined" || domain.state === "gone") continue;
       there.add(runKey(domain));
       // A list shows some moment after it was asked for. If the VM has ended since, that is newer.
       const runs = domain.state !== "paused" && domain.state !== "unseen";
-      if (runs && !this.#migratedOut.has(runKey(domain)) && (this.#endedAt.get(runKey(domain)) ?? -1) < askedMs)
-        this.#markSeen(domain, askedMs);
+      if (runs && !this.#migratedOut.has(runKey(domain)) && (this.#endedAt.get(runKey(domain)) ?? -1) < requestedMs)
+        this.#markSeen(domain, requestedMs);
     }
     for (const key of this.#migratedOut) if (!there.has(key)) this.#migratedOut.delete(key);
-    for (const [key, atMs] of this.#endedAt) if (askedMs - atMs > LIST_TIMEOUT_MS) this.#endedAt.delete(key);
+    for (const [key, atMs] of this.#endedAt) if (requestedMs - atMs > LIST_TIMEOUT_MS) this.#endedAt.delete(key);
     // A VM that started while the list was made may be missing in it.
     for (const [key, run] of this.#open)
-      if (!there.has(key) && Math.max(run.begin.bootMs, run.seenMs ?? 0) < askedMs) this.#onEnd(run, "found gone");
+      if (!there.has(key) && Math.max(run.begin.bootMs, run.seenMs ?? 0) < requestedMs) this.#onEnd(run, "found gone");
   }
 
   /** @param atMs a time when it certainly ran, bootMs */

@@ -10,20 +10,20 @@ export interface HostCounters extends Counters {
   memoryTotalBytes: number;
 }
 
-/** @param root for tests: the folder that has `proc` and `sys` */
+/** @param root for tests: the directory that has `proc` and `sys` */
 export async function readHostCounters(root = ""): Promise<HostCounters> {
   const read = (path: string): Promise<string> => readFile(`${root}/${path}`, "utf8").catch(() => "");
   const [meminfo, diskstats, netdev] = await Promise.all([read("proc/meminfo"), read("proc/diskstats"), read("proc/net/dev")]);
   const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+) kB$`, "m").exec(meminfo)?.[1] ?? 0);
   const disks = diskstats.split("\n").map((line) => line.trim().split(/\s+/));
-  const cards = netdev.split("\n").flatMap((line) => {
+  const nics = netdev.split("\n").flatMap((line) => {
     const [name, counts] = line.split(":");
     return counts === undefined || name === undefined ? [] : [[name.trim(), ...counts.trim().split(/\s+/)]];
   });
   const realDisks = await filterPhysical(disks, ([, , name = ""]) => `${root}/sys/block/${name}`);
-  const realCards = await filterPhysical(cards, ([name = ""]) => `${root}/sys/class/net/${name}`);
-  // A host that is a container has only virtual cards.
-  const counted = realCards.length > 0 ? realCards : cards.filter(([name = ""]) => /^(?:eth|en)/.test(name));
+  const physicalNics = await filterPhysical(nics, ([name = ""]) => `${root}/sys/class/net/${name}`);
+  // A host that is a container has only virtual NICs.
+  const counted = physicalNics.length > 0 ? physicalNics : nics.filter(([name = ""]) => /^(?:eth|en)/.test(name));
   const sum = (rows: readonly string[][], column: number): number => rows.reduce((total, row) => total + Number(row[column] ?? 0), 0);
   const threads = cpus();
   return {

@@ -115,8 +115,8 @@ export class UsageMeter implements UsageSource {
       if (rates !== null) this.#getSeries(one.vmId).add(clock.wallMs(), rates);
       this.#vms.set(one.vmId, { total, rates });
     }
-    const patienceMs = STALE_INTERVALS * this.#deps.intervalMs();
-    for (const [vmId, last] of before) if (!this.#vms.has(vmId) && atMs - last.total.atMs < patienceMs) this.#vms.set(vmId, last);
+    const timeoutMs = STALE_INTERVALS * this.#deps.intervalMs();
+    for (const [vmId, last] of before) if (!this.#vms.has(vmId) && atMs - last.total.atMs < timeoutMs) this.#vms.set(vmId, last);
     this.#prune();
   }
 

@@ -96,9 +96,9 @@ export class Executor {
   }
 
   /** The reason for the plan no longer exists. The next look finds what is left. */
-  drop(vmId: string, why: string): void {
+  drop(vmId: string, reason: string): void {
     if (this.#queue.delete(vmId)) this.#deps.onPlanDone(vmId);
-    this.#active.get(vmId)?.abort.abort(new ClaimLostError({ kind: "conflict", reason: why }));
+    this.#active.get(vmId)?.abort.abort(new ClaimLostError({ kind: "conflict", reason }));
   }
 
   /** Takes no more plans, aborts the present ones and waits for them. The VMs stay as they are. */
@@ -133,7 +133,7 @@ export class Executor {
     });
     const operations = new Operations(plan, this.#deps, work.abort.signal);
     if (plan.job !== null) cache.trackJob(plan, plan.job);
-    const stopTelling = plan.job === null ? (): void => {} : this.#startProgressReports(plan, plan.job, log);
+    const stopReporting = plan.job === null ? (): void => {} : this.#startProgressReports(plan, plan.job, log);
     try {
       const { signal } = work.abort;
       const register = (): Promise<void> => operations.run({ op: "register" });
@@ -153,7 +153,7 @@ export class Executor {
       }
       if (work.next === null) cache.retryLater(plan);
     }
-    stopTelling();
+    stopReporting();
     await operations.close().catch((error: unknown) => log.warn("logging out failed", { reason: asRoostError(error).message }));
     this.#active.delete(plan.vmId);
     if (work.next !== null && !this.#stopped) this.#queue.set(plan.vmId, work.next);
@@ -243,9 +243,9 @@ export class Executor {
   async #reportProgress(plan: Plan, job: DispatchedJob, log: Logger): Promise<void> {
     const { cache, reporter } = this.#deps;
     const record = cache.trackJob(plan, job);
-    const news = JSON.stringify([record.steps.length, record.progress]);
-    if (record.told === news) return;
-    record.told = news;
+    const notifications = JSON.stringify([record.steps.length, record.progress]);
+    if (record.told === notifications) return;
+    record.told = notifications;
     try {
       const count = record.steps.length;
       await reporter.progress(job, unreportedSteps(record), record.progress);

@@ -17,17 +17,17 @@ export interface DeviceChanges {
   left: string[];
 }
 
-/** @param attachmentOf how the node connects a network card */
+/** @param attachmentOf how the node connects a NIC */
 export function diffDevices(
   vm: Pick<Vm, "definition" | "plugging">,
   has: DomainDevices,
   attachmentOf: (nic: NicDefinition) => NicAttachment,
 ): DeviceChanges {
-  const { definition, plugging: asked = definition } = vm;
+  const { definition, plugging: desired = definition } = vm;
   const changes: DeviceChanges = { removedDisks: [], removedNics: [], grownDisks: [], addedDisks: [], addedNics: [], left: [] };
   for (const { target } of definition.disks)
-    if (has.disks.includes(target) && !asked.disks.some((disk) => disk.target === target)) changes.removedDisks.push(target);
-  for (const disk of asked.disks) {
+    if (has.disks.includes(target) && !desired.disks.some((disk) => disk.target === target)) changes.removedDisks.push(target);
+  for (const disk of desired.disks) {
     const { target, sizeBytes } = disk;
     const before = definition.disks.find((one) => one.target === target);
     if (!has.disks.includes(target)) changes.addedDisks.push(disk);
@@ -38,7 +38,7 @@ export function diffDevices(
       changes.grownDisks.push({ target, sizeBytes });
     else changes.left.push(target);
   }
-  const wanted = asked.nics.map(attachmentOf);
+  const wanted = desired.nics.map(attachmentOf);
   const isThere = (nic: NicAttachment): boolean =>
     has.nics.some(({ mac, bridge, port }) => mac === nic.mac && bridge === nic.bridge && (nic.port === undefined || nic.port === port));
   for (const { mac } of definition.nics)

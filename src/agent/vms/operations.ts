@@ -125,7 +125,8 @@ export class Operations {
     const { ref } = this;
     const { job } = this.#plan;
     const limit: Timeout = always || job === null ? SHORT_TIMEOUT_MS : "job";
-    const told = (what: Promise<void>): Promise<void> => this.#withTimeout("telling the cluster", SHORT_TIMEOUT_MS, null, () => what);
+    const awaitReport = (what: Promise<void>): Promise<void> =>
+      this.#withTimeout("telling the cluster", SHORT_TIMEOUT_MS, null, () => what);
     const hypervisor = async (what: string, run: (session: Session) => Promise<void>): Promise<void> => {
       await this.#withTimeout(what, limit, always ? null : this.#signal, async () => run(await this.session()));
     };
@@ -166,7 +167,7 @@ export class Operations {
       }
       case "begin":
         if (job === null) throw new RoostError({ kind: "internal", reason: "there is no job to begin" });
-        await told(reporter.begin(job));
+        await awaitReport(reporter.begin(job));
         return this.#step(STEPS.begun, "");
       case "define": {
         const vm = this.#requireVm();
@@ -237,10 +238,10 @@ export class Operations {
         return;
       }
       case "report":
-        return await told(reporter.report(ref.vmId, ref.generation, action.observed));
+        return await awaitReport(reporter.report(ref.vmId, ref.generation, action.observed));
       case "answer":
         if (job === null) throw new RoostError({ kind: "internal", reason: "there is no job to answer" });
-        return await told(reporter.finish(job, action.error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
+        return await awaitReport(reporter.finish(job, action.error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
     }
   }
 
@@ -291,10 +292,10 @@ export class Operations {
 
   /** A NIC whose script fails is taken out again. */
   async #plugNic(session: Session, nic: NicAttachment): Promise<void> {
-    const asked = this.#requireVm().plugging?.nics.filter(({ mac }) => mac === nic.mac) ?? [];
+    const requested = this.#requireVm().plugging?.nics.filter(({ mac }) => mac === nic.mac) ?? [];
     await session.plug(this.ref, { nic });
     try {
-      await this.#nicsUp(session, asked);
+      await this.#nicsUp(session, requested);
     } catch (thrown) {
       await session.unplug(this.ref, { nic: nic.mac });
       throw thrown;
@@ -374,8 +375,8 @@ export class Operations {
     if (job !== null) this.#deps.cache.step(this.ref, job, name, detail);
   }
 
-  async #callKeeper(asked: Promise<KeeperReply>): Promise<void> {
-    const reply = await asked;
+  async #callKeeper(request: Promise<KeeperReply>): Promise<void> {
+    const reply = await request;
     if (!reply.ok) throw new KeeperRejectedError(reply);
   }
 

@@ -262,8 +262,8 @@ function mayHaveRun(job: DispatchedJob, memory: VmCacheEntry | null, { run }: Re
 const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
 
 /** The start is given back, and the cluster tries it on another node. */
-function startRejected(why: string): VmObservation & { kind: "gone" } {
-  return { kind: "gone", cause: "never-started", detail: why };
+function startRejected(reason: string): VmObservation & { kind: "gone" } {
+  return { kind: "gone", cause: "never-started", detail: reason };
 }
 
 function configureActions(job: DispatchedJob, failed: TaskError | null): Action[] {
@@ -369,8 +369,8 @@ function planWithDomain(
       return unless(domain === "shutting-down", [{ op: "shutdown" }]);
     case "wait-for-power-off": {
       if (failed !== null) return plan("job", [reportAction(failed)]);
-      const askedMs = memory?.shutdownAskedMs ?? null;
-      if (domain !== "running" || (askedMs !== null && input.nowMs - askedMs < SHUTDOWN_RETRY_MS)) return null;
+      const requestedMs = memory?.shutdownAskedMs ?? null;
+      if (domain !== "running" || (requestedMs !== null && input.nowMs - requestedMs < SHUTDOWN_RETRY_MS)) return null;
       return plan("job", [{ op: "shutdown" }]);
     }
     case "pause":
@@ -408,14 +408,14 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
   const plan = (actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal: "job", job, actions });
   const gone = (observed: VmObservation): Plan => ({ ...plan([...TEARDOWN, { op: "report", observed }]), goal: "end", job: null });
   const failed = findJobFailure(job, memory, input.nowMs);
-  const why = input.notReady ?? "the hypervisor does not answer";
+  const reason = input.notReady ?? "the hypervisor does not answer";
   switch (job.name) {
     case "configure":
       return plan(job.undo ? [...TEARDOWN, ...cleanupActions(job), reportAction(null)] : [reportAction(null)]);
     case "power-on":
       if (job.undo) return plan([...TEARDOWN, reportAction(null)]);
       if (mayHaveRun(job, memory, input)) return gone(INTERRUPTED);
-      return failed === null ? gone(startRejected(why)) : plan([reportAction(failed)]);
+      return failed === null ? gone(startRejected(reason)) : plan([reportAction(failed)]);
     case "power-off":
       return plan([...TEARDOWN, reportAction(null)]);
     case "reboot":
@@ -426,7 +426,7 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
   }
   if (failed === null) return null;
   const hint = "force-shutdown and delete work without it";
-  return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: why, hint } : failed)]);
+  return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: reason, hint } : failed)]);
 }
 
 /** `unknown` says nothing about the VM itself. The state before it says whether its CPUs shall run. */

@@ -43,7 +43,7 @@ export function actorName(identity: Identity): string {
   }
 }
 
-/** Whoever can open the socket of a node also owns its data folder. So he is an admin. */
+/** Whoever can open the socket of a node also owns its data directory. So he is an admin. */
 export function localRootIdentity(view: View, nodeId: string): UserIdentity {
   const name = rootUserName(view.nodes.get(nodeId)?.name ?? nodeId);
   return { kind: "user", name, grants: { role: "admin" }, endsMs: Infinity };
@@ -137,8 +137,15 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
   // The same answer for tokens that never existed, were revoked, or have ended.
   if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)
     throw denied("this token is not known to the cluster, was revoked, or has ended", "roost user token create makes another");
-  const { name, expiresAtMs: endsMs, only } = token;
-  return { kind: "user", name: user.name, grants: tokenGrants(user, token), endsMs, token: name, ...(only === undefined ? {} : { only }) };
+  const { name, expiresAtMs, only } = token;
+  return {
+    kind: "user",
+    name: user.name,
+    grants: tokenGrants(user, token),
+    endsMs: expiresAtMs,
+    token: name,
+    ...(only === undefined ? {} : { only }),
+  };
 }
 
 /** How long after a login its session may do what changes who has access (`proof` in src/api/methods.ts). */

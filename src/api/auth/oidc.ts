@@ -63,8 +63,8 @@ export async function exchangeCode(
     const claims = tokens.claims();
     if (claims === undefined) throw new Error("there is no ID token");
     // Some providers return groups only here.
-    const isAsked = configuration.serverMetadata().userinfo_endpoint !== undefined;
-    const more = isAsked ? await client.fetchUserInfo(configuration, tokens.access_token, claims.sub) : {};
+    const isRequested = configuration.serverMetadata().userinfo_endpoint !== undefined;
+    const more = isRequested ? await client.fetchUserInfo(configuration, tokens.access_token, claims.sub) : {};
     return { ...more, ...claims };
   });
 }
@@ -78,10 +78,10 @@ async function discover(provider: Provider, secret: string | undefined): Promise
     const execute = issuer.protocol === "http:" && isLoopbackUrl(issuer) ? [client.allowInsecureRequests] : [];
     const authentication = secret === undefined ? client.None() : client.ClientSecretPost(secret);
     const configuration = client.discovery(issuer, provider.clientId, undefined, authentication, { execute, timeout: TIMEOUT_S });
-    const asked = { of, atMs: Date.now(), configuration };
-    cachedDiscovery = asked;
+    const discovery = { of, atMs: Date.now(), configuration };
+    cachedDiscovery = discovery;
     configuration.catch(() => {
-      if (cachedDiscovery === asked) cachedDiscovery = null;
+      if (cachedDiscovery === discovery) cachedDiscovery = null;
     });
   }
   return await cachedDiscovery.configuration;
@@ -101,9 +101,11 @@ async function callProvider<T>(provider: Provider, ask: () => Promise<T>): Promi
   try {
     return await ask();
   } catch (thrown) {
-    const { message, cause, error_description: said } = thrown as Error & { error_description?: string };
-    const why = [message, said, cause instanceof Error ? cause.message : undefined].filter((text) => text !== undefined && text !== "");
-    throw new RoostError({ kind: "denied", reason: `the login at ${provider.issuer} failed: ${why.join(": ")}` }, undefined, {
+    const { message, cause, error_description: description } = thrown as Error & { error_description?: string };
+    const reason = [message, description, cause instanceof Error ? cause.message : undefined].filter(
+      (text) => text !== undefined && text !== "",
+    );
+    throw new RoostError({ kind: "denied", reason: `the login at ${provider.issuer} failed: ${reason.join(": ")}` }, undefined, {
       cause: thrown,
     });
   } finally {

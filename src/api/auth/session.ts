@@ -75,18 +75,18 @@ function parseOwner(kind: string, who: string): Session["of"] {
   return kind === "link@" ? { userId: who, byLink: true } : { userId: who };
 }
 
-function appendSignature(said: string, key: Buffer): string {
-  return `${said}.${computeSignature(said, key).toString("base64url")}`;
+function appendSignature(payload: string, key: Buffer): string {
+  return `${payload}.${computeSignature(payload, key).toString("base64url")}`;
 }
 
 /** What was signed; empty unless this key has signed it. */
 function verifiedPayload(text: string, key: Buffer): string {
-  const [, said = "", signed = ""] = /^(.+)\.([A-Za-z0-9_-]{43})$/.exec(text) ?? [];
-  return said !== "" && timingSafeEqual(Buffer.from(signed, "base64url"), computeSignature(said, key)) ? said : "";
+  const [, payload = "", signed = ""] = /^(.+)\.([A-Za-z0-9_-]{43})$/.exec(text) ?? [];
+  return payload !== "" && timingSafeEqual(Buffer.from(signed, "base64url"), computeSignature(payload, key)) ? payload : "";
 }
 
-function computeSignature(said: string, key: Buffer): Buffer {
-  return createHmac("sha256", key).update(said).digest();
+function computeSignature(payload: string, key: Buffer): Buffer {
+  return createHmac("sha256", key).update(payload).digest();
 }
 
 /** The last key, and the CA key from which it was made. */

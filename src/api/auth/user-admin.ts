@@ -38,12 +38,12 @@ export function requireSelfOrAdmin(context: CallContext, view: View, user: User,
 }
 
 /** Returns the expiry of a new credential, never later than the caller's own. A requested lifetime of 0 selects the default. */
-export function computeExpiryMs(context: CallContext, askedMs: number, usualMs: number): number {
+export function computeExpiryMs(context: CallContext, requestedMs: number, usualMs: number): number {
   const { name, endsMs: shownEndsMs, hasPassword = false } = requireUserCaller(context);
   const endsMs = hasPassword ? Infinity : shownEndsMs;
   const nowMs = context.nowMs();
-  if (askedMs === 0) return Math.min(nowMs + usualMs, endsMs);
-  if (nowMs + askedMs <= endsMs) return nowMs + askedMs;
+  if (requestedMs === 0) return Math.min(nowMs + usualMs, endsMs);
+  if (nowMs + requestedMs <= endsMs) return nowMs + requestedMs;
   throw denied(
     `what ${name} has shown ends in ${formatDuration(endsMs - nowMs)}, and nothing that this user issues lasts longer`,
     "ask for less time, or an admin whose own context lasts longer",

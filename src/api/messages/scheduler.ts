@@ -54,8 +54,16 @@ export function toVerdict(verdict: Verdict): VerdictMessage {
 }
 
 export function toWhyNot({ nodeName: node, fits, possible, changes, alternatives, exact }: WhyNot): WhyNotMessage {
-  const said = (set: readonly SuggestedChange[]): PlacementChange[] => set.map(({ kind, text, remedy = null }) => ({ kind, text, remedy }));
-  return { node, fits, possible, changes: said(changes), alternatives: alternatives.map((set) => ({ changes: said(set) })), exact };
+  const toChanges = (set: readonly SuggestedChange[]): PlacementChange[] =>
+    set.map(({ kind, text, remedy = null }) => ({ kind, text, remedy }));
+  return {
+    node,
+    fits,
+    possible,
+    changes: toChanges(changes),
+    alternatives: alternatives.map((set) => ({ changes: toChanges(set) })),
+    exact,
+  };
 }
 
 export function toReplayedPlan(view: View, { index, viewIndex, atMs, certificate, plan, same, differences }: ReplayResult): ReplayedPlan {

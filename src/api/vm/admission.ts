@@ -30,23 +30,23 @@ export function requireLevels(view: View, candidates: readonly VmCandidate[]): v
  * @returns warnings
  */
 export function checkMacs(view: View, candidates: readonly VmCandidate[], done: string): string[] {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   const warnings: string[] = [];
   const ids = new Set(candidates.map(({ id }) => id));
   const present = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !ids.has(vm.id)).map((vm) => vm.definition);
-  const cards = groupNicsByMac([...present, ...candidates.map(({ definition }) => definition)]);
+  const nics = groupNicsByMac([...present, ...candidates.map(({ definition }) => definition)]);
   candidates.forEach(({ definition }, i) => {
     definition.nics.forEach(({ mac, bridge }, index) => {
-      const others = (cards.get(mac) ?? []).filter((card) => card.vm !== definition.name);
-      const rival = others.find((card) => card.bridge === bridge);
+      const others = (nics.get(mac) ?? []).filter((nic) => nic.vm !== definition.name);
+      const rival = others.find((nic) => nic.bridge === bridge);
       const field = `${candidates.length === 1 ? "" : `definitions[${i}].`}nics[${index}].mac`;
       if (rival !== undefined)
-        faults.push({ field, message: `${mac} is the address of vm ${rival.vm} already; leave out mac to get another one` });
+        violations.push({ field, message: `${mac} is the address of vm ${rival.vm} already; leave out mac to get another one` });
       else if (others[0] !== undefined)
         warnings.push(`${definition.name}: ${mac} is the address of vm ${others[0].vm}, too, on bridge ${others[0].bridge}`);
     });
   });
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, done);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, done);
   return warnings;
 }
 
@@ -73,9 +73,9 @@ export async function requireDisksInPlace(context: CallContext, view: View, vm: 
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
   if (node === undefined || !isResponsive(node) || targets?.length === 0) return;
   const { hooks, signal } = context;
-  const asked =
+  const requested =
     node.id === context.nodeId ? hooks.inspect(vm.id) : hooks.inspectRemote(node.apiAddress, { timeoutMs: TIMEOUT_MS, signal }, vm.id);
-  const found = await asked.catch(() => null);
+  const found = await requested.catch(() => null);
   const disks = (found?.detachedDisks ?? []).filter(({ vmId, target }) => vmId === vm.id && (targets?.includes(target) ?? true));
   requireNoDetached(vm.definition.name, disks);
 }

@@ -21,7 +21,7 @@ export async function* withViewerUpdates(
   const tell = (): void => all.forEach(({ news }) => news.resolve(null));
   all.add(self);
   tell();
-  let told = "";
+  let lastSent = "";
   let next = sent.next();
   try {
     for (;;) {
@@ -36,8 +36,8 @@ export async function* withViewerUpdates(
       const others = new Set([...all].filter((one) => one !== self).map((one) => one.name));
       const status =
         others.size === 0 ? where : `${where}, ${[...others].toSorted().join(" and ")} ${others.size > 1 ? "watch" : "watches"}, too`;
-      if (status !== told) yield { status };
-      told = status;
+      if (status !== lastSent) yield { status };
+      lastSent = status;
     }
   } finally {
     all.delete(self);

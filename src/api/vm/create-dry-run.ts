@@ -34,18 +34,18 @@ export async function planCreate(context: CallContext, state: State, command: Co
     ({ vm }) => vm.claim?.nodeId ?? context.nodeId,
   );
   await Promise.all(
-    [...byNode].map(async ([nodeId, asked]) => {
+    [...byNode].map(async ([nodeId, checks]) => {
       const node = state.nodes.get(nodeId);
       if (node === undefined || node.witness === true) return;
       try {
         const found = await checkDisksOnNode(
           context,
           node,
-          asked.map(({ vm }) => vm.definition),
+          checks.map(({ vm }) => vm.definition),
         );
-        asked.forEach(({ vm, i }, at) => faults[i]?.push(...ignorePendingImages(state, nodeId, vm.definition, found[at])));
+        checks.forEach(({ vm, i }, at) => faults[i]?.push(...ignorePendingImages(state, nodeId, vm.definition, found[at])));
       } catch (thrown) {
-        const names = asked.map(({ vm }) => vm.definition.name).join(", ");
+        const names = checks.map(({ vm }) => vm.definition.name).join(", ");
         unknown.push(`${node.name} could not look at the disks of ${names}: ${asRoostError(thrown).message}`);
       }
     }),
@@ -54,10 +54,10 @@ export async function planCreate(context: CallContext, state: State, command: Co
 }
 
 /** A node lacks an image that still arrives, or that only other nodes have. That is no fault, because the VM's start waits for it. */
-function ignorePendingImages(view: View, nodeId: string, { disks }: VmDefinition, faults: readonly Violation[] = []): Violation[] {
+function ignorePendingImages(view: View, nodeId: string, { disks }: VmDefinition, violations: readonly Violation[] = []): Violation[] {
   const isHere = (copy: Volume): boolean => copy.state === "ready" && (copy.nodeId ?? nodeId) === nodeId;
   const toCome = [...groupImageCopies(view).values()].flatMap((copies) => (copies.some(isHere) ? [] : copies.map(volumeReference)));
-  return faults.filter(({ field }) => !disks.some(({ source }, i) => field === `disks[${i}].source` && toCome.includes(source ?? "")));
+  return violations.filter(({ field }) => !disks.some(({ source }, i) => field === `disks[${i}].source` && toCome.includes(source ?? "")));
 }
 
 /** What that node sees of the disks of such VMs. */
@@ -65,7 +65,7 @@ export async function checkDisksOnNode(context: CallContext, node: Node, definit
   if (node.id === context.nodeId) return await context.hooks.checkDisks(definitions, context.signal);
   const limits = { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
   const answer = await nodeCaller(context.hooks, node)("VmService", "CheckDisks", { definitions: [...definitions] }, limits);
-  return answer.vms.map(({ violations: faults }) => faults);
+  return answer.vms.map(({ violations }) => violations);
 }
 
 /** The creation of VMs does not wait longer for a slow pool. What is wrong with a disk then shows when the VM starts. */
@@ -89,17 +89,17 @@ export async function precheckDisks(
     return here && (view.pools.get(id)?.shared === true || only?.id === context.nodeId);
   };
   const alike = Map.groupBy(definitions, ({ boot, disks }) => JSON.stringify([boot, disks]));
-  const asked = [...alike.values()]
+  const checks = [...alike.values()]
     .flatMap(([first]) => first ?? [])
     .filter((definition) => listDiskPools(definition).every(isSeen))
     .slice(0, MAX_PRECHECKED);
-  if (asked.length === 0) return definitions.map(() => []);
+  if (checks.length === 0) return definitions.map(() => []);
   const signal = AbortSignal.any([context.signal, AbortSignal.timeout(PRECHECK_TIMEOUT_MS)]);
-  const found = await context.hooks.checkDisks(asked, signal).catch(() => []);
-  const faults = new Map(
-    asked.map((one, i) => [JSON.stringify([one.boot, one.disks]), ignorePendingImages(view, context.nodeId, one, found[i])]),
+  const found = await context.hooks.checkDisks(checks, signal).catch(() => []);
+  const violations = new Map(
+    checks.map((one, i) => [JSON.stringify([one.boot, one.disks]), ignorePendingImages(view, context.nodeId, one, found[i])]),
   );
-  return definitions.map(({ boot, disks }) => faults.get(JSON.stringify([boot, disks])) ?? []);
+  return definitions.map(({ boot, disks }) => violations.get(JSON.stringify([boot, disks])) ?? []);
 }
 
 function listDiskPools({ boot, disks }: VmDefinition): string[] {

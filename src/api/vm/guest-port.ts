@@ -18,7 +18,7 @@ export async function connectToGuest(view: View, nodeId: string, vm: Vm, port: n
   return await (hasNoLease(vm) ? dialReportedAddress(vm, port) : dial(vm, getGuestAddress(view, nodeId, vm), port));
 }
 
-/** A guest could name the address of a node, or of any other machine. So an address counts only if it leads to the VM's own network card. */
+/** A guest could name the address of a node, or of any other machine. So an address counts only if it leads to the VM's own NIC. */
 async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
   const { name, nics } = vm.definition;
   let reason = `${name} is on a bridge of its host, and no guest agent has told its address`;
@@ -49,10 +49,11 @@ function getGuestAddress(view: View, nodeId: string, { definition: { name, nics 
   const node = view.nodes.get(nodeId);
   const status = node?.info?.networks?.find(({ networkId }) => networkId === network.id);
   if (status?.mode === "bridged") return nic.ip;
-  const why = status?.mode === "outgoing" ? "its VMs reach the world, and nobody reaches them" : (status?.problem ?? "it is not made yet");
+  const reason =
+    status?.mode === "outgoing" ? "its VMs reach the world, and nobody reaches them" : (status?.problem ?? "it is not made yet");
   throw new RoostError({
     kind: "precondition",
-    reason: `${node?.name ?? nodeId} has no way into network ${network.name}: ${why}`,
+    reason: `${node?.name ?? nodeId} has no way into network ${network.name}: ${reason}`,
     elsewhere: true,
   });
 }
@@ -62,11 +63,11 @@ function dial({ definition: { name } }: Vm, host: string, port: number): Promise
   if (port < 1 || port > 65_535) throw invalid("door.port", `expected 1 to 65535, not ${port}`);
   return new Promise((resolve, reject) => {
     const socket = connect({ host, port, noDelay: true, timeout: DIAL_TIMEOUT_MS });
-    const fail = (why: string): void => {
+    const fail = (reason: string): void => {
       socket.destroy();
       reject(
         precondition(
-          `${name} takes no connections at ${host}, port ${port}: ${why}`,
+          `${name} takes no connections at ${host}, port ${port}: ${reason}`,
           `has it booted, and does a program listen there? \`roost vm console ${name}\` shows what it prints`,
         ),
       );

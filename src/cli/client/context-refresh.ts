@@ -25,9 +25,9 @@ export function isFresh({ seenMs = 0 }: ContextFile, nowMs: number): boolean {
 
 /** Returns the updated context, or the old one if too few nodes respond. `open` connects to one endpoint as the context's user. */
 export async function refreshContext(context: ContextFile, nowMs: number, open: (endpoint: string) => RpcClient): Promise<ContextFile> {
-  const asked = context.endpoints.slice(0, MAX_QUERIED);
+  const queried = context.endpoints.slice(0, MAX_QUERIED);
   const answers = await Promise.all(
-    asked.map(async (endpoint) => {
+    queried.map(async (endpoint) => {
       const client = open(endpoint);
       try {
         return await queryMembers(client);
@@ -41,7 +41,7 @@ export async function refreshContext(context: ContextFile, nowMs: number, open: 
   const members = majorityMembers(answers.map((answer) => answer?.members ?? null));
   if (members.length === 0) return { ...context, seenMs: nowMs };
   // Addresses that somebody has chosen, as behind a router, are kept as long as a node answers there.
-  const working = asked.filter((_, i) => members.some(({ id }) => id === answers[i]?.nodeId));
+  const working = queried.filter((_, i) => members.some(({ id }) => id === answers[i]?.nodeId));
   const endpoints = [...new Set([...working, ...members.map(({ address }) => address)])].slice(0, MAX_ENDPOINTS);
   const voters = members.filter(({ votes }) => votes).map(({ id }) => id);
   return { ...context, endpoints, nodes: members.map(({ id }) => id), voters, seenMs: nowMs };
@@ -67,13 +67,13 @@ export async function renewForCurrentCa(context: ContextFile, client: RpcClient)
 }
 
 /** The nodes that more than half of the answers name. Null: no answer. Empty if less than half of the nodes answered. */
-export function majorityMembers(asked: readonly (readonly Member[] | null)[]): Member[] {
-  const answers = asked.filter((answer) => answer !== null);
-  if (2 * answers.length < asked.length) return [];
+export function majorityMembers(responses: readonly (readonly Member[] | null)[]): Member[] {
+  const answers = responses.filter((answer) => answer !== null);
+  if (2 * answers.length < responses.length) return [];
   const isMost = (some: readonly Member[]): boolean => 2 * some.length > answers.length;
   // Each answer counts once for a node, however often it names it.
-  const said = answers.flatMap((answer) => [...new Map(answer.map((member) => [member.id, member])).values()]);
-  return [...Map.groupBy(said, ({ id }) => id).values()].filter(isMost).map((all) => {
+  const reported = answers.flatMap((answer) => [...new Map(answer.map((member) => [member.id, member])).values()]);
+  return [...Map.groupBy(reported, ({ id }) => id).values()].filter(isMost).map((all) => {
     const usual = all.find(({ address }) => isMost(all.filter((other) => other.address === address))) ?? all[0]!;
     return { ...usual, votes: isMost(all.filter(({ votes }) => votes)) };
   });
@@ -82,5 +82,5 @@ export function majorityMembers(asked: readonly (readonly Member[] | null)[]): M
 /** The node that answers, and the nodes that it knows. Nodes that vote come first, because they accept every call. */
 async function queryMembers(client: RpcClient): Promise<{ nodeId: string; members: Member[] }> {
   const { endpoints, nodeId } = await client.call("UserService", "GetCaller", {}, { timeoutMs: QUERY_TIMEOUT_MS });
-  return { nodeId, members: endpoints.map(({ nodeId: id, address, voter: votes }) => ({ id, address, votes })) };
+  return { nodeId, members: endpoints.map(({ nodeId: id, address, voter }) => ({ id, address, votes: voter })) };
 }

@@ -97,7 +97,7 @@ async function readApiToken(io: Io, { tokenFile }: TargetFlags): Promise<string 
 
 /**
  * The first that is given counts: --socket, --data, --context, ROOST_CONTEXT, ROOST_SOCKET, the socket in ROOST_DATA, `roost context use`, the
- * default socket. A context with a slash is a path, otherwise a name in the config folder.
+ * default socket. A context with a slash is a path, otherwise a name in the config directory.
  */
 export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target> {
   if (flags.socket !== undefined) return { endpoints: [absolute(flags.socket)], from: "--socket" };
@@ -193,7 +193,7 @@ export async function refreshIfStale(io: Io, { file, ...target }: Target): Promi
   const { createClient } = await import("../../base/rpc/client.ts");
   const known = await refreshContext(file.context, io.nowMs(), (endpoint) => createClient({ ...target, endpoints: [endpoint] }));
   const context = await withCurrentCa(known, target);
-  // The file may be in a folder that this user cannot write.
+  // The file may be in a directory that this user cannot write.
   await io.writeFile(file.path, await serializeContext(context)).catch(() => {});
 }
 

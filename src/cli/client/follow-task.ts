@@ -24,7 +24,7 @@ export async function followTask(session: Session, task: { id: string; name: str
   const deadlineMs = startMs + session.waitMs;
   const goal = options.goal ?? "done";
   let { id } = task;
-  let told = "";
+  let lastPrinted = "";
   const speed = new TransferRate();
   for (;;) {
     let ended: Task__Output | null = null;
@@ -38,9 +38,9 @@ export async function followTask(session: Session, task: { id: string; name: str
       const bytes =
         now.endedAtMs === 0 ? now.jobs.find(({ state, progress }) => state === "sent" && progress?.unit === "bytes")?.progress : null;
       const pace = formatSpeed(bytes === null || bytes === undefined ? null : speed.estimate(bytes, io.nowMs()));
-      const isBetweenJobs = told !== "" && now.endedAtMs === 0 && doing === now.state;
-      if (line !== told && !isBetweenJobs) {
-        told = line;
+      const isBetweenJobs = lastPrinted !== "" && now.endedAtMs === 0 && doing === now.state;
+      if (line !== lastPrinted && !isBetweenJobs) {
+        lastPrinted = line;
         const at = colorize(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err");
         io.err(`${at} ${task.name}: ${line}${pace}\n`);
       }

@@ -12,7 +12,7 @@ export interface LocalPort {
 /** Forwards each local connection to the VM. Port 0 picks a free port. `failed` receives connection errors. */
 export async function openLocalPort(
   client: RpcClient,
-  door: Partial<ConsoleTarget>,
+  target: Partial<ConsoleTarget>,
   { port, signal, failed }: { port: number; signal: AbortSignal; failed: (error: RoostError) => void },
 ): Promise<LocalPort> {
   const sockets = new Set<Socket>();
@@ -20,7 +20,7 @@ export async function openLocalPort(
     sockets.add(socket);
     socket.on("error", () => {}); // it closes, too
     socket.once("close", () => sockets.delete(socket));
-    relay(client, door, socket, signal).catch((thrown: unknown) => failed(asRoostError(thrown)));
+    relay(client, target, socket, signal).catch((thrown: unknown) => failed(asRoostError(thrown)));
   });
   await new Promise<void>((resolve, reject) => {
     server.once("error", (error) => reject(precondition(`port ${port}: ${error.message}`)));
@@ -36,7 +36,7 @@ export async function openLocalPort(
   };
 }
 
-async function relay(client: RpcClient, door: Partial<ConsoleTarget>, socket: Socket, signal: AbortSignal): Promise<void> {
+async function relay(client: RpcClient, target: Partial<ConsoleTarget>, socket: Socket, signal: AbortSignal): Promise<void> {
   const gone = new AbortController();
   socket.once("close", () => gone.abort());
   const more = async function* (): AsyncGenerator<{ data: Uint8Array }> {
@@ -44,7 +44,7 @@ async function relay(client: RpcClient, door: Partial<ConsoleTarget>, socket: So
   };
   try {
     const limits = { signal: AbortSignal.any([signal, gone.signal]) };
-    for await (const { data } of client.connect("ConsoleService", "ConnectVm", { first: { target: door }, more: more() }, limits)) {
+    for await (const { data } of client.connect("ConsoleService", "ConnectVm", { first: { target }, more: more() }, limits)) {
       if (data.length > 0 && !socket.write(data)) await new Promise((resolve) => void socket.once("drain", resolve).once("close", resolve));
     }
   } finally {

@@ -18,7 +18,7 @@ export interface GlobalOptions {
   timeout?: string;
   context?: string;
   socket?: string;
-  /** The data folder of the agent on this host that is called. */
+  /** The data directory of the agent on this host that is called. */
   data?: string;
   stale?: boolean;
   /** File with an API token. */

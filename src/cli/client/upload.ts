@@ -94,7 +94,7 @@ class Uploader {
 
   async #call(offset: number, data: Uint8Array): Promise<UploadImageResponse__Output> {
     const { client, io } = this.#session;
-    const beganMs = io.nowMs();
+    const startedMs = io.nowMs();
     const request = { upload: this.#upload, image: this.#image, offset, data, ...this.#at };
     for (let isFirst = true; ; isFirst = false) {
       try {
@@ -103,7 +103,7 @@ class Uploader {
         if (io.signal.aborted) throw new Exit(EXIT.interrupted);
         const { fault, message } = asRoostError(thrown);
         // If not even the first call is answered, nothing was begun that is worth waiting for.
-        if (!isRetryable(fault) || this.#at.node === "" || io.nowMs() - beganMs > TRANSFER_TIMEOUT_MS) throw thrown;
+        if (!isRetryable(fault) || this.#at.node === "" || io.nowMs() - startedMs > TRANSFER_TIMEOUT_MS) throw thrown;
         if (isFirst) io.err(`${this.#image}: ${message}; trying again\n`);
         await sleep(TRANSFER_RETRY_MS, io.signal);
       }

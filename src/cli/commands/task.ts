@@ -36,11 +36,11 @@ function columns(io: Io): Column<Task__Output>[] {
   ];
 }
 
-/** The newest first, at most `most`. */
+/** The newest first, at most `limit`. */
 async function listTasks(
   session: Session,
   filter: { vm?: string; node?: string; states?: string[] },
-  most: number,
+  limit: number,
 ): Promise<Task__Output[]> {
   const tasks: Task__Output[] = [];
   let pageToken = "";
@@ -49,11 +49,11 @@ async function listTasks(
       ...filter,
       consistency: session.consistency,
       pageToken,
-      pageSize: Math.min(1_000, most - tasks.length),
+      pageSize: Math.min(1_000, limit - tasks.length),
     });
     tasks.push(...answer.tasks);
     pageToken = answer.nextPageToken;
-  } while (pageToken !== "" && tasks.length < most);
+  } while (pageToken !== "" && tasks.length < limit);
   return tasks;
 }
 
@@ -66,11 +66,11 @@ interface ListOptions {
 }
 
 async function printTasks(session: Session, options: ListOptions): Promise<void> {
-  const most = Number(options.limit ?? DEFAULT_LIMIT);
-  if (!Number.isSafeInteger(most) || most < 1)
+  const limit = Number(options.limit ?? DEFAULT_LIMIT);
+  if (!Number.isSafeInteger(limit) || limit < 1)
     throw invalid("--limit", `expected a whole number from 1 on, not ${JSON.stringify(options.limit)}`);
   const states = [...(options.state ?? []), ...(options.open === true ? ["open"] : [])];
-  const tasks = await listTasks(session, { vm: options.vm ?? "", node: options.node ?? "", states }, most);
+  const tasks = await listTasks(session, { vm: options.vm ?? "", node: options.node ?? "", states }, limit);
   await session.printList("Task", tasks, columns(session.io));
 }
 

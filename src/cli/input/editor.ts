@@ -7,8 +7,8 @@ import type { Draft } from "../io.ts";
 
 /** Makes a file that only this user can read. It stays until it is discarded, so that nothing is lost if something goes wrong. */
 export async function openDraft(name: string, text: string): Promise<Draft> {
-  const folder = await mkdtemp(join(tmpdir(), "roost-edit-"));
-  const path = join(folder, name);
+  const dir = await mkdtemp(join(tmpdir(), "roost-edit-"));
+  const path = join(dir, name);
   await writeFile(path, text, { mode: 0o600 });
   return {
     path,
@@ -16,6 +16,6 @@ export async function openDraft(name: string, text: string): Promise<Draft> {
       await runInteractiveWith(process.env["VISUAL"] || process.env["EDITOR"] || "vi", path);
       return await readFile(path, "utf8");
     },
-    discard: () => rm(folder, { recursive: true, force: true }),
+    discard: () => rm(dir, { recursive: true, force: true }),
   };
 }

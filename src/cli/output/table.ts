@@ -6,7 +6,7 @@ export function formatTable(headers: string[], rows: string[][], alignRight: rea
   // Errors of other programs may have several lines, but a row has only one.
   const lines = [headers, ...rows.map((cells) => headers.map((_, i) => cells[i]?.replaceAll("\n", " ") || "-"))];
   const widths = lines.map((cells) => cells.map((cell) => stringWidth(cell)));
-  const widest = headers.map((_, column) => widths.reduce((most, line) => Math.max(most, line[column]!), 0));
+  const widest = headers.map((_, column) => widths.reduce((max, line) => Math.max(max, line[column]!), 0));
   const padded = (cell: string, row: number, column: number): string => {
     const padding = " ".repeat(widest[column]! - widths[row]![column]!);
     return alignRight.includes(headers[column]!) ? padding + cell : cell + padding;
@@ -25,6 +25,6 @@ export function formatTable(headers: string[], rows: string[][], alignRight: rea
 /** `key: value` lines with the values in one column; empty values are left out. */
 export function formatFields(rows: [string, string][]): string {
   const shown = rows.filter(([, value]) => value !== "");
-  const most = shown.reduce((longest, [key]) => Math.max(longest, key.length), 0);
-  return shown.map(([key, value]) => `${`${key}:`.padEnd(most + 2)}${value}\n`).join("");
+  const keyWidth = shown.reduce((longest, [key]) => Math.max(longest, key.length), 0);
+  return shown.map(([key, value]) => `${`${key}:`.padEnd(keyWidth + 2)}${value}\n`).join("");
 }

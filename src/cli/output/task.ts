@@ -18,8 +18,8 @@ export const colorTaskState = statePainter({
 });
 
 /** Duration in ms; until now if it is still going on, null if it has not begun. */
-export function elapsedMs(io: Io, beganMs: number, endedMs: number): number | null {
-  return beganMs === 0 ? null : (endedMs === 0 ? io.nowMs() : endedMs) - beganMs;
+export function elapsedMs(io: Io, startedMs: number, endedMs: number): number | null {
+  return startedMs === 0 ? null : (endedMs === 0 ? io.nowMs() : endedMs) - startedMs;
 }
 
 /** `850ms`, `12.4s`, and from a minute on like other durations. */

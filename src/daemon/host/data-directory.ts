@@ -10,7 +10,7 @@ import { errorCode } from "../../storage/dir/errors.ts";
 
 interface HostMark {
   data: string;
-  /** The mount point of the folder's file system. */
+  /** The mount point of the directory's file system. */
   mountPoint: string;
   node: string;
   clusterId: string;
@@ -18,7 +18,7 @@ interface HostMark {
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** `ROOST_ETC`: another folder than /etc/roost, for users who cannot write there. */
+/** `ROOST_ETC`: another directory than /etc/roost, for users who cannot write there. */
 function markPath(data: string, env: Environment): string {
   return join(env["ROOST_ETC"] ?? "/etc/roost", "nodes", `${encodeURIComponent(data)}.json`);
 }
@@ -42,9 +42,9 @@ export async function markHost(data: string, { name, clusterId }: Identity, env:
 }
 
 /**
- * Called before an empty folder gets a new node.
+ * Called before an empty directory gets a new node.
  * @param anew the user clearly wants a new node, so only a missing disk is a reason to refuse
- * @throws RoostError `precondition` if the folder should have a node
+ * @throws RoostError `precondition` if the directory should have a node
  */
 export async function requireDataDirPresent(data: string, env: Environment, { anew }: { anew: boolean }): Promise<void> {
   const path = markPath(data, env);
@@ -93,12 +93,12 @@ async function listMountPoints(): Promise<string[]> {
     .map((point) => point.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8))));
 }
 
-// Who may enter a node's data folder. QEMU runs as a user of its own, and must reach the pools in it and nothing else.
+// Who may enter a node's data directory. QEMU runs as a user of its own, and must reach the pools in it and nothing else.
 
 /**
- * Closes all but the pools to other users, and then lets them pass the folder. Call it when the databases are open, because LevelDB makes its
- * folders readable to all. Whatever is made here later must be private by its own mode.
- * @throws if something cannot be closed; the folder's own mode is then unchanged
+ * Closes all but the pools to other users, and then lets them pass the directory. Call it when the databases are open, because LevelDB makes its
+ * directories readable to all. Whatever is made here later must be private by its own mode.
+ * @throws if something cannot be closed; the directory's own mode is then unchanged
  */
 export async function setDataDirPermissions(data: string): Promise<void> {
   for (const entry of await readdir(data, { withFileTypes: true })) {

@@ -36,7 +36,7 @@ export interface HostInspection {
   /** The address at which others know this host's node, if the host does not have it any more; null if all is well. */
   formerAddress: { name: string; host: string } | null;
   addresses: string[];
-  /** Free space of the file system with the data folder, or where it will be. */
+  /** Free space of the file system with the data directory, or where it will be. */
   freeBytes: number;
   hasGuardian: boolean;
   /** libvirt's virtlogd cuts the logs of serial consoles. True also where there is no libvirt. */
@@ -200,8 +200,8 @@ function kvmState(): HostInspection["kvm"] {
 
 /** The kernel's own flag, which systemd-timesyncd, chrony and ntpd set. */
 async function clockState(): Promise<boolean | null> {
-  const asked = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], { timeoutMs: PROBE_TIMEOUT_MS });
-  const word = await asked.then(({ stdout }) => stdout.trim()).catch(() => "");
+  const query = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], { timeoutMs: PROBE_TIMEOUT_MS });
+  const word = await query.then(({ stdout }) => stdout.trim()).catch(() => "");
   return word === "yes" ? true : word === "no" ? false : null;
 }
 

@@ -185,7 +185,7 @@ function createVmVolumes(
   context: PartContext,
   replica: Replica,
   pools: PoolManager,
-  { waitForImages: imagesArrived, createSeed }: DiskSources,
+  { waitForImages, createSeed }: DiskSources,
 ): VmVolumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
     const prepared = await prepareDisks(replica.view(), vm, await pools.current(), options);
@@ -194,11 +194,11 @@ function createVmVolumes(
   };
   return {
     async prepare(vm, call) {
-      await imagesArrived(vm, call.signal);
+      await waitForImages(vm, call.signal);
       return await withSeed(vm, call);
     },
     async prepareIncoming(vm, signal) {
-      await imagesArrived(vm, signal);
+      await waitForImages(vm, signal);
       return await withSeed(vm, { signal, arriving: true });
     },
     rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),
@@ -222,11 +222,11 @@ function reportPools({ clock, log }: PartContext, { replica, pools, ready, repor
   let stopLook = (): void => {};
   const lookOnce = async (): Promise<void> => {
     // Read the time before the report. So a pool that appears in between is in the report, and a later one is checked again.
-    const againMs = await pools.retryDelayMs();
+    const retryMs = await pools.retryDelayMs();
     await report();
-    if (againMs === null) return;
+    if (retryMs === null) return;
     stopLook();
-    stopLook = clock.after(againMs, look);
+    stopLook = clock.after(retryMs, look);
   };
   const look = (): void =>
     void lookOnce().catch((thrown: unknown) => log.warn("could not look at the node's pools", { reason: asRoostError(thrown).message }));

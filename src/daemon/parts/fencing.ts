@@ -8,22 +8,22 @@ import { FenceExecutor } from "../../ha/fence-executor.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";
 import type { PartContext } from "./context.ts";
 
-/** A program in the data folder is preferred to the host's own. */
+/** A program in the data directory is preferred to the host's own. */
 const fenceAgentDirs = (dataDir: string): string[] => [join(dataDir, "fence-agents"), "/usr/local/sbin", "/usr/sbin"];
 
 export function startFencing({ config, identity, vault, stopping, clock, log }: PartContext, store: Store): void {
-  const folders = fenceAgentDirs(config.data);
+  const dirs = fenceAgentDirs(config.data);
   const open = async (nodeId: string, device: FenceDevice): Promise<PowerFence> =>
-    await openFence(vault.openDevice(store.view(), nodeId, device), folders);
+    await openFence(vault.openDevice(store.view(), nodeId, device), dirs);
   const executor = new FenceExecutor({ nodeId: identity.nodeId, store, open, clock, log });
   stopping.onStop(() => executor.stop());
   executor.start();
 }
 
 export function fencingHook({ config }: PartContext): FencingHook {
-  const folders = fenceAgentDirs(config.data);
+  const dirs = fenceAgentDirs(config.data);
   return {
-    validate: (device, signal) => validateDriverOptions(device, folders, signal),
-    power: async (device, signal) => await (await openFence(device, folders)).status(signal),
+    validate: (device, signal) => validateDriverOptions(device, dirs, signal),
+    power: async (device, signal) => await (await openFence(device, dirs)).status(signal),
   };
 }

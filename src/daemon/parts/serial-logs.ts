@@ -4,7 +4,7 @@ import { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { PartContext } from "./context.ts";
 
-/** Starts before anything else is written to the data folder, because guests may have filled the disk while no agent ran. */
+/** Starts before anything else is written to the data directory, because guests may have filled the disk while no agent ran. */
 export async function openSerialLogs({ config, clock, log }: PartContext): Promise<SerialLogs> {
   return await SerialLogs.open(join(config.data, "serial"), { clock, log: log.child("serial") });
 }

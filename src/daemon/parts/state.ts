@@ -19,7 +19,7 @@ export interface LoadedState {
   bootstrap: boolean;
 }
 
-/** @throws RoostError `damaged` or `precondition` if the data folder is incomplete, or belongs to another node */
+/** @throws RoostError `damaged` or `precondition` if the data directory is incomplete, or belongs to another node */
 export async function loadState({ config, identity }: PartContext): Promise<LoadedState> {
   const db = await StateDb.open(join(config.data, "state"), () => sleep(COALESCE_MS));
   const loaded = await db.load();

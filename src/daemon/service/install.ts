@@ -25,14 +25,14 @@ export async function install(): Promise<string[]> {
   if (!IS_BINARY) throw precondition("these are roost's sources, not its binary", "npm run build makes dist/roost");
   if (existsSync(PACKAGE_PATH))
     throw precondition(`the package roost is installed (${PACKAGE_PATH})`, "apt upgrade, or apt remove roost first");
-  const told: string[] = [];
+  const messages: string[] = [];
   if (process.execPath !== INSTALL_PATH) {
     await mkdir(dirname(INSTALL_PATH), { recursive: true });
     // A running agent keeps its old file open.
     await copyFile(process.execPath, `${INSTALL_PATH}.new`);
     await chmod(`${INSTALL_PATH}.new`, 0o755);
     await rename(`${INSTALL_PATH}.new`, INSTALL_PATH);
-    told.push(`${INSTALL_PATH}: this program`);
+    messages.push(`${INSTALL_PATH}: this program`);
   }
   await mkdir(dirname(WATCHDOG_UNIT_PATH), { recursive: true });
   await writeFile(AGENT_UNIT_PATH, agentUnit(INSTALL_PATH));
@@ -40,7 +40,7 @@ export async function install(): Promise<string[]> {
   await systemctl("daemon-reload");
   await systemctl("enable", AGENT_UNIT);
   return [
-    ...told,
+    ...messages,
     `${AGENT_UNIT_PATH}: starts this host's node at each boot`,
     `${WATCHDOG_UNIT_PATH}: a watchdog resets this host if roost hangs, so that its VMs can start elsewhere; to refuse this: systemctl mask roost-watchdog`,
     `next: ${await nextStep()}`,
@@ -71,17 +71,17 @@ export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Pr
     throw precondition("an agent runs that was started in a shell", "`roost down` stops it");
   await systemctl("disable", AGENT_UNIT);
   await systemctl("stop", WATCHDOG_UNIT);
-  const told = await removeStaleNetworks();
+  const messages = await removeStaleNetworks();
   for (const file of [AGENT_UNIT_PATH, WATCHDOG_UNIT_PATH, join(ADMIN_UNIT_DIR, WATCHDOG_UNIT), INSTALL_PATH].filter((path) =>
     existsSync(path),
   )) {
     await rm(file);
-    told.push(`${file}: deleted`);
+    messages.push(`${file}: deleted`);
   }
   // They stay if something else is in them.
-  for (const folder of [dirname(WATCHDOG_UNIT_PATH), dirname(dirname(WATCHDOG_UNIT_PATH))]) await rmdir(folder).catch(() => {});
+  for (const dir of [dirname(WATCHDOG_UNIT_PATH), dirname(dirname(WATCHDOG_UNIT_PATH))]) await rmdir(dir).catch(() => {});
   await systemctl("daemon-reload");
-  return [...told, ...(await listLeftovers())];
+  return [...messages, ...(await listLeftovers())];
 }
 
 async function listLeftovers(): Promise<string[]> {
@@ -100,7 +100,7 @@ async function listLeftovers(): Promise<string[]> {
       `node ${known?.name} stays in its cluster: \`roost node remove ${known?.name}\` on another node takes it out`,
     ],
   ];
-  return lines.flatMap(([stays, why]) => (stays ? [why] : []));
+  return lines.flatMap(([stays, reason]) => (stays ? [reason] : []));
 }
 
 function requireRoot(): void {

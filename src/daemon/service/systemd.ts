@@ -5,7 +5,7 @@ import type { DetachedProcess } from "../../base/process/detached.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { AGENT_UNIT, SERVICE_DATA_DIR } from "./units.ts";
 
-/** The folders for units of packages, and for those of an administrator. */
+/** The directories for units of packages, and for those of an administrator. */
 export const ADMIN_UNIT_DIR = "/etc/systemd/system";
 const UNIT_DIRS = [ADMIN_UNIT_DIR, "/usr/lib/systemd/system", "/lib/systemd/system"];
 const QUERY_TIMEOUT_MS = 2_000;
@@ -17,9 +17,9 @@ export function isSystemdBooted(mark = "/run/systemd/system"): boolean {
   return existsSync(mark);
 }
 
-/** Whether the node of this data folder is the host's service, and not a process that was started in a shell. */
+/** Whether the node of this data directory is the host's service, and not a process that was started in a shell. */
 export function isService({ data }: { data: string }): boolean {
-  return data === SERVICE_DATA_DIR && isSystemdBooted() && UNIT_DIRS.some((folder) => existsSync(join(folder, AGENT_UNIT)));
+  return data === SERVICE_DATA_DIR && isSystemdBooted() && UNIT_DIRS.some((dir) => existsSync(join(dir, AGENT_UNIT)));
 }
 
 /** @throws RoostError `unavailable` with systemctl's own message */
@@ -54,8 +54,8 @@ export async function stopUnit(unit: string, limitMs: number): Promise<void> {
 export async function isHostShuttingDown(program = "systemctl", mark?: string): Promise<boolean> {
   if (!isSystemdBooted(mark)) return false;
   // Exit code 1 only means that the system is not "running".
-  const asked = runProgram(program, ["is-system-running"], { timeoutMs: QUERY_TIMEOUT_MS, okExitCodes: [0, 1] });
-  return await asked.then(
+  const query = runProgram(program, ["is-system-running"], { timeoutMs: QUERY_TIMEOUT_MS, okExitCodes: [0, 1] });
+  return await query.then(
     ({ stdout }) => stdout.trim() === "stopping",
     () => false,
   );

@@ -6,7 +6,7 @@ export const AGENT_UNIT = "roost.service";
 export const KEEPER_UNIT = "roost-keeper.service";
 export const WATCHDOG_UNIT = "roost-watchdog.service";
 
-/** The data folder of the node that the host's service runs. */
+/** The data directory of the node that the host's service runs. */
 export const SERVICE_DATA_DIR = "/var/lib/roost";
 
 /** How long the agent may take to stop. While the host shuts down, it first does what its VMs need (setting host.shutdownLimitMs). */

@@ -109,7 +109,7 @@ function listChangedSettings({ cluster }: State): string[] {
   ];
 }
 
-/** The other cluster has a pool `default` of its own, and would not take a folder that is marked as this one's. */
+/** The other cluster has a pool `default` of its own, and would not take a directory that is marked as this one's. */
 export async function unmarkDefaultPool({ data }: NodeConfig): Promise<void> {
   await rm(join(defaultPoolPath({ data }), MARKER_NAME), { force: true });
 }

@@ -39,9 +39,9 @@ export async function restartAgent(program: string, config: NodeConfig): Promise
 }
 
 async function startService(config: NodeConfig): Promise<void> {
-  const beganMs = Date.now();
+  const startedMs = Date.now();
   const failure = async (ended: string): Promise<RoostError> =>
-    exitError(ended, await unitOutput(AGENT_UNIT, beganMs), logLocation(config));
+    exitError(ended, await unitOutput(AGENT_UNIT, startedMs), logLocation(config));
   await systemctl("start", AGENT_UNIT).catch(async (thrown: unknown) => {
     throw await failure(`was not started (${asRoostError(thrown).message})`);
   });
@@ -54,10 +54,10 @@ async function startService(config: NodeConfig): Promise<void> {
   });
 }
 
-/** The last message of a command is its error. After a crash there is none. @param said what the agent has printed */
-function exitError(ended: string, said: string, log: string): RoostError {
-  const [, why = ""] = /^error: (.*)$/m.exec(said) ?? [];
-  const [, hint = ""] = /^hint: (.*)$/m.exec(said) ?? [];
+/** The last message of a command is its error. After a crash there is none. @param lastMessage what the agent has printed */
+function exitError(ended: string, lastMessage: string, log: string): RoostError {
+  const [, why = ""] = /^error: (.*)$/m.exec(lastMessage) ?? [];
+  const [, hint = ""] = /^hint: (.*)$/m.exec(lastMessage) ?? [];
   const reason = `the agent ${ended}${why === "" ? "" : `: ${why}`}`;
   return unavailable(reason, `${hint === "" ? "" : `${hint}; `}its log: ${log}`);
 }
@@ -78,12 +78,12 @@ async function detach(program: readonly [string, ...string[]], config: NodeConfi
   });
 }
 
-/** Whether an agent answers on the data folder's socket. */
+/** Whether an agent answers on the data directory's socket. */
 export async function isServing(config: Pick<NodeConfig, "data">): Promise<boolean> {
   const client = createClient({ endpoints: [socketPath(config.data)] });
   // This call needs no cluster. A node that is joining has no state yet.
-  const asked = client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS });
-  return await asked
+  const query = client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS });
+  return await query
     .then(
       () => true,
       () => false,
@@ -99,8 +99,8 @@ export async function waitForNodeReady(config: NodeConfig, nodeId: string): Prom
     const answer = await client
       .call("NodeService", "GetNode", { node: nodeId, consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS })
       .catch(() => null);
-    const { state = "", stateReason: stateWhy } = answer?.node ?? {};
-    if (state === "not-ready") notReady = `not ready yet: ${stateWhy}`;
+    const { state = "", stateReason } = answer?.node ?? {};
+    if (state === "not-ready") notReady = `not ready yet: ${stateReason}`;
     return state === "ready" || state === "not-ready";
   }).finally(() => client.close());
   return notReady;

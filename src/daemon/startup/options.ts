@@ -65,7 +65,7 @@ export function listRestartFlags(running: NodeConfig | null, flags: Partial<Node
   });
 }
 
-// Options that were once given to `roost up` or `roost join`. They are stored in the data folder and used again (SAVED_KEYS).
+// Options that were once given to `roost up` or `roost join`. They are stored in the data directory and used again (SAVED_KEYS).
 
 export async function loadSavedOptions(data: string): Promise<Record<string, unknown>> {
   const path = savedOptionsPath(data);

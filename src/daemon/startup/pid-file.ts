@@ -1,4 +1,4 @@
-/** Which agent runs on a data folder, and with which options: DATA/run/agent.json, valid as long as that process lives. */
+/** Which agent runs on a data directory, and with which options: DATA/run/agent.json, valid as long as that process lives. */
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { NodeConfig } from "../../model/node/config.ts";
@@ -15,7 +15,7 @@ export interface RunningAgent {
 
 const agentFilePath = (data: string): string => join(data, "run", "agent.json");
 
-/** Records that this process is the agent of the data folder. */
+/** Records that this process is the agent of the data directory. */
 export async function recordAgent(options: NodeConfig, phase: RunningAgent["phase"]): Promise<void> {
   const path = agentFilePath(options.data);
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });

@@ -223,7 +223,7 @@ async function readmitWithNewCa(
   return 0;
 }
 
-/** Runs the daemon on a data folder that has its identity. */
+/** Runs the daemon on a data directory that has its identity. */
 export async function daemon(options: StartOptions): Promise<number> {
   const { values } = await loadConfig(options);
   try {
@@ -354,8 +354,8 @@ function requireNoLeftovers(dataDir: string): void {
 /** @throws RoostError `precondition` if the node knows that it was removed. A node that is still asking the others counts as up. */
 async function requireNotRemoved(config: NodeConfig): Promise<void> {
   const client = createClient({ endpoints: [socketPath(config.data)] });
-  const asked = client.call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_LINEARIZABLE" }, { timeoutMs: REMOVAL_CHECK_MS });
-  const thrown = await asked.then(
+  const query = client.call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_LINEARIZABLE" }, { timeoutMs: REMOVAL_CHECK_MS });
+  const thrown = await query.then(
     () => null,
     (error: unknown) => asRoostError(error),
   );
@@ -387,8 +387,8 @@ function formatRecoveryKey(key: string): string {
 }
 
 async function warnIfNoHypervisor(config: NodeConfig): Promise<void> {
-  const why = await checkHypervisor(config);
-  if (why !== null) process.stderr.write(`warning: ${why}\n`);
+  const reason = await checkHypervisor(config);
+  if (reason !== null) process.stderr.write(`warning: ${reason}\n`);
   if (config.data === SERVICE_DATA_DIR && isSystemdBooted() && !isService(config))
     process.stderr.write("warning: this node does not start by itself when the host boots\n  `roost install` sees to that\n");
 }

@@ -32,15 +32,15 @@ const VERSION_TIMEOUT_MS = 20_000;
 const UNPACK_TIMEOUT_MS = 120_000;
 /** How a Debian package begins. */
 const DEB_MAGIC = "!<arch>\n";
-/** How the names of folders with unpacked packages begin. */
+/** How the names of directories with unpacked packages begin. */
 export const UNPACK_PREFIX = "unpacked-";
 const PATH_IN_PACKAGE = "usr/bin/roost";
 
-/** @param folder a package is unpacked in there; what was unpacked is deleted when the result is disposed of */
-export async function openProgramFile(path: string, folder: string): Promise<ProgramFile> {
+/** @param dir a package is unpacked in there; what was unpacked is deleted when the result is disposed of */
+export async function openProgramFile(path: string, dir: string): Promise<ProgramFile> {
   if (!(await isPackage(path)))
     return { program: path, package: null, ...(await readProgramVersion(path)), [Symbol.asyncDispose]: () => Promise.resolve() };
-  const unpacked = await mkdtemp(join(folder, UNPACK_PREFIX));
+  const unpacked = await mkdtemp(join(dir, UNPACK_PREFIX));
   const dispose = (): Promise<void> => rm(unpacked, { recursive: true, force: true });
   try {
     await runProgram("dpkg-deb", ["--extract", path, unpacked], {
@@ -65,8 +65,8 @@ export async function readProgramVersion(program: string): Promise<ProgramVersio
     throw invalid(program, `is no roost that runs on this machine: ${(thrown as Error).message}`);
   });
   try {
-    const said = JSON.parse(stdout) as { version: string; commit: string; level: number };
-    if (Number.isInteger(said.level)) return { text: `${said.version} (${said.commit})`, level: said.level };
+    const reported = JSON.parse(stdout) as { version: string; commit: string; level: number };
+    if (Number.isInteger(reported.level)) return { text: `${reported.version} (${reported.commit})`, level: reported.level };
   } catch {
     // below
   }

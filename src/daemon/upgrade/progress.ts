@@ -58,8 +58,8 @@ export async function isUpgradeRunning(data: string): Promise<boolean> {
   return note !== null && note.state.phase === "running" && note.pid !== process.pid && isAlive(note);
 }
 
-function isAlive({ pid, startTicks: began }: UpgradeRecord): boolean {
-  return began !== null && readStartTicks(pid) === began;
+function isAlive({ pid, startTicks }: UpgradeRecord): boolean {
+  return startTicks !== null && readStartTicks(pid) === startTicks;
 }
 
 async function readRecord(data: string): Promise<UpgradeRecord | null> {

@@ -28,8 +28,8 @@ export function createUpgradesHook(data: string, keyDirectory: string): Upgrades
 }
 
 function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
-  const folder = upgradeDir(data);
-  const pathOf = (sha256: string): string => join(folder, sha256);
+  const dir = upgradeDir(data);
+  const pathOf = (sha256: string): string => join(dir, sha256);
   const plan: UpgradesHook["plan"] = async (sha256, release) => {
     if ((await fileSize(pathOf(sha256))) === 0) throw notFound("program", sha256, "send it first");
     // Planning already runs the file, to ask for its version.
@@ -43,13 +43,12 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
     async receive({ sha256, size, offset, data: bytes }) {
       const complete = await fileSize(pathOf(sha256));
       if (complete > 0) return complete;
-      await mkdir(folder, { recursive: true, mode: 0o700 });
+      await mkdir(dir, { recursive: true, mode: 0o700 });
       const partial = `${pathOf(sha256)}.part`;
       const received = await fileSize(partial);
       if (bytes.length === 0 || offset !== received) return received;
       // Only the last file is kept.
-      if (offset === 0)
-        for (const name of await readdir(folder)) if (RECEIVED_PATTERN.test(name)) await rm(join(folder, name), { force: true });
+      if (offset === 0) for (const name of await readdir(dir)) if (RECEIVED_PATTERN.test(name)) await rm(join(dir, name), { force: true });
       const file = await open(partial, "a", 0o700);
       try {
         await file.appendFile(bytes);
@@ -67,7 +66,7 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
       const planned = await plan(sha256, release);
       if (planned.phase === "same") return planned;
       const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data], {
-        logPath: join(folder, "log"),
+        logPath: join(dir, "log"),
         env: process.env,
       });
       return await recordUpgrade(data, { ...planned, phase: "running", beganMs: Date.now() }, { pid: helper.pid ?? 0 });

@@ -92,7 +92,7 @@ export function runSchedulerExplain(
     throw invalid("why-not", `no node is named ${whyNotNode}`);
   const { nodeId, position, refused, verdicts } = explainPlacement(view, request, seed, vm);
   const changes = whyNotNode === null ? [] : explainWhyNot(view, vm, whyNotNode === "all" ? null : whyNotNode);
-  const said = (list: readonly ChangeOutput[]): ChangeOutput[] => list.map(({ kind, text }) => ({ kind, text }));
+  const toOutputs = (list: readonly ChangeOutput[]): ChangeOutput[] => list.map(({ kind, text }) => ({ kind, text }));
   const json: ExplainOutput = {
     vm,
     node: nodeId,
@@ -103,8 +103,8 @@ export function runSchedulerExplain(
       node: one.nodeName,
       fits: one.fits,
       possible: one.possible,
-      changes: said(one.changes),
-      alternatives: one.alternatives.map(said),
+      changes: toOutputs(one.changes),
+      alternatives: one.alternatives.map(toOutputs),
     })),
   };
   const head = whyNotNode === null ? ["NODE", "", "SCORE", "CPU", "MEMORY", "WHY NOT"] : ["NODE", "FITS", "WHAT WOULD HAVE TO CHANGE"];
@@ -187,8 +187,8 @@ export function runWhatIf(clusterText: string, script: string): CommandOutput<Wh
 /** Files → state and request. */
 export function readPlanFiles(clusterText: string, requestText: string): { view: State; request: PlanRequest; seed: string } {
   const cluster = readCluster(clusterText);
-  const asked = readRequest(requestText);
-  const { state, request } = buildPlanState(cluster, asked);
+  const parsedRequest = readRequest(requestText);
+  const { state, request } = buildPlanState(cluster, parsedRequest);
   if (request === null) throw new TypeError("a state made with a request has one");
-  return { view: state, request, seed: asked.seed };
+  return { view: state, request, seed: parsedRequest.seed };
 }

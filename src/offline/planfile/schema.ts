@@ -163,99 +163,101 @@ export interface PlanFileRequest extends Required<Omit<Row<typeof REQUEST>, "sco
 
 /** Checks the parsed JSON (or text form) of a cluster; throws `invalid` with all faults. */
 export function parsePlanCluster(value: unknown): PlanCluster {
-  const faults: Violation[] = [];
-  const top = parseRecord(value, "", faults, ["nodes", "vms", "policies", "zones", "settings", "recording"]);
+  const violations: Violation[] = [];
+  const top = parseRecord(value, "", violations, ["nodes", "vms", "policies", "zones", "settings", "recording"]);
   const cluster: PlanCluster = {
-    nodes: parseRows(top["nodes"], "nodes", NODE, faults),
-    vms: parseRows(top["vms"], "vms", VM, faults),
-    policies: parseRows(top["policies"], "policies", POLICY, faults).map((policy) => ({
+    nodes: parseRows(top["nodes"], "nodes", NODE, violations),
+    vms: parseRows(top["vms"], "vms", VM, violations),
+    policies: parseRows(top["policies"], "policies", POLICY, violations).map((policy) => ({
       ...policy,
       vms: policy.vms ?? [],
     })),
-    zones: parseRows(top["zones"], "zones", ZONE, faults),
+    zones: parseRows(top["zones"], "zones", ZONE, violations),
     settings: {
       memoryRatio: 1,
       cpuRatio: 0,
       reserveMib: 0,
-      ...parseRow(top["settings"] ?? {}, "settings", SETTINGS, faults),
+      ...parseRow(top["settings"] ?? {}, "settings", SETTINGS, violations),
     },
   };
-  validateUnique(cluster.nodes, "nodes", faults);
-  validateUnique(cluster.vms, "vms", faults);
-  validateUnique(cluster.policies, "policies", faults);
+  validateUnique(cluster.nodes, "nodes", violations);
+  validateUnique(cluster.vms, "vms", violations);
+  validateUnique(cluster.policies, "policies", violations);
   const nodes = new Set(cluster.nodes.map((node) => node.name));
   for (const [k, vm] of cluster.vms.entries()) {
-    validateReference(vm.node, nodes, "node", `vms[${k}].node`, faults);
-    validateReference(vm.requestedNode, nodes, "node", `vms[${k}].requestedNode`, faults);
+    validateReference(vm.node, nodes, "node", `vms[${k}].node`, violations);
+    validateReference(vm.requestedNode, nodes, "node", `vms[${k}].requestedNode`, violations);
     if (vm.state !== undefined && vm.node === undefined)
-      faults.push({ field: `vms[${k}].state`, message: "means something only with a node" });
+      violations.push({ field: `vms[${k}].state`, message: "means something only with a node" });
   }
   for (const [k, policy] of cluster.policies.entries()) {
-    for (const [j, node] of (policy.nodes ?? []).entries()) validateReference(node, nodes, "node", `policies[${k}].nodes[${j}]`, faults);
+    for (const [j, node] of (policy.nodes ?? []).entries())
+      validateReference(node, nodes, "node", `policies[${k}].nodes[${j}]`, violations);
     const targets = [policy.nodes ?? policy.nodeLabels, policy.zones, policy.place].filter((target) => target !== undefined).length;
-    if (targets !== 1) faults.push({ field: `policies[${k}]`, message: "must have exactly one of nodes (or nodeLabels), zones and place" });
+    if (targets !== 1)
+      violations.push({ field: `policies[${k}]`, message: "must have exactly one of nodes (or nodeLabels), zones and place" });
     if (policy.nodes === undefined && policy.nodeLabels === undefined && (policy.rule === "must-not" || policy.rule === "prefer-not")) {
-      faults.push({
+      violations.push({
         field: `policies[${k}].rule`,
         message: "must-not and prefer-not are only for nodes; with zones and place use must or prefer",
       });
     }
   }
-  throwIfInvalid(faults, "the cluster file");
+  throwIfInvalid(violations, "the cluster file");
   return cluster;
 }
 
 /** Checks the parsed request; throws `invalid` with all faults. */
 export function parsePlanRequest(value: unknown): PlanFileRequest {
-  const faults: Violation[] = [];
-  const top = parseRecord(value, "", faults, ["vms", ...Object.keys(REQUEST)]);
+  const violations: Violation[] = [];
+  const top = parseRecord(value, "", violations, ["vms", ...Object.keys(REQUEST)]);
   const list = top["vms"];
   const vms: (string | PlanVm)[] = [];
-  if (!Array.isArray(list)) faults.push({ field: "vms", message: "must be a list of names or VMs" });
+  if (!Array.isArray(list)) violations.push({ field: "vms", message: "must be a list of names or VMs" });
   else {
     for (const [k, entry] of (list as unknown[]).entries()) {
-      vms.push(typeof entry === "string" ? entry : parseRow(entry, `vms[${k}]`, VM, faults));
+      vms.push(typeof entry === "string" ? entry : parseRow(entry, `vms[${k}]`, VM, violations));
     }
   }
   const known = Object.fromEntries(Object.keys(REQUEST).map((name) => [name, top[name] ?? null]));
-  const options = parseRow(known, "", REQUEST, faults);
-  throwIfInvalid(faults, "the request file");
+  const options = parseRow(known, "", REQUEST, violations);
+  throwIfInvalid(violations, "the request file");
   return { mode: "one-by-one", scoring: null, kind: "start", seed: "0", ...options, vms };
 }
 
-function throwIfInvalid(faults: Violation[], where: string): void {
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, `see docs/planfile.md for the form of ${where}`);
+function throwIfInvalid(violations: Violation[], where: string): void {
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `see docs/planfile.md for the form of ${where}`);
 }
 
-function parseRows<F extends Fields>(value: unknown, path: string, fields: F, faults: Violation[]): Row<F>[] {
+function parseRows<F extends Fields>(value: unknown, path: string, fields: F, violations: Violation[]): Row<F>[] {
   if (value === undefined || value === null) return [];
   if (!Array.isArray(value)) {
-    faults.push({ field: path, message: "must be a list" });
+    violations.push({ field: path, message: "must be a list" });
     return [];
   }
-  return (value as unknown[]).map((entry, k) => parseRow(entry, `${path}[${k}]`, fields, faults));
+  return (value as unknown[]).map((entry, k) => parseRow(entry, `${path}[${k}]`, fields, violations));
 }
 
-function parseRow<F extends Fields>(value: unknown, path: string, fields: F, faults: Violation[]): Row<F> {
-  const found = { ...parseRecord(value, path, faults, Object.keys(fields)) };
+function parseRow<F extends Fields>(value: unknown, path: string, fields: F, violations: Violation[]): Row<F> {
+  const found = { ...parseRecord(value, path, violations, Object.keys(fields)) };
   // Programs write null for fields that they leave out.
   for (const name of Object.keys(found)) if (found[name] === null) delete found[name];
   for (const [name, rule] of Object.entries(fields)) {
     const field = path === "" ? name : `${path}.${name}`;
     const problem = found[name] === undefined ? (rule.needed === true ? "is missing" : null) : validateValue(found[name], rule);
-    if (problem !== null) faults.push({ field, message: problem });
+    if (problem !== null) violations.push({ field, message: problem });
   }
   return found as Row<F>;
 }
 
-function parseRecord(value: unknown, path: string, faults: Violation[], known: readonly string[]): Record<string, unknown> {
+function parseRecord(value: unknown, path: string, violations: Violation[], known: readonly string[]): Record<string, unknown> {
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
-    faults.push({ field: path, message: "must be an object" });
+    violations.push({ field: path, message: "must be an object" });
     return {};
   }
   for (const name of Object.keys(value)) {
     if (!known.includes(name))
-      faults.push({ field: path === "" ? name : `${path}.${name}`, message: `is not known; expected one of ${known.join(", ")}` });
+      violations.push({ field: path === "" ? name : `${path}.${name}`, message: `is not known; expected one of ${known.join(", ")}` });
   }
   return value as Record<string, unknown>;
 }
@@ -298,14 +300,20 @@ function validateValue(value: unknown, rule: Rule): string | null {
   }
 }
 
-function validateUnique(list: readonly { name: string }[], path: string, faults: Violation[]): void {
+function validateUnique(list: readonly { name: string }[], path: string, violations: Violation[]): void {
   const seen = new Set<string>();
   for (const [k, { name }] of list.entries()) {
-    if (seen.has(name)) faults.push({ field: `${path}[${k}].name`, message: `${name} is there twice` });
+    if (seen.has(name)) violations.push({ field: `${path}[${k}].name`, message: `${name} is there twice` });
     seen.add(name);
   }
 }
 
-function validateReference(name: string | undefined, known: ReadonlySet<string>, what: string, field: string, faults: Violation[]): void {
-  if (name !== undefined && !known.has(name)) faults.push({ field, message: `no ${what} is named ${name}` });
+function validateReference(
+  name: string | undefined,
+  known: ReadonlySet<string>,
+  what: string,
+  field: string,
+  violations: Violation[],
+): void {
+  if (name !== undefined && !known.has(name)) violations.push({ field, message: `no ${what} is named ${name}` });
 }

@@ -27,10 +27,10 @@ export function parseClusterText(text: string): unknown {
   const cluster: Record<string, unknown[]> & { settings?: unknown[] } = {};
   const settings: Record<string, unknown> = {};
   const places: Readonly<Record<string, string>> = { node: "nodes", vm: "vms", policy: "policies", zone: "zones" };
-  eachLine(text, [...Object.keys(places), "setting"], (word, rest, fault) => {
-    if (word === "setting") return void Object.assign(settings, parsePairs(rest, fault));
+  eachLine(text, [...Object.keys(places), "setting"], (word, rest, reportError) => {
+    if (word === "setting") return void Object.assign(settings, parsePairs(rest, reportError));
     const list = places[word]!;
-    (cluster[list] ??= []).push(parseNamedEntry(rest, fault));
+    (cluster[list] ??= []).push(parseNamedEntry(rest, reportError));
   });
   return { ...cluster, settings };
 }
@@ -39,9 +39,9 @@ export function parseRequestText(text: string): unknown {
   if (isJson(text)) return parseJson(text, "request");
   const request: Record<string, unknown> = {};
   const vms: unknown[] = [];
-  eachLine(text, ["vm", "mode", "scoring", "kind", "seed"], (word, rest, fault) => {
+  eachLine(text, ["vm", "mode", "scoring", "kind", "seed"], (word, rest, reportError) => {
     if (word !== "vm") request[word] = rest[0] ?? "";
-    else vms.push(rest.length === 1 ? rest[0] : parseNamedEntry(rest, fault));
+    else vms.push(rest.length === 1 ? rest[0] : parseNamedEntry(rest, reportError));
   });
   return { ...request, vms };
 }
@@ -65,31 +65,31 @@ export function parseJson(text: string, what: string): unknown {
 function eachLine(
   text: string,
   words: readonly string[],
-  take: (word: string, rest: string[], fault: (message: string) => void) => void,
+  take: (word: string, rest: string[], reportError: (message: string) => void) => void,
 ): void {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   for (const [at, line] of text.split("\n").entries()) {
     const [word, ...rest] = line.replace(/(^|\s)#.*$/, "").match(WORD) ?? [];
     if (word === undefined) continue;
-    const fault = (message: string): void => void faults.push({ field: `line ${at + 1}`, message });
-    if (words.includes(word)) take(word, rest, fault);
-    else fault(`begins with ${word}; expected one of ${words.join(", ")}`);
+    const reportError = (message: string): void => void violations.push({ field: `line ${at + 1}`, message });
+    if (words.includes(word)) take(word, rest, reportError);
+    else reportError(`begins with ${word}; expected one of ${words.join(", ")}`);
   }
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
-function parseNamedEntry(words: string[], fault: (message: string) => void): Record<string, unknown> {
+function parseNamedEntry(words: string[], reportError: (message: string) => void): Record<string, unknown> {
   const [name, ...rest] = words;
-  if (name === undefined || name.includes("=")) fault("needs a name first");
-  return { name, ...parsePairs(rest, fault) };
+  if (name === undefined || name.includes("=")) reportError("needs a name first");
+  return { name, ...parsePairs(rest, reportError) };
 }
 
-function parsePairs(words: readonly string[], fault: (message: string) => void): Record<string, unknown> {
+function parsePairs(words: readonly string[], reportError: (message: string) => void): Record<string, unknown> {
   const found: Record<string, unknown> = {};
   for (const word of words) {
     const equals = word.indexOf("=");
     if (equals < 1) {
-      fault(`${word} is not KEY=VALUE`);
+      reportError(`${word} is not KEY=VALUE`);
       continue;
     }
     const key = word.slice(0, equals);
@@ -101,7 +101,7 @@ function parsePairs(words: readonly string[], fault: (message: string) => void):
     else if (name.endsWith("Mib")) {
       const parsed = parseMib(value);
       if (parsed.ok) found[name] = parsed.value;
-      else fault(`${key}: expected ${parsed.expected}, not ${JSON.stringify(value)}`);
+      else reportError(`${key}: expected ${parsed.expected}, not ${JSON.stringify(value)}`);
     } else if (NUMBER_KEYS.has(name)) found[name] = value === "" ? Number.NaN : Number(value);
     else if (LIST_KEYS.has(name)) found[name] = value.split(",").filter((entry) => entry !== "");
     else if (name === "pinned")

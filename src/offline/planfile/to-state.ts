@@ -17,16 +17,16 @@ export function buildPlanState(cluster: PlanCluster, request: PlanFileRequest | 
   const known = new Set(cluster.vms.map((vm) => vm.name));
   const all: PlanVm[] = [...cluster.vms];
   const nodeNames = new Set(cluster.nodes.map((node) => node.name));
-  const asked = new Set<string>();
+  const requested = new Set<string>();
   for (const [k, entry] of (request?.vms ?? []).entries()) {
     if (typeof entry === "string") {
       if (!known.has(entry))
         throw invalid(`vms[${k}]`, `no VM of the cluster is named ${entry}`, "write a new VM whole: name, cpus, memoryMib");
-      if (asked.has(entry)) throw invalid(`vms[${k}]`, `${entry} is there twice`);
-      asked.add(entry);
+      if (requested.has(entry)) throw invalid(`vms[${k}]`, `${entry} is there twice`);
+      requested.add(entry);
       continue;
     }
-    if (asked.has(entry.name)) throw invalid(`vms[${k}].name`, `${entry.name} is there twice`);
+    if (requested.has(entry.name)) throw invalid(`vms[${k}].name`, `${entry.name} is there twice`);
     if (known.has(entry.name))
       throw invalid(`vms[${k}].name`, `there is already a VM named ${entry.name}`, "for a VM of the cluster write only its name");
     for (const field of ["node", "requestedNode"] as const) {
@@ -35,7 +35,7 @@ export function buildPlanState(cluster: PlanCluster, request: PlanFileRequest | 
     }
     known.add(entry.name);
     all.push(entry);
-    asked.add(entry.name);
+    requested.add(entry.name);
   }
   const localPools = new Set(all.flatMap((vm) => vm.localPools ?? []));
   const named = [...all.flatMap((vm) => vm.pools ?? []), ...cluster.nodes.flatMap((node) => node.pools ?? [])];
@@ -90,7 +90,7 @@ export function buildPlanState(cluster: PlanCluster, request: PlanFileRequest | 
   for (const policy of cluster.policies) state.write({ table: "policies", key: policy.name, row: policyRow(policy) });
   if (request === null) return { state, request: null };
   const { mode, kind } = request;
-  return { state, request: { vms: [...asked], mode, kind, scoring: request.scoring, manual: true } };
+  return { state, request: { vms: [...requested], mode, kind, scoring: request.scoring, manual: true } };
 }
 
 const FIRMWARES = ["uefi", "uefi-secure"] as const;

@@ -97,8 +97,8 @@ export async function start(): Promise<void> {
   // Without a majority there are no events that could tell of it.
   isLive.subscribe(askCluster);
   setInterval(() => void ((!isLive.value || !hasQuorum.value) && askCluster()), 2 * RETRY_MS);
-  const told = (event: Event): void => listeners.forEach((listener) => listener(event));
-  await followEvents(revision, { onEvent: told, resync, onLogout: logOut });
+  const dispatch = (event: Event): void => listeners.forEach((listener) => listener(event));
+  await followEvents(revision, { onEvent: dispatch, resync, onLogout: logOut });
 }
 
 /** What pages read beside the signals. */
@@ -235,27 +235,27 @@ function reloadOn(load: () => Promise<unknown>, concerns: (event: Event) => bool
 
 /** Serializes and coalesces fetches, so a stale response never replaces a newer one. Failures keep the old data and retry. */
 export function coalesce(load: () => Promise<unknown>): () => void {
-  let asked = false;
+  let isRequested = false;
   let busy = false;
   const run = async (): Promise<void> => {
     busy = true;
     // The other events of the same message come first.
     await Promise.resolve();
-    for (let rest = PAUSE_FACTOR.first; asked; rest = Math.min(PAUSE_FACTOR.most, rest + 1)) {
-      asked = false;
-      const beganMs = performance.now();
+    for (let rest = PAUSE_FACTOR.first; isRequested; rest = Math.min(PAUSE_FACTOR.most, rest + 1)) {
+      isRequested = false;
+      const startedMs = performance.now();
       const failed = await load().then(
         () => false,
         (error: unknown) => error instanceof ApiError && error.isTransient,
       );
-      asked ||= failed;
-      const restMs = failed ? RETRY_MS : Math.max(COALESCE_MS, Math.min(MAX_PAUSE_MS, (performance.now() - beganMs) * rest));
+      isRequested ||= failed;
+      const restMs = failed ? RETRY_MS : Math.max(COALESCE_MS, Math.min(MAX_PAUSE_MS, (performance.now() - startedMs) * rest));
       await new Promise((done) => setTimeout(done, restMs));
     }
     busy = false;
   };
   return () => {
-    asked = true;
+    isRequested = true;
     if (!busy) void run();
   };
 }

@@ -39,17 +39,17 @@ export function Action({
   vdc = null,
 }: ActionProps): JSX.Element | null {
   if (!reads && !hasRole(role, vdc)) return null;
-  const why = !reads && !hasQuorum.value ? "needs a majority of the voters" : blocked;
+  const reason = !reads && !hasQuorum.value ? "needs a majority of the voters" : blocked;
   return (
     <button
       type="button"
       class={kind}
-      title={why ?? undefined}
-      aria-disabled={why === null ? undefined : true}
-      onClick={why === null ? onClick : undefined}
+      title={reason ?? undefined}
+      aria-disabled={reason === null ? undefined : true}
+      onClick={reason === null ? onClick : undefined}
     >
       {children}
-      {why !== null && <span class="hear">, not now: {why}</span>}
+      {reason !== null && <span class="hear">, not now: {reason}</span>}
     </button>
   );
 }
@@ -147,8 +147,8 @@ export function Tabs({ label, tabs, name = "tab" }: { label: string; tabs: Recor
 }
 
 export function activeTab(tabs: Record<string, string>, name = "tab"): string {
-  const asked = query.value.get(name) ?? "";
-  return Object.hasOwn(tabs, asked) ? asked : (Object.keys(tabs)[0] ?? "");
+  const selected = query.value.get(name) ?? "";
+  return Object.hasOwn(tabs, selected) ? selected : (Object.keys(tabs)[0] ?? "");
 }
 
 /** The present address with one parameter changed; null removes it. */

@@ -16,25 +16,25 @@ function subjectPath({ kind, name }: ObjectRef__Output): string {
   return kind === "pool" ? "/storage" : `/${kind}s/${encodeURIComponent(name)}`;
 }
 
-export function findingKey({ code, location: where, subject }: Finding__Output): string {
-  return `${code} ${where} ${subject}`;
+export function findingKey({ code, location, subject }: Finding__Output): string {
+  return `${code} ${location} ${subject}`;
 }
 
 export function FindingLine({ finding, children }: { finding: Finding__Output; children?: ComponentChildren }): JSX.Element {
-  const { severity, location: where, subject, message: what, object: about, remedies } = finding;
+  const { severity, location, subject, message, object, remedies } = finding;
   return (
     <li>
       <StatusBadge shape={severity === "error" ? "bad" : "wait"}>
-        {[subject.includes(where) ? "" : where, subject, what].filter(Boolean).join(": ")}
+        {[subject.includes(location) ? "" : location, subject, message].filter(Boolean).join(": ")}
       </StatusBadge>
       <span class="soft">{finding.hint}</span>
       <span class="acts">
         {remedies.map((remedy, i) => (
           <RemedyButton key={i} remedy={remedy} />
         ))}
-        {about !== null && (
-          <a class="btn" href={subjectPath(about)}>
-            <span class="clip">Open {about.name}</span>
+        {object !== null && (
+          <a class="btn" href={subjectPath(object)}>
+            <span class="clip">Open {object.name}</span>
           </a>
         )}
         {children}

@@ -32,7 +32,7 @@ export function RemedyButton({ remedy }: { remedy: Remedy__Output | null }): JSX
   if (remedy === null || !Object.hasOwn(LABELS, remedy.command)) return null;
   const text = LABELS[remedy.command as RemedyCommand].split("%").join(remedy.arguments[0]);
   return (
-    <FormButton role={/^(vm|task|trash|policy) /.test(remedy.command) ? "operator" : "admin"} form={(forms) => forms.formOfRemedy(remedy)}>
+    <FormButton role={/^(vm|task|trash|policy) /.test(remedy.command) ? "operator" : "admin"} form={(forms) => forms.remedyForm(remedy)}>
       <span class="clip">{text}</span>
     </FormButton>
   );

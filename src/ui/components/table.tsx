@@ -23,7 +23,7 @@ interface TableProps<Row> {
 }
 
 export function Table<Row>({ rows, refusal = null, rowKey, columns, actions, searchTerms }: TableProps<Row>): JSX.Element | null {
-  const most = useSignal(PAGE_SIZE);
+  const limit = useSignal(PAGE_SIZE);
   if (rows === undefined) return refusal === null ? <Skeleton /> : <ErrorMessage what="The list could not be read." refusal={refusal} />;
   if (rows.length === 0) return null;
   const found = searchTerms === undefined ? rows : rows.filter((row) => matches(searchTerms(row)));
@@ -42,7 +42,7 @@ export function Table<Row>({ rows, refusal = null, rowKey, columns, actions, sea
           </tr>
         </thead>
         <tbody>
-          {found.slice(0, most.value).map((row) => (
+          {found.slice(0, limit.value).map((row) => (
             <tr key={rowKey(row)}>
               {columns.map(([head, cell, kind]) => (
                 <td key={head} class={kind}>
@@ -59,13 +59,13 @@ export function Table<Row>({ rows, refusal = null, rowKey, columns, actions, sea
         </tbody>
       </table>
       {found.length === 0 && <p>Nothing matches this filter.</p>}
-      {found.length > most.value && (
+      {found.length > limit.value && (
         <div class="acts">
-          <button type="button" onClick={() => (most.value += PAGE_SIZE)}>
+          <button type="button" onClick={() => (limit.value += PAGE_SIZE)}>
             Show more
           </button>
           <span class="soft">
-            {most.value} of {found.length}
+            {limit.value} of {found.length}
           </span>
         </div>
       )}

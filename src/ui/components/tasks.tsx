@@ -58,7 +58,7 @@ function waitReason({ waits: [wait], objectId }: Task__Output): string {
 export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
   const progress = taskProgress(task);
   const isBad = task.state === "failed" || task.state === "unknown";
-  const why = isBad ? task.summary : isOpen(task) && progress === null ? waitReason(task) : "";
+  const reason = isBad ? task.summary : isOpen(task) && progress === null ? waitReason(task) : "";
   return (
     <li>
       <span class="head line">
@@ -79,7 +79,7 @@ export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
           <span class="soft">{progress.percent} %</span>
         )}
       </span>
-      {why !== "" && <span class="soft">{why}</span>}
+      {reason !== "" && <span class="soft">{reason}</span>}
       {progress !== null && <progress value={progress.percent} max={100} aria-label={`${describeTask(task)}: ${progress.what}`} />}
     </li>
   );

@@ -86,7 +86,7 @@ export function toSentence(text: string): string {
 }
 
 /** `a`, `a and b`, `a, b and 4 more`. */
-export function formatNames(all: readonly string[], most = 3): string {
-  if (all.length > most) return `${all.slice(0, most - 1).join(", ")} and ${formatNumber(all.length - most + 1)} more`;
+export function formatNames(all: readonly string[], limit = 3): string {
+  if (all.length > limit) return `${all.slice(0, limit - 1).join(", ")} and ${formatNumber(all.length - limit + 1)} more`;
   return all.length < 2 ? (all[0] ?? "") : `${all.slice(0, -1).join(", ")} and ${all.at(-1)}`;
 }

@@ -4,10 +4,10 @@ import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { roost } from "../format/shell-commands.ts";
 import { form, type Form, confirmForm } from "./form.ts";
 
-export function changeSetting({ key, value, description: about, expected }: Setting__Output): Form {
+export function changeSetting({ key, value, description, expected }: Setting__Output): Form {
   return form({
     title: `Change ${key}`,
-    about,
+    about: description,
     verb: "Set it",
     edits: true,
     fields: { value: { label: `Value: ${expected}`, value: formatSetting(key, value), isWide: true } },
@@ -16,9 +16,13 @@ export function changeSetting({ key, value, description: about, expected }: Sett
   });
 }
 
-export function resetSetting({ key, description: about, defaultValue }: Setting__Output): Form {
+export function resetSetting({ key, description, defaultValue }: Setting__Output): Form {
   const call = { method: "PATCH", path: `/settings/${encodeURIComponent(key)}`, body: { reset: true } };
-  return confirmForm(`Set ${key} back to ${formatSetting(key, defaultValue) || "its default"}`, about, call, ["settings", "reset", key]);
+  return confirmForm(`Set ${key} back to ${formatSetting(key, defaultValue) || "its default"}`, description, call, [
+    "settings",
+    "reset",
+    key,
+  ]);
 }
 
 export function cancelTask(id: string): Form {

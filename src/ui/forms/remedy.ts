@@ -11,7 +11,7 @@ import { type Form, formatPairs } from "./form.ts";
 import { addNode, changeNode, enableNode, fenceNode, removeNode, undrainNode } from "./node.ts";
 import { setPolicyEnabled } from "./policy.ts";
 import { createResource, deleteResource } from "./resource.ts";
-import { emptyTrash, moveVm, startVm, stopVm, unpauseVm } from "./vm-lifecycle.ts";
+import { emptyTrash, migrateVm, startVm, stopVm, unpauseVm } from "./vm-lifecycle.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 
 function required<Thing>(thing: Thing | null | undefined): Thing {
@@ -37,7 +37,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "vm start": vmOpener(startVm),
   "vm shutdown": vmOpener(stopVm),
   "vm unpause": vmOpener(unpauseVm),
-  "vm migrate": vmOpener(moveVm),
+  "vm migrate": vmOpener(migrateVm),
   "vm move-disks": vmOpener(moveDisks),
   "vm set": vmOpener(changeVm),
   "vm replace-disk": vmOpener(replaceDisk),
@@ -67,6 +67,6 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   },
 };
 
-export function formOfRemedy(remedy: Remedy__Output): Form | Promise<Form> {
+export function remedyForm(remedy: Remedy__Output): Form | Promise<Form> {
   return OPENERS[remedy.command as RemedyCommand](remedy.arguments[0] ?? "", remedy);
 }

@@ -24,7 +24,7 @@ export function stopVm(vm: Vm): Form {
 
 const FORCE_WARNING = "Its guest is not asked, and loses what it has not written yet.";
 
-export function turnOffVm(vm: Vm): Form {
+export function forceStopVm(vm: Vm): Form {
   const call = post(vm, "shutdown", { force: true });
   return { ...confirmForm(`Turn ${vm.name} off at once`, FORCE_WARNING, call, ["vm", "force-shutdown", vm.name]), isFinal: true };
 }
@@ -36,7 +36,7 @@ export function resetVm(vm: Vm): Form {
   };
 }
 
-export function moveVm(vm: Vm): Form {
+export function migrateVm(vm: Vm): Form {
   const isOff = vm.state === "stopped";
   const others = nodes.value
     .filter(({ name, state, witness }) => name !== vm.node && state === "ready" && !witness)
@@ -62,7 +62,7 @@ export function moveVm(vm: Vm): Form {
   });
 }
 
-export function abortMove(vm: Vm): Form {
+export function abortMigration(vm: Vm): Form {
   const words = ["vm", "migrate", vm.name, "--abort"];
   return confirmForm(`Give up the move of ${vm.name}`, "It goes on where it is.", post(vm, "abort-migration"), words);
 }

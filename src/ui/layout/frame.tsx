@@ -149,12 +149,13 @@ function OfflineBanner(): JSX.Element | null {
 function ShutdownBanner(): JSX.Element | null {
   const shutdown = cluster.value?.shutdown ?? null;
   if (shutdown === null) return null;
-  const { phase, actor, startedAtMs: beganMs, vms, running, offlineNodes: away } = shutdown;
+  const { phase, actor, startedAtMs, vms, running, offlineNodes } = shutdown;
   return (
     <p class="note" role="status">
-      <b class="st wait">{phase === "outage" ? "All hosts were off." : `${actor} shut the cluster down at ${formatTime(beganMs)}.`}</b>{" "}
+      <b class="st wait">{phase === "outage" ? "All hosts were off." : `${actor} shut the cluster down at ${formatTime(startedAtMs)}.`}</b>{" "}
       {running.length > 0 && `Not off yet: ${formatNames(running)}. `}
-      {pluralize(vms, "VM")} will run again when the nodes are back.{away.length > 0 && ` Still away: ${formatNames(away)}.`}
+      {pluralize(vms, "VM")} will run again when the nodes are back.
+      {offlineNodes.length > 0 && ` Still away: ${formatNames(offlineNodes)}.`}
     </p>
   );
 }

@@ -41,12 +41,12 @@ export function Alerts(): JSX.Element {
           rows={over}
           refusal={error}
           rowKey={({ id }) => id}
-          searchTerms={({ location: where, subject, message: what }) => [where, subject, what]}
+          searchTerms={({ location, subject, message }) => [location, subject, message]}
           columns={[
-            ["Began", ({ startedAtMs: beganAtMs }) => <Timestamp ms={beganAtMs} />],
-            ["Where", ({ location: where }) => where, "lo"],
-            ["What", ({ subject, message: what }) => `${subject}: ${what}`, "text"],
-            ["Lasted", ({ startedAtMs: beganAtMs, endedAtMs }) => formatAge(endedAtMs - beganAtMs), "n"],
+            ["Began", ({ startedAtMs }) => <Timestamp ms={startedAtMs} />],
+            ["Where", ({ location }) => location, "lo"],
+            ["What", ({ subject, message }) => `${subject}: ${message}`, "text"],
+            ["Lasted", ({ startedAtMs, endedAtMs }) => formatAge(endedAtMs - startedAtMs), "n"],
           ]}
         />
       </section>

@@ -55,19 +55,19 @@ export function EventList(): JSX.Element {
   useEffect(() => {
     /** The oldest first. Null until the past is read. */
     let past: Event[] | null = null;
-    const told: Event[] = [];
+    const received: Event[] = [];
     const draw = coalesce(async () => {
       // Events that are no longer kept cannot be asked for: then all that are kept are read.
       past ??= await eventsSince(Math.max(1, latestRevision() - INITIAL_REVISIONS))
         .catch(() => eventsSince(0))
         .catch(() => []);
       const last = past.at(-1)?.revision ?? 0;
-      past = past.concat(told.splice(0).filter(({ revision }) => revision > last)).slice(-MAX_EVENTS);
+      past = past.concat(received.splice(0).filter(({ revision }) => revision > last)).slice(-MAX_EVENTS);
       events.value = past.toReversed();
     });
     draw();
     return listen((event) => {
-      told.push(event);
+      received.push(event);
       draw();
     });
   }, []);

@@ -139,7 +139,7 @@ function NeedsAttention(): JSX.Element {
   // What has a button comes first. Of findings with the same button one is enough, and it stands for the VMs that it is about.
   const errors = problems.filter(({ severity, remedies }) => severity === "error" && remedies.length > 0);
   const causes = [...new Map(errors.map((one) => [JSON.stringify(one.remedies), one])).values()];
-  const named = new Set(causes.map(({ object: about }) => `${about?.kind} ${about?.name}`));
+  const named = new Set(causes.map(({ object }) => `${object?.kind} ${object?.name}`));
   const others = unhealthyVms.value.filter(({ name, node }) => !named.has(`vm ${name}`) && !named.has(`node ${node}`));
   const gone = unreachableNodes.value.filter(({ name }) => !named.has(`node ${name}`));
   const alike = [...Map.groupBy(others, (vm) => `${vm.state} ${problemReason(vm)}`).values()];

@@ -13,7 +13,7 @@ export function Settings(): JSX.Element {
   const all = value?.settings ?? [];
   const changed = all.filter((setting) => setting.value !== setting.defaultValue);
   const shown = all
-    .filter(({ key, description: about }) => `${key} ${about}`.toLowerCase().includes(filter.value.toLowerCase()))
+    .filter(({ key, description }) => `${key} ${description}`.toLowerCase().includes(filter.value.toLowerCase()))
     .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue));
   return (
     <>

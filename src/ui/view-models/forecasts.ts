@@ -29,13 +29,13 @@ export function useHaStatus(): QueryResult<HaStatus> {
 }
 
 /** `n4`, `zone a`: as `roost what-if` names it. */
-export function scenarioName({ zone, failedNodes: lost }: Forecast): string {
-  return zone === "" ? (lost[0] ?? "") : `zone ${zone}`;
+export function scenarioName({ zone, failedNodes }: Forecast): string {
+  return zone === "" ? (failedNodes[0] ?? "") : `zone ${zone}`;
 }
 
 /** VMs that would not run again by themselves. */
 function unrecoveredVms({ vms }: Forecast): Forecast["vms"] {
-  return vms.filter(({ outcome: fate }) => fate !== "recovers");
+  return vms.filter(({ outcome }) => outcome !== "recovers");
 }
 
 export function isSurvived(forecast: Forecast): boolean {
@@ -56,8 +56,8 @@ export function describeProtection({ protection }: HaStatus): Verdict {
 
 /** One sentence for each reason. */
 export function describeUnprotected(vms: HaStatus["unrecoverable"]): string[] {
-  return [...Map.groupBy(vms, ({ reason: why }) => why)].map(
-    ([why, group]) => `${formatNames(group.map(({ vm }) => vm))}: ${convertToGib(why)}.`,
+  return [...Map.groupBy(vms, ({ reason }) => reason)].map(
+    ([reason, group]) => `${formatNames(group.map(({ vm }) => vm))}: ${convertToGib(reason)}.`,
   );
 }
 
@@ -67,7 +67,7 @@ export function describeOutcomes(forecast: Forecast): string {
   if (!forecast.quorum) return `If ${lost} died, there would be no majority, and nothing would be recovered.`;
   if (forecast.vms.length === 0) return `Nothing runs on ${lost}.`;
   const moved = forecast.vms.filter(({ to }) => to !== "").map(({ vm, to }) => `${vm} to ${to}`);
-  const left = unrecoveredVms(forecast).map(({ vm, reason: why }) => (why === "" ? vm : `${vm} (${why})`));
+  const left = unrecoveredVms(forecast).map(({ vm, reason }) => (reason === "" ? vm : `${vm} (${reason})`));
   const rest = left.length === 0 ? "" : ` Not by itself: ${formatNames(left)}.`;
   return `If ${lost} died: ${moved.length === 0 ? "nothing would run again" : `${formatNames(moved, 6)}, within ${formatSeconds(forecast.budgetMs)}`}.${rest}`;
 }

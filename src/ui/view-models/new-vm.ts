@@ -88,12 +88,12 @@ export type DraftField = "name" | "image" | "size" | "disk" | "pool" | "cd" | "m
 
 /** The faults that the API found, by their place in the form. */
 export function fieldErrors(refusal: ApiError | null): ReadonlyMap<DraftField, string> {
-  const faults = new Map<DraftField, string>();
+  const errors = new Map<DraftField, string>();
   for (const { field, message } of refusal?.fields ?? []) {
     const key = field.replace(/^definitions\[0\]\.?/, "");
     const place = FIELD_PATTERNS.find(([pattern]) => pattern.test(key))?.[1] ?? "other";
     const text = place === "other" && key !== "" ? `${key}: ${message}` : message;
-    faults.set(place, faults.has(place) ? `${faults.get(place)}; ${text}` : text);
+    errors.set(place, errors.has(place) ? `${errors.get(place)}; ${text}` : text);
   }
-  return faults;
+  return errors;
 }

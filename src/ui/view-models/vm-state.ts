@@ -60,8 +60,8 @@ export function formatReasons(reasons: VmRow["pendingReasons"]): string {
 }
 
 const mostFree = computed(() => {
-  const [most] = nodes.value.filter(({ state }) => state === "ready").toSorted((a, b) => freeMemoryMib(b) - freeMemoryMib(a));
-  return most === undefined ? "" : `${most.name} has most, ${formatFree(freeMemoryMib(most))}.`;
+  const [emptiest] = nodes.value.filter(({ state }) => state === "ready").toSorted((a, b) => freeMemoryMib(b) - freeMemoryMib(a));
+  return emptiest === undefined ? "" : `${emptiest.name} has most, ${formatFree(freeMemoryMib(emptiest))}.`;
 });
 
 /** The addresses that it has, the first one first. */

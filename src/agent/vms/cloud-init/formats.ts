@@ -1,7 +1,7 @@
 /** The NoCloud and ConfigDrive seed formats; see docs.cloud-init.io/en/latest/reference/datasources/. */
 import { formatIp } from "../../../model/network/ipv4.ts";
 
-/** A network card, as version 1 of cloud-init's network-config has it. */
+/** A NIC, as version 1 of cloud-init's network-config has it. */
 export interface SeedNic {
   type: "physical";
   name: string;
@@ -26,7 +26,7 @@ interface SeedFormat {
   label: string;
   folder: readonly string[];
   /** Texts by file name. */
-  files: (told: SeedData) => Record<string, string>;
+  files: (seed: SeedData) => Record<string, string>;
 }
 
 export const SEED_FORMATS: Record<"nocloud" | "configdrive", SeedFormat> = {

@@ -91,9 +91,9 @@ export class SeedStore {
   /** The NICs that each seed was last refreshed for, as JSON, by VM id. */
   readonly #nics = new Map<string, string>();
 
-  /** @param folder the hypervisor opens the files as another user. Whoever can read a file there sees what its VM is told. */
-  constructor(folder: string) {
-    this.#dir = folder;
+  /** @param dir the hypervisor opens the files as another user. Whoever can read a file there sees what its VM is told. */
+  constructor(dir: string) {
+    this.#dir = dir;
   }
 
   /** Makes the disk for the VM again; null if the VM gets no seed. */

@@ -29,10 +29,10 @@ export class Consoles {
   async *serial(vm: Vm, wish: OutputOptions, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Buffer> {
     const over = new AbortController();
     const ended = AbortSignal.any([signal, over.signal]);
-    let fault: unknown = null;
+    let error: unknown = null;
     if (wish.follow) {
       this.#forwardInput(vm.id, typed, ended).catch((thrown: unknown) => {
-        fault = thrown;
+        error = thrown;
         over.abort();
       });
     }
@@ -41,7 +41,7 @@ export class Consoles {
     } finally {
       over.abort();
     }
-    if (fault !== null) throw fault;
+    if (error !== null) throw error;
   }
 
   /** The VM's screen, in VNC's protocol. Throws `unavailable` while the VM is on its way to this node or away from it. */
@@ -82,13 +82,13 @@ export class Consoles {
     }
   }
 
-  async #open(vmId: string, door: (session: Session, ref: DomainRef) => Promise<Duplex>): Promise<Duplex> {
+  async #open(vmId: string, connect: (session: Session, ref: DomainRef) => Promise<Duplex>): Promise<Duplex> {
     const { nodeId, view, driver } = this.#deps;
     const vm = view().vms.get(vmId);
     if (vm?.claim?.nodeId !== nodeId) throw new RoostError({ kind: "unavailable", reason: "the VM is on another node now" });
     const session = await withTimeout(driver.login(), OPEN_TIMEOUT_MS, "logging in to the hypervisor");
     try {
-      return await withTimeout(door(session, { vmId, generation: vm.claim.generation }), OPEN_TIMEOUT_MS, "opening the VM's console");
+      return await withTimeout(connect(session, { vmId, generation: vm.claim.generation }), OPEN_TIMEOUT_MS, "opening the VM's console");
     } finally {
       await session.logout();
     }

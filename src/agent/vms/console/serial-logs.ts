@@ -27,15 +27,15 @@ export class SerialLogs {
   #stop = (): void => {};
 
   /** Also shortens files that grew while no agent ran, because they may fill the disk. */
-  static async open(folder: string, { clock, log }: { clock: Clock; log: Logger }): Promise<SerialLogs> {
-    await mkdir(folder, { recursive: true, mode: 0o700 });
-    const logs = new SerialLogs(folder, clock, log);
+  static async open(dir: string, { clock, log }: { clock: Clock; log: Logger }): Promise<SerialLogs> {
+    await mkdir(dir, { recursive: true, mode: 0o700 });
+    const logs = new SerialLogs(dir, clock, log);
     await logs.rotate();
     return logs;
   }
 
-  private constructor(folder: string, clock: Clock, log: Logger) {
-    this.#dir = folder;
+  private constructor(dir: string, clock: Clock, log: Logger) {
+    this.#dir = dir;
     this.#clock = clock;
     this.#log = log;
   }

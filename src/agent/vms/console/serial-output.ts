@@ -20,9 +20,9 @@ export interface OutputOptions {
 
 /** @param path of the VM's serial log, which need not be there yet (serial-logs.ts) */
 export async function* streamSerialOutput(path: string, { follow, after }: OutputOptions, signal: AbortSignal): AsyncGenerator<Buffer> {
-  const bell = new Notifier(signal);
-  // The folder, because the file is replaced when it grows too long.
-  const watcher = follow ? watchDir(path, () => bell.notify()) : null;
+  const notifier = new Notifier(signal);
+  // The directory, because the file is replaced when it grows too long.
+  const watcher = follow ? watchDir(path, () => notifier.notify()) : null;
   let file: FileHandle | null = null;
   try {
     file = await nullIfMissing(open(path, "r"));
@@ -40,7 +40,7 @@ export async function* streamSerialOutput(path: string, { follow, after }: Outpu
         await file?.close();
         file = await nullIfMissing(open(path, "r"));
         position = 0;
-      } else await bell.wait();
+      } else await notifier.wait();
     }
   } finally {
     watcher?.close();

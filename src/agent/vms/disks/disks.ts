@@ -75,11 +75,11 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
   const { definition } = vm;
   const only = options?.only;
   const { firmware: _firmware, tpm: _tpm, ...others } = definition;
-  const asked =
+  const requested =
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
   const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
-  const volumes = findVolumes(view, vm.id, asked.disks, pools);
-  const { boot, plans } = await planVolumes(asked, nameFile, pools, options);
+  const volumes = findVolumes(view, vm.id, requested.disks, pools);
+  const { boot, plans } = await planVolumes(requested, nameFile, pools, options);
 
   const marks = new Map<StoragePool, Mark>();
   for (const pool of writablePools(plans)) marks.set(pool, await pool.marks.add(vmOwner(vm.id), generation, lastAbandonedGeneration(vm)));

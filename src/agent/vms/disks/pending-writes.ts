@@ -29,8 +29,8 @@ export function sharedDiskPaths(
 /** Resolves when none of this node's writes to these files is under way any more. Throws `timeout` or `unavailable` if that is not known. */
 export async function waitForPendingWrites(paths: readonly string[]): Promise<void> {
   for (const path of paths) {
-    const folder = dirname(path);
-    const guard = new FileGuard({ limitMs: TIMEOUT_MS, where: folder, path: folder });
+    const dir = dirname(path);
+    const guard = new FileGuard({ limitMs: TIMEOUT_MS, where: dir, path: dir });
     await guard.run(`waiting for the last writes to ${path}`, () => waitForWrites(path));
   }
 }

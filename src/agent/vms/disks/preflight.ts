@@ -17,9 +17,9 @@ export async function checkDisks(
   options?: CallOptions,
 ): Promise<Violation[][]> {
   const free = new Map<StoragePool, number>();
-  const faults: Violation[][] = [];
-  for (const vm of vms) faults.push(await validateVmDisks(vm, pools, free, options));
-  return faults;
+  const violations: Violation[][] = [];
+  for (const vm of vms) violations.push(await validateVmDisks(vm, pools, free, options));
+  return violations;
 }
 
 async function validateVmDisks(
@@ -28,13 +28,13 @@ async function validateVmDisks(
   free: Map<StoragePool, number>,
   options: CallOptions | undefined,
 ): Promise<Violation[]> {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   // The volumes have no rows yet, so any unused name will do.
   const plans = await planVolumes(vm.definition, (disk) => vmFileName(vm.id, disk), pools, options).then(
     ({ plans }) => plans,
     (error: unknown) => {
       if (!(error instanceof RoostError) || error.fault.kind !== "invalid") throw error;
-      faults.push(...error.fault.violations);
+      violations.push(...error.fault.violations);
       return [];
     },
   );
@@ -45,14 +45,14 @@ async function validateVmDisks(
     if (copied === null || copied === undefined) continue;
     if (disk.sizeBytes !== null && disk.sizeBytes < copied.sizeBytes) {
       const message = `${formatBytesExact(disk.sizeBytes)} is smaller than its source ${disk.source}, ${formatBytesExact(copied.sizeBytes)}: give at least that size, or none`;
-      faults.push({ field: `${field}.size`, message });
+      violations.push({ field: `${field}.size`, message });
     }
     const leftBytes = (free.get(pool) ?? (await pool.status()).freeBytes) - copied.allocatedBytes;
     if (leftBytes >= 0) free.set(pool, leftBytes);
     else {
       const message = `the copy of ${disk.source} takes ${formatBytes(copied.allocatedBytes)}, and pool ${pool.pool.name} has ${formatBytes(leftBytes + copied.allocatedBytes)} left`;
-      faults.push({ field, message });
+      violations.push({ field, message });
     }
   }
-  return faults;
+  return violations;
 }

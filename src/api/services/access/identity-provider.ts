@@ -129,9 +129,9 @@ export const providerMethods: Pick<
     return { url, ticket: signValue(checks, context.nowMs() + TICKET_TTL_MS, sessionKey(context.vault, view)) };
   },
 
-  async FinishProviderLogin({ ticket, callbackUrl: answer }, context) {
+  async FinishProviderLogin({ ticket, callbackUrl }, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
-    const url = parseUrl(answer);
+    const url = parseUrl(callbackUrl);
     if (url === null) throw invalid("callback_url", "expected the URL that the browser was sent back to");
     requireVoter(context, view);
     const checks = verifySigned(ticket, context.nowMs(), sessionKey(context.vault, view)) as OidcChecks | null;
@@ -152,13 +152,13 @@ export const providerMethods: Pick<
     rejectApiToken(context.identity, "set the identity provider");
     requireLongLived(context, "an identity provider");
     if (given === null) throw invalid("provider", "expected the provider");
-    const asked = parseProvider(given);
+    const requested = parseProvider(given);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const before = view.provider.get("self");
-    const isSame = before?.issuer === asked.issuer && before.clientId === asked.clientId;
+    const isSame = before?.issuer === requested.issuer && before.clientId === requested.clientId;
     const kept = isSame ? before.secret : undefined;
     const secret = clientSecret === "" ? kept : sealSecret(view.cluster, { place: PROVIDER_SECRET, text: clientSecret });
-    const provider = { ...asked, ...(secret === undefined ? {} : { secret }) };
+    const provider = { ...requested, ...(secret === undefined ? {} : { secret }) };
     await propose(context, { type: "provider.set", provider }, requestId);
     return { provider: toProvider(provider) };
   },

@@ -218,13 +218,13 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     return {};
   },
 
-  async CreateUserToken({ user: text, name, grants, allowedMethods: only, ttlMs, requestId }, context) {
+  async CreateUserToken({ user: text, name, grants, allowedMethods, ttlMs, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, text, requireUserCaller(context));
     requireSelfOrAdmin(context, view, user, `making a token of ${user.name}`);
     if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
-    const asked = applyGrantChanges({}, parseGrants(grants, false));
-    const more = findExceededScope(asked, user.grants);
+    const requested = applyGrantChanges({}, parseGrants(grants, false));
+    const more = findExceededScope(requested, user.grants);
     if (more !== undefined) {
       throw invalid(
         "grants",
@@ -232,7 +232,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
         "without roles it may do all that its user may",
       );
     }
-    const unknown = only.find((method) => !MUTATING_METHODS.includes(method));
+    const unknown = allowedMethods.find((method) => !MUTATING_METHODS.includes(method));
     if (unknown !== undefined)
       throw invalid(
         "only",
@@ -245,8 +245,8 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       name,
       secretHash: hashTokenSecret(secret),
       // A token without roles has all roles of its user, also those that he gets later.
-      grants: listAffectedScopes(asked).length === 0 ? { role: "admin" as const } : asked,
-      ...(only.length === 0 ? {} : { only: [...new Set(only)].toSorted() }),
+      grants: listAffectedScopes(requested).length === 0 ? { role: "admin" as const } : requested,
+      ...(allowedMethods.length === 0 ? {} : { only: [...new Set(allowedMethods)].toSorted() }),
       createdAtMs: context.nowMs(),
       expiresAtMs: computeExpiryMs(context, ttlMs, DEFAULT_TOKEN_MS),
       createdBy: actorName(context.identity),
@@ -264,7 +264,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       token: formatApiToken(user.id, secret),
       info,
       caCertificate: after.cluster?.caCertificate ?? "",
-      endpoints: listEndpoints(after, context.nodeId).filter(({ voter: votes }) => votes),
+      endpoints: listEndpoints(after, context.nodeId).filter(({ voter }) => voter),
     };
   },
 

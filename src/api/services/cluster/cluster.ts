@@ -138,10 +138,10 @@ function requireTolerable(view: View, settings: Settings, key: SettingKey): void
 /** Shorter claims must leave enough time for an election and for the watchdogs. Claims that are too short already may be made longer step by step. */
 function requireClaimTiming(view: View, settings: Settings): void {
   const before = requireCluster(view).settings;
-  const fault =
+  const violation =
     (electionBudgetMs(settings) < electionBudgetMs(before) ? checkElectionTiming(view, settings) : null) ??
     (maxWatchdogTimeoutMs(settings) < maxWatchdogTimeoutMs(before) ? checkWatchdogTiming(view, settings) : null);
-  if (fault !== null) throw precondition(fault.reason, fault.todo);
+  if (violation !== null) throw precondition(violation.reason, violation.todo);
 }
 
 function toStateBackup(view: View): StateBackup | null {
@@ -376,8 +376,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       );
     }
     if (parsed.key === "vm.sshKeys" && context.identity.kind === "user") requireStrongAuth(context.identity, "a key for all VMs", "recent");
-    const fault = vdc === "" ? null : validateVdcSetting(parsed.key, vdc);
-    if (fault !== null) throw invalid(fault.field, fault.message);
+    const violation = vdc === "" ? null : validateVdcSetting(parsed.key, vdc);
+    if (violation !== null) throw invalid(violation.field, violation.message);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const tooEarly = checkFeatureLevel(view, SETTING_RULES[parsed.key].level ?? 0, `the setting ${parsed.key}`);
     if (tooEarly !== null) throw tooEarly;
@@ -444,11 +444,11 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (request.fromRevision < 0) throw invalid("from_revision", "expected 0 or a revision");
     const from = Math.max(request.fromRevision, request.subscription === "" ? 0 : nextUnackedRevision(context, view, request.subscription));
     const wanted = new Set(request.subjectIds);
-    for await (const told of watchEvents(context.store, from, !request.noFollow, context.signal)) {
-      if ("upTo" in told) yield { bookmark: told.upTo };
-      else if (!isEventVisible(context.identity, told.event)) continue;
-      else if (wanted.size === 0 || wanted.has(told.event.subjectId) || wanted.has(told.event.objectId ?? ""))
-        yield { event: toEvent(context.store.view(), told.event) };
+    for await (const item of watchEvents(context.store, from, !request.noFollow, context.signal)) {
+      if ("upTo" in item) yield { bookmark: item.upTo };
+      else if (!isEventVisible(context.identity, item.event)) continue;
+      else if (wanted.size === 0 || wanted.has(item.event.subjectId) || wanted.has(item.event.objectId ?? ""))
+        yield { event: toEvent(context.store.view(), item.event) };
     }
   },
 

@@ -64,18 +64,18 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;
     const wrong = new Set(findings.filter(({ code }) => code === "clock").map(({ where }) => where));
-    const unasked = look.unasked.map(({ node, why }) =>
+    const unreachableNodes = look.unasked.map(({ node, why }) =>
       wrong.has(node) || wrong.has(name(context.nodeId))
         ? { node, reason: "nodes with different clocks do not accept each other's certificates" }
         : { node, reason: why },
     );
-    const asked = look.inspections.map(({ nodeId }) => name(nodeId));
+    const checkedNodes = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
       findings: findings.map((finding) => ({ ...toFinding(finding), remedies: listRemedies(look.view, finding) })),
-      checkedNodes: asked,
-      unreachableNodes: unasked,
+      checkedNodes,
+      unreachableNodes,
       // A node that was not asked may still have the problem.
-      resolvedAlerts: unasked.length > 0 ? [] : findResolvedAlerts(look.view, findings, asked),
+      resolvedAlerts: unreachableNodes.length > 0 ? [] : findResolvedAlerts(look.view, findings, checkedNodes),
       revision: look.view.index,
     };
   },
@@ -84,11 +84,11 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
 /** Alerts with these codes come from src/api/alert-sources.ts, so the doctor cannot tell whether they last. */
 const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup"]);
 
-function findResolvedAlerts(view: View, findings: readonly Finding[], asked: readonly string[]): string[] {
+function findResolvedAlerts(view: View, findings: readonly Finding[], checkedNodes: readonly string[]): string[] {
   const present = new Set(findings.map(findingKey));
   return [...view.alerts.values()]
     .filter((alert) => alert.endedAtMs === undefined && !NOT_DIAGNOSED.has(alert.code) && !present.has(problemKey(alert)))
-    .filter(({ where }) => !view.nodeIdByName.has(where) || asked.includes(where))
+    .filter(({ where }) => !view.nodeIdByName.has(where) || checkedNodes.includes(where))
     .map(({ id }) => id);
 }
 
@@ -138,12 +138,12 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
 /** Empty if it does not say. */
 async function readNodeClock(context: CallContext, node: Node): Promise<NodeClock[]> {
   if (node.id === context.nodeId) return [{ node: node.name, aheadMs: 0, boundMs: 0 }];
-  const beganMs = context.nowMs();
-  const saidMs = await context.hooks
+  const startedMs = context.nowMs();
+  const reportedMs = await context.hooks
     .readRemoteClock(node.apiAddress, { timeoutMs: CLOCK_TIMEOUT_MS, signal: context.signal })
     .catch(() => null);
-  const tookMs = context.nowMs() - beganMs;
-  return saidMs === null ? [] : [{ node: node.name, aheadMs: saidMs - beganMs - tookMs / 2, boundMs: tookMs / 2 + 500 }];
+  const tookMs = context.nowMs() - startedMs;
+  return reportedMs === null ? [] : [{ node: node.name, aheadMs: reportedMs - startedMs - tookMs / 2, boundMs: tookMs / 2 + 500 }];
 }
 
 /** VMs of silent nodes. The doctor cannot ask these nodes, so it takes the VMs from the state. */

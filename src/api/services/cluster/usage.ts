@@ -55,8 +55,8 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
     const nodes = vm === null ? [findNode(view, request.node)] : listHistoryNodes(view, vm);
     const answers = await queryNodes(context, nodes, async (client) => {
       if (client === null) return own();
-      const asked = vm === null ? { node: request.node } : { vm: vm.id };
-      return await client.call("UsageService", "GetUsageHistory", { ...asked, windowMs, localOnly: true }, callLimits(context));
+      const subject = vm === null ? { node: request.node } : { vm: vm.id };
+      return await client.call("UsageService", "GetUsageHistory", { ...subject, windowMs, localOnly: true }, callLimits(context));
     });
     const points = answers.flatMap(({ answer }) => (answer?.points ?? []) as UsagePoint__Output[]);
     return { stepMs: resolutionMs(windowMs), points: points.toSorted((a, b) => a.atMs - b.atMs) };

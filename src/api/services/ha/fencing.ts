@@ -51,8 +51,8 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
     const node = findNode(view, request.node);
     const devices = (view.fencing.get(node.id)?.devices ?? []).map((device) => context.vault.openDevice(view, node.id, device));
     if (devices.length === 0) throw precondition(`node ${node.name} has no fence device`, "`roost node fencing set` configures one");
-    const askedFrom = view.nodes.get(context.nodeId)?.name ?? context.nodeId;
-    return { testedFrom: askedFrom, devices: await Promise.all(devices.map((device) => testDevice(context, node, device))) };
+    const requestedFrom = view.nodes.get(context.nodeId)?.name ?? context.nodeId;
+    return { testedFrom: requestedFrom, devices: await Promise.all(devices.map((device) => testDevice(context, node, device))) };
   },
 };
 

@@ -50,12 +50,12 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
       );
       const tolerance = checkTolerance(view, goal);
       const proof = { viewIndex: view.index, goal, evidence: tolerance.evidence };
-      const faults = tolerance.verdict === "protected" ? validateToleranceProof(view, proof) : [];
+      const violations = tolerance.verdict === "protected" ? validateToleranceProof(view, proof) : [];
       // The planner alone never decides that the cluster is safe.
-      if (faults.length > 0) throw new RoostError({ kind: "internal", reason: `the proof of N+k is wrong: ${faults[0]}` });
+      if (violations.length > 0) throw new RoostError({ kind: "internal", reason: `the proof of N+k is wrong: ${violations[0]}` });
       const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
       const quorum = getQuorumStatus(view);
-      const underHa = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
+      const haEnabled = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
       const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
       const { status, summary, running, unprotected } = evaluateClusterHa(view);
       const listed = (vms: typeof unprotected): HaVm[] =>
@@ -77,7 +77,7 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
         provenByArithmetic: tolerance.evidence.filter(({ kind }) => kind === "room").length,
         provenByPlacement: tolerance.evidence.filter(({ kind }) => kind === "places").length,
         checked: tolerance.verdict === "protected",
-        haEnabledVms: underHa.length,
+        haEnabledVms: haEnabled.length,
         protection: { status, summary, running, protected: running - unprotected.length, unprotected: listed(unprotected) },
         unrecoverable: listed(unprotected.filter(({ code }) => code === "local-disk" || code === "image")),
         withoutExpiry: nodes
@@ -92,8 +92,8 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
         witnesses: nodes.filter((node) => node.witness === true).map(({ name }) => name),
         waits: listHaWaits(now, nodes, context.nowMs()).slice(0, MAX_LISTED),
         failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)),
-        lockedPools: listLockedPools(view, underHa),
-        killedOnQuorumLoss: listUnfreezableVms(view, underHa).slice(0, MAX_LISTED),
+        lockedPools: listLockedPools(view, haEnabled),
+        killedOnQuorumLoss: listUnfreezableVms(view, haEnabled).slice(0, MAX_LISTED),
         read: info,
       };
     });
@@ -104,14 +104,14 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
     const named = request.nodes.map((name) => findNode(view, name));
     if (request.together && named.length === 0) throw invalid("nodes", "expected the names of the nodes that die together");
     if (request.zone !== "" && named.length > 0) throw invalid("zone", "cannot be combined with nodes: a zone means all of its nodes");
-    const { leaderNodeId: leaderId } = context.store.leadership();
+    const { leaderNodeId } = context.store.leadership();
     const answer = (lost: readonly Node[], zone: string | null): HaForecast =>
       toForecast(
         view,
         forecastFailure(
           view,
           lost.map(({ id }) => id),
-          { zone, leaderId, whyNoExpiry: checkExpirable },
+          { zone, leaderId: leaderNodeId, whyNoExpiry: checkExpirable },
         ),
       );
     const forecasts: HaForecast[] = [];
@@ -160,8 +160,8 @@ function withDisabled(view: View, nodes: readonly Node[]): View {
 
 function listUnfreezableVms(view: View, vms: readonly Vm[]): HaVm[] {
   return vms.flatMap((vm) => {
-    const why = vm.claim?.deadline === true ? checkFreezable(view, vm, vm.claim.nodeId) : null;
-    return why === null ? [] : [{ vm: vm.definition.name, node: nodeName(view, vm.claim!.nodeId), reason: why }];
+    const reason = vm.claim?.deadline === true ? checkFreezable(view, vm, vm.claim.nodeId) : null;
+    return reason === null ? [] : [{ vm: vm.definition.name, node: nodeName(view, vm.claim!.nodeId), reason }];
   });
 }
 

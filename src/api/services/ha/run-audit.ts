@@ -40,9 +40,9 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
     const view = context.store.view();
     const wanted = new Set(request.vms.map((text) => resolveVmId(view, text)));
     const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
-    const asked = await Promise.all(nodes.map((node) => queryNode(context, node, { fromMs, toMs })));
+    const responses = await Promise.all(nodes.map((node) => queryNode(context, node, { fromMs, toMs })));
     const nowMs = context.nowMs();
-    const answered = asked.flatMap(({ records }) => records ?? []);
+    const answered = responses.flatMap(({ records }) => records ?? []);
     const audits = auditRuns(answered, { fromMs, toMs: toMs === 0 ? Infinity : toMs, nowMs }).filter(
       ({ vmId }) => wanted.size === 0 || wanted.has(vmId),
     );
@@ -50,7 +50,7 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
     return {
       node: view.nodes.get(context.nodeId)?.name ?? context.nodeId,
       nowMs,
-      nodes: asked.map(({ node, records, problem }) => ({
+      nodes: responses.map(({ node, records, problem }) => ({
         node: node.name,
         problem,
         offsetMs: records === null ? 0 : -records.offsetMs,
@@ -61,7 +61,7 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
       vms: audits.map((audit) => toVm(view, audit)),
       overlaps: count("overlap"),
       uncertain: count("unsure"),
-      warnings: listUnverified(view, asked, audits, { fromMs, wanted }),
+      warnings: listUnverified(view, responses, audits, { fromMs, wanted }),
     };
   },
 
@@ -127,12 +127,12 @@ async function fetchRecords(context: CallContext, client: RpcClient, nodeId: str
 /** What the audit could not check. */
 function listUnverified(
   view: View,
-  asked: readonly NodeResponse[],
+  responses: readonly NodeResponse[],
   audits: readonly VmAudit[],
   want: { fromMs: number; wanted: ReadonlySet<string> },
 ): string[] {
   const unknown: string[] = [];
-  for (const { node, records, problem } of asked) {
+  for (const { node, records, problem } of responses) {
     if (records === null) unknown.push(`node ${node.name} did not answer, so its runs are missing here: ${problem}`);
     else if (records.lost > 0) unknown.push(`node ${node.name} could not write ${records.lost} of its records`);
   }
@@ -140,7 +140,7 @@ function listUnverified(
   for (const vm of view.vms.values()) {
     if (want.wanted.size > 0 && !want.wanted.has(vm.id)) continue;
     for (const { state, atMs, nodeId, generation } of vm.history) {
-      const there = asked.find(({ node }) => node.id === nodeId);
+      const there = responses.find(({ node }) => node.id === nodeId);
       if (state !== "running" || atMs < want.fromMs || there?.records === undefined || there.records === null) continue;
       const key = `${vm.id} ${there.node.id} ${generation}`;
       if (recorded.has(key)) continue;

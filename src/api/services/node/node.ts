@@ -103,9 +103,9 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       there = new Set([...now.vms.values()].filter((vm) => vm.claim?.nodeId === id).map((vm) => vm.id));
       const message = toNode(now, node, computeUsage(now), context.store.leadership().leaderNodeId, true);
       const fencing = now.fencing.get(id);
-      const told = { node: message, fencing: fencing === undefined ? null : toFencing(now, fencing) };
-      const text = JSON.stringify(told);
-      if (text !== last) yield told;
+      const response = { node: message, fencing: fencing === undefined ? null : toFencing(now, fencing) };
+      const text = JSON.stringify(response);
+      if (text !== last) yield response;
       last = text;
       if (node.state === "removed") return;
     }

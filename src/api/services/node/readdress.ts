@@ -63,19 +63,19 @@ async function retryUntilConnected(context: CallContext, run: (timeoutMs: number
 /** Asks the voters to probe the new address: if unreachable, the node would be fenced. Voters that do not respond are ignored. */
 async function requireReachable({ hooks, nodeId, signal, store }: CallContext, { apiAddress, peerAddress }: Addresses): Promise<void> {
   const voters = [...store.view().nodes.values()].filter((node) => node.id !== nodeId && node.role === "voter" && isResponsive(node));
-  const asked = voters.map(async (node) => {
+  const probes = voters.map(async (node) => {
     try {
       const request = { addresses: [apiAddress, peerAddress] };
-      const { unreachable: missed } = await nodeCaller(hooks, node)("NodeService", "ReachNode", request, {
+      const { unreachable } = await nodeCaller(hooks, node)("NodeService", "ReachNode", request, {
         timeoutMs: PROBE_TIMEOUT_MS,
         signal,
       });
-      return missed.length === 0 ? [] : [`${node.name} does not reach it at ${missed.join(" and ")}`];
+      return unreachable.length === 0 ? [] : [`${node.name} does not reach it at ${unreachable.join(" and ")}`];
     } catch {
       return [];
     }
   });
-  const problems = (await Promise.all(asked)).flat();
+  const problems = (await Promise.all(probes)).flat();
   if (problems.length > 0)
     throw precondition(
       `the other nodes could not reach this one any more: ${formatList(problems)}`,

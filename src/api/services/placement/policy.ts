@@ -33,15 +33,15 @@ function toZone(view: View, name: string): Zone {
 export const policyService: ServiceMethods<"PolicyService", CallContext> = {
   async LintPolicies(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const faults: Violation[] = [];
+    const errors: Violation[] = [];
     const drafts = request.drafts.map((draft, i) => {
       // A draft with the name of an existing policy replaces that policy.
       const before = view.policies.get(view.policyIdByName.get(draft.name) ?? "");
       const { policy, violations } = parsePolicy(draft, { ...newSpecContext(view, context), before });
-      faults.push(...violations.map(({ field, message }) => ({ field: `drafts[${i}].${field}`, message })));
+      errors.push(...violations.map(({ field, message }) => ({ field: `drafts[${i}].${field}`, message })));
       return { ...policy, revision: 0 };
     });
-    if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+    if (errors.length > 0) throw new RoostError({ kind: "invalid", violations: errors });
     const named = request.policies.map((text) => findPolicy(view, text));
     const focus = drafts.length + named.length > 0 ? [...drafts, ...named] : [...view.policies.values()].filter((policy) => policy.enabled);
     const { findings, complete } = lint(view, focus);

@@ -56,7 +56,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
   async WhatIf(request, context) {
     const statements = parseWhatIf(request.script);
     const { view, info } = await readState(context, request.consistency);
-    const faults: Violation[] = [];
+    const violations: Violation[] = [];
     const models = request.definitions.flatMap((input, i) => {
       const checked = validateDefinition(input, {
         vmId: context.newId(),
@@ -66,20 +66,20 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
         pool: preferredPool(view),
       });
       if (checked.ok) return [withBridges(view, checked.definition)];
-      faults.push(...checked.violations.map(({ field, message }) => ({ field: `definitions[${i}].${field}`, message })));
+      violations.push(...checked.violations.map(({ field, message }) => ({ field: `definitions[${i}].${field}`, message })));
       return [];
     });
-    if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     return { ...toWhatIf(view, await runPaced(context, whatIfInSteps(asState(view), statements, models))), read: info };
   },
 
   async PlanRebalance({ maxMib = null, maxSteps = null, minGain, consistency }, context) {
-    const faults: Violation[] = [];
+    const violations: Violation[] = [];
     for (const [field, value] of Object.entries({ max_mib: maxMib, max_steps: maxSteps, min_gain: minGain ?? null })) {
       if (value !== null && !(Number.isFinite(value) && value >= 0))
-        faults.push({ field, message: `expected a number from 0, not ${value}` });
+        violations.push({ field, message: `expected a number from 0, not ${value}` });
     }
-    if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const { view, info } = await readState(context, consistency);
     const options = { maxMib, maxSteps, ...(minGain === undefined ? {} : { minGain }) };
     return { ...toRebalance(view, await runPacedOnce(context, () => rebalance(view, options, view.usage))), read: info };

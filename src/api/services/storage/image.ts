@@ -175,7 +175,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "", verification: trust };
   },
 
-  async CaptureImage({ name, vm, volume, pool, allVdcs: forAll, requestId }, context) {
+  async CaptureImage({ name, vm, volume, pool, allVdcs, requestId }, context) {
     validateImageName("name", name);
     if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a vm or a volume");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -186,7 +186,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
       pool: place.pool,
       file: imageFileName(name),
       image: name,
-      vdc: forAll ? DEFAULT_VDC : from.vdc,
+      vdc: allVdcs ? DEFAULT_VDC : from.vdc,
       source: `volume:${volumeReference(from)} ${describeVolume(view, from)}`,
     };
     const { taskIds } = await propose(context, { type: "volume.import", volume: made, nodeId: place.nodeId }, requestId);
@@ -195,13 +195,13 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     return { image: copies === undefined ? null : toImage(now, name, copies), taskId: taskIds?.[0] ?? "" };
   },
 
-  async UploadImage({ upload, image, offset, data, ...asked }, context) {
+  async UploadImage({ upload, image, offset, data, ...requested }, context) {
     if (parseUploadSource(`upload:${upload}/0`) === null)
       throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
     validateImageName("image", image);
     const view = context.store.view();
     requireImageNameFree(view, image);
-    const { pool, nodeId } = chooseImportTarget(view, asked, context.nodeId);
+    const { pool, nodeId } = chooseImportTarget(view, requested, context.nodeId);
     const node = findNode(view, nodeId);
     if (nodeId === context.nodeId)
       return { receivedBytes: await context.hooks.upload({ pool, name: upload, offset, data }), node: node.name, pool };

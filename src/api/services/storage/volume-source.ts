@@ -24,15 +24,16 @@ function isFile(source: string): boolean {
 }
 
 function validateSource(source: string, checksum: string): void {
-  const faults = isUrlSource(source) ? validateUrl(source, checksum) : [];
+  const violations = isUrlSource(source) ? validateUrl(source, checksum) : [];
   if (isFile(source) && (!source.startsWith("/") || source.length > MAX_SOURCE_LENGTH || !isPrintable(source)))
-    faults.push({
+    violations.push({
       field: "path",
       message: "expected the absolute path of an image on the node, such as /srv/debian-12.qcow2, or its address, https://...",
     });
-  if (isFile(source) && checksum !== "") faults.push({ field: "checksum", message: "expected none: a file of a node is copied as it is" });
-  faults.push(...validateChecksum(checksum));
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+  if (isFile(source) && checksum !== "")
+    violations.push({ field: "checksum", message: "expected none: a file of a node is copied as it is" });
+  violations.push(...validateChecksum(checksum));
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
 export function validateChecksum(checksum: string): Violation[] {
@@ -44,13 +45,13 @@ function validateUrl(address: string, checksum: string): Violation[] {
   if (address.length > MAX_SOURCE_LENGTH || !isPrintable(address) || !URL.canParse(address))
     return [{ field: "path", message: "expected an address such as https://example.org/debian-13.qcow2" }];
   const { protocol, username, password } = new URL(address);
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   if (username !== "" || password !== "")
-    faults.push({ field: "path", message: "expected an address without a password: everybody who may list volumes sees it" });
+    violations.push({ field: "path", message: "expected an address without a password: everybody who may list volumes sees it" });
   if (protocol === "http:" && checksum === "")
-    faults.push({
+    violations.push({
       field: "checksum",
       message: "expected one for an http:// address: anybody on the way can change the image. Or use https://",
     });
-  return faults;
+  return violations;
 }

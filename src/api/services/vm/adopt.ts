@@ -30,8 +30,11 @@ export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "Adopt
     const there = view.vms.get(found.id);
     if (there !== undefined) throw new RoostError({ kind: "exists", what: "vm", name: there.definition.name });
     const definition = buildDefinition(view, node, found, name === "" ? found.name : name);
-    const faults = [...createViewValidator(view, node)(definition), ...((await checkDisksOnNode(context, node, [definition]))[0] ?? [])];
-    if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED_HINT);
+    const violations = [
+      ...createViewValidator(view, node)(definition),
+      ...((await checkDisksOnNode(context, node, [definition]))[0] ?? []),
+    ];
+    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, UNCHANGED_HINT);
     const notes = [...checkMacs(view, [{ id: found.id, definition }], UNCHANGED_HINT), ...listImportNotes(found, node)];
     const vm = { id: found.id, definition, hold: false, nodeId: node.id, power: "off" as const, hardware: found.hardware };
     await propose(context, { type: "vm.create", vms: [vm] }, requestId);
@@ -57,23 +60,23 @@ async function describeDomain(context: CallContext, node: Node, name: string): P
 
 function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, name: string): VmDefinition {
   const { cpus, memoryMib, arch, isLocalTime, nics, bound, hardware } = found;
-  const faults: Violation[] = found.faults.map((message) => ({ field: found.name, message }));
+  const violations: Violation[] = found.faults.map((message) => ({ field: found.name, message }));
   if (!isValidName(name))
-    faults.push({ field: "name", message: `expected ${NAME_RULE}, not ${JSON.stringify(name)}: choose one with --name` });
+    violations.push({ field: "name", message: `expected ${NAME_RULE}, not ${JSON.stringify(name)}: choose one with --name` });
   if (cpus > VM_LIMITS.cpus || memoryMib > VM_LIMITS.memoryMib || hardware.length > MAX_HARDWARE_BYTES)
-    faults.push({ field: found.name, message: "is larger than a VM of roost can be" });
+    violations.push({ field: found.name, message: "is larger than a VM of roost can be" });
   const disks = found.disks.flatMap(({ path, ...disk }): DiskDefinition[] => {
     const source = pathToReference(view, node, path);
     if (source !== null)
       return [{ ...disk, pool: source.pool, source: `${source.pool}/${source.file}`, sizeBytes: null, clone: false, cache: "default" }];
-    const folder = path.slice(0, path.lastIndexOf("/"));
-    faults.push({
+    const dir = path.slice(0, path.lastIndexOf("/"));
+    violations.push({
       field: disk.target,
-      message: `${path} is in no pool of ${node.name}; to make one there: roost pool create NAME --path ${folder}`,
+      message: `${path} is in no pool of ${node.name}; to make one there: roost pool create NAME --path ${dir}`,
     });
     return [];
   });
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED_HINT);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, UNCHANGED_HINT);
   const isBound = bound.length > 0;
   return {
     name,

@@ -40,8 +40,8 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
   async *ConnectVm(requests, context) {
     const typed = new SharedIterator(requests);
     const { identity } = context;
-    const asked = await readFirstRequest(typed, context.signal);
-    const wanted = asked.ticket === "" ? asked : redeemTicket(context, actorName(identity), asked.ticket);
+    const firstRequest = await readFirstRequest(typed, context.signal);
+    const wanted = firstRequest.ticket === "" ? firstRequest : redeemTicket(context, actorName(identity), firstRequest.ticket);
     const door = identity.kind === "user" ? { ...wanted, watcher: identity.name } : wanted;
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, door.vm);
@@ -68,7 +68,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     }
   },
 
-  async CreateConsoleTicket({ vm: name, kind, resumeAfter: after, noFollow: last }, context) {
+  async CreateConsoleTicket({ vm: name, kind, resumeAfter, noFollow }, context) {
     if (kind !== "serial" && kind !== "vnc") throw invalid("kind", `expected serial or vnc, not ${JSON.stringify(kind)}`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, name);
@@ -77,9 +77,9 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
       vm: vm.id,
       kind,
       // A copy, because a part would keep the whole request in memory.
-      resumeAfter: Buffer.from(after.subarray(-RESUME_MARKER_BYTES)),
+      resumeAfter: Buffer.from(resumeAfter.subarray(-RESUME_MARKER_BYTES)),
       port: 0,
-      noFollow: last,
+      noFollow,
       waitMs: STREAM_TIMEOUT_MS,
       ticket: "",
       watcher: "",
@@ -92,8 +92,8 @@ function requireLogin({ identity }: CallContext, view: View, { definition }: Vm)
 }
 
 async function readFirstRequest(typed: ConsoleInput, signal: AbortSignal): Promise<ConsoleTarget__Output> {
-  for await (const { target: door } of typed.readUntil(signal)) {
-    if (door !== null) return door;
+  for await (const { target } of typed.readUntil(signal)) {
+    if (target !== null) return target;
     break;
   }
   throw invalid("target", "expected in the first request: which VM, and what of it");
@@ -110,18 +110,18 @@ interface Connection {
 async function* streamSerial(
   context: CallContext,
   vmId: string,
-  door: ConsoleTarget__Output,
+  target: ConsoleTarget__Output,
   typed: ConsoleInput,
 ): AsyncGenerator<ConsoleOutput> {
   const { store, signal } = context;
-  let after = Buffer.from(door.resumeAfter);
+  let after = Buffer.from(target.resumeAfter);
   while (!signal.aborted) {
     const view = store.view();
     const vm = view.vms.get(vmId);
     if (vm === undefined) return yield { status: "the VM was deleted" };
     const { name } = vm.definition;
     const nodeId = vm.claim?.nodeId ?? null;
-    const isOver = door.noFollow || (nodeId === null && !STARTING_STATES.has(vm.state));
+    const isOver = target.noFollow || (nodeId === null && !STARTING_STATES.has(vm.state));
     if (nodeId === null && !isOver) yield { status: `${name} is ${vm.state}: waiting until it runs` };
     const from = nodeId ?? (isOver ? lastNodeId(vm) : null);
     if (from !== null) {
@@ -131,7 +131,7 @@ async function* streamSerial(
       });
       try {
         const connection = {
-          door: { ...door, resumeAfter: after, noFollow: isOver },
+          door: { ...target, resumeAfter: after, noFollow: isOver },
           typed,
           signal: AbortSignal.any([signal, left.signal]),
         };
@@ -149,7 +149,7 @@ async function* streamSerial(
         stop();
       }
     }
-    if (isOver) return door.noFollow ? undefined : yield { status: `${name} is ${vm.state}` };
+    if (isOver) return target.noFollow ? undefined : yield { status: `${name} is ${vm.state}` };
     const untilMs = context.nowMs() + (from === null ? STREAM_TIMEOUT_MS : RETRY_MS);
     await waitForChange(store, { untilMs, nowMs: context.nowMs, signal }, (now) => (now.vms.get(vmId) === vm ? null : true));
   }
@@ -251,18 +251,20 @@ async function* waitForRunning(context: CallContext, vm: Vm, waitMs: number): As
 async function* dialGuest(
   { store, nodeId, nowMs, signal }: CallContext,
   vm: Vm,
-  door: ConsoleTarget__Output,
+  target: ConsoleTarget__Output,
 ): AsyncGenerator<ConsoleOutput, Duplex> {
-  const untilMs = nowMs() + door.waitMs;
-  for (let told = ""; ;) {
+  const untilMs = nowMs() + target.waitMs;
+  for (let lastSent = ""; ;) {
     try {
       const view = store.view();
-      return await connectToGuest(view, nodeId, view.vms.get(vm.id) ?? vm, door.port);
+      return await connectToGuest(view, nodeId, view.vms.get(vm.id) ?? vm, target.port);
     } catch (thrown) {
       if (signal.aborted || nowMs() >= untilMs || !store.view().vms.get(vm.id)?.claim) throw thrown;
-      const why = hasNoLease(vm) ? asRoostError(thrown).message : `${vm.definition.name} takes no connections at port ${door.port} yet`;
-      if (why !== told) yield { status: `${why}: waiting` };
-      told = why;
+      const reason = hasNoLease(vm)
+        ? asRoostError(thrown).message
+        : `${vm.definition.name} takes no connections at port ${target.port} yet`;
+      if (reason !== lastSent) yield { status: `${reason}: waiting` };
+      lastSent = reason;
       await setTimeout(RETRY_MS, undefined, { signal }).catch(() => {});
     }
   }

@@ -50,11 +50,11 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     return {};
   },
 
-  async QuiesceVm({ vm: name, durationMs: forMs, requestId }, context) {
+  async QuiesceVm({ vm: name, durationMs, requestId }, context) {
     const place = await locateGuest(context, name);
     const vmId = place.vm.id;
     if (context.identity.kind !== "node")
-      await propose(context, { type: "guest.quiesce", vmId, forMs: forMs === 0 ? QUIESCE_MS.usual : forMs }, requestId);
+      await propose(context, { type: "guest.quiesce", vmId, forMs: durationMs === 0 ? QUIESCE_MS.usual : durationMs }, requestId);
     const untilMs = quiescedUntilMs(context.store.view().vms.get(vmId)?.guest);
     await callGuest(context, place, {
       local: (guest) => guest.quiesce(),
@@ -63,8 +63,8 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     return { untilMs };
   },
 
-  async UnquiesceVm({ vm: asked }, context) {
-    const place = await locateGuest(context, asked);
+  async UnquiesceVm({ vm: reference }, context) {
+    const place = await locateGuest(context, reference);
     const { name } = place.vm.definition;
     const owner = place.vm.guest?.quiesced?.owner;
     if (context.identity.kind !== "node" && owner !== undefined && owner !== actorName(context.identity))
@@ -87,9 +87,9 @@ interface GuestLocation {
 }
 
 /** Throws unless the VM runs, and the caller may operate it. */
-async function locateGuest(context: CallContext, asked: string): Promise<GuestLocation> {
+async function locateGuest(context: CallContext, reference: string): Promise<GuestLocation> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const vm = findVm(view, asked);
+  const vm = findVm(view, reference);
   const { name } = vm.definition;
   const what = `the guest agent of ${name}`;
   if (context.identity.kind !== "node") requireRole(context.identity, view, { right: "operator", scope: getVdcName(vm.definition), what });

@@ -41,10 +41,10 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   requireLevels(view, [candidate]);
   const seen = request.revision === 0 ? {} : { revision: request.revision };
   const command: Command<"vm.change"> = { type: "vm.change", vmId: vm.id, definition: candidate.definition, ...seen };
-  const faults = await validateNewDisks(context, view, vm, candidate.definition);
+  const violations = await validateNewDisks(context, view, vm, candidate.definition);
   // Who may not use a file must not learn whether it exists.
-  if (faults.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, UNCHANGED_HINT);
+  if (violations.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, UNCHANGED_HINT);
   const removed = vm.definition.disks
     .map(({ target }) => target)
     .filter((target) => !candidate.definition.disks.some((disk) => disk.target === target));
@@ -85,14 +85,14 @@ async function validateNewDisks(context: CallContext, view: View, vm: Vm, defini
   const disks = definition.disks.filter(isNew);
   if (disks.length === 0) return [];
   const node = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "") ?? null;
-  const [faults = []] = await precheckDisks(context, view, [{ ...definition, boot: null, disks }], node);
+  const [violations = []] = await precheckDisks(context, view, [{ ...definition, boot: null, disks }], node);
   // They were counted among the new disks only.
   const place = (_all: string, index: string): string => `disks[${definition.disks.indexOf(disks[Number(index)]!)}]`;
-  return faults.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));
+  return violations.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));
 }
 
 /** Finds all faults at once, as for a new VM. */
-function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinition {
+function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDefinition {
   const present = vm.nextDefinition ?? vm.definition;
   const network = defaultNetwork(view);
   const images = imageSources(
@@ -103,9 +103,9 @@ function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinit
   const keptTargets = [...view.volumes.values()]
     .flatMap(({ id, vmId }) => (vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : []))
     .filter((kept) => !present.disks.some(({ target }) => target === kept));
-  const asked = inheritPools(inheritAddresses(said, present, network), present);
+  const requested = inheritPools(inheritAddresses(received, present, network), present);
   const findVolume = (text: string): Volume | undefined => tryFindVolume(view, text);
-  const checked = validateDefinition(asked, {
+  const checked = validateDefinition(requested, {
     vmId: vm.id,
     arch: present.arch,
     network,
@@ -114,15 +114,15 @@ function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinit
     pool: preferredPool(view),
     findVolume,
   });
-  const own = checked.ok ? validateDiskIdentity(said, present, checked.definition) : checked.violations;
+  const own = checked.ok ? validateDiskIdentity(received, present, checked.definition) : checked.violations;
   const userData = checked.ok ? checked.definition.context?.userData : undefined;
   // User data that the VM already has must not block an unrelated change.
   if (userData !== present.context?.userData) own.push(...validateCloudConfig(userData));
   if (vm.hardware !== undefined)
     for (const field of ["firmware", "tpm"] as const)
-      if (said[field] !== "" && said[field] !== false)
+      if (received[field] !== "" && received[field] !== false)
         own.push({ field, message: "cannot be given to an adopted VM, which keeps the machine that it had" });
-  if (vm.hardware !== undefined && said.bootOrder.length > 0)
+  if (vm.hardware !== undefined && received.bootOrder.length > 0)
     own.push({ field: "boot-order", message: "cannot be given to an adopted VM, which keeps the order that it had" });
   const fields = new Set(own.map(({ field }) => field));
   const others = createViewValidator(
@@ -141,33 +141,33 @@ function validateChange(view: View, vm: Vm, said: ReceivedDefinition): VmDefinit
 }
 
 /** Disks without a target are matched by position, so removing the first of two from a file would remove the wrong disk. */
-function validateDiskIdentity(said: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
+function validateDiskIdentity(received: ReceivedDefinition, present: VmDefinition, wanted: VmDefinition): Violation[] {
   const lost = listRemovedDisks(present.disks, wanted.disks);
   return wanted.disks.flatMap((disk, i) => {
     const other = lost.find(({ source }) => isOwnDisk(disk) && disk.volumeId === undefined && source === disk.source);
-    if (other === undefined || said.disks[i]?.target !== "") return [];
+    if (other === undefined || received.disks[i]?.target !== "") return [];
     const message = `expected which disk this is: as ${disk.target} it would take ${other.target} away from the VM (roost vm export shows the targets)`;
     return [{ field: `disks[${i}].target`, message }];
   });
 }
 
 /** A disk that names no pool stays in its own. */
-function inheritPools(said: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
-  const disks = said.disks.map((disk, i) => {
+function inheritPools(received: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
+  const disks = received.disks.map((disk, i) => {
     if (disk.pool !== "" || disk.volumeId !== "" || (disk.image !== "" && !isImageCopy(disk))) return disk;
     const has = disk.target === "" ? present.disks[i] : present.disks.find(({ target }) => target === disk.target);
     // The copy of a file may have moved away from that file's pool.
     if (disk.source !== "" && (has?.source !== disk.source || !has.clone || disk.clone === false)) return disk;
     return { ...disk, pool: has?.pool ?? "" };
   });
-  return { ...said, disks };
+  return { ...received, disks };
 }
 
 /** Files that people keep do not name the addresses that roost has chosen. So a NIC that names none has those of the NIC in its place, unless another one names them. */
-function inheritAddresses(said: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
+function inheritAddresses(received: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
   // As for a new VM, who says nothing about NICs gets one on the standard network.
-  const isUnsaid = said.nics.length === 0 && !said.noNics && standard !== null;
-  const all = isUnsaid ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "" }] : said.nics;
+  const isUnspecified = received.nics.length === 0 && !received.noNics && standard !== null;
+  const all = isUnspecified ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "" }] : received.nics;
   const named = new Set(all.flatMap(({ ip, mac }) => [ip, mac.toLowerCase()]));
   const nics = all.map((nic, i) => {
     const has = present.nics[i];
@@ -176,5 +176,5 @@ function inheritAddresses(said: ReceivedDefinition, present: VmDefinition, stand
     const isSame = has.network === undefined ? has.bridge === nic.bridge : has.network === network;
     return isSame ? { ...nic, ip: has.ip ?? "", mac: has.mac } : nic;
   });
-  return { ...said, nics };
+  return { ...received, nics };
 }

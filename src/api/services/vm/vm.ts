@@ -44,15 +44,15 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
   if (definitions.length > MAX_BATCH)
     throw invalid("definitions", `expected at most ${MAX_BATCH} definitions at once, not ${definitions.length}`);
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   const candidates: VmCandidate[] = [];
   const firstWithName = new Map<string, number>();
-  const faultsHere = createViewValidator(view, only);
+  const localViolations = createViewValidator(view, only);
   const images = imageSources(view);
   const pool = preferredPool(view);
   definitions.forEach((input, i) => {
     const add = (violation: Violation): void => {
-      faults.push({
+      violations.push({
         field: definitions.length === 1 ? violation.field : `definitions[${i}].${violation.field}`,
         message: violation.message,
       });
@@ -71,25 +71,25 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
       findVolume: (text) => tryFindVolume(view, text),
     });
     if (!checked.ok) {
-      const said = new Set(checked.violations.map((violation) => violation.field));
+      const invalidFields = new Set(checked.violations.map((violation) => violation.field));
       checked.violations.forEach(add);
-      for (const violation of faultsHere(checked.partial)) if (!said.has(violation.field)) add(violation);
+      for (const violation of localViolations(checked.partial)) if (!invalidFields.has(violation.field)) add(violation);
       return;
     }
-    faultsHere(checked.definition).forEach(add);
+    localViolations(checked.definition).forEach(add);
     validateCloudConfig(checked.definition.context?.userData).forEach(add);
     candidates.push({ id, definition: withBridges(view, checked.definition) });
   });
   // If a name is taken, this is refused when the command is applied, because a repeated request has the same names. It is reported here only together
   // with other faults, and in a dry run.
-  if (faults.length > 0 || context.isDryRun) {
+  if (violations.length > 0 || context.isDryRun) {
     definitions.forEach((input, i) => {
       if (!view.vmIdByName.has(input.name)) return;
       const field = definitions.length === 1 ? "name" : `definitions[${i}].name`;
-      faults.push({ field, message: `a VM named ${JSON.stringify(input.name)} exists already` });
+      violations.push({ field, message: `a VM named ${JSON.stringify(input.name)} exists already` });
     });
   }
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was created");
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was created");
   return candidates;
 }
 
@@ -173,10 +173,10 @@ async function migrateLive(
   if (!isThere) requirePreferencesMet(view, vm, node, request.force);
   const { moves, blocked } = isThere ? { moves: [], blocked: [] } : planMigrations(view, [vm.id], { seed: vm.id, only: node?.id ?? null });
   const [move] = moves;
-  const why = blocked[0]?.reasons.join("; ") ?? "";
+  const reason = blocked[0]?.reasons.join("; ") ?? "";
   if (!isThere && move === undefined)
     throw precondition(
-      `vm ${vm.definition.name} cannot migrate: ${why === "" ? "no node takes it" : why}`,
+      `vm ${vm.definition.name} cannot migrate: ${reason === "" ? "no node takes it" : reason}`,
       findLocalPool(view, vm.definition) === null ? undefined : localPoolHint(view, vm.definition, vm.desired.power === "on"),
     );
   if (!isThere && !request.force) await requireDisksInPlace(context, view, vm);
@@ -266,10 +266,10 @@ function toCreateResponse({ identity }: CallContext, view: View, { ids = [], tas
   return { vms: made.map(({ vm }) => vm), tasks: made.map(({ task }) => task), revision: view.index };
 }
 
-/** @param faults of each definition of the request */
-function throwIfInvalid(faults: readonly Violation[][]): void {
-  const violations = faults.flatMap((own, i) =>
-    own.map(({ field, message }) => ({ field: faults.length === 1 ? field : `definitions[${i}].${field}`, message })),
+/** @param errors of each definition of the request */
+function throwIfInvalid(errors: readonly Violation[][]): void {
+  const violations = errors.flatMap((own, i) =>
+    own.map(({ field, message }) => ({ field: errors.length === 1 ? field : `definitions[${i}].${field}`, message })),
   );
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was created");
 }
@@ -334,10 +334,10 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     // Who creates VMs that are not to start may still bring their disks.
     if (power === "on" && !request.hold) {
       const definitions = candidates.map(({ definition }) => definition);
-      const faults = await precheckDisks(context, view, definitions, only);
+      const violations = await precheckDisks(context, view, definitions, only);
       // Who may not use a file must not learn whether it exists.
-      if (faults.some((own) => own.length > 0)) requireInVdcs(context.identity, view, { command, what: "CreateVm" });
-      throwIfInvalid(faults);
+      if (violations.some((own) => own.length > 0)) requireInVdcs(context.identity, view, { command, what: "CreateVm" });
+      throwIfInvalid(violations);
     }
     const result = await propose(context, command, request.requestId);
     return { ...toCreateResponse(context, context.store.view(), result), warnings };
@@ -350,8 +350,8 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
       if (!checked.ok) throw new RoostError({ kind: "invalid", violations: checked.violations });
       return checked.definition;
     });
-    const faults = await context.hooks.checkDisks(vms, context.signal);
-    return { vms: faults.map((own) => ({ violations: own })) };
+    const violations = await context.hooks.checkDisks(vms, context.signal);
+    return { vms: violations.map((own) => ({ violations: own })) };
   },
 
   async ListVms(request, context) {

@@ -35,11 +35,11 @@ interface AuditFilter {
 
 /** What a node has that does not answer is missing, and is said to be. */
 async function fetchEntries({ call, io }: Session, wanted: AuditFilter, known: Set<string>): Promise<AuditEntry__Output[]> {
-  const { entries, unreachableNodes: silent } = await call("AuditService", "ListAuditEntries", wanted);
-  for (const { node, reason: problem } of silent) {
+  const { entries, unreachableNodes } = await call("AuditService", "ListAuditEntries", wanted);
+  for (const { node, reason } of unreachableNodes) {
     if (known.has(node)) continue;
     known.add(node);
-    io.err(`${colorize(io, "yellow", "warning:", "err")} the logins and refused calls of node ${node} are missing: ${problem}\n`);
+    io.err(`${colorize(io, "yellow", "warning:", "err")} the logins and refused calls of node ${node} are missing: ${reason}\n`);
   }
   return entries;
 }

@@ -41,7 +41,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
         cert: answer.certificate,
         key: keyPem,
         nodes: answer.nodeIds,
-        voters: caller.endpoints.filter(({ voter: votes }) => votes).map(({ nodeId }) => nodeId),
+        voters: caller.endpoints.filter(({ voter }) => voter).map(({ nodeId }) => nodeId),
         seenMs: io.nowMs(),
       });
       if (!caller.hasUsers)

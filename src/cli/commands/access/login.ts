@@ -44,8 +44,8 @@ async function trustOnFirstUse(io: Io, address: string, expected: string | undef
       "expected, because nobody can be asked here whether it is the right cluster",
       "`roost cluster show` on a node prints it",
     );
-  const said = `The cluster at ${address} has the CA ${fingerprint}. \`roost cluster show\` on a node says which is right.`;
-  await confirm(io, [said], "Is it this one?", expected !== undefined);
+  const notice = `The cluster at ${address} has the CA ${fingerprint}. \`roost cluster show\` on a node says which is right.`;
+  await confirm(io, [notice], "Is it this one?", expected !== undefined);
   return { endpoints: [address], ca: ca.toString() };
 }
 
@@ -58,7 +58,7 @@ async function currentTarget(io: Io, flags: TargetFlags): Promise<LoginTarget> {
   const client = createClient({ endpoints: (await resolveTarget(io, flags)).endpoints });
   try {
     const { endpoints, caCertificate: ca } = await client.call("UserService", "GetCaller", {}, LIMITS);
-    const voters = endpoints.filter(({ voter: votes }) => votes);
+    const voters = endpoints.filter(({ voter }) => voter);
     return { endpoints: voters.map(({ address }) => address), ca, voters: voters.map(({ nodeId }) => nodeId) };
   } finally {
     client.close();
@@ -79,39 +79,35 @@ interface LoginFlags extends GlobalOptions {
 
 type LoginResult = Pick<LoginResponse__Output, "session" | "expiresAtMs">;
 
-async function loginWithPassword(io: Io, door: RpcClient, { user: given }: LoginFlags): Promise<LoginResult> {
+async function loginWithPassword(io: Io, loginClient: RpcClient, { user: given }: LoginFlags): Promise<LoginResult> {
   const user = given ?? (await io.ask?.("User: ")) ?? "";
   if (user === "") throw invalid("--user", "expected the name of a user");
   const password = await readPassword(io, `Password of ${user}: `);
-  return await door.call("UserService", "Login", { user, password }, LIMITS);
+  return await loginClient.call("UserService", "Login", { user, password }, LIMITS);
 }
 
 /** If the browser runs on another machine, it cannot reach this one. Then the user copies the last address of the browser into the terminal. */
-async function loginWithBrowser(io: Io, door: RpcClient): Promise<LoginResult> {
+async function loginWithBrowser(io: Io, loginClient: RpcClient): Promise<LoginResult> {
   const { listenForCallback } = await import("../../client/oidc-callback.ts");
   const browser = await listenForCallback();
   try {
-    const { url, ticket } = await door.call("UserService", "BeginProviderLogin", { redirectUri: browser.redirectUri }, LIMITS);
+    const { url, ticket } = await loginClient.call("UserService", "BeginProviderLogin", { redirectUri: browser.redirectUri }, LIMITS);
     io.err(`Open this address in a browser and log in:\n\n  ${url}\n\n`);
     const typed = io.ask?.("If the browser is on another machine, type the address that it ends at: ") ?? new Promise<string>(() => {});
     const answer = await Promise.race([browser.url, typed]);
-    return await door.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS);
+    return await loginClient.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS);
   } finally {
     browser.close();
   }
 }
 
 /** Keeps the session as a context, which is in use from then on. */
-async function saveSession(
-  io: Io,
-  { endpoints, ca, voters }: LoginTarget,
-  { session: token, expiresAtMs: endsAtMs }: LoginResult,
-): Promise<void> {
+async function saveSession(io: Io, { endpoints, ca, voters }: LoginTarget, { session: token, expiresAtMs }: LoginResult): Promise<void> {
   const { createClient } = await import("../../../base/rpc/client.ts");
   const client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
   try {
     const caller = await client.call("UserService", "GetCaller", {}, LIMITS);
-    const voting = caller.endpoints.filter(({ voter: votes }) => votes);
+    const voting = caller.endpoints.filter(({ voter }) => voter);
     const ids = voting.map(({ nodeId }) => nodeId);
     const name = `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
     const context: ContextFile = {
@@ -126,7 +122,7 @@ async function saveSession(
     };
     await io.writeFile(`${contextsDir(io)}/${name}.yaml`, await serializeContext(context));
     await io.writeFile(`${contextsDir(io)}/current`, `${name}\n`);
-    io.out(`You are ${caller.name} for ${formatDuration(endsAtMs - io.nowMs())}; context ${name} is in use\n`);
+    io.out(`You are ${caller.name} for ${formatDuration(expiresAtMs - io.nowMs())}; context ${name} is in use\n`);
   } finally {
     client.close();
   }
@@ -136,11 +132,15 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
   const place = address === undefined ? await currentTarget(io, flags) : await trustOnFirstUse(io, address, flags.fingerprint);
   const { createClient } = await import("../../../base/rpc/client.ts");
   const { endpoints, ca, voters } = place;
-  const door = createClient({ endpoints, tls: { ca }, ...(voters === undefined ? {} : { nodes: voters }) });
+  const loginClient = createClient({ endpoints, tls: { ca }, ...(voters === undefined ? {} : { nodes: voters }) });
   try {
-    await saveSession(io, place, await (flags.browser === true ? loginWithBrowser(io, door) : loginWithPassword(io, door, flags)));
+    await saveSession(
+      io,
+      place,
+      await (flags.browser === true ? loginWithBrowser(io, loginClient) : loginWithPassword(io, loginClient, flags)),
+    );
   } finally {
-    door.close();
+    loginClient.close();
   }
 }
 

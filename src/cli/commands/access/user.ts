@@ -49,7 +49,8 @@ function tokenColumns(nowMs: number): Column<UserToken__Output>[] {
     { header: "NAME", cell: (token) => token.name },
     {
       header: "MAY",
-      cell: ({ grants, allowedMethods: only }) => formatGrants(grants) + (only.length === 0 ? "" : `: only ${only.join(", ")}`),
+      cell: ({ grants, allowedMethods }) =>
+        formatGrants(grants) + (allowedMethods.length === 0 ? "" : `: only ${allowedMethods.join(", ")}`),
     },
     { header: "ENDS", cell: (token) => formatExpiry(token.expiresAtMs, nowMs) },
     { header: "BY", cell: (token) => token.createdBy, wide: true },

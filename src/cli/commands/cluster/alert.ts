@@ -10,14 +10,14 @@ import { forEachItem, type Session } from "../../client/session.ts";
 
 function alertColumns(io: Io): Column<Alert__Output>[] {
   return [
-    { header: "SINCE", cell: ({ startedAtMs: beganAtMs }) => formatTime(beganAtMs) },
+    { header: "SINCE", cell: ({ startedAtMs }) => formatTime(startedAtMs) },
     { header: "UNTIL", cell: ({ endedAtMs }) => (endedAtMs === 0 ? "-" : formatTime(endedAtMs)) },
     { header: "SEVERITY", cell: ({ severity }) => colorize(io, severity === "error" ? "red" : "yellow", severity) },
-    { header: "WHERE", cell: ({ location: where }) => where },
+    { header: "WHERE", cell: ({ location }) => location },
     { header: "SUBJECT", cell: ({ subject }) => subject },
-    { header: "WHAT", cell: ({ message: what }) => what },
+    { header: "WHAT", cell: ({ message }) => message },
     { header: "TO DO", cell: (alert) => alert.hint, wide: true },
-    { header: "TOLD", cell: ({ notified: told }) => told.join(",") },
+    { header: "TOLD", cell: ({ notified }) => notified.join(",") },
   ];
 }
 

@@ -73,8 +73,8 @@ async function measure(session: Session, plan: BenchOptions): Promise<Result> {
   // Writes something to read, and opens the connection before the measurement.
   for (let i = 0; i < (plan.reads ? 10 : 1); i++) await put();
   next = 0;
-  const beganMs = performance.now();
-  const endMs = beganMs + plan.seconds * 1_000;
+  const startedMs = performance.now();
+  const endMs = startedMs + plan.seconds * 1_000;
   const caller = async (): Promise<void> => {
     for (let nowMs = performance.now(); nowMs < endMs && !io.signal.aborted;) {
       await (plan.reads ? get() : put());
@@ -84,7 +84,7 @@ async function measure(session: Session, plan: BenchOptions): Promise<Result> {
     }
   };
   await Promise.all(Array.from({ length: plan.clients }, caller));
-  const elapsedMs = performance.now() - beganMs;
+  const elapsedMs = performance.now() - startedMs;
   latenciesMs.sort((a, b) => a - b);
   const at = (part: number): number => latenciesMs[Math.min(latenciesMs.length - 1, Math.floor(latenciesMs.length * part))] ?? 0;
   return {

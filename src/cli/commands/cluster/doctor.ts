@@ -27,16 +27,16 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
       if (options.host === true) return checkHost(io, handlers, options.data, command);
       return withSession(io, command, async (session) => {
         const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_TIMEOUT_MS });
-        const { findings, checkedNodes: asked, unreachableNodes: unasked } = answer;
+        const { findings, checkedNodes, unreachableNodes } = answer;
         if (session.isStructured) {
           await session.print(session.json("DiagnoseResponse")(answer));
         } else {
           for (const finding of findings) io.out(formatFinding(io, finding));
-          for (const { node, reason: why } of unasked) io.err(`${colorize(io, "yellow", "not asked:", "err")} ${node}: ${why}\n`);
+          for (const { node, reason } of unreachableNodes) io.err(`${colorize(io, "yellow", "not asked:", "err")} ${node}: ${reason}\n`);
           const count = findings.length === 0 ? "nothing found" : `${findings.length} found`;
-          io.out(`${count} on ${asked.length === 0 ? "no node" : asked.join(", ")}\n`);
+          io.out(`${count} on ${checkedNodes.length === 0 ? "no node" : checkedNodes.join(", ")}\n`);
         }
-        if (findings.length > 0 || unasked.length > 0) throw new Exit(EXIT.failed);
+        if (findings.length > 0 || unreachableNodes.length > 0) throw new Exit(EXIT.failed);
       }).catch(async (thrown: unknown) => {
         if (!(await isAgentDown(io, command, thrown))) throw thrown;
         io.err("no agent runs here (roost up): checking only this host\n");

@@ -91,7 +91,7 @@ async function followEvents(
 ): Promise<void> {
   const { io } = session;
   let next = fromRevision;
-  let told = { revision: -1, position: -1 };
+  let lastPrinted = { revision: -1, position: -1 };
   let cutMs: number | null = null;
   let lasting: RpcClient | null = null;
   while (!io.signal.aborted) {
@@ -107,8 +107,9 @@ async function followEvents(
           await onPrinted(lasting, bookmark);
           continue;
         }
-        if (event.revision < told.revision || (event.revision === told.revision && event.position <= told.position)) continue;
-        told = { revision: event.revision, position: event.position };
+        if (event.revision < lastPrinted.revision || (event.revision === lastPrinted.revision && event.position <= lastPrinted.position))
+          continue;
+        lastPrinted = { revision: event.revision, position: event.position };
         onEvent(event);
       }
       // A node that stops ends its streams properly.

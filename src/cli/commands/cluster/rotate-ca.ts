@@ -31,16 +31,16 @@ After a theft type --finish at once. A node that is away then needs a join token
 /** One line for people; empty if the CA is not being replaced. */
 export function formatCaRotation(change: CaRotation__Output | null): string {
   if (change === null) return "";
-  const { phase, pendingNodes: missing } = change;
-  if (missing.length > 0)
-    return `being replaced: ${formatList(missing)} ${phase === "trust" ? "must learn to trust the new one" : "must get a new certificate"}`;
+  const { phase, pendingNodes } = change;
+  if (pendingNodes.length > 0)
+    return `being replaced: ${formatList(pendingNodes)} ${phase === "trust" ? "must learn to trust the new one" : "must get a new certificate"}`;
   return phase === "trust" ? "being replaced" : "replaced; the one of before is trusted until `roost cluster rotate-ca --finish`";
 }
 
 async function begin(session: Session): Promise<void> {
   const { io, call } = session;
-  const { rotation: change } = await call("ClusterService", "RotateCa", { requestId: io.newId() });
-  const last = await follow(session, change, ({ phase, pendingNodes: missing }) => phase === "issue" && missing.length === 0);
+  const { rotation } = await call("ClusterService", "RotateCa", { requestId: io.newId() });
+  const last = await follow(session, rotation, ({ phase, pendingNodes }) => phase === "issue" && pendingNodes.length === 0);
   if (last === null) return io.out("somebody else has ended it: only the new CA is trusted\n");
   if (last.phase === "trust" || last.pendingNodes.length > 0)
     return io.out(
@@ -53,20 +53,20 @@ async function begin(session: Session): Promise<void> {
 
 async function finish(session: Session, yes: boolean): Promise<void> {
   const { io, call } = session;
-  const { name, caRotation: caChange } = await call("ClusterService", "GetCluster", {});
-  const away = caChange?.pendingNodes ?? [];
+  const { name, caRotation } = await call("ClusterService", "GetCluster", {});
+  const away = caRotation?.pendingNodes ?? [];
   const losses = [
     `cluster ${name}: contexts and certificates that users got before the CA was replaced stop working`,
     ...away.map((node) => `${node}: is not so far yet; if it stays away, it needs a join token to come back`),
   ];
-  if (caChange !== null) await confirm(io, losses, "End the CA of before?", yes);
-  let { rotation: change } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() });
+  if (caRotation !== null) await confirm(io, losses, "End the CA of before?", yes);
+  let { rotation } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() });
   // The new CA signs only now: whoever is there gets its certificate within seconds.
-  if (change !== null) {
-    await follow(session, change, ({ pendingNodes: missing }) => missing.every((node) => away.includes(node)));
-    ({ rotation: change } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }));
+  if (rotation !== null) {
+    await follow(session, rotation, ({ pendingNodes }) => pendingNodes.every((node) => away.includes(node)));
+    ({ rotation } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }));
   }
-  if (change !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${formatCaRotation(change)}` }, "type it again");
+  if (rotation !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${formatCaRotation(rotation)}` }, "type it again");
   io.out("only the new CA is trusted. Create a new state backup, because older ones contain the old key\n");
 }
 
@@ -78,12 +78,12 @@ async function follow(
 ): Promise<CaRotation__Output | null> {
   io.dryRun?.()?.skip("wait for the nodes to get new certificates");
   const endMs = io.nowMs() + waitMs;
-  let told = "";
+  let lastPrinted = "";
   for (let change = first; ;) {
     if (change === null || holds(change) || io.signal.aborted || io.nowMs() > endMs) return change;
     const text = `the CA is ${formatCaRotation(change)}`;
-    if (text !== told) io.err(`${text}\n`);
-    told = text;
+    if (text !== lastPrinted) io.err(`${text}\n`);
+    lastPrinted = text;
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     change = (await call("ClusterService", "GetCluster", {})).caRotation;
   }

@@ -51,23 +51,23 @@ Once a majority of the voters is on, the cluster waits up to 5 minutes for the o
 /** One line; empty while the cluster is on. */
 export function formatShutdown(shutdown: ClusterShutdown__Output | null): string {
   if (shutdown === null) return "";
-  const { phase, vms, running, offlineNodes: away } = shutdown;
+  const { phase, vms, running, offlineNodes } = shutdown;
   if (phase === "outage")
-    return `all hosts were off: ${vms} VMs wait for the nodes on which they ran${away.length === 0 ? "" : ` (not back: ${formatList(away)})`}; \`roost cluster start\` starts them elsewhere`;
+    return `all hosts were off: ${vms} VMs wait for the nodes on which they ran${offlineNodes.length === 0 ? "" : ` (not back: ${formatList(offlineNodes)})`}; \`roost cluster start\` starts them elsewhere`;
   if (phase === "stopping")
     return running.length === 0 ? "all VMs are off" : `shutting down: ${running.length} of ${vms} VMs left: ${formatList(running)}`;
   if (phase === "starting") return `starting: ${vms} VMs to go`;
-  return `off: ${vms} VMs start when the nodes are on again${away.length === 0 ? "" : `; not yet: ${formatList(away)}`}`;
+  return `off: ${vms} VMs start when the nodes are on again${offlineNodes.length === 0 ? "" : `; not yet: ${formatList(offlineNodes)}`}`;
 }
 
 /** Waits until all is off. Then the agent that answers has gone, too. */
 async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Output | null): Promise<void> {
-  let told = "";
+  let lastPrinted = "";
   for (let shutdown = first; shutdown !== null && !io.signal.aborted;) {
     const text = formatShutdown(shutdown);
     if (shutdown.phase === "off") break;
-    if (text !== told) io.err(`${text}\n`);
-    told = text;
+    if (text !== lastPrinted) io.err(`${text}\n`);
+    lastPrinted = text;
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     try {
       ({ shutdown } = await call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_STALE" }));

@@ -46,7 +46,7 @@ function addVerify(cluster: RoostCommand, io: Io): void {
       else {
         const what = (node: (typeof answer.nodes)[number]): string =>
           node.differences
-            .map(({ table: name, keyPrefix: first }) => (first === "" ? name : `${name}, first at keys ${first}…`))
+            .map(({ table: name, keyPrefix }) => (keyPrefix === "" ? name : `${name}, first at keys ${keyPrefix}…`))
             .join("; ");
         io.out(
           formatTable(

@@ -74,7 +74,7 @@ async function fetchSorted({ call }: Session, nodes: string[], by: (row: UsageRo
   return { ...answer, nodes: answer.nodes.toSorted((a, b) => by(b) - by(a)), vms: answer.vms.toSorted((a, b) => by(b) - by(a)) };
 }
 
-function formatScreen(io: Io, { nodes, vms, unreachableNodes: unasked }: ListUsageResponse__Output): string {
-  const silent = unasked.map(({ node, reason: why }) => `${colorize(io, "yellow", "not measured:")} ${node}: ${why}\n`);
+function formatScreen(io: Io, { nodes, vms, unreachableNodes }: ListUsageResponse__Output): string {
+  const silent = unreachableNodes.map(({ node, reason }) => `${colorize(io, "yellow", "not measured:")} ${node}: ${reason}\n`);
   return `${formatColumns(nodes, NODE_COLUMNS)}${silent.join("")}\n${formatColumns(vms, VM_COLUMNS)}`;
 }

@@ -65,8 +65,8 @@ function formatOptions({ options, secretNames }: DeviceRow["device"]): string {
 
 function formatAttempt(io: Io, { attempt }: NodeFencing__Output): string {
   if (attempt === null) return "never";
-  const colour = attempt.state === "done" ? "green" : attempt.state === "failed" ? "red" : "yellow";
-  return `${colorize(io, colour, attempt.state)} ${formatTime(attempt.startedAtMs)}`;
+  const color = attempt.state === "done" ? "green" : attempt.state === "failed" ? "red" : "yellow";
+  return `${colorize(io, color, attempt.state)} ${formatTime(attempt.startedAtMs)}`;
 }
 
 function columns(io: Io): Column<DeviceRow>[] {
@@ -92,7 +92,7 @@ async function followAttempt(session: Session, node: string, attempt: number): P
   const startMs = io.nowMs();
   const tell = (text: string): void =>
     io.err(`${colorize(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err")} ${node}: ${text}\n`);
-  let told = 0;
+  let lastPrinted = 0;
   let executor = "";
   const open = (limits: { signal: AbortSignal; timeoutMs: number }): AsyncIterable<WatchNodeResponse__Output> =>
     session.client.watch("NodeService", "WatchNode", { node }, limits);
@@ -102,9 +102,9 @@ async function followAttempt(session: Session, node: string, attempt: number): P
       io.err(`${node}: another attempt has begun, or its devices were unset\n`);
       throw new Exit(EXIT.goal);
     }
-    const fresh = now.steps.filter((step) => step.atMs > told);
+    const fresh = now.steps.filter((step) => step.atMs > lastPrinted);
     for (const step of fresh) tell(step.node === "" ? step.text : `${step.node}: ${step.text}`);
-    told = fresh.at(-1)?.atMs ?? told;
+    lastPrinted = fresh.at(-1)?.atMs ?? lastPrinted;
     if (now.executor !== executor && now.executor !== "") tell(`try ${now.tries} by ${now.executor}`);
     executor = now.executor;
     if (now.state === "done") return;
@@ -134,12 +134,12 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       ].join("\n"),
     )
     .sessionAction(async (session, name: string, options: { confirmed?: boolean; wait: boolean }) => {
-      const asked = { node: name, confirmed: options.confirmed ?? false, requestId: io.newId() };
-      const answer = await session.call("NodeService", "FenceNode", asked);
+      const request = { node: name, confirmed: options.confirmed ?? false, requestId: io.newId() };
+      const answer = await session.call("NodeService", "FenceNode", request);
       const nodeName = answer.node?.name ?? name;
-      if (!asked.confirmed && options.wait) await followAttempt(session, nodeName, answer.attempt);
+      if (!request.confirmed && options.wait) await followAttempt(session, nodeName, answer.attempt);
       const { node: row } = await session.call("NodeService", "GetNode", { node: nodeName, consistency: session.consistency });
-      if (asked.confirmed && row?.state !== "fenced")
+      if (request.confirmed && row?.state !== "fenced")
         io.err(`${nodeName} answers: it ends its VMs itself, and each starts elsewhere as soon as it has ended\n`);
       if (session.isStructured) return session.print(session.json("FenceNodeResponse")({ ...answer, node: row }));
       io.out(`${nodeName}: ${row?.state ?? ""}\n`);

@@ -76,34 +76,23 @@ function parseCount(option: string, text: string): number {
 }
 
 function formatStatus(io: Io, answer: GetHaResponse__Output): string {
-  const {
-    verdict,
-    nodes,
-    zones,
-    tolerate,
-    tolerateZones,
-    unsurvivable: impossible,
-    unproven: open,
-    unprovenCount: openCount,
-    haEnabledVms: vmsUnderHa,
-    protection,
-  } = answer;
+  const { verdict, nodes, zones, tolerate, tolerateZones, unsurvivable, unproven, unprovenCount, haEnabledVms, protection } = answer;
   const goal = [...(nodes > 0 ? [`any ${nodes === 1 ? "node" : `${nodes} nodes`}`] : []), ...(zones ? ["any zone"] : [])].join(" or ");
-  const kept = tolerate > 0 || tolerateZones || vmsUnderHa === 0 ? "" : "; none is reserved for failover (ha.tolerate is 0)";
+  const kept = tolerate > 0 || tolerateZones || haEnabledVms === 0 ? "" : "; none is reserved for failover (ha.tolerate is 0)";
   const says: Record<string, string> = {
-    protected: vmsUnderHa === 0 ? "no VM needs capacity for failover" : `enough for the failure of ${goal}`,
+    protected: haEnabledVms === 0 ? "no VM needs capacity for failover" : `enough for the failure of ${goal}`,
     overcommitted: `overcommitted: the cluster would not survive the loss of ${goal}`,
-    unproven: `unproven: for ${openCount} losses it could not be shown, such as that of ${open.join("; ")}`,
+    unproven: `unproven: for ${unprovenCount} losses it could not be shown, such as that of ${unproven.join("; ")}`,
   };
   const rest = answer.votersMayFail === 0 ? "if one more fails, nothing can be recovered" : `${answer.votersMayFail} more may fail`;
   const silent = answer.votersUnreachable === 0 ? "" : `, ${answer.votersUnreachable} silent`;
   // Printed first, however much room there is: if a node's claims do not end with time, its VMs are not recovered when it dies.
-  const stuck = answer.withoutExpiry.filter(({ hint: todo }) => todo !== "");
-  const voters = vmsUnderHa > 0 && answer.votersMayFail === 0 ? votersWarning(io, answer.votersUnreachable) : "";
+  const stuck = answer.withoutExpiry.filter(({ hint }) => hint !== "");
+  const voters = haEnabledVms > 0 && answer.votersMayFail === 0 ? votersWarning(io, answer.votersUnreachable) : "";
   const lines = formatFields([
     ["HA", colorize(io, COLORS[protection?.status ?? ""] ?? "red", protection?.summary ?? "unknown: upgrade the node that answered")],
     ["Capacity", `${colorize(io, COLORS[verdict] ?? "red", says[verdict] ?? verdict)}${kept}`],
-    ...impossible.slice(0, MAX_LISTED).map((one): [string, string] => ["Not survived", one.text]),
+    ...unsurvivable.slice(0, MAX_LISTED).map((one): [string, string] => ["Not survived", one.text]),
     ["Voters", `${answer.voters}${silent}; ${rest}`],
     ["Witness", answer.witnesses.join(", ")],
   ]);
@@ -119,17 +108,17 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
   const warning = `NOT SAFE: if ${names} ${stuck.length === 1 ? "dies, its" : "die, their"} VMs are not recovered by themselves`;
   return (
     voters +
-    list(colorize(io, "red", warning), stuck, ({ node, reason: why, hint: todo }) => `${node}: ${why}\n    ${todo}`) +
+    list(colorize(io, "red", warning), stuck, ({ node, reason, hint }) => `${node}: ${reason}\n    ${hint}`) +
     lines +
     list(
       "Recovered only with the help of their power devices:",
-      answer.withoutExpiry.filter(({ hint: todo }) => todo === ""),
-      ({ node, reason: why }) => `${node}: ${why}`,
+      answer.withoutExpiry.filter(({ hint }) => hint === ""),
+      ({ node, reason }) => `${node}: ${reason}`,
     ) +
     list(
       "Not HA-protected:",
-      [...Map.groupBy(protection?.unprotected ?? [], ({ reason: why }) => why)],
-      ([why, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${why}`,
+      [...Map.groupBy(protection?.unprotected ?? [], ({ reason }) => reason)],
+      ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
     ) +
     list(
       "Under HA, but slow to recover (roost doctor says what to do):",
@@ -139,8 +128,8 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
     ) +
     list(
       "Killed, and not frozen, if their node has no quorum for a short time:",
-      [...Map.groupBy(answer.killedOnQuorumLoss, ({ reason: why }) => why)],
-      ([why, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${why}`,
+      [...Map.groupBy(answer.killedOnQuorumLoss, ({ reason }) => reason)],
+      ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
     ) +
     list("Waiting:", answer.waits, ({ name, text }) => `${name}: ${text}`)
   );
@@ -161,8 +150,8 @@ function formatFailovers(io: Io, failovers: readonly Failover__Output[], isBelow
   return `${isBelow ? "\n" : ""}${failovers.map((failover) => formatTimeline(io, failover)).join("\n")}`;
 }
 
-function formatScenario({ failedNodes: lost, zone }: HaForecast__Output): string {
-  return zone === "" ? lost.join(", ") : `zone ${zone}`;
+function formatScenario({ failedNodes, zone }: HaForecast__Output): string {
+  return zone === "" ? failedNodes.join(", ") : `zone ${zone}`;
 }
 
 const formatSeconds = (ms: number): string => `${(ms / 1_000).toFixed(2)}s`;

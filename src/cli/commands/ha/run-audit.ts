@@ -43,8 +43,8 @@ function formatAudit(io: Io, answer: AuditRunsResponse__Output): string {
       run.endReason,
     ]),
   );
-  const meetings = answer.vms.flatMap(({ vm, vmId, overlaps: met }) =>
-    met.map(({ kind, earlier, later, atLeastMs, atMostMs }) => {
+  const meetings = answer.vms.flatMap(({ vm, vmId, overlaps }) =>
+    overlaps.map(({ kind, earlier, later, atLeastMs, atMostMs }) => {
       const pair = `${vm === "" ? vmId : vm}: ${named(earlier)} and ${named(later)}`;
       if (kind === "overlap") return colorize(io, "red", `OVERLAP ${pair} both ran for ${formatSeconds(atLeastMs)} or more`);
       if (kind === "by-claim")

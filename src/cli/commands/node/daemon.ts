@@ -121,11 +121,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       return withSession(io, command, async (session) => {
         const withoutParking = options.park === false;
         const request = { parkMs: park?.value ?? 0, withoutParking, all: options.all === true };
-        const {
-          parkedMs,
-          losesQuorum: quorumEnds,
-          haVms: keptVms,
-        } = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
+        const { parkedMs, losesQuorum, haVms } = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
           const { NO_AGENT_HINT } = await import("../../../base/rpc/client.ts");
           const { fault, hint } = asRoostError(thrown);
           const wasRefused = (fault.kind === "unavailable" && hint !== NO_AGENT_HINT) || fault.kind === "precondition";
@@ -134,7 +130,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
             ? new RoostError(fault, "`roost down --no-park` stops it nevertheless; its VMs under HA end when their claims do")
             : thrown;
         });
-        if (quorumEnds)
+        if (losesQuorum)
           io.err(
             "warning: too few voters are left: until one is back no changes are possible, and VMs under HA on the other nodes end with their claims\n",
           );
@@ -143,9 +139,9 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
             ? "the agent stops; VMs without HA keep running, VMs under HA run until their claims end\n"
             : `the agent stops; its VMs keep running, and are not recovered elsewhere for ${formatDuration(parkedMs)}\nroost up starts the agent again\n`,
         );
-        if (keptVms.length > 0)
+        if (haVms.length > 0)
           io.out(
-            `the keeper stays for the VMs under HA (${formatList(keptVms)}): if the agent is not back in time, the keeper ends them, and then itself\n`,
+            `the keeper stays for the VMs under HA (${formatList(haVms)}): if the agent is not back in time, the keeper ends them, and then itself\n`,
           );
       });
     });

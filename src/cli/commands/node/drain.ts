@@ -87,7 +87,7 @@ export async function getNode(session: Session, name: string): Promise<Node__Out
 async function waitForDrained(session: Session, name: string): Promise<void> {
   const { io } = session;
   const deadlineMs = io.nowMs() + session.waitMs;
-  let told = "";
+  let lastPrinted = "";
   for await (const { node } of watchWithRetry(session, deadlineMs, (limits) =>
     session.client.watch("NodeService", "WatchNode", { node: name }, limits),
   )) {
@@ -99,9 +99,9 @@ async function waitForDrained(session: Session, name: string): Promise<void> {
     if (node.drain.done) return;
     const blocked = node.drain.blocked.map(({ vm, reasons }) => `\n  ${vm} cannot leave: ${reasons.join("; ")}`).join("");
     const line = `${name}: ${node.vms} ${node.vms === 1 ? "VM" : "VMs"} left${blocked}`;
-    if (line !== told) io.err(`${line}\n`);
-    told = line;
-    const stay = node.drain.blocked.filter(({ permanent: stays }) => stays).map(({ vm }) => vm);
+    if (line !== lastPrinted) io.err(`${line}\n`);
+    lastPrinted = line;
+    const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
     io.err(
       `${colorize(io, "red", "error:", "err")} ${name} does not get empty by waiting: only ${name} has the disks of ${formatList(stay)}\n`,

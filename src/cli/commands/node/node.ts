@@ -156,9 +156,9 @@ function formatNode(io: Io, node: NodeWithUsage): string {
 /** Disabling or removing nodes is never refused, but then there may be too little room for HA. */
 async function warnAboutTolerance(session: Session): Promise<void> {
   const { call, consistency, io } = session;
-  const { verdict, tolerate, tolerateZones, unsurvivable: impossible } = await call("HaService", "GetHa", { consistency });
+  const { verdict, tolerate, tolerateZones, unsurvivable } = await call("HaService", "GetHa", { consistency });
   if (verdict === "protected" || (tolerate === 0 && !tolerateZones)) return;
-  io.err(`HA is ${verdict} now${impossible[0] === undefined ? "" : `: ${impossible[0].text}`}; \`roost ha show\` says more\n`);
+  io.err(`HA is ${verdict} now${unsurvivable[0] === undefined ? "" : `: ${unsurvivable[0].text}`}; \`roost ha show\` says more\n`);
 }
 
 /** `rack=r1` sets, `rack-` takes away. */

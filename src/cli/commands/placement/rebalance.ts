@@ -92,11 +92,11 @@ async function execute(session: Session, steps: readonly RebalanceStep__Output[]
   }
 }
 
-function formatSummary({ steps, scoreBefore, scoreAfter, movedMib, stopReason: stopped }: PlanRebalanceResponse__Output): string {
+function formatSummary({ steps, scoreBefore, scoreAfter, movedMib, stopReason }: PlanRebalanceResponse__Output): string {
   return formatFields([
     ["Steps", steps.length === 0 ? "none" : `${steps.length}, ${movedMib} MiB to move`],
     ["Score", `${scoreBefore.toFixed(4)} → ${scoreAfter.toFixed(4)} (0 is even)`],
-    ["Stopped", STOP_REASONS[stopped] ?? stopped],
+    ["Stopped", STOP_REASONS[stopReason] ?? stopReason],
   ]);
 }
 

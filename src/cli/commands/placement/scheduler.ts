@@ -125,10 +125,10 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
   const { io } = session;
   const request = { fromRevision: asked.from, toRevision: asked.to, settings: asked.settings, consistency: session.consistency };
   const answer = await session.call("SchedulerService", "ReplayPlans", request);
-  const { plans, oldestRevision: historyBegins } = answer;
-  const rows = plans.map(({ placedOnReplay: placedAgain, differences, ...plan }) => ({
+  const { plans, oldestRevision } = answer;
+  const rows = plans.map(({ placedOnReplay, differences, ...plan }) => ({
     ...plan,
-    placedAgain: placedAgain < 0 ? null : placedAgain,
+    placedAgain: placedOnReplay < 0 ? null : placedOnReplay,
     differences: differences.map(({ vm, before, after, reasons }) => ({ vm, before: before || null, after: after || null, reasons })),
   }));
   if (session.isStructured) return session.print(session.json("ReplayPlansResponse")(answer));
@@ -152,7 +152,7 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
       ["VMS", "PLACED"],
     ),
   );
-  if (rows.length === 0) io.err(`no plan is recorded in this range; the history begins at revision ${historyBegins}\n`);
+  if (rows.length === 0) io.err(`no plan is recorded in this range; the history begins at revision ${oldestRevision}\n`);
 }
 
 function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {

@@ -152,8 +152,8 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
       if (source === undefined && !KNOWN_IMAGES.has(name))
         throw invalid("source", `expected an address, a file or -; images with a known address are ${[...KNOWN_IMAGES.keys()].join(", ")}`);
       const from = await resolveSource(session, handlers, { name, source: source ?? name }, options);
-      const { taskId, verification: trust } = await session.call("ImageService", "ImportImage", { name, ...from, requestId: io.newId() });
-      if (trust !== "") io.err(`${name}: ${trust}\n`);
+      const { taskId, verification } = await session.call("ImageService", "ImportImage", { name, ...from, requestId: io.newId() });
+      if (verification !== "") io.err(`${name}: ${verification}\n`);
       await reportImport(session, name, taskId, wait);
     });
 

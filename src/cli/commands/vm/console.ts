@@ -104,10 +104,10 @@ async function showScreen(session: Session, name: string, wanted: string | undef
   if (wanted !== undefined && !/^[1-9]\d{0,4}$/.test(wanted))
     throw invalid("--port", `expected a number such as 5901, not ${JSON.stringify(wanted)}`);
   const { id } = await getVm(session, name);
-  const door = { vm: id, kind: "vnc" };
-  await probeScreen(session, door);
+  const target = { vm: id, kind: "vnc" };
+  await probeScreen(session, target);
   const options = { port: Number(wanted ?? 0), signal: io.signal, failed: (error: Error) => void printError(io, error, name) };
-  const local = await openLocalPort(client, door, options);
+  const local = await openLocalPort(client, target, options);
   try {
     const hasDesktop = (io.env["DISPLAY"] ?? io.env["WAYLAND_DISPLAY"] ?? "") !== "";
     if (wanted === undefined && hasDesktop && (await launchViewer(io, local.port))) return;
@@ -119,9 +119,9 @@ async function showScreen(session: Session, name: string, wanted: string | undef
 }
 
 /** Throws what is wrong before a viewer is opened, because that could not say it. */
-async function probeScreen({ io, client }: Session, door: { vm: string; kind: string }): Promise<void> {
+async function probeScreen({ io, client }: Session, target: { vm: string; kind: string }): Promise<void> {
   const nothing = async function* (): AsyncGenerator<never> {};
-  for await (const _ of client.connect("ConsoleService", "ConnectVm", { first: { target: door }, more: nothing() }, { signal: io.signal }))
+  for await (const _ of client.connect("ConsoleService", "ConnectVm", { first: { target }, more: nothing() }, { signal: io.signal }))
     return;
 }
 

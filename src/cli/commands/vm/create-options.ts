@@ -59,26 +59,24 @@ export async function definitionFromFlags(session: Session, name: string, option
       "roost image list shows them; --cdrom installs from a CD; -f FILE makes other VMs",
     );
   const isWindows = os === "windows";
-  const least = isWindows ? { ...DEFAULTS, ...WINDOWS_PRESET.least } : DEFAULTS;
+  const minimums = isWindows ? { ...DEFAULTS, ...WINDOWS_PRESET.least } : DEFAULTS;
   const imageBytes = image === undefined ? 0 : (await getImage(session, image)).sizeBytes;
   const firmware = chooseFirmware(options);
   const first = {
     ...(image === undefined ? {} : { image }),
     ...(pool === undefined ? {} : { pool }),
-    size: disk === undefined ? formatBytesExact(Math.max(least.diskBytes, imageBytes)) : parseDiskSize("--disk", disk),
+    size: disk === undefined ? formatBytesExact(Math.max(minimums.diskBytes, imageBytes)) : parseDiskSize("--disk", disk),
     ...(isWindows ? WINDOWS_PRESET.disk : {}),
   };
   const cds = cdrom.map((one) => ({ ...(one.includes("/") ? { source: one } : { image: one }), device: "cdrom" }));
-  const cards = network.length === 0 && isWindows ? [{}] : network.filter((one) => one !== "none").map((one) => ({ network: one }));
+  const nics = network.length === 0 && isWindows ? [{}] : network.filter((one) => one !== "none").map((one) => ({ network: one }));
   return {
     name,
-    cpus: cpus === undefined ? least.cpus : parseIntOption("cpus", cpus, 1, 10_000),
+    cpus: cpus === undefined ? minimums.cpus : parseIntOption("cpus", cpus, 1, 10_000),
     ...(options.sockets === undefined ? {} : { sockets: parseIntOption("sockets", options.sockets, 1, 10_000) }),
-    memory: memory ?? least.memoryMib,
+    memory: memory ?? minimums.memoryMib,
     disks: [first, ...cds],
-    ...(cards.length > 0 || network.length > 0
-      ? { nics: cards.map((card) => ({ ...card, ...(isWindows ? WINDOWS_PRESET.nic : {}) })) }
-      : {}),
+    ...(nics.length > 0 || network.length > 0 ? { nics: nics.map((nic) => ({ ...nic, ...(isWindows ? WINDOWS_PRESET.nic : {}) })) } : {}),
     ...(isWindows ? WINDOWS_PRESET.machine : os === undefined ? {} : { os }),
     ...(firmware === undefined ? {} : { firmware }),
     ...(tpm === undefined ? {} : { tpm }),

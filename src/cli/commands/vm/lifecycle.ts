@@ -237,7 +237,7 @@ function addDelete(vm: RoostCommand, io: Io): void {
     });
 }
 
-/** Says whether the VMs can be restored. `kept` lists those whose disks go to the trash. */
+/** Says whether the VMs can be restored. `kept` counts those whose disks go to the trash. */
 function undeleteHint(all: number, kept: number): string {
   const it = all === 1 ? "it" : "them";
   if (kept === 0) return `Nothing brings ${it} back.`;

@@ -147,7 +147,7 @@ async function learnHostKeys(io: Io, vm: Vm__Output, output: string): Promise<Gu
   const known = readKnownHost(file, alias);
   const login = printed.keys.length === 0 ? { ...known, user: printed.user ?? known.user } : printed;
   const after = printed.keys.length === 0 ? file : updateKnownHosts(file, alias, login);
-  // ssh adds to the file, but makes no folder for it.
+  // ssh adds to the file, but makes no directory for it.
   if (after !== before) await io.writeFile(knownHosts, after);
   return login;
 }

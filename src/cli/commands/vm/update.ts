@@ -157,7 +157,7 @@ class Results {
     this.#dryRun = dryRun;
   }
 
-  /** Changes the VM, and waits until it has its new disks and network cards, or it is known that they wait for a restart. */
+  /** Changes the VM, and waits until it has its new disks and NICs, or it is known that they wait for a restart. */
   async change(before: Vm__Output, definition: DefinitionInput, force = false): Promise<void> {
     const changed = await updateVm(this.#session, before, definition, this.#dryRun, force);
     this.addUpdated(changed);
@@ -326,7 +326,7 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
     return await call("VmService", "CreateVm", request);
   };
 
-  const faults: Violation[] = [];
+  const errors: Violation[] = [];
   const planned = new Results(session, true);
   const tryEach = async (indexes: readonly number[], run: () => Promise<void>): Promise<void> => {
     await run().catch((error: unknown) => {
@@ -334,7 +334,7 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
       if (violations === null) throw error;
       for (const violation of violations) {
         const { index, field } = splitField(violation.field);
-        faults.push({ field: `definitions[${indexes[index] ?? 0}].${field}`, message: violation.message });
+        errors.push({ field: `definitions[${indexes[index] ?? 0}].${field}`, message: violation.message });
       }
     });
   };
@@ -364,5 +364,5 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
       await report(done);
     }
   };
-  return { results: planned, violations: faults, losses, run };
+  return { results: planned, violations: errors, losses, run };
 }

@@ -98,8 +98,8 @@ function shortenWarning(warning: string): string {
 }
 
 /** A node of an older version sends no verdict. */
-function isHaProtected({ ha, haEnabled: underHa }: Vm__Output): boolean {
-  return ha === null ? underHa : ha.code === "protected";
+function isHaProtected({ ha, haEnabled }: Vm__Output): boolean {
+  return ha === null ? haEnabled : ha.code === "protected";
 }
 
 function formatHa(vm: Vm__Output): string {
@@ -114,9 +114,9 @@ function formatCpu(vm: Vm__Output): string {
   const sockets = definition?.sockets ?? 0;
   const cpus = `${definition?.cpus ?? 0}${sockets > 1 ? ` in ${sockets} sockets` : ""}`;
   if (definition?.cpuPinning === null || definition?.cpuPinning === undefined) return cpus;
-  const asked = definition.cpuPinning.numa === "one" ? "of one NUMA node" : "anywhere on the node";
+  const placement = definition.cpuPinning.numa === "one" ? "of one NUMA node" : "anywhere on the node";
   if (vm.pinnedCpus.length > 0) return `${cpus}, pinned to CPUs ${vm.pinnedCpus.join(",")}`;
-  return vm.unpinnedReason === "" ? `${cpus}, to be pinned ${asked}` : `${cpus}, not pinned: ${vm.unpinnedReason}`;
+  return vm.unpinnedReason === "" ? `${cpus}, to be pinned ${placement}` : `${cpus}, not pinned: ${vm.unpinnedReason}`;
 }
 
 /** With what it uses, if its node could be asked. */

@@ -84,13 +84,13 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
   );
 }
 
-/** Draws the component again and again, until `mostMs` have passed. */
-function useTimeSince(atMs: number, mostMs: number): number {
+/** Draws the component again and again, until `maxMs` have passed. */
+function useTimeSince(atMs: number, maxMs: number): number {
   const ticks = useSignal(0);
-  const passedMs = Math.min(mostMs, Date.now() - atMs);
+  const passedMs = Math.min(maxMs, Date.now() - atMs);
   useEffect(() => {
-    const timer = passedMs < mostMs ? setTimeout(() => ticks.value++, TICK_MS) : undefined;
+    const timer = passedMs < maxMs ? setTimeout(() => ticks.value++, TICK_MS) : undefined;
     return () => clearTimeout(timer);
-  }, [ticks.value, atMs, mostMs]);
+  }, [ticks.value, atMs, maxMs]);
   return passedMs;
 }

@@ -47,7 +47,9 @@ export function CapacityPanel(): JSX.Element {
   const verdict = proof.value && describeProtection(proof.value);
   const isReserved = proof.value !== null && (proof.value.tolerate > 0 || proof.value.tolerateZones);
   const refusal = proof.error ?? forecasts.error;
-  const [title, why] = hasQuorum.value ? (verdict ?? ["What if a node dies now?", refusal?.message ?? "It is being computed."]) : NO_QUORUM;
+  const [title, reason] = hasQuorum.value
+    ? (verdict ?? ["What if a node dies now?", refusal?.message ?? "It is being computed."])
+    : NO_QUORUM;
   const shown = forecasts.value?.find((forecast) => scenarioName(forecast) === lost);
   const kept = failoverMemory(isLarge || !isReserved ? [] : (forecasts.value ?? []), proof.value?.tolerateZones === true);
   const isLoading = verdict === null || (lost !== "" && forecasts.value === null);
@@ -58,7 +60,7 @@ export function CapacityPanel(): JSX.Element {
         <div>
           <h2 id="room">{title}</h2>
           <p aria-live="polite">
-            {shown === undefined ? why : describeOutcomes(shown)}{" "}
+            {shown === undefined ? reason : describeOutcomes(shown)}{" "}
             {shown === undefined ? (
               hasQuorum.value && verdict !== null && <a href="/proof">The proof</a>
             ) : (

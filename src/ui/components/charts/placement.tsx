@@ -98,7 +98,7 @@ function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
   const free = capacityMib(node) - busy;
   const kind = isHere ? "old" : answer.fits ? "new" : "need";
   const shortMib = size - free;
-  const why =
+  const reason =
     verdict?.refusals.map(({ detail }) => stripNodePrefix(detail, node.name))[0] ??
     answer.changes[0]?.text ??
     (answer.exact ? "no change that is known would help" : "a rule keeps it away");
@@ -110,7 +110,7 @@ function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
         ? [nodeBadge(node).word, ""]
         : shortMib > 0
           ? ["too full", `${formatFree(free)} free, ${formatShortfall(shortMib)} short`]
-          : ["refuses:", convertToGib(why)];
+          : ["refuses:", convertToGib(reason)];
   return (
     <li>
       <a class="clip" href={`/nodes/${encodeURIComponent(node.name)}`} title={node.name}>

@@ -41,8 +41,8 @@ const WINDOWS = { hour: 3_600_000, day: 86_400_000 } as const;
 export function UsageCharts({ of, memoryMib }: { of: { vm: string } | { node: string }; memoryMib: number }): JSX.Element | null {
   const last = query.value.get("last") === "day" ? "day" : "hour";
   const other = last === "day" ? "hour" : "day";
-  const asked = new URLSearchParams({ ...of, windowMs: String(WINDOWS[last]) });
-  const { value } = useQuery<GetUsageHistoryResponse__Output>(`/usage/history?${asked.toString()}`, [PERIODIC]).value;
+  const params = new URLSearchParams({ ...of, windowMs: String(WINDOWS[last]) });
+  const { value } = useQuery<GetUsageHistoryResponse__Output>(`/usage/history?${params.toString()}`, [PERIODIC]).value;
   // The time under the pointer. All four show it, so that one sees what happened together.
   const cursorMs = useSignal<number | null>(null);
   const isEmpty = value === null || value.points.length < 2;
@@ -73,12 +73,12 @@ function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX
   const beginMs = first?.atMs ?? 0;
   const lengthMs = Math.max(1, (last?.atMs ?? 0) - beginMs);
   const peak = Math.max(0, ...values.map(({ value }) => value));
-  const most = line.most === undefined ? Math.max(1, peak * HEADROOM) : Math.max(1, line.most, peak);
+  const max = line.most === undefined ? Math.max(1, peak * HEADROOM) : Math.max(1, line.most, peak);
   const xOf = (atMs: number): string => (((atMs - beginMs) / lengthMs) * WIDTH).toFixed(1);
   const path = values
     .map(({ atMs, value }, i) => {
       const isCut = i === 0 || atMs - (values[i - 1]?.atMs ?? 0) > GAP_STEPS * stepMs;
-      return `${isCut ? "M" : "L"}${xOf(atMs)} ${(HEIGHT - 1 - (value / most) * (HEIGHT - 3)).toFixed(1)}`;
+      return `${isCut ? "M" : "L"}${xOf(atMs)} ${(HEIGHT - 1 - (value / max) * (HEIGHT - 3)).toFixed(1)}`;
     })
     .join("");
   const now = line.format(last?.value ?? 0);

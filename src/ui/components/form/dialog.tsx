@@ -81,15 +81,17 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
 function describeDryRun(form: Form, { response, effects, events }: DryRunResult): string[] {
   const some = (lines: string[]): string[] =>
     lines.length > MAX_LINES ? [...lines.slice(0, MAX_LINES - 1), `And ${lines.length - MAX_LINES + 1} more.`] : lines;
-  const said = [
+  const summary = [
     ...(form.plan?.(response as never) ?? []),
     ...some(effects.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
   ];
   const warnings = (form.warnings?.(response as never) ?? []).map((warning) => `Warning: ${warning}`);
-  if (said.length > 0) return [...said, ...warnings];
+  if (summary.length > 0) return [...summary, ...warnings];
   if (events.length === 0) return ["Nothing: it is like this already."];
-  const told = some(events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`));
-  return [...told, ...(events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind)) ? [] : ["No VM is changed."]), ...warnings];
+  const eventLines = some(
+    events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`),
+  );
+  return [...eventLines, ...(events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind)) ? [] : ["No VM is changed."]), ...warnings];
 }
 
 function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {
@@ -143,7 +145,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
   const shown = hasPlan || isFresh ? (outcome.value?.is ?? null) : null;
   const refusal = shown instanceof ApiError ? shown : null;
   const isTaken = refusal?.reason === "EXISTS" && Object.hasOwn(form.fields, "name");
-  const faults = Map.groupBy(
+  const errors = Map.groupBy(
     isTaken ? [{ field: "name", message: refusal.message }] : (refusal?.fields ?? []),
     ({ field }) => fields.find(([key, one]) => (one.faults ?? new RegExp(`\\b${key}\\b`)).test(field))?.[0],
   );
@@ -162,7 +164,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
             id={`form-${key}`}
             field={field}
             value={typed.value[key] ?? ""}
-            error={faults
+            error={errors
               .get(key)
               ?.map(({ message }) => message)
               .join("; ")}
@@ -196,7 +198,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
           {Array.isArray(shown) ? shown.map((line) => <p key={line}>{line}</p>) : <Skeleton lines={1} />}
         </div>
       )}
-      {(faults.size === 0 || faults.has(undefined)) && <ErrorMessage what="This is not possible." refusal={refusal} />}
+      {(errors.size === 0 || errors.has(undefined)) && <ErrorMessage what="This is not possible." refusal={refusal} />}
       <EquivalentCommand texts={equivalentCommands(form, values)} hasYaml={form.yaml !== undefined} />
     </form>
   );

@@ -34,9 +34,9 @@ export function BulkActions({ chosen }: { chosen: Signal<ReadonlySet<string>> })
       <b>{all.length} chosen</b>
       {BULK_ACTIONS.map((verb) => {
         const able = all.filter((vm) => disabledReason(vm, verb) === null);
-        const why = busy.value ? "something else is under way" : able.length === 0 ? "none of them can do this now" : null;
+        const reason = busy.value ? "something else is under way" : able.length === 0 ? "none of them can do this now" : null;
         return (
-          <Action key={verb.name} vdc={commonVdc(all)} blocked={why} onClick={() => void run(verb, able)}>
+          <Action key={verb.name} vdc={commonVdc(all)} blocked={reason} onClick={() => void run(verb, able)}>
             {verb.name}
             {able.length < all.length && able.length > 0 ? ` ${able.length}` : ""}
           </Action>

@@ -88,8 +88,12 @@ function UnreachableNode({ node }: { node: Node }): JSX.Element {
   const forecast = useForecasts(singleNodeScenarios(node.name)).value?.[0];
   const fates = new Map(forecast?.vms.map((fate) => [fate.vm, fate]));
   const lanes = (vmsByNode.value.get(node.name) ?? []).toSorted(byName).map(({ name }) => {
-    const { to = "", reason: why = "" } = fates.get(name) ?? {};
-    return { name, runningMs: null, state: <StatusBadge shape="wait">{to === "" ? why || "waits" : `would start on ${to}`}</StatusBadge> };
+    const { to = "", reason = "" } = fates.get(name) ?? {};
+    return {
+      name,
+      runningMs: null,
+      state: <StatusBadge shape="wait">{to === "" ? reason || "waits" : `would start on ${to}`}</StatusBadge>,
+    };
   });
   const atMs = node.unreachableSinceMs || node.stateSinceMs;
   return (

@@ -34,9 +34,9 @@ export function ProofSection(): JSX.Element {
 }
 
 function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
-  const { voters, votersUnreachable: votersSilent, votersMayFail, haEnabledVms: vmsUnderHa, withoutExpiry } = proof;
-  const majority = `${voters - votersSilent} of ${pluralize(voters, "voter")} ${voters - votersSilent === 1 ? "answers" : "answer"}, and a majority is ${Math.floor(voters / 2) + 1}`;
-  const fenced = withoutExpiry.filter(({ hint: todo }) => todo === "").map(({ node }) => node);
+  const { voters, votersUnreachable, votersMayFail, haEnabledVms, withoutExpiry } = proof;
+  const majority = `${voters - votersUnreachable} of ${pluralize(voters, "voter")} ${voters - votersUnreachable === 1 ? "answers" : "answer"}, and a majority is ${Math.floor(voters / 2) + 1}`;
+  const fenced = withoutExpiry.filter(({ hint }) => hint === "").map(({ node }) => node);
   return (
     <ul class="list">
       <Condition
@@ -52,7 +52,7 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
         problems={
           votersMayFail > 0
             ? []
-            : [`${majority}.${votersSilent === 0 ? " With three voters one can die; a witness is enough for the third." : ""}`]
+            : [`${majority}.${votersUnreachable === 0 ? " With three voters one can die; a witness is enough for the third." : ""}`]
         }
       >
         {majority}: {votersMayFail} more can fail.
@@ -60,9 +60,7 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
       <Condition
         holds="A silent node is known to run nothing"
         fails="Nobody would know whether a silent node still runs its VMs"
-        problems={withoutExpiry
-          .filter(({ hint: todo }) => todo !== "")
-          .map(({ node, reason: why, hint: todo }) => `${node}: ${why}. ${todo}`)}
+        problems={withoutExpiry.filter(({ hint }) => hint !== "").map(({ node, reason, hint }) => `${node}: ${reason}. ${hint}`)}
       >
         A node that hears nothing from the leader stops its VMs, and its watchdog sees to that. The others wait until that time is over.
         {fenced.length > 0 && ` Switched off by a power device instead: ${formatNames(fenced)}.`}
@@ -86,9 +84,9 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
           ...proof.unproven.map((loss) => `Not shown for the loss of ${loss}.`),
         ]}
       >
-        {vmsUnderHa === 0
+        {haEnabledVms === 0
           ? "No VM runs under HA."
-          : `After each loss ${vmsUnderHa === 1 ? "the VM under HA has" : `all ${vmsUnderHa} VMs under HA have`} a place. A second program has checked this proof.`}{" "}
+          : `After each loss ${haEnabledVms === 1 ? "the VM under HA has" : `all ${haEnabledVms} VMs under HA have`} a place. A second program has checked this proof.`}{" "}
         {proof.tolerate > 0 || proof.tolerateZones ? (
           "This capacity is reserved for failover: a new VM that would use it stays pending."
         ) : (

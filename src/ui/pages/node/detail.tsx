@@ -142,12 +142,12 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
       </div>
       <ErrorMessage what="Nobody can say." refusal={error} />
       {value === null && error === null && <Skeleton />}
-      <VmOutcomes all={forecast?.vms ?? []} isBad={({ outcome: fate }) => fate !== "recovers"}>
-        {({ outcome: fate, to, reason: why }) =>
-          fate === "recovers" ? (
+      <VmOutcomes all={forecast?.vms ?? []} isBad={({ outcome }) => outcome !== "recovers"}>
+        {({ outcome, to, reason }) =>
+          outcome === "recovers" ? (
             <StatusBadge shape="go">starts on {to}</StatusBadge>
           ) : (
-            <StatusBadge shape="wait">{why || "stays down"}</StatusBadge>
+            <StatusBadge shape="wait">{reason || "stays down"}</StatusBadge>
           )
         }
       </VmOutcomes>
@@ -161,12 +161,12 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
   );
 }
 
-function describeForecast(node: Node, { quorum, vms: all, recoveredCount: recovers, budgetMs }: Forecast): string {
+function describeForecast(node: Node, { quorum, vms: all, recoveredCount, budgetMs }: Forecast): string {
   if (!quorum) return `Without ${node.name} there is no majority, and nothing would be recovered.`;
   if (all.length === 0) return "Nothing runs here.";
-  if (recovers === 0) return "Its VMs would stop, and not run again by themselves.";
+  if (recoveredCount === 0) return "Its VMs would stop, and not run again by themselves.";
   const again = `run again within ${formatSeconds(budgetMs)}.`;
-  if (recovers < all.length) return `All ${all.length} VMs would stop, and ${recovers} of them would ${again}`;
+  if (recoveredCount < all.length) return `All ${all.length} VMs would stop, and ${recoveredCount} of them would ${again}`;
   return `${all.length === 1 ? "Its VM" : `All ${all.length} VMs`} would stop, and ${again}`;
 }
 

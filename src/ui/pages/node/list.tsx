@@ -114,10 +114,10 @@ export function NodeList(): JSX.Element {
 
 function renderForecast(forecast: Forecast | undefined): JSX.Element | string {
   if (forecast === undefined) return "–";
-  const { quorum, vms, recoveredCount: recovers, budgetMs } = forecast;
+  const { quorum, vms, recoveredCount, budgetMs } = forecast;
   if (!quorum) return <StatusBadge shape="bad">no majority is left</StatusBadge>;
   if (vms.length === 0) return "nothing runs there";
-  const down = vms.length - recovers;
+  const down = vms.length - recoveredCount;
   if (down === 0) return `${vms.length === 1 ? "its VM runs" : `all ${vms.length} VMs run`} again within ${formatSeconds(budgetMs)}`;
   return <StatusBadge shape="wait">{`${down} of ${pluralize(vms.length, "VM")} would not run again`}</StatusBadge>;
 }

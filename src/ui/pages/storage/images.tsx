@@ -74,7 +74,7 @@ function Import(): JSX.Element {
   const pool = useSignal("");
   // An import that fails leaves no image. Only its task says why.
   const begun = useSignal({ taskId: "", verification: "" });
-  const { taskId, verification: trust } = begun.value;
+  const { taskId, verification } = begun.value;
   const task = useQuery<GetTaskResponse__Output>(taskId && `/tasks/${taskId}`, [PERIODIC, "task", "job"]).value.value?.task;
   const body = { name: name.value.trim(), source: source.value.trim(), checksum: checksum.value.trim(), pool: pool.value };
   const { run, refused } = useSubmit();
@@ -170,7 +170,7 @@ function Import(): JSX.Element {
         {task && (
           <ul class="list">
             <TaskLine task={task} />
-            {trust !== "" && <li class="soft">{trust}</li>}
+            {verification !== "" && <li class="soft">{verification}</li>}
           </ul>
         )}
         <EquivalentCommand

@@ -48,12 +48,12 @@ export function CreateVm(): JSX.Element {
   });
   const answer = useSignal<CreateResult>({ plan: null, refusal: null });
   const failed = useSignal<ApiError | null>(null);
-  const faults = useComputed(() => fieldErrors(answer.value.refusal));
+  const errors = useComputed(() => fieldErrors(answer.value.refusal));
   const say = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
 
   useEffect(() => {
-    const asked = images?.find(({ name }) => name === query.value.get("image"));
-    if (isKnown) say({ image: (asked ?? images[0])?.name ?? "" });
+    const preselected = images?.find(({ name }) => name === query.value.get("image"));
+    if (isKnown) say({ image: (preselected ?? images[0])?.name ?? "" });
   }, [isKnown]);
   useEffect(() => {
     if (!isKnown) return;
@@ -89,7 +89,7 @@ export function CreateVm(): JSX.Element {
       ? "it needs a name"
       : !isKnown
         ? "the images are not known yet"
-        : faults.value.size > 0
+        : errors.value.size > 0
           ? "something in the form is wrong"
           : null;
   return (
@@ -110,7 +110,7 @@ export function CreateVm(): JSX.Element {
             images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
             plannedPool={planned?.disks[0]?.pool ?? ""}
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
-            errors={faults.value}
+            errors={errors.value}
           />
           <ErrorMessage what={`${name} was not created.`} refusal={failed.value} />
           <div class="acts">

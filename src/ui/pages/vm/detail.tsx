@@ -125,11 +125,11 @@ function Header({ vm }: { vm: Vm }): JSX.Element {
           {isOn && button(VM_ACTIONS.restart)}
           {isOn && button(VM_ACTIONS.stop)}
           {vm.state === "migrating" ? (
-            <FormButton form={(forms) => forms.abortMove(vm)}>Give up the move</FormButton>
+            <FormButton form={(forms) => forms.abortMigration(vm)}>Give up the move</FormButton>
           ) : (
             <FormButton
               blocked={["running", "paused", "stopped"].includes(vm.state) ? null : `it ${word}`}
-              form={(forms) => forms.moveVm(vm)}
+              form={(forms) => forms.migrateVm(vm)}
             >
               Move
             </FormButton>
@@ -175,7 +175,7 @@ function MoreActions({ vm, button }: { vm: Vm; button: (verb: VmActionSpec) => J
   return (
     <div class="acts more">
       {button(VM_ACTIONS.pause)}
-      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "force-shutdown" })} form={(forms) => forms.turnOffVm(vm)}>
+      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "force-shutdown" })} form={(forms) => forms.forceStopVm(vm)}>
         Turn off at once
       </FormButton>
       <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "force-restart" })} form={(forms) => forms.resetVm(vm)}>

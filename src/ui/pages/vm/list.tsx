@@ -199,13 +199,13 @@ function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | und
 }
 
 function Reason({ vm }: { vm: VmRow }): JSX.Element {
-  const why = isPending(vm) ? pendingReason(vm) : vm.reason;
+  const reason = isPending(vm) ? pendingReason(vm) : vm.reason;
   return (
     <tr class="why">
       <td />
       <td class="soft">
         <div class="reason">
-          <span title={why}>{why}</span>
+          <span title={reason}>{reason}</span>
           {canViewCluster() && isPending(vm) && (
             <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>
               <u>

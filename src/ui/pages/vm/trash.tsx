@@ -35,7 +35,7 @@ export function Trash(): JSX.Element {
           ["Deleted", ({ deletedAtMs }) => <Timestamp ms={deletedAtMs} />, "lo"],
           ["By", ({ deletedBy }) => deletedBy.replace(/^user:/, ""), "lo"],
           ["Disks", ({ sizeBytes }) => formatSize(sizeBytes), "n lo"],
-          ["Kept for", ({ expiresAtMs: keptUntilMs }) => formatAge(keptUntilMs - Date.now()), "n"],
+          ["Kept for", ({ expiresAtMs }) => formatAge(expiresAtMs - Date.now()), "n"],
         ]}
         actions={(vm) => (
           <>
