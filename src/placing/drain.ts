@@ -59,12 +59,8 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`is ${vm.state}`] };
     const local = findLocalPool(view, vm.definition);
     if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };
-    return {
-      vm,
-      action: "blocked",
-      move: null,
-      reasons: local === null ? reasons : [...reasons, localPoolHint(view, vm.definition, true)],
-    };
+    const hints = local === null ? [] : [localPoolHint(view, vm.definition, true)];
+    return { vm, action: "blocked", move: null, reasons: [...reasons, ...hints] };
   });
   return steps.toSorted((a, b) => (a.vm.definition.name < b.vm.definition.name ? -1 : 1));
 }

@@ -32,15 +32,8 @@ export function explainVm(present: State, vm: Vm, revision: number | null): VmEx
   const index = decision?.index ?? revision;
   const row = index === null ? undefined : [...present.history.values()].find((one) => one.index === index);
   const certificate = row?.certificate?.vms.includes(vm.id) === true ? row.certificate : null;
-  const answer: VmExplanation = {
-    vm,
-    decision,
-    certificate,
-    regenerated: null,
-    same: false,
-    problem: null,
-    now: explainCurrent(present, vm),
-  };
+  const now = explainCurrent(present, vm);
+  const answer: VmExplanation = { vm, decision, certificate, regenerated: null, same: false, problem: null, now };
   if (decision?.moved !== undefined) return { ...answer, ...explainMigration(present, vm, decision) };
   if (certificate === null) {
     answer.problem =

@@ -11,7 +11,7 @@ function App(): JSX.Element {
   if (phase.value === "out") return <Login />;
   return (
     <main class="alone">
-      {problem.value === null ? <Skeleton /> : <ErrorMessage what="The page cannot begin yet." refusal={problem.value} />}
+      {problem.value === null ? <Skeleton /> : <ErrorMessage what="The page cannot begin yet." error={problem.value} />}
     </main>
   );
 }

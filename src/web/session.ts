@@ -16,13 +16,7 @@ const TICKET_COOKIE = "__Host-roost-login";
 const COOKIE_ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
 /** What the caller has shown: a token of his own choice, else the cookie. */
-export function extractToken({
-  authorization,
-  cookie,
-}: {
-  authorization?: string | undefined;
-  cookie?: string | undefined;
-}): string | null {
+export function extractToken({ authorization, cookie }: Partial<Record<"authorization" | "cookie", string | undefined>>): string | null {
   const [, bearer] = /^bearer +(\S{1,512})$/i.exec(authorization ?? "") ?? [];
   if (bearer !== undefined) return bearer;
   return readCookie(cookie, SESSION_COOKIE);

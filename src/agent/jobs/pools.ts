@@ -18,7 +18,7 @@ import { openPool } from "../../storage/drivers.ts";
 import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 
-/** When to check a pool again that is not available. At first another node may still be marking the directory; later a person must create it. */
+/** Retry delays for an unavailable pool. At first another node may still be marking it; later it needs an operator. */
 const NEW_POOL_MS = 60_000;
 const RETRY_MS = { young: 500, old: 5_000 };
 
@@ -130,7 +130,7 @@ export class PoolManager {
       const isOpen = opened?.revision === pool.revision;
       const marking = this.#markerPolicy(pool);
       if (isOpen && marking === "never") continue;
-      // If there is nothing in the pool yet, no work can be under way. So the pool is opened again until its directory exists and can be marked.
+      // An empty pool has no work in progress, so it is safe to reopen it until its directory exists and can be marked.
       if (!isOpen || !(await opened.pool.status()).available) await this.#open(pool, marking);
       if (!isOpen) this.#log.info("pool opened", { pool: pool.name, place: poolLocation(pool) });
       if ((await this.#opened.get(pool.id)?.pool.status())?.available !== true) continue;
@@ -178,9 +178,8 @@ export class PoolManager {
   }
 
   /**
-   * One node marks a shared pool: the first that answers and runs VMs. Nobody marks it once two nodes had it, a VM was placed with it, or it has a volume.
-   * Then a missing marker means a missing mount. Before that it may be marked twice, because the share may be mounted later over the directory that was
-   * marked.
+   * The first reachable node that runs VMs marks a shared pool. Once two nodes had it, a VM was placed on it, or it has a volume,
+   * a missing marker means a missing mount. Until then it may be marked again, as the share can be mounted over the marked directory.
    */
   #shouldMark(pool: Pool): boolean {
     if (pool.proven === true) return false;
@@ -191,8 +190,8 @@ export class PoolManager {
   }
 }
 
-// Which pools this node has had, as one small file for each in the data directory. If the directory of such a pool has no marker any more, it is an empty
-// mount point or a new disk. Then it is not marked again automatically.
+// One small file in the data directory for each pool that this node has had. If such a pool loses its marker, it is an empty
+// mount point or a new disk, so it is not marked again automatically.
 
 export class KnownPools {
   readonly #dir: string;

@@ -165,9 +165,6 @@ async function readMetadata(volume: Volume, pool: StoragePool, { format, sizeByt
   if (volume.image === undefined || volume.checksum !== undefined) return { format, sizeBytes };
   const at = await pool.attach(volume.file, { format, exclusive: false }, call);
   if (at.kind === "network") return { format, sizeBytes };
-  return {
-    format,
-    sizeBytes,
-    checksum: await computeChecksum(at.path, "sha256", `making the checksum of ${volumeReference(volume)}`, call),
-  };
+  const checksum = await computeChecksum(at.path, "sha256", `making the checksum of ${volumeReference(volume)}`, call);
+  return { format, sizeBytes, checksum };
 }

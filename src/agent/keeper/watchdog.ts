@@ -31,7 +31,7 @@ function readAttribute(sysDir: string, name: string): string | null {
   try {
     return readFileSync(`${sysDir}/${name}`, "latin1").trim();
   } catch {
-    return null; // old drivers have no folder there
+    return null; // old drivers have no sysfs directory
   }
 }
 

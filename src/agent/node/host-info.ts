@@ -34,14 +34,14 @@ export function defaultReserveMib(memoryMib: number): number {
   return Math.min(Math.floor(memoryMib / 10), 1024);
 }
 
-/** Names of the bridges, sorted. An interface is one if the kernel gives it a `bridge` directory (Documentation/ABI/testing/sysfs-class-net). */
+/** Sorted names of the interfaces that have a `bridge` directory (Documentation/ABI/testing/sysfs-class-net). */
 async function listBridges(netDir: string): Promise<string[]> {
   const found: string[] = [];
   for (const name of await listDir(netDir)) {
     try {
       if ((await stat(join(netDir, name, "bridge"))).isDirectory()) found.push(name);
     } catch {
-      // This is not a bridge, or it has disappeared since the folder was read.
+      // This is not a bridge, or it has disappeared since the directory was read.
     }
   }
   return found.sort();

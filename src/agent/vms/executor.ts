@@ -243,9 +243,9 @@ export class Executor {
   async #reportProgress(plan: Plan, job: DispatchedJob, log: Logger): Promise<void> {
     const { cache, reporter } = this.#deps;
     const record = cache.trackJob(plan, job);
-    const notifications = JSON.stringify([record.steps.length, record.progress]);
-    if (record.told === notifications) return;
-    record.told = notifications;
+    const snapshot = JSON.stringify([record.steps.length, record.progress]);
+    if (record.told === snapshot) return;
+    record.told = snapshot;
     try {
       const count = record.steps.length;
       await reporter.progress(job, unreportedSteps(record), record.progress);

@@ -10,7 +10,7 @@ const MAX_TICKETS = 1_000;
 interface Ticket {
   /** Who may use it. */
   actor: string;
-  door: ConsoleTarget__Output;
+  target: ConsoleTarget__Output;
   endsMs: number;
 }
 
@@ -25,11 +25,11 @@ interface Effects {
 export function issueTicket(
   { nowMs, newSecret }: Effects,
   actor: string,
-  door: ConsoleTarget__Output,
+  target: ConsoleTarget__Output,
 ): { ticket: string; expiresAtMs: number } {
   const ticket = Buffer.from(newSecret(TICKET_BYTES)).toString("base64url");
   const expiresAtMs = nowMs() + TICKET_TTL_MS;
-  tickets.set(ticket, { actor, door, endsMs: expiresAtMs });
+  tickets.set(ticket, { actor, target, endsMs: expiresAtMs });
   const [oldest] = tickets.keys();
   if (tickets.size > MAX_TICKETS && oldest !== undefined) tickets.delete(oldest);
   return { ticket, expiresAtMs };
@@ -39,6 +39,6 @@ export function issueTicket(
 export function redeemTicket({ nowMs }: Effects, actor: string, text: string): ConsoleTarget__Output {
   const ticket = tickets.get(text);
   tickets.delete(text);
-  if (ticket !== undefined && ticket.actor === actor && ticket.endsMs > nowMs()) return ticket.door;
+  if (ticket !== undefined && ticket.actor === actor && ticket.endsMs > nowMs()) return ticket.target;
   throw denied("this ticket was used already, is older than 30 s, or is another user's", "ask the same node for another one");
 }

@@ -242,12 +242,9 @@ export function toLimit(view: View, key: string): SettingMessage | null {
 }
 
 export function toEvent(view: View, event: Event): EventMessage {
-  return {
-    ...event,
-    actor: resolveNodeNames(view, event.actor),
-    message: resolveNodeNames(view, event.message),
-    objectId: event.objectId ?? "",
-  };
+  const actor = resolveNodeNames(view, event.actor);
+  const message = resolveNodeNames(view, event.message);
+  return { ...event, actor, message, objectId: event.objectId ?? "" };
 }
 
 export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMessage | null {

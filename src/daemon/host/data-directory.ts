@@ -96,8 +96,8 @@ async function listMountPoints(): Promise<string[]> {
 // Who may enter a node's data directory. QEMU runs as a user of its own, and must reach the pools in it and nothing else.
 
 /**
- * Closes all but the pools to other users, and then lets them pass the directory. Call it when the databases are open, because LevelDB makes its
- * directories readable to all. Whatever is made here later must be private by its own mode.
+ * Makes everything but the pools private, then lets other users traverse the directory. Call it once the databases are open,
+ * because LevelDB creates world-readable directories. Files created later must have a private mode of their own.
  * @throws if something cannot be closed; the directory's own mode is then unchanged
  */
 export async function setDataDirPermissions(data: string): Promise<void> {

@@ -46,7 +46,7 @@ export interface ApiDeps {
   serialLogs: SerialLogs;
 }
 
-/** Listens on the data directory's socket, at the node's API address, and for browsers beside it. Returns what the services get, for parts that need the same. */
+/** Listens on the local socket, the API address and the web port. Returns the services' context for other parts to share. */
 export async function serveApi(context: PartContext, needs: ApiDeps): Promise<ServerContext> {
   const { config, identity, certificate, vault, stopping, clock, log } = context;
   const { consensus, agent } = needs;

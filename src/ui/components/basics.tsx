@@ -55,12 +55,11 @@ export function Action({
 }
 
 /** Says what did not happen, why, and the way out. */
-export function ErrorMessage({ what, refusal }: { what: string; refusal: ApiError | null }): JSX.Element | null {
-  if (refusal === null) return null;
+export function ErrorMessage({ what, error }: { what: string; error: ApiError | null }): JSX.Element | null {
+  if (error === null) return null;
   return (
     <p class="note bad" role="alert">
-      <b class="st bad">{what}</b>{" "}
-      <span>{[refusal.message, refusal.hint].filter(Boolean).join(/[.?]$/.test(refusal.message) ? " " : "; ")}</span>
+      <b class="st bad">{what}</b> <span>{[error.message, error.hint].filter(Boolean).join(/[.?]$/.test(error.message) ? " " : "; ")}</span>
     </p>
   );
 }

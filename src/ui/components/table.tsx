@@ -13,7 +13,7 @@ const FILTER_THRESHOLD = 10;
 interface TableProps<Row> {
   /** undefined: not read yet. */
   rows: readonly Row[] | undefined;
-  refusal?: ApiError | null;
+  error?: ApiError | null;
   rowKey: (row: Row) => string;
   /** `kind` has classes: `n` for numbers, `lo` for what a phone leaves out, `text` for what may have several lines. */
   columns: readonly (readonly [head: string, cell: (row: Row) => ComponentChildren, kind?: string])[];
@@ -22,9 +22,9 @@ interface TableProps<Row> {
   searchTerms?: (row: Row) => readonly string[];
 }
 
-export function Table<Row>({ rows, refusal = null, rowKey, columns, actions, searchTerms }: TableProps<Row>): JSX.Element | null {
+export function Table<Row>({ rows, error = null, rowKey, columns, actions, searchTerms }: TableProps<Row>): JSX.Element | null {
   const limit = useSignal(PAGE_SIZE);
-  if (rows === undefined) return refusal === null ? <Skeleton /> : <ErrorMessage what="The list could not be read." refusal={refusal} />;
+  if (rows === undefined) return error === null ? <Skeleton /> : <ErrorMessage what="The list could not be read." error={error} />;
   if (rows.length === 0) return null;
   const found = searchTerms === undefined ? rows : rows.filter((row) => matches(searchTerms(row)));
   return (

@@ -7,7 +7,7 @@ function shellQuote(word: string): string {
 type Flags = Record<string, string | readonly string[] | boolean | undefined>;
 
 /** `{ addDisk: ["1GiB"] }` is `--add-disk 1GiB`. What is undefined, false or an empty list is left out. */
-export function roost(words: readonly string[], flags: Flags = {}): string {
+export function formatCommand(words: readonly string[], flags: Flags = {}): string {
   const options = Object.entries(flags).flatMap(([key, value = false]) => {
     const flag = `--${key.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
     if (typeof value === "boolean") return value ? [flag] : [];

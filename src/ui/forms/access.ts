@@ -1,6 +1,6 @@
 /** Forms about users. */
 import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 import { caller } from "../client/store.ts";
 import { deleteForm, diffPairs, form, type Form, parsePairs, formatPairs } from "./form.ts";
 
@@ -23,7 +23,7 @@ export function createUser(isFirst: boolean): Form {
       body: { name, grants: { role: role === "none" ? "" : role, vdcs: parsePairs("vdcs", vdcs) } },
     }),
     command: ({ name, role, vdcs }) =>
-      roost(["user", "create", name], { role: role !== "none" && role, vdc: formatPairs(parsePairs("vdcs", vdcs)) }),
+      formatCommand(["user", "create", name], { role: role !== "none" && role, vdc: formatPairs(parsePairs("vdcs", vdcs)) }),
     next: ({ user }: { user: User__Output }) => setPassword(user),
   });
 }
@@ -41,7 +41,7 @@ export function changeRoles({ id, name, grants }: User__Output): Form {
     edits: true,
     fields: { role: { ...ROLE, value: grants?.role || "none" }, vdcs: { ...VDCS, value: formatPairs(before).join(", ") } },
     call: ({ role, vdcs }) => ({ method: "PATCH", path: `/users/${id}`, body: { grants: { role, vdcs: changed(vdcs) } } }),
-    command: ({ role, vdcs }) => roost(["user", "set", name], { role, vdc: formatPairs(changed(vdcs)) }),
+    command: ({ role, vdcs }) => formatCommand(["user", "set", name], { role, vdc: formatPairs(changed(vdcs)) }),
   });
 }
 
@@ -56,7 +56,7 @@ export function setPassword({ id, name, hasPassword }: User__Output): Form {
       password: { label: "New password", isSecret: true, isNeeded: true },
     },
     call: (body) => ({ method: "PUT", path: `/users/${id}/password`, body }),
-    command: () => roost(["user", "password", name]),
+    command: () => formatCommand(["user", "password", name]),
     plan: null,
   };
 }
@@ -76,7 +76,7 @@ export function createToken(user: User__Output): Form {
       },
     },
     call: ({ name, days }) => ({ method: "POST", path: `/users/${user.id}/tokens`, body: { name, ttlMs: Number(days) * DAY_MS } }),
-    command: ({ name, days }) => roost(["user", "token", "create", name], { user: user.name, ttl: days !== "" && `${days}d` }),
+    command: ({ name, days }) => formatCommand(["user", "token", "create", name], { user: user.name, ttl: days !== "" && `${days}d` }),
     oneTimeSecret: ({ token, info }: CreateUserTokenResponse__Output) => ({
       about: `It is shown only this once, and is good until ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
       text: token,
@@ -104,7 +104,8 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
     },
     call: ({ what }) =>
       what === all ? { method: "POST", path: `/users/${id}/revoke`, body: {} } : { method: "DELETE", path: `/users/${id}/tokens/${what}` },
-    command: ({ what }) => (what === all ? roost(["user", "revoke", name]) : roost(["user", "token", "revoke", what], { user: name })),
+    command: ({ what }) =>
+      what === all ? formatCommand(["user", "revoke", name]) : formatCommand(["user", "token", "revoke", what], { user: name }),
   });
 }
 

@@ -1,5 +1,5 @@
 /** The form that pauses a receiver. */
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 import { form, type Form } from "./form.ts";
 
 const HOUR_MS = 3_600_000;
@@ -11,6 +11,6 @@ export function pauseReceiver(name: string): Form {
     verb: `Pause ${name}`,
     fields: { hours: { label: "For", options: { 1: "1 hour", 4: "4 hours", 24: "1 day", 168: "1 week" } } },
     call: ({ hours }) => ({ method: "POST", path: `/receivers/${name}/pause`, body: { pauseMs: Number(hours) * HOUR_MS } }),
-    command: ({ hours }) => roost(["receiver", "pause", name], { for: `${hours}h` }),
+    command: ({ hours }) => formatCommand(["receiver", "pause", name], { for: `${hours}h` }),
   });
 }

@@ -1,7 +1,7 @@
 /** Forms about settings and tasks. */
 import { formatSetting } from "../../base/units.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 import { form, type Form, confirmForm } from "./form.ts";
 
 export function changeSetting({ key, value, description, expected }: Setting__Output): Form {
@@ -12,7 +12,7 @@ export function changeSetting({ key, value, description, expected }: Setting__Ou
     edits: true,
     fields: { value: { label: `Value: ${expected}`, value: formatSetting(key, value), isWide: true } },
     call: (body) => ({ method: "PATCH", path: `/settings/${encodeURIComponent(key)}`, body }),
-    command: (values) => roost(["settings", "set", key, values.value]),
+    command: (values) => formatCommand(["settings", "set", key, values.value]),
   });
 }
 

@@ -1,6 +1,6 @@
 /** What a form is: fields, and the call that their values make. ui/components/form/dialog.tsx draws it, with its plan, its faults and the same as text. */
 import { parseKeyValue } from "../../base/text/option-values.ts";
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 
 export interface FormField {
   label: string;
@@ -63,7 +63,7 @@ export function form<Key extends string>(whole: Form<Key>): Form {
 
 /** A form without fields, whose title is also on its button. */
 export function confirmForm(title: string, about: string, call: Call, words: readonly string[]): Form {
-  return { title, about, verb: title, fields: {}, call: () => call, command: () => roost(words) };
+  return { title, about, verb: title, fields: {}, call: () => call, command: () => formatCommand(words) };
 }
 
 /** @param what `image debian` */

@@ -4,7 +4,7 @@ import type { ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../client/api.ts";
 import { isNodeDown } from "../view-models/node-state.ts";
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
 import { pluralize, formatMemory } from "../format/text.ts";
 import { diffPairs, form, type Form, formatPairs, confirmForm } from "./form.ts";
@@ -24,7 +24,7 @@ export function addNode(): Form {
       body: { zone, ...(voter === "auto" ? {} : { voter: voter === "yes" }) },
     }),
     command: ({ zone, voter }) =>
-      roost(["token", "create"], { zone: zone !== "" && zone, voter: voter === "yes", "no-voter": voter === "no" }),
+      formatCommand(["token", "create"], { zone: zone !== "" && zone, voter: voter === "yes", "no-voter": voter === "no" }),
     plan: null,
     oneTimeSecret: ({ token, warnings }: CreateTokenResponse__Output) => ({
       about: ["Install roost on the new host, and type “roost join” there. It asks for this token.", ...warnings].join(" "),
@@ -55,7 +55,7 @@ export function changeNode(node: Node): Form {
     },
     command({ zone, labels, voter }) {
       const { set, removed } = diffPairs("labels", node.labels, labels);
-      return roost(["node", "set", node.name], {
+      return formatCommand(["node", "set", node.name], {
         zone,
         label: [...formatPairs(set), ...removed.map((key) => `${key}-`)],
         ...(voter === mayVote ? {} : { voter: voter === "yes", "no-voter": voter === "no" }),
@@ -86,7 +86,7 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
     confirms: name,
     fields: { by: { label: "How", options, isWide: true } },
     call: ({ by }) => ({ method: "POST", path: `/nodes/${id}/fence`, body: { confirmed: by === "word" } }),
-    command: ({ by }) => roost(["node", "fence", name], { confirmed: by === "word" }),
+    command: ({ by }) => formatCommand(["node", "fence", name], { confirmed: by === "word" }),
   });
 }
 
@@ -101,7 +101,7 @@ export function removeNode(node: Node): Form {
     confirms: node.name,
     fields: dead ? { vms: { label: "How", options, isWide: true } } : {},
     call: ({ vms }) => ({ method: "DELETE", path: `/nodes/${node.id}?dead=${dead}&confirmed=${vms === "lost"}` }),
-    command: ({ vms }) => roost(["node", "remove", node.name], { dead, confirmed: vms === "lost" }),
+    command: ({ vms }) => formatCommand(["node", "remove", node.name], { dead, confirmed: vms === "lost" }),
     redirectTo: () => "/nodes",
   };
 }
@@ -114,7 +114,7 @@ export function adoptVm(node: Node, domain: string): Form {
     verb: `Adopt ${domain}`,
     fields: { name: { label: "Its name in the cluster", value: domain.toLowerCase(), isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: `/nodes/${node.id}/adopt`, body: { domain, name } }),
-    command: ({ name }) => roost(["vm", "adopt", domain], { node: node.name, name }),
+    command: ({ name }) => formatCommand(["vm", "adopt", domain], { node: node.name, name }),
     plan({ vm, notes }: AdoptVmResponse__Output) {
       const { cpus = 0, memoryMib = 0, disks = [] } = vm?.definition ?? {};
       return [`It has ${pluralize(cpus, "CPU")}, ${formatMemory(memoryMib)} and ${pluralize(disks.length, "disk")}.`, ...notes];

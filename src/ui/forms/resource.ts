@@ -3,7 +3,7 @@ import { formatField, listFields, type NamedField, parseField, type Values, writ
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
 import { toYaml } from "../format/definition.ts";
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 import { choices, deleteForm, type Form, type FormField } from "./form.ts";
 
 type Texts = Record<string, string>;
@@ -19,7 +19,7 @@ export function createResource(kindName: string): Form {
     verb: `Create ${kindNoun(kind)}`,
     fields: { name: { label: "Name", isNeeded: true }, ...toFormFields(fields, getDefault) },
     call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
-    command: (texts) => formatCommand([kind.name, "create", texts["name"] ?? ""], filled(texts), texts),
+    command: (texts) => resourceCommand([kind.name, "create", texts["name"] ?? ""], filled(texts), texts),
     yaml: (texts) => ({ command: "roost apply --file -", text: toYaml(writeManifest(kind, body(texts))) }),
     warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
@@ -40,7 +40,7 @@ export function editResource(kindName: string, resource: ResourceMessage): Form 
       path: getPath(kind, resource),
       body: { ...parse(changed(texts), texts), ifRevision: resource.revision },
     }),
-    command: (texts) => formatCommand([kind.name, "set", resource.name], changed(texts), texts),
+    command: (texts) => resourceCommand([kind.name, "set", resource.name], changed(texts), texts),
     warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }
@@ -84,11 +84,11 @@ function parse(fields: readonly NamedField[], texts: Texts): Values {
   return Object.fromEntries(fields.map((field) => [field.name, parseField(field, [texts[field.name] ?? ""], field.name) ?? null]));
 }
 
-function formatCommand(words: readonly string[], fields: readonly NamedField[], texts: Texts): string {
+function resourceCommand(words: readonly string[], fields: readonly NamedField[], texts: Texts): string {
   const options = fields.flatMap(({ name, key, flag, type, secret }) => {
     const [option, text] = [flag.slice(flag.indexOf("--")), texts[name] ?? ""];
     if (type === "boolean") return [text === "true" ? option : `--no-${key}`];
     return [option, secret === true ? "-" : type === "list" ? text.replaceAll(/[\s,]+/g, ",") : text];
   });
-  return roost([...words, ...options]);
+  return formatCommand([...words, ...options]);
 }

@@ -3,7 +3,7 @@ import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { read } from "../client/api.ts";
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 import { nodes } from "../client/store.ts";
 import { formatSize } from "../format/text.ts";
 import { choices, deleteForm, form, type Form } from "./form.ts";
@@ -17,7 +17,7 @@ export function takeOverPool(name: string, node: string): Form {
     isFinal: true,
     fields: {},
     call: () => ({ method: "POST", path: `/pools/${name}/take-over`, body: { node } }),
-    command: () => roost(["pool", "take-over", name], { node }),
+    command: () => formatCommand(["pool", "take-over", name], { node }),
   });
 }
 
@@ -36,7 +36,7 @@ export async function importVolume(): Promise<Form> {
     },
     call: ({ pool, name, ...rest }) => ({ method: "POST", path: "/volumes/import", body: { name: `${pool}/${name}`, ...rest } }),
     command: ({ pool, name, path, node, checksum }) =>
-      roost(["volume", "import", `${pool}/${name}`, path], { node, checksum: checksum || false }),
+      formatCommand(["volume", "import", `${pool}/${name}`, path], { node, checksum: checksum || false }),
   });
 }
 

@@ -1,6 +1,6 @@
 /** Forms that start, stop, move and delete a VM. */
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
-import { roost } from "../format/shell-commands.ts";
+import { formatCommand } from "../format/shell-commands.ts";
 import { freeMemoryMib } from "../view-models/sizes.ts";
 import { nodes, type Vm } from "../client/store.ts";
 import { formatNames, formatFree } from "../format/text.ts";
@@ -58,7 +58,7 @@ export function migrateVm(vm: Vm): Form {
       },
     },
     call: ({ node, wish }) => post(vm, "migrate", { node, force: wish === "force" }),
-    command: ({ node, wish }) => roost(["vm", "migrate", vm.name], { node: node || false, force: wish === "force" }),
+    command: ({ node, wish }) => formatCommand(["vm", "migrate", vm.name], { node: node || false, force: wish === "force" }),
   });
 }
 
@@ -75,7 +75,7 @@ export function deleteVm(vm: Vm): Form {
     isFinal: true,
     fields: { disks: { label: "Its disks", options: { trash: "go into the trash", now: "are deleted for good" }, isWide: true } },
     call: ({ disks }) => ({ method: "DELETE", path: `/vms/${vm.id}${disks === "now" ? "?now=true" : ""}` }),
-    command: ({ disks }) => roost(["vm", "delete", vm.name], { now: disks === "now" }),
+    command: ({ disks }) => formatCommand(["vm", "delete", vm.name], { now: disks === "now" }),
     redirectTo: () => "/vms",
   });
 }
@@ -87,7 +87,7 @@ export function undeleteVm(vm: TrashedVm__Output): Form {
     verb: "Bring it back",
     fields: { name: { label: "Name", value: vm.name, isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: `/trash/${vm.id}/undelete`, body: { name } }),
-    command: ({ name }) => roost(["vm", "undelete", vm.id], { name }),
+    command: ({ name }) => formatCommand(["vm", "undelete", vm.id], { name }),
     redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
   });
 }

@@ -7,7 +7,7 @@ import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "..
 import type { UpdateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../client/api.ts";
 import { definitionYaml } from "../format/definition.ts";
-import { roost, withInput } from "../format/shell-commands.ts";
+import { formatCommand, withInput } from "../format/shell-commands.ts";
 import type { Vm } from "../client/store.ts";
 import { choices, diffPairs, form, type Form, type FormField, formatPairs } from "./form.ts";
 
@@ -31,7 +31,7 @@ function updateForm(
       path: `/vms/${vm.id}`,
       body: { definition: applySetOptions(desiredDefinition(vm), options(values)), revision: vm.revision },
     }),
-    command: (values) => roost(["vm", "set", vm.name], { ...options(values), yes: options(values).removeDisk !== undefined }),
+    command: (values) => formatCommand(["vm", "set", vm.name], { ...options(values), yes: options(values).removeDisk !== undefined }),
     // A file finds its VM by the name. With another name it would make a second VM.
     yaml: (values) =>
       options(values).name === undefined
@@ -103,7 +103,7 @@ export function captureImage(vm: Vm): Form {
     verb: "Make the image",
     fields: { name: { label: "Name of the image", isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: "/images/capture", body: { name, vm: vm.id } }),
-    command: ({ name }) => roost(["image", "import", name], { fromVm: vm.name }),
+    command: ({ name }) => formatCommand(["image", "import", name], { fromVm: vm.name }),
     redirectTo: () => "/images",
   });
 }
@@ -118,7 +118,7 @@ export function replaceDisk(vm: Vm): Form {
     confirms: vm.name,
     fields: { disk: { label: "Disk", options: choices(disks.map(({ target }) => target)) } },
     call: ({ disk }) => ({ method: "POST", path: `/vms/${vm.id}/replace-disks`, body: { disks: [disk] } }),
-    command: ({ disk }) => roost(["vm", "replace-disk", vm.name, disk]),
+    command: ({ disk }) => formatCommand(["vm", "replace-disk", vm.name, disk]),
   });
 }
 
@@ -134,7 +134,7 @@ export async function moveDisks(vm: Vm): Promise<Form> {
     verb: "Move the disks",
     fields: { pool: { label: "To pool", options, isNeeded: true, isWide: true } },
     call: ({ pool }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool } }),
-    command: ({ pool }) => roost(["vm", "move-disks", vm.name], { pool }),
+    command: ({ pool }) => formatCommand(["vm", "move-disks", vm.name], { pool }),
   });
 }
 
@@ -149,7 +149,7 @@ export function setGuestPassword(vm: Vm): Form {
     verb: "Set the password",
     fields: { user: accountField(vm), password: { label: "New password", isSecret: true, isNeeded: true } },
     call: (body) => ({ method: "POST", path: `/vms/${vm.id}/password`, body }),
-    command: ({ user }) => roost(["vm", "password", vm.name], { login: user }),
+    command: ({ user }) => formatCommand(["vm", "password", vm.name], { login: user }),
     plan: null,
   });
 }
@@ -170,7 +170,7 @@ export function changeGuestKey(vm: Vm): Form {
       body: { user, sshKeys: [key], remove: does === "remove" },
     }),
     command: ({ user, does, key }) =>
-      withInput(roost(["vm", "keys", vm.name, "-"], { login: user, remove: does === "remove" }), `${key}\n`),
+      withInput(formatCommand(["vm", "keys", vm.name, "-"], { login: user, remove: does === "remove" }), `${key}\n`),
     plan: null,
   });
 }

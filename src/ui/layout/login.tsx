@@ -31,7 +31,7 @@ export function Login(): JSX.Element {
   return (
     <main class="alone stack gap">
       <h1>Log in to roost</h1>
-      <ErrorMessage what="You are not logged in." refusal={refusal.value} />
+      <ErrorMessage what="You are not logged in." error={refusal.value} />
       <form
         class="stack"
         onSubmit={(event) => {

@@ -39,7 +39,7 @@ export function Alerts(): JSX.Element {
         <h2>Over</h2>
         <Table
           rows={over}
-          refusal={error}
+          error={error}
           rowKey={({ id }) => id}
           searchTerms={({ location, subject, message }) => [location, subject, message]}
           columns={[

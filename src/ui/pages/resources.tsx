@@ -53,7 +53,7 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
       {children}
       <Table
         rows={value ?? undefined}
-        refusal={error}
+        error={error}
         rowKey={resourceKey}
         {...(isPage && { searchTerms: (resource: Resource) => [resource.name, ...columns.map(({ cell }) => cell(resource, time))] })}
         columns={[

@@ -24,7 +24,7 @@ export function Settings(): JSX.Element {
             ? "All settings have their defaults."
             : `${changed.length} of ${all.length} settings were changed.`}
       </h1>
-      <ErrorMessage what="The settings could not be read." refusal={error} />
+      <ErrorMessage what="The settings could not be read." error={error} />
       {value === null && error === null && <Skeleton />}
       <div class="stack">
         <Filter by="ha, a word" />

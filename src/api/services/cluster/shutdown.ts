@@ -10,11 +10,8 @@ const DEFAULT_TIMEOUT_MS = 2 * 60_000;
 
 export const powerMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "ShutdownCluster" | "StartCluster"> = {
   async ShutdownCluster(request, context) {
-    await propose(
-      context,
-      { type: "cluster.shut-down", limitMs: request.limitMs === 0 ? DEFAULT_TIMEOUT_MS : request.limitMs },
-      request.requestId,
-    );
+    const limitMs = request.limitMs === 0 ? DEFAULT_TIMEOUT_MS : request.limitMs;
+    await propose(context, { type: "cluster.shut-down", limitMs }, request.requestId);
     return { shutdown: toShutdown(context.store.view()) };
   },
   async StartCluster(request, context) {

@@ -42,29 +42,29 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     const { identity } = context;
     const firstRequest = await readFirstRequest(typed, context.signal);
     const wanted = firstRequest.ticket === "" ? firstRequest : redeemTicket(context, actorName(identity), firstRequest.ticket);
-    const door = identity.kind === "user" ? { ...wanted, watcher: identity.name } : wanted;
+    const target = identity.kind === "user" ? { ...wanted, watcher: identity.name } : wanted;
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const vm = findVm(view, door.vm);
-    if (identity.kind === "node") return yield* streamLocal(context, vm, { door, typed, signal: context.signal });
+    const vm = findVm(view, target.vm);
+    if (identity.kind === "node") return yield* streamLocal(context, vm, { target, typed, signal: context.signal });
     const { name } = vm.definition;
     requireLogin(context, view, vm);
     auditConnection(
       context,
-      `${name} (${door.kind === "tcp" ? `port ${door.port}` : door.kind === "serial" && door.noFollow ? "last output" : door.kind})`,
+      `${name} (${target.kind === "tcp" ? `port ${target.port}` : target.kind === "serial" && target.noFollow ? "last output" : target.kind})`,
     );
-    switch (door.kind) {
+    switch (target.kind) {
       case "serial":
-        return yield* streamSerial(context, vm.id, door, typed);
+        return yield* streamSerial(context, vm.id, target, typed);
       case "vnc":
       case "tcp": {
-        const { claim } = yield* waitForRunning(context, vm, door.waitMs);
+        const { claim } = yield* waitForRunning(context, vm, target.waitMs);
         // This node reaches the guest wherever it is, so the connection stays when it moves. But a firewall keeps out all nodes except its own.
-        const isDirect = door.kind === "tcp" && !hasNoLease(vm) && listParsedRules(view, vm.definition) === null;
+        const isDirect = target.kind === "tcp" && !hasNoLease(vm) && listParsedRules(view, vm.definition) === null;
         const from = requireNode(view, isDirect ? context.nodeId : claim.nodeId);
-        return yield* streamFromNode(context, from, vm, { door, typed, signal: context.signal });
+        return yield* streamFromNode(context, from, vm, { target, typed, signal: context.signal });
       }
       default:
-        throw invalid("target.kind", `expected serial, vnc or tcp, not ${JSON.stringify(door.kind)}`);
+        throw invalid("target.kind", `expected serial, vnc or tcp, not ${JSON.stringify(target.kind)}`);
     }
   },
 
@@ -100,7 +100,7 @@ async function readFirstRequest(typed: ConsoleInput, signal: AbortSignal): Promi
 }
 
 interface Connection {
-  door: ConsoleTarget__Output;
+  target: ConsoleTarget__Output;
   typed: ConsoleInput;
   /** Ends the connection. */
   signal: AbortSignal;
@@ -131,7 +131,7 @@ async function* streamSerial(
       });
       try {
         const connection = {
-          door: { ...target, resumeAfter: after, noFollow: isOver },
+          target: { ...target, resumeAfter: after, noFollow: isOver },
           typed,
           signal: AbortSignal.any([signal, left.signal]),
         };
@@ -173,31 +173,31 @@ async function* streamFromNode(context: CallContext, node: Node, vm: Vm, connect
   const view = store.view();
   if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it shows consoles of its own VMs only");
   const client = hooks.nodeClient(node.id, node.apiAddress);
-  const { door, typed, signal } = connection;
+  const { target, typed, signal } = connection;
   try {
-    const requests = { first: { target: { ...door, vm: vm.id } }, more: typed.readUntil(signal) };
+    const requests = { first: { target: { ...target, vm: vm.id } }, more: typed.readUntil(signal) };
     yield* client.connect("ConsoleService", "ConnectVm", requests, { signal });
   } finally {
     client.close();
   }
 }
 
-async function* streamLocal(context: CallContext, vm: Vm, { door, typed, signal }: Connection): AsyncGenerator<ConsoleOutput> {
+async function* streamLocal(context: CallContext, vm: Vm, { target, typed, signal }: Connection): AsyncGenerator<ConsoleOutput> {
   const { store, nodeId, hooks } = context;
   const where = `${vm.definition.name} on ${store.view().nodes.get(nodeId)?.name ?? nodeId}`;
-  const watcher = { vmId: vm.id, name: door.watcher, where };
-  if (door.kind === "vnc") return yield* withViewerUpdates(watcher, pipeSocket(await hooks.consoles.screen(vm), typed, signal));
-  if (door.kind === "tcp") {
-    const port = yield* dialGuest(context, vm, door);
-    yield { status: `${vm.definition.name}, port ${door.port}` };
+  const watcher = { vmId: vm.id, name: target.watcher, where };
+  if (target.kind === "vnc") return yield* withViewerUpdates(watcher, pipeSocket(await hooks.consoles.screen(vm), typed, signal));
+  if (target.kind === "tcp") {
+    const port = yield* dialGuest(context, vm, target);
+    yield { status: `${vm.definition.name}, port ${target.port}` };
     return yield* pipeSocket(port, typed, signal);
   }
-  if (!door.noFollow) return yield* withViewerUpdates(watcher, printed());
+  if (!target.noFollow) return yield* withViewerUpdates(watcher, printed());
   yield { status: `the last output of ${where}` };
   yield* printed();
 
   async function* printed(): AsyncGenerator<ConsoleOutput> {
-    const wish = { follow: !door.noFollow, after: door.resumeAfter };
+    const wish = { follow: !target.noFollow, after: target.resumeAfter };
     for await (const data of hooks.consoles.serial(vm, wish, inputChunks(typed, signal), signal)) yield { data };
   }
 }

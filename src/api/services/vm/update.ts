@@ -125,10 +125,8 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
   if (vm.hardware !== undefined && received.bootOrder.length > 0)
     own.push({ field: "boot-order", message: "cannot be given to an adopted VM, which keeps the order that it had" });
   const fields = new Set(own.map(({ field }) => field));
-  const others = createViewValidator(
-    view,
-    null,
-  )(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
+  const validate = createViewValidator(view, null);
+  const others = validate(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
   if (!checked.ok || own.length + others.length > 0)
     throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, UNCHANGED_HINT);
   return withBridges(

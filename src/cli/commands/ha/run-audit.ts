@@ -49,11 +49,8 @@ function formatAudit(io: Io, answer: AuditRunsResponse__Output): string {
       if (kind === "overlap") return colorize(io, "red", `OVERLAP ${pair} both ran for ${formatSeconds(atLeastMs)} or more`);
       if (kind === "by-claim")
         return `apart by its claim: ${pair}; the end of the first run was not recorded because its host went down, but its claim ended before the second run began`;
-      return colorize(
-        io,
-        "yellow",
-        `unsure ${pair}: by the records both may have run for up to ${formatSeconds(atMostMs)} at the same time`,
-      );
+      const text = `unsure ${pair}: by the records both may have run for up to ${formatSeconds(atMostMs)} at the same time`;
+      return colorize(io, "yellow", text);
     }),
   );
   const clocks = answer.nodes.map(({ node, problem, offsetMs, offsetBoundMs, sinceMs }) => [

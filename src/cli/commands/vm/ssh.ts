@@ -74,11 +74,8 @@ async function ssh(
   await waitForPort(session, id, SSH_PORT);
   if (io.signal.aborted) throw new Exit(EXIT.interrupted);
   const knownHosts = knownHostsPath(io);
-  const { keys, user } = await learnHostKeys(
-    io,
-    vm,
-    await (options.now === true ? readSerialOutput(session, id) : waitForCloudInit(session, id, name)),
-  );
+  const output = await (options.now === true ? readSerialOutput(session, id) : waitForCloudInit(session, id, name));
+  const { keys, user } = await learnHostKeys(io, vm, output);
   const login = options.login ?? (definition?.context?.user || user);
   const again = [...io.ownProgram, "vm", "tunnel", id, String(SSH_PORT), ...targetFlags(flags)];
   const settings = {

@@ -20,7 +20,7 @@ export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
     "policy",
     "cluster.setting",
   ]).value;
-  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Nobody can say why." refusal={error} />;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Nobody can say why." error={error} />;
   const answers = value.whyNot;
   const easiest = answers.find((answer) => !answer.fits && answer.possible);
   const verdicts = isPending(vm) ? value.verdictsNow : value.verdicts;

@@ -41,6 +41,6 @@ export async function showForm(choose: FormSelector): Promise<void> {
     openForm.value = dialog;
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    openForm.value = <ErrorMessage what="The form could not be opened." refusal={error} />;
+    openForm.value = <ErrorMessage what="The form could not be opened." error={error} />;
   }
 }

@@ -198,7 +198,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
           {Array.isArray(shown) ? shown.map((line) => <p key={line}>{line}</p>) : <Skeleton lines={1} />}
         </div>
       )}
-      {(errors.size === 0 || errors.has(undefined)) && <ErrorMessage what="This is not possible." refusal={refusal} />}
+      {(errors.size === 0 || errors.has(undefined)) && <ErrorMessage what="This is not possible." error={refusal} />}
       <EquivalentCommand texts={equivalentCommands(form, values)} hasYaml={form.yaml !== undefined} />
     </form>
   );

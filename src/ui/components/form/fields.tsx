@@ -16,16 +16,16 @@ export function FieldError({ text, id }: { text: string | undefined; id?: string
 export interface FieldProps {
   id: string;
   label: string;
-  fault?: string | undefined;
+  error?: string | undefined;
   children: ComponentChildren;
 }
 
-export function Field({ id, label, fault, children }: FieldProps): JSX.Element {
+export function Field({ id, label, error, children }: FieldProps): JSX.Element {
   return (
     <div class="field">
       <label for={id}>{label}</label>
       {children}
-      <FieldError text={fault} />
+      <FieldError text={error} />
     </div>
   );
 }
@@ -41,9 +41,9 @@ interface TextFieldProps extends Omit<FieldProps, "children"> {
 }
 
 /** One line of text, kept in a signal. */
-export function TextField({ id, label, fault, value, autocomplete = "off", isSecret, ...input }: TextFieldProps): JSX.Element {
+export function TextField({ id, label, error, value, autocomplete = "off", isSecret, ...input }: TextFieldProps): JSX.Element {
   return (
-    <Field id={id} label={label} fault={fault}>
+    <Field id={id} label={label} error={error}>
       <input
         id={id}
         autocomplete={autocomplete}
@@ -81,6 +81,6 @@ export function useSubmit(): Submitter {
   return {
     run: trying,
     submit: (failed, method, path, body) => trying(failed, () => send(method, path, body)),
-    refused: last.value === null ? null : <ErrorMessage what={last.value.failed} refusal={last.value.refusal} />,
+    refused: last.value === null ? null : <ErrorMessage what={last.value.failed} error={last.value.refusal} />,
   };
 }

@@ -3,12 +3,12 @@ import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { FieldError, Field, type FieldProps } from "./fields.tsx";
 
-export function RadioGroup({ label, fault, children }: Omit<FieldProps, "id">): JSX.Element {
+export function RadioGroup({ label, error, children }: Omit<FieldProps, "id">): JSX.Element {
   return (
     <fieldset class="field">
       <legend class="small">{label}</legend>
       <div class="pick even">{children}</div>
-      <FieldError text={fault} />
+      <FieldError text={error} />
     </fieldset>
   );
 }
@@ -40,13 +40,13 @@ export function NumberInput({
   label,
   value,
   say,
-  fault,
+  error,
 }: {
   id: string;
   label: string;
   value: number;
   say: (value: number) => void;
-  fault?: string | undefined;
+  error?: string | undefined;
 }): JSX.Element {
   // What is typed stays as it is: "0." and an empty field are on their way to a number.
   const input = useRef<HTMLInputElement>(null);
@@ -54,7 +54,7 @@ export function NumberInput({
     if (input.current !== null && (input.current.valueAsNumber || 0) !== value) input.current.valueAsNumber = value;
   }, [value]);
   return (
-    <Field id={id} label={label} fault={fault}>
+    <Field id={id} label={label} error={error}>
       <input ref={input} id={id} type="number" min="0" step="any" onInput={(event) => say(event.currentTarget.valueAsNumber || 0)} />
     </Field>
   );

@@ -33,7 +33,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
   useEffect(() => first.current?.focus(), []);
   return (
     <>
-      <Field id="name" label="Name" fault={errors.get("name")}>
+      <Field id="name" label="Name" error={errors.get("name")}>
         <input
           ref={first}
           id="name"
@@ -42,7 +42,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
           onInput={(event) => onChange({ name: event.currentTarget.value })}
         />
       </Field>
-      <RadioGroup label="Image" fault={errors.get("image")}>
+      <RadioGroup label="Image" error={errors.get("image")}>
         {images.map((image) => (
           <RadioOption
             key={image.name}
@@ -56,9 +56,9 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
         <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="an empty disk" />
       </RadioGroup>
       {draft.image === "" && (
-        <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} fault={errors.get("cd")} />
+        <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} error={errors.get("cd")} />
       )}
-      <RadioGroup label="Size" fault={errors.get("size")}>
+      <RadioGroup label="Size" error={errors.get("size")}>
         {SIZES.map((size) => (
           <RadioOption
             key={`${size.cpus} ${size.memoryGib}`}
@@ -86,10 +86,10 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
           label="Disk, GiB"
           value={draft.diskGib}
           say={(diskGib) => onChange({ diskGib })}
-          fault={errors.get("disk")}
+          error={errors.get("disk")}
         />
         {(pools.length > 1 || errors.has("pool")) && (
-          <Field id="pool" label="In pool" fault={errors.get("pool")}>
+          <Field id="pool" label="In pool" error={errors.get("pool")}>
             <select id="pool" value={draft.pool} onChange={(event) => onChange({ pool: event.currentTarget.value })}>
               <option value="">the usual one{draft.pool === "" && plannedPool !== "" && `: ${plannedPool}`}</option>
               {pools.map(({ name, shared }) => (
@@ -100,7 +100,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             </select>
           </Field>
         )}
-        <Field id="network" label="Network" fault={errors.get("network")}>
+        <Field id="network" label="Network" error={errors.get("network")}>
           <select id="network" value={draft.network} onChange={(event) => onChange({ network: event.currentTarget.value })}>
             {!networks.some((network) => network.name === "default") && <option>default</option>}
             {networks.map((network) => (
@@ -120,9 +120,9 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
           </Field>
         )}
       </div>
-      <MachineFields draft={draft} onChange={onChange} fault={errors.get("machine")} />
+      <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />
       {draft.image !== "" && (
-        <Field id="key" label="SSH key that may log in" fault={errors.get("key")}>
+        <Field id="key" label="SSH key that may log in" error={errors.get("key")}>
           <input
             id="key"
             autocomplete="off"
@@ -147,15 +147,15 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
   );
 }
 
-type PartProps = Pick<FieldsProps, "draft" | "onChange"> & { fault: string | undefined };
+type PartProps = Pick<FieldsProps, "draft" | "onChange"> & { error: string | undefined };
 
 /** An installer and, for Windows, its drivers. */
-function CdromFields({ draft, onChange, images, fault }: PartProps & { images: readonly string[] }): JSX.Element {
+function CdromFields({ draft, onChange, images, error }: PartProps & { images: readonly string[] }): JSX.Element {
   const drives = ["Installs from the CD", "Second CD, such as drivers"];
   return (
     <div class="even gapped">
       {drives.map((label, i) => (
-        <Field key={label} id={`cd${i}`} label={label} fault={i === 0 ? fault : undefined}>
+        <Field key={label} id={`cd${i}`} label={label} error={i === 0 ? error : undefined}>
           <select
             id={`cd${i}`}
             value={draft.cds[i] ?? ""}
@@ -174,7 +174,7 @@ function CdromFields({ draft, onChange, images, fault }: PartProps & { images: r
 
 const FIRMWARES = { bios: "BIOS", uefi: "UEFI", "uefi-secure": "UEFI with secure boot" } as const;
 
-function MachineFields({ draft, onChange, fault }: PartProps): JSX.Element {
+function MachineFields({ draft, onChange, error }: PartProps): JSX.Element {
   return (
     <div class="even gapped">
       <Field id="system" label="System">
@@ -187,7 +187,7 @@ function MachineFields({ draft, onChange, fault }: PartProps): JSX.Element {
           <option value="windows">Windows</option>
         </select>
       </Field>
-      <Field id="firmware" label="Starts with" fault={fault}>
+      <Field id="firmware" label="Starts with" error={error}>
         <select
           id="firmware"
           value={draft.firmware}

@@ -107,7 +107,7 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
 function Outcome({ answer: { plan, changes, refusal } }: { answer: DryRunState }): JSX.Element {
   if (refusal !== null)
     return refusal.fields.length === 0 ? (
-      <ErrorMessage what="This is not possible." refusal={refusal} />
+      <ErrorMessage what="This is not possible." error={refusal} />
     ) : (
       <ul class="stack">
         {refusal.fields.map(({ field, message }) => (

@@ -38,7 +38,7 @@ function Entries(): JSX.Element {
       )}
       <Table
         rows={value?.entries.map((entry, at) => ({ ...entry, at })).toReversed()}
-        refusal={error}
+        error={error}
         rowKey={({ at }) => String(at)}
         searchTerms={({ actor, from, action, subject, result: done, error: refused }) => [
           actor,

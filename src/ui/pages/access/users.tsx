@@ -37,7 +37,7 @@ export function Users(): JSX.Element {
       </div>
       <Table
         rows={value?.users}
-        refusal={error}
+        error={error}
         rowKey={({ id }) => id}
         searchTerms={(user) => [user.name, user.description, formatRoles(user)]}
         columns={[

@@ -27,8 +27,7 @@ const PROOFS: Readonly<Record<string, string>> = {
 
 export function Failovers({ name }: { name: string }): JSX.Element {
   const { value, error } = useQuery<ListFailoversResponse__Output>("/failovers", ["vm", "node"]).value;
-  if (value === null)
-    return error === null ? <PendingFailovers /> : <ErrorMessage what="The failovers could not be read." refusal={error} />;
+  if (value === null) return error === null ? <PendingFailovers /> : <ErrorMessage what="The failovers could not be read." error={error} />;
   const losses = groupFailovers(value.failovers);
   const isProven = (node: Node): boolean => losses.some((loss) => loss.node === node.name && loss.atMs + loss.proofMs >= node.stateSinceMs);
   const silent = nodes.value

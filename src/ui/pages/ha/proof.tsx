@@ -8,7 +8,7 @@ const MAX_LINES = 8;
 
 export function ProofPage(): JSX.Element {
   const { value, error } = useHaStatus();
-  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="The proof could not be made." refusal={error} />;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="The proof could not be made." error={error} />;
   return (
     <>
       <div>
@@ -24,7 +24,7 @@ export function ProofPage(): JSX.Element {
 /** For a page that has its own sentence. */
 export function ProofSection(): JSX.Element {
   const { value, error } = useHaStatus();
-  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="The proof could not be made." refusal={error} />;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="The proof could not be made." error={error} />;
   return (
     <section>
       <h2>{describeProtection(value)[0]}</h2>

@@ -6,7 +6,7 @@ import { Code, Skeleton, hrefWith, ErrorMessage, StatusBadge } from "../../compo
 import { NamePicker } from "../../components/form/name-picker.tsx";
 import { Table } from "../../components/table.tsx";
 import { query, updateQuery } from "../../router.ts";
-import { roost } from "../../format/shell-commands.ts";
+import { formatCommand } from "../../format/shell-commands.ts";
 import { isNodeDown } from "../../view-models/node-state.ts";
 import { capacityMib, freeMemoryMib, vmMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
 import { hasQuorum, nodes, useQuery, type VmRow, vms, vmsByName, vmsByNode } from "../../client/store.ts";
@@ -50,7 +50,7 @@ export function WhatIf(): JSX.Element {
         </p>
       </div>
       <ScenarioEditor statements={statements.value} ask={ask} />
-      <ErrorMessage what="This cannot be played." refusal={reading.error} />
+      <ErrorMessage what="This cannot be played." error={reading.error} />
       {script !== "" && reading.value === null && reading.error === null && <Skeleton />}
       {script === "" && (
         <Snapshot
@@ -183,7 +183,7 @@ function ScenarioResult({ answer, script }: { answer: WhatIfResponse__Output; sc
               {notes.length > MAX_NOTES && <li>and {notes.length - MAX_NOTES} more</li>}
             </ul>
           )}
-          <Code text={roost(["what-if", script])} />
+          <Code text={formatCommand(["what-if", script])} />
         </section>
         <section>
           <h2>What would wait, and why</h2>
@@ -213,7 +213,7 @@ function Migrations({ moves }: { moves: readonly WhatIfMove__Output[] }): JSX.El
       <h2>Each move</h2>
       <Table
         rows={moves.map((move, i) => ({ ...move, i }))}
-        refusal={null}
+        error={null}
         rowKey={({ i }) => String(i)}
         columns={[
           ["VM", ({ vm }) => vm],

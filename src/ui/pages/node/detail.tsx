@@ -10,7 +10,7 @@ import { CapacityMap } from "../../components/charts/capacity-map.tsx";
 import { useSubmit } from "../../components/form/fields.tsx";
 import { Table } from "../../components/table.tsx";
 import { UsageCharts } from "../../components/charts/usage.tsx";
-import { formatCurl, roost } from "../../format/shell-commands.ts";
+import { formatCurl, formatCommand } from "../../format/shell-commands.ts";
 import { capacityMib, vmMemoryMib } from "../../view-models/sizes.ts";
 import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, vmsByName, vmsByNode } from "../../client/store.ts";
 import {
@@ -140,7 +140,7 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
         {forecast !== undefined && hasQuorum.value && <p class="soft">{describeForecast(node, forecast)}</p>}
         {!hasQuorum.value && <p class="soft">Nothing is recovered without a majority.</p>}
       </div>
-      <ErrorMessage what="Nobody can say." refusal={error} />
+      <ErrorMessage what="Nobody can say." error={error} />
       {value === null && error === null && <Skeleton />}
       <VmOutcomes all={forecast?.vms ?? []} isBad={({ outcome }) => outcome !== "recovers"}>
         {({ outcome, to, reason }) =>
@@ -260,7 +260,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
         <h2>If you drain it</h2>
         {value !== null && <p class="soft">{describeDrain(steps, inTheWay)}</p>}
       </div>
-      <ErrorMessage what="Nobody can say." refusal={error} />
+      <ErrorMessage what="Nobody can say." error={error} />
       {value === null && error === null && <Skeleton />}
       <VmOutcomes all={steps} isBad={(step) => inTheWay.includes(step)}>
         {(step) => <DrainStepRow step={step} />}
@@ -277,7 +277,9 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
           <span class="clip">Drain {node.name}</span>
         </Action>
       </div>
-      <EquivalentCommand texts={[roost(["node", "drain", node.name], wish), formatCurl("POST", `/nodes/${node.name}/drain`, wish)]} />
+      <EquivalentCommand
+        texts={[formatCommand(["node", "drain", node.name], wish), formatCurl("POST", `/nodes/${node.name}/drain`, wish)]}
+      />
     </section>
   );
 }
@@ -311,7 +313,7 @@ function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
       </div>
       <Table
         rows={foreign}
-        refusal={null}
+        error={null}
         rowKey={({ id }) => id}
         columns={[
           ["Name", ({ name }) => name],

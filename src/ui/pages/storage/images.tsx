@@ -13,7 +13,7 @@ import { Field, TextField, useSubmit } from "../../components/form/fields.tsx";
 import { DeleteButton } from "../../components/form/button.tsx";
 import { Table } from "../../components/table.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
-import { formatCurl, roost } from "../../format/shell-commands.ts";
+import { formatCurl, formatCommand } from "../../format/shell-commands.ts";
 import { hasRole, hasRoleAnywhere, PERIODIC, useQuery } from "../../client/store.ts";
 import { formatSize, pluralize, formatNames } from "../../format/text.ts";
 import { upload } from "../../client/upload.ts";
@@ -34,7 +34,7 @@ export function Images(): JSX.Element {
       </h1>
       <Table
         rows={value?.images}
-        refusal={error}
+        error={error}
         rowKey={({ name }) => name}
         searchTerms={({ name, pool }) => [name, pool]}
         columns={[
@@ -175,7 +175,7 @@ function Import(): JSX.Element {
         )}
         <EquivalentCommand
           texts={[
-            roost(["image", "import", body.name, file.value === null ? body.source : `./${file.value.name}`], {
+            formatCommand(["image", "import", body.name, file.value === null ? body.source : `./${file.value.name}`], {
               checksum: body.checksum || false,
               pool: body.pool || false,
             }),

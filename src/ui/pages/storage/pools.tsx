@@ -37,7 +37,7 @@ export function Pools(): JSX.Element {
           Create pool
         </FormButton>
       </div>
-      <ErrorMessage what="The pools could not be read." refusal={error} />
+      <ErrorMessage what="The pools could not be read." error={error} />
       {value === null && error === null && <Skeleton />}
       {pools?.map((pool) => (
         <PoolCard key={pool.id} pool={pool} />

@@ -49,7 +49,7 @@ export function Volumes(): JSX.Element {
       </div>
       <Table
         rows={rows}
-        refusal={error}
+        error={error}
         rowKey={({ id }) => id}
         searchTerms={(volume) => [volume.name, volume.node, volume.vm, volume.vdc, volumeBadge(volume)[1], ...volume.usedBy]}
         columns={[

@@ -26,7 +26,7 @@ export function TaskPage({ name }: { name: string }): JSX.Element {
     return (
       <div class="stack">
         <h1>Task {name}</h1>
-        {error === null ? <Skeleton /> : <ErrorMessage what="It could not be read." refusal={error} />}
+        {error === null ? <Skeleton /> : <ErrorMessage what="It could not be read." error={error} />}
       </div>
     );
   return (

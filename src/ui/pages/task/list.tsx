@@ -23,7 +23,7 @@ export function TaskList(): JSX.Element {
   return (
     <>
       <h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "Nothing is being done." : many}</h1>
-      <ErrorMessage what="The tasks could not be read." refusal={error} />
+      <ErrorMessage what="The tasks could not be read." error={error} />
       {value === null && error === null && <Skeleton />}
       {open.length > 0 && (
         <ul class="list">
@@ -46,7 +46,7 @@ function FinishedTasks(): JSX.Element | null {
       <h2>{value?.nextPageToken ? `The last ${MAX_FINISHED} that ended` : "Ended"}</h2>
       <Table
         rows={value?.tasks}
-        refusal={error}
+        error={error}
         rowKey={({ id }) => id}
         searchTerms={(task) => [task.id, describeTask(task), task.state, task.actor]}
         columns={[

@@ -112,7 +112,7 @@ export function CreateVm(): JSX.Element {
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
             errors={errors.value}
           />
-          <ErrorMessage what={`${name} was not created.`} refusal={failed.value} />
+          <ErrorMessage what={`${name} was not created.`} error={failed.value} />
           <div class="acts">
             <Action kind="main" vdc={draft.value.vdc} blocked={blocked} onClick={() => void submit()}>
               Create {name || "it"}

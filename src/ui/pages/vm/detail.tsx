@@ -65,7 +65,7 @@ export function VmPage({ name }: { name: string }): JSX.Element {
 
 function VmDetails({ row }: { row: VmRow }): JSX.Element {
   const { value: vm, error } = useLoader(row.id, ["policy", (event) => eventVmId(event) === row.id], () => fetchVm(row)).value;
-  if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`${row.name} could not be read.`} refusal={error} />;
+  if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`${row.name} could not be read.`} error={error} />;
   // Only who sees the nodes may be told where else a VM could run.
   const { where: _, ...others } = TABS;
   const tabs = canViewCluster() ? TABS : others;

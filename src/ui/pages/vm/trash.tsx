@@ -27,7 +27,7 @@ export function Trash(): JSX.Element {
       </div>
       <Table
         rows={value?.vms}
-        refusal={error}
+        error={error}
         rowKey={({ id }) => id}
         searchTerms={({ name, deletedBy }) => [name, deletedBy]}
         columns={[
