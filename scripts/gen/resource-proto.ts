@@ -13,6 +13,7 @@ const WRITE_OPTIONS = `  // Repeating a request with the same id returns the fir
   // Validate the request and return its response, but change nothing.
   bool dry_run = 101;
 `;
+const REQUIRED = "  // Required.\n";
 const IF_REVISION = `  // Fail with CONFLICT unless the resource is at this revision.
   optional int64 if_revision = 102;
 `;
@@ -52,8 +53,9 @@ function formatMethods(kind: ResourceKind): string {
 
 function formatMessages(kind: ResourceKind, message: protobuf.Type): string {
   const { type, typePlural, field, table } = apiNames(kind);
-  const name = `  // Required.\n${formatField(message, "name")}`;
-  const inputs = listFields(kind).map((one) => formatField(message, one.name));
+  const name = REQUIRED + formatField(message, "name");
+  const inputs = (verb: "create" | "update"): string[] =>
+    listFields(kind).map((one) => (verb === "create" && one.required === true ? REQUIRED : "") + formatField(message, one.name));
   const resource = `  ${type} ${snakeCase(field)} = 1;\n`;
   const written = `${resource}  repeated string warnings = 2;\n`;
   const mask = `  // The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body.
@@ -63,9 +65,9 @@ function formatMessages(kind: ResourceKind, message: protobuf.Type): string {
     [`List${typePlural}Response`]: `  repeated ${type} ${snakeCase(table)} = 1;\n  ReadInfo read = 2;\n  string next_page_token = 3;\n`,
     [`Get${type}Request`]: "  string name = 1;\n  Consistency consistency = 2;\n",
     [`Get${type}Response`]: `${resource}  ReadInfo read = 2;\n`,
-    [`Create${type}Request`]: [name, ...inputs, WRITE_OPTIONS].join(""),
+    [`Create${type}Request`]: [name, ...inputs("create"), WRITE_OPTIONS].join(""),
     [`Create${type}Response`]: written,
-    [`Update${type}Request`]: [name, ...inputs, WRITE_OPTIONS, IF_REVISION, mask].join(""),
+    [`Update${type}Request`]: [name, ...inputs("update"), WRITE_OPTIONS, IF_REVISION, mask].join(""),
     [`Update${type}Response`]: written,
     [`Delete${type}Request`]: `  string name = 1;\n${WRITE_OPTIONS}${IF_REVISION}`,
     [`Delete${type}Response`]: "",

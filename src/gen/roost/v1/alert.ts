@@ -43,8 +43,8 @@ export interface Receiver__Output {
   server: string;
   from: string;
   to: string[];
-  /** The least severe alerts to send: warning (the default) or error. */
-  minSeverity: string;
+  /** The least severe alerts to send, by default warning. One of: warning, error. */
+  minSeverity: "warning" | "error";
   /** Active alerts are sent again after this time; 0 for never. Defaults to one day. */
   repeatMs?: number | undefined;
   _repeatMs?: "repeatMs" | undefined;

@@ -45,8 +45,8 @@ export type Network = Sent<Network__Output>;
 /** A port on every node that leads to a port of a VM. It is deleted when the VM releases its address. */
 export interface PortForward__Output {
   name: string;
-  /** tcp (the default) or udp. */
-  protocol: string;
+  /** Defaults to tcp. One of: tcp, udp. */
+  protocol: "tcp" | "udp";
   /** The port on the nodes. */
   port: number;
   /** The VM's name or id. */

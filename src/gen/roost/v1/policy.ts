@@ -16,7 +16,7 @@ export interface Policy__Output {
   /** Unset is true. */
   enabled?: boolean | undefined;
   _enabled?: "enabled" | undefined;
-  /** must, must-not, prefer, prefer-not; the ones with `not` go with nodes only. */
+  /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes. */
   rule: string;
   /** Of preferences: higher first, then by id. Unset takes 1. */
   weight?: number | undefined;
@@ -29,7 +29,7 @@ export interface Policy__Output {
   nodeLabels: { [key: string]: string };
   /** Names of zones, or `primary`, `secondary`. */
   zones: string[];
-  /** same-node, different-nodes. */
+  /** One of: same-node, different-nodes, or empty. */
   place: string;
   revision: number;
   /** In answers: the names of all VMs that are members now. */

@@ -532,9 +532,9 @@ export interface CreatePolicyRequest__Output {
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
-  /** must, must-not, prefer, prefer-not; the ones with `not` go with nodes only. */
+  /** Required. One of: must, must-not, prefer, prefer-not. The negative rules need nodes. */
   rule: string;
-  /** same-node, different-nodes. */
+  /** One of: same-node, different-nodes, or empty. */
   place: string;
   nodes: string[];
   nodeLabels: { [key: string]: string };
@@ -566,9 +566,9 @@ export interface UpdatePolicyRequest__Output {
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
-  /** must, must-not, prefer, prefer-not; the ones with `not` go with nodes only. */
+  /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes. */
   rule: string;
-  /** same-node, different-nodes. */
+  /** One of: same-node, different-nodes, or empty. */
   place: string;
   nodes: string[];
   nodeLabels: { [key: string]: string };
@@ -642,11 +642,11 @@ export type GetPortForwardResponse = Sent<GetPortForwardResponse__Output>;
 export interface CreatePortForwardRequest__Output {
   /** Required. */
   name: string;
-  /** The port on the nodes. */
+  /** Required. The port on the nodes. */
   port: number;
-  /** tcp (the default) or udp. */
+  /** Defaults to tcp. One of: tcp, udp. */
   protocol: string;
-  /** The VM's name or id. */
+  /** Required. The VM's name or id. */
   vm: string;
   /** Defaults to `port`. */
   vmPort: number;
@@ -670,7 +670,7 @@ export interface UpdatePortForwardRequest__Output {
   name: string;
   /** The port on the nodes. */
   port: number;
-  /** tcp (the default) or udp. */
+  /** Defaults to tcp. One of: tcp, udp. */
   protocol: string;
   /** The VM's name or id. */
   vm: string;
@@ -748,7 +748,7 @@ export interface CreateReceiverRequest__Output {
   server: string;
   /** The password for the SMTP server. Stored encrypted, and always empty in responses. It must be set again when the server changes. */
   password: string;
-  /** The least severe alerts to send: warning (the default) or error. */
+  /** The least severe alerts to send, by default warning. One of: warning, error. */
   minSeverity: string;
   /** Active alerts are sent again after this time; 0 for never. Defaults to one day. */
   repeatMs?: number | undefined;
@@ -777,7 +777,7 @@ export interface UpdateReceiverRequest__Output {
   server: string;
   /** The password for the SMTP server. Stored encrypted, and always empty in responses. It must be set again when the server changes. */
   password: string;
-  /** The least severe alerts to send: warning (the default) or error. */
+  /** The least severe alerts to send, by default warning. One of: warning, error. */
   minSeverity: string;
   /** Active alerts are sent again after this time; 0 for never. Defaults to one day. */
   repeatMs?: number | undefined;

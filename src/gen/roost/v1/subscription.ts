@@ -13,8 +13,8 @@ export interface Subscription__Output {
   /** Events up to and with this revision are not sent again. */
   acknowledged: number;
   acknowledgedAtMs: number;
-  /** current: nothing has happened since. behind: something has. overrun: some of it is no longer kept. */
-  state: string;
+  /** One of: current, behind, overrun. An overrun subscription has missed events that are no longer stored. */
+  state: "current" | "behind" | "overrun";
   revision: number;
 }
 export type Subscription = Sent<Subscription__Output>;
