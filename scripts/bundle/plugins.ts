@@ -11,7 +11,7 @@ export function embeddedAddon(root: string): Plugin {
     name: "embedded-addon",
     setup(build) {
       build.onLoad({ filter: /[\\/]classic-level[\\/]binding\.js$/ }, () => ({
-        contents: `module.exports = require(${JSON.stringify(loader)}).addonAtFirstUse("classic-level.node");`,
+        contents: `module.exports = require(${JSON.stringify(loader)}).lazyAddon("classic-level.node");`,
         loader: "js",
         resolveDir: root,
       }));

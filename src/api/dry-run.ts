@@ -7,6 +7,7 @@ import { isReadMethod } from "../base/rpc/read-methods.ts";
 import { withPartLimit } from "../base/rpc/message-complexity.ts";
 import { serviceDefinition, type ServiceMethods, type ServiceName } from "../base/rpc/rpc.ts";
 import type { RpcClient } from "../base/rpc/client.ts";
+import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Store } from "../cluster/store.ts";
 import type { DryRunResult } from "../base/rpc/dry-run-result.ts";
 import { getVdcName } from "../model/access/vdc.ts";
@@ -14,7 +15,7 @@ import { diffVmEffects } from "../placing/change-effects.ts";
 import { simulateCommand } from "../placing/what-if.ts";
 import type { State } from "../state/state.ts";
 import { authorize, requirePlainText } from "./auth/authorize.ts";
-import type { CallContext } from "./context.ts";
+import type { CallContext, Hooks } from "./context.ts";
 import { asState } from "./lookup.ts";
 import { supportsDryRun } from "./methods.ts";
 import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./auth/vdc-scope.ts";
@@ -22,20 +23,23 @@ import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./auth/vdc-
 type Method = (request: unknown, context: CallContext) => unknown;
 type Skip = (step: string) => never;
 
+/** `inspect`, `fencing.power`: the functions that `guard` can meet. */
+type EffectPath = keyof Vault | { [Name in keyof Hooks]: Name | `${Name}.${keyof NonNullable<Hooks[Name]> & string}` }[keyof Hooks];
+
 /** The only functions of `hooks` and `vault` that a dry run may call. They change nothing, and create no credentials. */
-const ALLOWED: ReadonlySet<string> = new Set([
+const ALLOWED: ReadonlySet<string> = new Set<EffectPath>([
   "checkDisks",
-  "describeForeign",
+  "describeUnmanaged",
   // Reads the metadata of a fence agent, without contacting the device.
-  "fencing.faults",
+  "fencing.validate",
   "findPublished",
   "inspect",
-  "inspectOther",
+  "inspectRemote",
   "nodeClient",
   "upgrades.plan",
-  "whyNoPool",
+  "checkPoolPath",
   "canRead",
-  "needKey",
+  "requireKey",
   "open",
   "openDevice",
 ]);
@@ -44,13 +48,13 @@ const ALLOWED: ReadonlySet<string> = new Set([
 const STEPS: Readonly<Record<string, string>> = {
   ca: "sign a certificate",
   "fencing.power": "query the fence devices",
-  "guests.of": "send the request to the guest agent",
-  move: "change the node's address",
+  "guests.get": "send the request to the guest agent",
+  readdress: "change the node's address",
   sendAlert: "send a notification",
   stopAgent: "stop the agent",
   upload: "upload the file",
   "upgrades.receive": "upload the program",
-};
+} satisfies Partial<Record<EffectPath, string>>;
 
 /**
  * @param name the method's name, for permission errors
@@ -134,9 +138,15 @@ export function withDryRunField<T extends object>(methods: T): T {
     (name: string, method: Method): Method =>
     (request, context) =>
       (request as { dryRun?: boolean }).dryRun === true
-        ? dryRun(context, name, (scratch) => method(request, scratch)).then(({ response }) => response ?? {})
+        ? dryRun(context, name, (scratch) => method(request, scratch)).then(requireResponse)
         : method(request, context);
   return Object.fromEntries(Object.entries(methods as Record<string, Method>).map(([name, method]) => [name, wrap(name, method)])) as T;
+}
+
+/** An empty response would read as "nothing changes", and a client could skip its confirmation. */
+function requireResponse({ response, skipped }: DryRunResult<unknown>): unknown {
+  if (response === null) throw precondition(`this request cannot be checked, because a dry run does not ${skipped.join(" or ")}`);
+  return response;
 }
 
 export function createDryRunService(findService: (name: ServiceName) => object): ServiceMethods<"DryRunService", CallContext> {

@@ -88,11 +88,15 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
   const before = findVisible(kind, request.name, view, context);
   const current = kind.toMessage(before, view);
   const changes = readChanges(kind, request, current);
+  const { ifRevision = current.revision } = request;
+  // Repeating the current values must succeed, even if they would no longer be valid, so that an exported manifest can be applied.
+  if (ifRevision === current.revision && isDeepEqual({ ...current, ...changes }, current))
+    return respond(kind, resourceKey(before), [], context);
   const spec = kind.toSpec(
     { ...current, ...changes },
     { ...newSpecContext(view, context), before, updated: new Set(Object.keys(changes)) },
   );
-  return await write(kind, { spec, before, view, ifRevision: request.ifRevision ?? current.revision }, request.requestId, context);
+  return await write(kind, { spec, before, view, ifRevision }, request.requestId, context);
 }
 
 async function remove(kind: ResourceKind, { name, ifRevision, requestId }: WriteRequest, context: CallContext): Promise<object> {

@@ -66,7 +66,7 @@ const HOST_STEPS: Readonly<Record<string, string>> = {
   uninstall: "remove the roost service and its networks from this host",
   upgrade: "replace roost on this host and restart its agent",
   readdress: "write the new addresses to this host's data directory",
-};
+} satisfies Partial<Record<keyof Handlers, string>>;
 
 const STREAM_STEPS: Readonly<Record<string, string>> = { ConnectVm: "connect to the VM", DownloadImage: "download the image" };
 

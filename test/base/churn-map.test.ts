@@ -57,5 +57,5 @@ t.test("what was in it dies young", async (t) => {
   const ofMap = left(new Map());
   // Should V8's Map let go one day, this fails, and ChurnMap is of no use any more.
   t.ok(ofMap > 4_000_000, `a Map left ${ofMap} bytes`);
-  t.ok(ofPassing < ofMap / 10, `a PassingMap left ${ofPassing} bytes`);
+  t.ok(ofPassing < ofMap / 10, `a ChurnMap left ${ofPassing} bytes`);
 });

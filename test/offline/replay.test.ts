@@ -51,6 +51,6 @@ t.test("the logs contain every level-4 command", async (t) => {
   t.same(
     missing.map(([type]) => type),
     [],
-    "a new command needs `level: HARDENED_LEVEL`",
+    "a new command needs `level: LEVEL_5`",
   );
 });

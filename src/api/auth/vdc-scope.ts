@@ -75,6 +75,8 @@ const SHARED = [
   "policies",
   "policyIdByName",
   "zoneRoles",
+  // The HA verdict depends on whether a node has a power device. Its secrets are encrypted.
+  "fencing",
   // Capacity, addresses and task slots are shared between tenants.
   "usage",
   "claimsByNode",
@@ -118,7 +120,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
 
 const sources = new WeakMap<View, View>();
 
-/** Returns the whole state behind a tenant's view. Only for dry runs, which must apply commands to all of it and filter what they report. */
+/** Returns the whole state behind a tenant's view. Only for permission checks, and for dry runs, which filter what they report. */
 export function unfiltered(view: View): View {
   return sources.get(view) ?? view;
 }
@@ -212,8 +214,10 @@ function listResourceVdcs(view: View, command: Command<"resource.create" | "reso
  * Throws `denied` unless the caller may make this change. The service of the users checks its commands itself, because every user may change some
  * things about himself.
  */
-export function requireInVdcs(identity: Identity, view: View, { command, what }: { command: Command; what: string }): void {
+export function requireInVdcs(identity: Identity, callerView: View, { command, what }: { command: Command; what: string }): void {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || /^(?:user|session)\./.test(command.type)) return;
+  // Other tenants' volumes are hidden from the caller, but they decide what the caller may use.
+  const view = unfiltered(callerView);
   for (const vdc of new Set(affectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
   if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
   const writers = indexWriters(view);

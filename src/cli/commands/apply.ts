@@ -14,6 +14,7 @@ import { listResources, printWarnings, writeResource } from "../resource.ts";
 import { type Session, withSession } from "../client/session.ts";
 import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm/update.ts";
 import { locateViolations, readInput, getViolations } from "./vm/create.ts";
+import { listVolumes } from "./storage/volume.ts";
 import { listAllVms } from "./vm/lifecycle.ts";
 
 const VM = "vm";
@@ -258,11 +259,13 @@ async function exportManifest(session: Session, names: readonly string[]): Promi
 }
 
 async function exportVms(session: Session): Promise<Values[]> {
+  // A standalone volume outlives its VM, so a VM that is created again must get that volume and not an empty one.
+  const standalone = new Set((await listVolumes(session)).filter((volume) => volume.standalone).map(({ id }) => id));
   return (await listAllVms(session, {})).flatMap((vm) => {
     const definition = vm.nextDefinition ?? vm.definition;
     if (definition === null) return [];
     const hidden = listRedactedKeys(definition);
     if (hidden.length > 0) printWarnings(session.io, [`${vm.name} is exported without ${hidden.join(", ")}, which only operators can see`]);
-    return [{ kind: VM, ...exportDefinition(definition) }];
+    return [{ kind: VM, ...exportDefinition(definition, standalone) }];
   });
 }

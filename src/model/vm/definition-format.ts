@@ -58,9 +58,14 @@ export function writeDefinition(definition: DefinitionInput): Record<string, unk
   return definition.noNics === true ? { ...written, nics: [] } : written;
 }
 
-/** Leaves out the ids of the volumes, so that the result describes a VM with new disks. A disk with neither a size nor a source keeps its id. */
-export function exportDefinition(definition: DefinitionInput): Record<string, unknown> {
-  const disks = (definition.disks ?? []).map((disk) => (disk.sizeBytes || disk.source ? { ...disk, volumeId: "" } : disk));
+/**
+ * Leaves out the ids of the volumes, so that the result describes a VM with new disks. A disk with neither a size nor a source keeps its id.
+ * @param kept ids of volumes that exist independently of the VM
+ */
+export function exportDefinition(definition: DefinitionInput, kept: ReadonlySet<string> = new Set()): Record<string, unknown> {
+  const disks = (definition.disks ?? []).map((disk) =>
+    (disk.sizeBytes || disk.source) && !kept.has(disk.volumeId ?? "") ? { ...disk, volumeId: "" } : disk,
+  );
   return writeDefinition({ ...definition, disks });
 }
 
