@@ -1,7 +1,4 @@
-/**
- * The one error class, with a fault that has a kind. The kind alone decides the gRPC status
- * (src/api/grpc-status.ts) and whether a retry makes sense. So callers never parse texts.
- */
+/** The kind alone determines the gRPC status and whether an error is retryable, so callers never parse messages. */
 export type ErrorInfo =
   | { kind: "invalid"; violations: Violation[] }
   | { kind: "not-found"; what: string; name: string }

@@ -35,10 +35,7 @@ export function rejectShortPrefix(what: string, text: string, { id, name }: { id
 
 export type LookupResult<T> = { kind: "one"; row: T } | { kind: "none" } | { kind: "many"; ids: string[] };
 
-/**
- * Finds a row by its exact name, its id, or a unique prefix of its id, in that order. So if a
- * VM's name looks like the prefix of another VM's id, the named one is meant.
- */
+/** Finds a row by exact name, then id, then unique id prefix, so a name wins over an id that happens to start with it. */
 export function findRow<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, text: string): LookupResult<T> {
   const named = idByName.get(text);
   const exact = rows.get(named ?? text);

@@ -1,6 +1,4 @@
-/**
- * Sizes and durations as people write them. Binary units are powers of 1024. So are `M` and `G`, as in QEMU, libvirt and LVM.
- */
+/** Human-readable sizes and durations. Binary units are powers of 1024, and so are `M` and `G`, as in QEMU, libvirt and LVM. */
 
 export type ParsedQuantity = { ok: true; value: number } | { ok: false; expected: string };
 
@@ -96,9 +94,7 @@ export function formatDurationExact(ms: number): string {
     .join("");
 }
 
-/**
- * A setting's value for people, in the unit that its key ends with: `4s`, `64MiB`. Other values stay as they are. `roost settings set` can read it.
- */
+/** Formats a setting in the unit that its key ends with, if any (`4s`, `64MiB`). `roost settings set` accepts the result. */
 export function formatSetting(key: string, value: string): string {
   // A whole key does not fit into a table.
   if (key.endsWith("Keys")) return value.replaceAll(/^\S+ \S*(\S{8})/gm, "…$1").replaceAll("\n", ", ");

@@ -99,10 +99,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
   return root[0] as unknown;
 }
 
-/**
- * True if lists and objects are nested deeper than `limit`. JSON can be read at any depth. But code
- * that later walks through the value needs a stack, and so does encoding it.
- */
+/** True if nesting exceeds `limit`. JSON parses at any depth, but walking or encoding the value could overflow the stack. */
 export function exceedsDepth(value: unknown, limit: number): boolean {
   if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
   if (limit === 0) return true;

@@ -7,10 +7,7 @@ import { RoostError } from "../base/errors.ts";
 import type { Membership } from "../model/cluster/membership.ts";
 import { type Node, nodeRemovedError } from "../model/node/node.ts";
 
-/**
- * Callers are refused after this many election times without a leader. An election takes one to two of them after the old leader was
- * missed, and a second round as long again.
- */
+/** Requests fail after this many election timeouts without a leader. An election takes one or two, and a second round as many again. */
 const MAX_LEADERLESS_ELECTIONS = 4;
 
 export class Availability {
@@ -37,10 +34,7 @@ export class Availability {
     this.#leaderlessSinceMs = this.#clock.monotonicMs();
   }
 
-  /**
-   * For a node that does not lead, in ms: how long no other leader was heard, and how old its state may be. Infinity: never heard, or never
-   * complete.
-   */
+  /** For a non-leader: the time since it last heard from a leader, and the maximum age of its state. Infinity means never. */
   ages(): { silentMs: number; ageMs: number } {
     const nowMs = this.#clock.monotonicMs();
     const [silentMs = Infinity, ageMs = Infinity] = Array.from(this.#leaderHeard, (ms) => (Number.isNaN(ms) ? Infinity : nowMs - ms));

@@ -1,7 +1,4 @@
-/**
- * What callers and applied batches send to the consensus thread. Each message wakes that thread, so what belongs to one turn of the event loop
- * goes together.
- */
+/** Batches messages to the consensus thread per event loop iteration, because each message wakes that thread. */
 import type { Clock } from "../base/clock.ts";
 import type { ToConsensus } from "./consensus/thread/protocol.ts";
 import { splitProposals } from "./pending-proposals.ts";

@@ -4,10 +4,7 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Store } from "./store.ts";
 
-/**
- * A new leader first answers the callers that waited for one. Its services begin after this time, because their start takes the main thread
- * some 10 ms.
- */
+/** Starting the leader services blocks the main thread for about 10 ms, so a new leader first answers the waiting callers. */
 const START_DELAY_MS = 50;
 
 export interface LeaderService {

@@ -20,10 +20,7 @@ export interface MembershipInput {
   replaceAfterMs: number;
 }
 
-/**
- * One step at a time, and none while a joint configuration is under way. `hand-over`: the leader must not remove itself, so one of `to` has
- * to lead first.
- */
+/** One step at a time, and none during a joint configuration. `hand-over`: a leader cannot remove itself, so one of `to` must lead. */
 export type MembershipStep = { kind: "none" } | { kind: "change"; changes: MembershipChange[] } | { kind: "hand-over"; to: number[] };
 
 /** A voter that is silent for longer does not count as alive when a change needs its vote. */

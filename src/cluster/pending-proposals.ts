@@ -94,9 +94,7 @@ export class PendingProposals {
     });
   }
 
-  /**
-   * A request was applied: answers the callers that asked the same thing. A caller that only used the same request id gets its own answer.
-   */
+  /** Resolves the callers of an applied request. A caller that reused the request id for a different request is answered separately. */
   resolve({ requestId, asked }: RequestKey, outcome: Outcome): void {
     const waiting = this.#pending.get(requestId) ?? [];
     const same = waiting.filter(({ envelope }) => envelope.asked === asked);
@@ -114,10 +112,7 @@ export class PendingProposals {
     }
   }
 
-  /**
-   * To be called when there is a new leader. What the old one did not commit is probably lost. If it is not, its request id keeps it from
-   * being applied twice.
-   */
+  /** Resends after a leader change, which probably lost uncommitted proposals. Request ids prevent applying one twice. */
   retryAll(): void {
     for (const same of this.#pending.values()) for (const waiting of same) this.#retry(waiting, RETRY_MS);
   }

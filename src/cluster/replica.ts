@@ -256,9 +256,7 @@ export class Replica implements Store {
     return snapshotTables(this.#state);
   }
 
-  /**
-   * Removes from this node's disk what rows and log had before this index. Resolves with false if that cannot be done yet.
-   */
+  /** Erases row versions and log entries older than this index from the local disk. Resolves to false if that is not possible yet. */
   async purge(before: number): Promise<boolean> {
     const position = this.#position;
     await this.#effects.db.sync(position);

@@ -11,10 +11,7 @@ export type PowerState = "on" | "off";
 export interface PowerFence {
   /** Its name for people and proofs: `redfish 10.0.0.5`. Never a secret. */
   readonly name: string;
-  /**
-   * Orders power off, without asking the guest system. Resolves when the device has accepted the order, which proves nothing. It is no error if it is
-   * off already.
-   */
+  /** Requests a hard power-off; succeeds if already off. Resolves once the device accepts the command, which proves nothing. */
   off(signal: AbortSignal): Promise<void>;
   /** The power state that the device reports. Throws if it reports neither on nor off. */
   status(signal: AbortSignal): Promise<PowerState>;

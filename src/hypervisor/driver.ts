@@ -122,10 +122,7 @@ interface Hotplug {
    * `precondition` or `unsupported` if the domain can have the device only from its next start on.
    */
   plug(ref: DomainRef, device: Device): Promise<void>;
-  /**
-   * Takes a device away from a running domain, or a medium out of its drive; no error if it is not there. Throws `precondition` if the guest does not
-   * let go of it.
-   */
+  /** Detaches a device or ejects a medium, if present, from a running domain. Throws `precondition` if the guest holds on to it. */
   unplug(ref: DomainRef, device: DeviceName): Promise<void>;
   /** Makes a disk larger, which the guest sees at once; no effect if it is that large. */
   grow(ref: DomainRef, disk: { target: string; sizeBytes: number }): Promise<void>;

@@ -2,10 +2,7 @@
 import { RoostError } from "../base/errors.ts";
 import type { CoreSession, DomainRef, DomainStatus, Session, SessionParts } from "./driver.ts";
 
-/**
- * For a driver that lacks some parts. A missing part has nothing to list, and its operations throw `unsupported`. After that error a hot plug takes
- * effect at the VM's next start.
- */
+/** Stubs a driver's missing parts: they list nothing and throw `unsupported`, which defers a hotplug to the VM's next start. */
 export function composeSession(core: CoreSession, parts: Partial<SessionParts> = {}, refuse = unsupported): Session {
   const { consoles, hotplug, migration, pinning, usage, adoption } = parts;
   return {

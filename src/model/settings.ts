@@ -488,9 +488,7 @@ export function isUnsettable(key: SettingKey): boolean {
   return storedOnlyIfSet || level !== undefined;
 }
 
-/**
- * Settings that belong together. `roost settings profile` sets them at once, because setting one after the other would cause conflicts on the way.
- */
+/** Related settings that `roost settings profile` changes atomically, because the intermediate combinations would conflict. */
 export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: Partial<Settings> }>> = {
   default: {
     about: "A dead node's VMs are started elsewhere within 4.75 s, 6.75 s if the leader died too.",

@@ -36,10 +36,7 @@ export class PlannerCache {
   }
 }
 
-/**
- * The parts of rows on which the fixed filters depend; claims and revisions are not among
- * them. Rows are never changed in place, so equal references mean equal answers.
- */
+/** The row fields that fixed filters depend on (not claims or revisions). Rows are immutable, so comparing references is enough. */
 function filterInputs(view: View, nodes: readonly Node[]): unknown[] {
   const facts: unknown[] = [view.cluster?.settings, ...view.policies.values(), ...view.pools.values(), ...[...view.zoneRoles].flat()];
   for (const { info, state, stateWhy, labels, partition, zone, name, witness } of nodes)

@@ -32,9 +32,7 @@ export interface Filter {
   readonly about: string;
   /** `fixed`: the answer holds for the whole plan. `capacity` and `others` (where other VMs are) change with each placement. */
   readonly kind: "fixed" | "capacity" | "others";
-  /**
-   * The part of the VM on which the answer depends. VMs with equal keys in all fixed filters share their answers. Called for fixed filters only.
-   */
+  /** The part of the VM that a fixed filter depends on. VMs with equal keys in all fixed filters share cached results. */
   key(context: FilterContext, vm: Vm): string;
   check(context: FilterContext, vm: Vm, node: Node): Rejection | null;
 }

@@ -39,10 +39,7 @@ export interface Item {
   readonly rank: number;
   /** Refusals and tiers that depend on where other VMs are now. Null for a VM without policies between VMs and without CPUs of its own. */
   readonly overlay: ((where: LocationOverrides) => Overlay) | null;
-  /**
-   * Returns the CPUs that the VM would get for itself on node `i` now, or null if it
-   * would get none. Null for a VM that does not ask for its own CPUs.
-   */
+  /** Returns the CPUs that the VM would be pinned to on node `i`, or null if none. Itself null if the VM requests no pinning. */
   readonly pinning: ((i: number) => PinnedCpus | null) | null;
   /** The score for this VM, if it differs from the plan's: by its rank expression, or by its vdc's scoring. */
   readonly score: Scorer | null;
@@ -131,9 +128,7 @@ export function createOverlay(context: FilterContext, arena: Arena, vm: Vm, own:
   };
 }
 
-/**
- * Higher than all preferences by policy together. So an HA recovery uses a node that cannot give the VM its own CPUs only if no other node is left.
- */
+/** Outweighs all policy preferences combined, so HA recovery uses a node that cannot pin the VM only as a last resort. */
 const UNPINNED_PENALTY = 2 ** 45;
 
 const NO_NODES: ReadonlySet<string> = new Set();

@@ -260,10 +260,7 @@ function improveByRepack(arena: Arena, items: readonly Item[], attempt: Attempt,
   return topUp(arena, items, { order, node, scorers: [], value: attemptValue(items, node) }, leastAvailable, request.kind);
 }
 
-/**
- * True if a VM of the request holds room that another one could use. The search
- * cannot use that room, because it does not choose the order of the moves.
- */
+/** True if a requested VM holds capacity that another could use. The search cannot use it, because it does not order migrations. */
 function holdsCapacity(arena: Arena, items: readonly Item[], request: PlanRequest): boolean {
   if (request.kind === "migrate") return false;
   const held = new Set(items.map((item) => (item.vm.claim === null ? undefined : arena.indexOf.get(item.vm.claim.nodeId))));
@@ -281,9 +278,7 @@ function compactOrder(items: readonly Item[]): number[] {
     });
 }
 
-/**
- * Order by the mean of the VM's shares of the cluster's memory and vCPUs, descending: small VMs then even out the large ones. HA order comes first.
- */
+/** Sorts by HA order, then by descending mean share of cluster memory and vCPUs, so that small VMs even out the large ones. */
 function largestFirst(arena: Arena, items: readonly Item[]): number[] {
   return bySize(arena, items, -1);
 }

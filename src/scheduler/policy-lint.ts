@@ -93,10 +93,7 @@ export function findPolicyViolations(view: View, policy: Policy): PolicyViolatio
   });
 }
 
-/**
- * Nodes of the policy's other members. If a `same-node` group is spread over several nodes, the
- * VM's own node is left out. So each member of the group counts as a violation.
- */
+/** Nodes of the policy's other members. A split `same-node` group omits the VM's own node, so that every member counts as a violation. */
 function memberNodes(view: View, policy: Policy, vm: Vm): ReadonlySet<string> {
   const others = otherMemberNodes(view, policy, vm);
   const together = policy.target.kind === "vms" && policy.target.rule === "same-node";
@@ -226,10 +223,7 @@ class FailureLinter {
     return [...byZone, ...sorted.map((node) => ({ name: node.name, nodeIds: new Set([node.id]) }))];
   }
 
-  /**
-   * Returns the members that get no node if these nodes are lost and these policies hold, and the nodes
-   * that the other members get. Returns no members once the budget is used up.
-   */
+  /** Simulates losing these nodes under these policies. Returns unplaced members (none once over budget) and the others' nodes. */
   private simulate(lost: ReadonlySet<string>, policies: readonly Policy[]): { unplaced: string[]; used: ReadonlySet<string> } {
     if (this.plansLeft <= 0) {
       this.complete = false;
@@ -243,10 +237,7 @@ class FailureLinter {
     return { unplaced: rejections.map(({ vmId }) => vmId).filter((id) => this.members.has(id)), used: new Set(used) };
   }
 
-  /**
-   * Finds the smallest set of policies that keeps the first of the VMs waiting.
-   * Null if policies are not the cause, or if none of them is in `focus`.
-   */
+  /** Finds the minimal set of policies that keeps the first VM pending. Null if policies are not the cause or none is in `focus`. */
   private finding(code: FindingCode, lost: ReadonlySet<string>, vmIds: readonly string[], names: string[]): Finding | null {
     const first = vmIds[0]!;
     const waits = (set: readonly Policy[]): boolean => this.simulate(lost, set).unplaced.includes(first);

@@ -4,10 +4,7 @@ import type { PendingReason } from "../model/vm/vm.ts";
 
 export type Scoring = "balance" | "even" | "consolidate" | "rank";
 
-/**
- * `start`: the VM does not run now. `recover`: HA recovery, in HA
- * order. `migrate`: the VM runs now and must leave its node.
- */
+/** `start`: the VM is not running. `recover`: HA recovery, in HA order. `migrate`: the VM is running and must leave its node. */
 export type PlanKind = "start" | "recover" | "migrate";
 
 export interface PlanRequest {
@@ -90,10 +87,7 @@ export interface Plan {
   /** In the order of the request. */
   rejections: PlanRejection[];
   method: PlanMethod;
-  /**
-   * True if no plan could place more VMs; for `recover`, more of higher priority, then more in
-   * total. For a packing batch, also no plan could place as many on fewer nodes.
-   */
+  /** True if no plan places more VMs (for `recover`, by priority first) or, in a packing batch, as many on fewer nodes. */
   proven: boolean;
   certificate: PlanCertificate;
 }

@@ -162,9 +162,7 @@ export interface ApplyResult {
   changes: RowChange[];
   /** True if the request had been applied before, and its first answer was returned. */
   repeated: boolean;
-  /**
-   * An unexpected exception: a bug, or a command that no correct node sends. All replicas refuse it in the same way, and somebody must look into it.
-   */
+  /** An unexpected exception, from a bug or a command that no correct node sends. All replicas reject it alike; investigate it. */
   failure?: Error;
 }
 

@@ -13,10 +13,7 @@ import { type TableName, TABLES } from "./tables.ts";
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
-/**
- * The deepest nesting of a command. Each replica applies and writes the commands of the log again and again. If one overflowed the stack, it would
- * end all replicas.
- */
+/** Every replica replays logged commands, so one nested deeply enough to overflow the stack would crash them all. */
 const MAX_COMMAND_DEPTH = 100;
 
 /**

@@ -53,9 +53,7 @@ export function validateCommand(command: { type: string }): string | null {
 export interface Envelope {
   /** A repeat with the same id returns the first answer. */
   requestId: string;
-  /**
-   * For a caller's request: a hash of the caller and of his request. Only a repeat with the same hash gets the first answer.
-   */
+  /** For client requests: a hash of the caller and the request. Only a retry with the same hash gets the original response. */
   asked?: string;
   /** The node that proposed it. It is checked against the peer's certificate. */
   origin: string;

@@ -13,9 +13,7 @@ export { clusterLevel, LEVEL_5 };
 /** What this program can apply. */
 export const PROGRAM_LEVEL: number = 5;
 
-/**
- * True if this program can apply it. A command that no program knows must not get into the log, because it would stop every replica at each start.
- */
+/** An unknown command must never enter the log, because it would crash every replica on every start. */
 export function isKnownCommand(type: string): type is CommandType {
   return Object.hasOwn(COMMANDS, type);
 }

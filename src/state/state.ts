@@ -1,7 +1,4 @@
-/**
- * The replicated state: all tables in memory (src/state/tables.ts). Only src/state/apply.ts changes it. Nothing here waits, reads a clock or uses
- * random numbers.
- */
+/** The in-memory replicated state (tables.ts). Only apply.ts changes it. Nothing here blocks, reads a clock or uses randomness. */
 import type { Cluster } from "../model/cluster/cluster.ts";
 import type { Membership } from "../model/cluster/membership.ts";
 import { sumUsage, type VdcUsage } from "../model/access/vdc.ts";

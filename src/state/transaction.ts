@@ -1,7 +1,4 @@
-/**
- * Collects the changes of one command. Reads see its own writes, and the state changes only when the applier has finished. So if an applier throws,
- * nothing is half changed.
- */
+/** Buffers one command's changes until its applier returns, so a throwing applier changes nothing. Reads see the buffered writes. */
 import { assert, RoostError } from "../base/errors.ts";
 import type { Certificate } from "../model/placement/plan-record.ts";
 import { canTransition } from "../model/vm/lifecycle.ts";

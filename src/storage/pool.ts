@@ -110,10 +110,7 @@ export interface Uploads {
    * disk; `exhausted` if it would leave too little space.
    */
   add(name: string, piece: { offset: number; data: Uint8Array }): Promise<number>;
-  /**
-   * Returns where the whole image is until `drop`. Throws `precondition` if it has another size; `invalid` if it has another checksum (as in
-   * `Downloads.get`) or is no disk.
-   */
+  /** Returns the path, valid until `drop`. Throws `precondition` on a wrong size, `invalid` on a wrong checksum or a non-disk file. */
   get(name: string, want: { bytes: number; checksum: string | null }, options?: CallOptions): Promise<VolumeLocation>;
   /** Deletes it, if it is there. */
   drop(name: string): Promise<void>;

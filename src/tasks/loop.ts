@@ -1,6 +1,4 @@
-/**
- * The orchestrator on the leader. After each change it proposes to send the jobs that can be sent. Each send is checked again when it is applied.
- */
+/** The leader's orchestrator loop: after each change it proposes dispatching the ready jobs. The applier rechecks each dispatch. */
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";

@@ -8,9 +8,7 @@ import type { View } from "../model/view.ts";
 import { type JobCandidate, dispatchKey, type Dispatch } from "./candidates.ts";
 import { ReadyQueue } from "./ready-jobs.ts";
 
-/**
- * When each vdc was last served, for each pool of slots; a higher number is later. Only this orchestrator remembers it: a new leader begins anew.
- */
+/** When each vdc was last served per slot pool (higher is later). Not replicated, so a new leader starts afresh. */
 export class RoundRobin {
   readonly #served = new Map<string, Map<string, number>>();
   #last = 0;
@@ -82,9 +80,7 @@ export function orchestrate(
   return sends;
 }
 
-/**
- * The jobs that wait for one pool, in the order in which they get its slots. A generator, because each job that is sent changes whose turn is next.
- */
+/** Yields a pool's waiting jobs in slot order. A generator, because each dispatch changes which vdc is next. */
 export function* inDispatchOrder(
   waiting: readonly JobCandidate[],
   pool: string,

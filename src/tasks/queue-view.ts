@@ -47,10 +47,7 @@ export interface JobLimit {
   why: string;
 }
 
-/**
- * All pools of slots, sorted by key: those of every node, of devices and of backup
- * managers. Where each vdc has a pool of its own (`byvdc`), only those in use.
- */
+/** Lists the slot pools of nodes, devices and backup managers, sorted by key. Per-vdc pools (`byvdc`) appear only while in use. */
 export function listSlotPools(view: View, atMs: number): PoolView[] {
   const pools = new Map<string, PoolView>();
   const add = (connection: Connection, vdc: string): PoolView => {

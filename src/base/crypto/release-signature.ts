@@ -1,7 +1,4 @@
-/**
- * The signature of a release. `SHA256SUMS` is in the format of sha256sum(1), and `SHA256SUMS.sig` is its raw Ed25519 signature, so both can be
- * checked without roost (SECURITY.md).
- */
+/** Release signatures: `SHA256SUMS.sig` is a raw Ed25519 signature of a sha256sum(1) file, so standard tools verify it (SECURITY.md). */
 export const CHECKSUMS_FILE = "SHA256SUMS";
 export const SIGNATURE_FILE = `${CHECKSUMS_FILE}.sig`;
 

@@ -7,9 +7,7 @@
  */
 const MALLOC_ENV = { MALLOC_ARENA_MAX: "2", MALLOC_TRIM_THRESHOLD_: "131072", MALLOC_MMAP_THRESHOLD_: "131072" };
 
-/**
- * Node reads the certificates of all public authorities from this file at every start, and keeps them. Roost trusts only its cluster's authority.
- */
+/** Stops Node from loading extra CA certificates into memory at startup; roost trusts only the cluster CA. */
 export const NO_EXTRA_CAS = { NODE_EXTRA_CA_CERTS: "" };
 
 /** The environment for a process that runs for months. What `parent` sets overrides the settings of malloc. */

@@ -50,10 +50,7 @@ export function tuneV8ForDaemon(): void {
 /** Collecting a heap of this size takes as long as callers of the API can wait. */
 const MAX_HEAP_BYTES = 256 * 2 ** 20;
 
-/**
- * From now on, collects whenever the process is idle and enough memory has gathered. Returns
- * a function that stops it. `collectOthers` is explained in idle-memory.ts.
- */
+/** Collects garbage whenever the process is idle and has grown enough. Returns a stop function. See idle-memory.ts for `collectOthers`. */
 export function startIdleGc(clock: Clock, collectOthers: () => void): () => void {
   const effects = {
     clock,

@@ -7,15 +7,9 @@ import type { Clock } from "../clock.ts";
 const SAMPLE_INTERVAL_MS = 1_000;
 /** How many looks together decide whether the process is idle. */
 const IDLE_SAMPLES = 4;
-/**
- * A process is idle if it works for less than this part of the time. A leader's
- * ticks alone take 3 %, a single client that writes without pause takes 13 %.
- */
+/** A process is idle below this CPU usage. A leader's ticks alone use 3%; one client that writes continuously uses 13%. */
 const IDLE_CPU_RATIO = 0.1;
-/**
- * A core is free if the host's cores were idle for at least this part of one
- * core's time. Not for all of it, because this process uses a little itself.
- */
+/** The host has a free core if its idle time adds up to this share of one core. Below 1, because this process uses some CPU too. */
 const FREE_CORE_RATIO = 0.9;
 /** So much memory must have gathered since the last collection. */
 const MIN_GROWTH_BYTES = 12 * 2 ** 20;

@@ -29,10 +29,7 @@ export interface CallLimits {
 }
 
 export interface RpcClient {
-  /**
-   * Tries the endpoints in order until one answers something else than UNAVAILABLE.
-   * Begins with the one that worked last, and does not wait long for a silent one.
-   */
+  /** Tries each endpoint, last working one first, until one does not return UNAVAILABLE. Unresponsive endpoints time out early. */
   call<S extends ServiceName, M extends UnaryMethod<S>>(
     service: S,
     method: M,

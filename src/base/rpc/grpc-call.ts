@@ -55,10 +55,7 @@ export const CODE = {
 
 export const QUOTA_EXCEEDED: Status = { code: CODE.resourceExhausted, details: QUOTA_EXCEEDED_MESSAGE };
 
-/**
- * Largest request that the server accepts, and largest answer that a client
- * reads, bytes. Lists of 10,000 VMs are sent in pages far below this.
- */
+/** Size limit of a request on the server and of a response on the client. Lists of 10,000 VMs are paginated far below it. */
 export const MAX_REQUEST_BYTES = 4 * 2 ** 20;
 export const MAX_RESPONSE_BYTES = 64 * 2 ** 20;
 

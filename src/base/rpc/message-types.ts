@@ -1,7 +1,4 @@
-/**
- * The messages of proto/ at run time, each loaded on first use. Loading all of them takes longer than the rest of a CLI command, which needs
- * only a few.
- */
+/** Loads protobuf message types on first use, because loading them all takes longer than the rest of a CLI command. */
 import protobuf from "protobufjs";
 import { descriptor } from "../../gen/descriptor.ts";
 import { assert } from "../errors.ts";

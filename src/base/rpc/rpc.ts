@@ -56,9 +56,7 @@ export type MethodName<S extends ServiceName> = Extract<keyof Services[S], strin
 type Messages<S extends ServiceName, M extends MethodName<S>> =
   Services[S][M] extends Rpc<infer Request, infer Response> ? { request: Request; response: Response } : never;
 
-/**
- * `Request` is what a caller sends, `Response` what a service returns, `RequestOut` what a service receives, `ResponseOut` what a caller receives.
- */
+/** A client sends `Request` and receives `ResponseOut`; a service receives `RequestOut` and returns `Response`. */
 export type Request<S extends ServiceName, M extends MethodName<S>> = Sent<Messages<S, M>["request"]>;
 export type Response<S extends ServiceName, M extends MethodName<S>> = Sent<Messages<S, M>["response"]>;
 export type RequestOut<S extends ServiceName, M extends MethodName<S>> = Messages<S, M>["request"];

@@ -5,10 +5,7 @@ import { certificateNodeId } from "./peer-certificate.ts";
 import { parseAddress } from "../host-port.ts";
 import { SERVER_NAME } from "./rpc.ts";
 
-/**
- * Returns the chain in DER, the server's own certificate first. Nothing is verified, except that the server has the key of its own
- * certificate. No data is sent over the connection.
- */
+/** Returns the server's DER chain, leaf first, without sending data. Verifies only that the server holds the leaf's key. */
 export function fetchServerChain(address: string, timeoutMs: number): Promise<Uint8Array[]> {
   const { host, port } = parseAddress(address) ?? { host: "", port: 0 };
   return new Promise((resolve, reject) => {

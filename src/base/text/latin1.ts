@@ -1,7 +1,4 @@
-/**
- * Stores bytes as text, with one character (U+0000 to U+00FF) for each byte. V8
- * keeps such a text in as many bytes, on its heap and without a separate buffer.
- */
+/** Stores bytes as Latin-1 strings, which V8 keeps on its heap at one byte per character, without a separate buffer. */
 
 export function decodeLatin1(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");

@@ -33,10 +33,7 @@ export interface RenewalDeps {
   log: Logger;
 }
 
-/**
- * The share of a certificate's life that is left when it is renewed. Each node has its own share between these two, so that not all renew
- * at once.
- */
+/** Bounds of the remaining lifetime share at which a certificate is renewed. Each node picks its own, to stagger renewals. */
 const RENEW_RATIO = { least: 0.25, most: 0.4 } as const;
 /** Longest time between two looks. The wall clock may be set at any time, and no timer notices that. */
 const CHECK_INTERVAL_MS = 3_600_000;
@@ -58,10 +55,7 @@ export class CertificateRenewer {
   /** Something changed since the last look began. */
   #dirty = false;
   #retryMs = RETRY_MS;
-  /**
-   * The address for which a certificate was made out of turn. This is done once for each address, even if the certificate still does not
-   * match it.
-   */
+  /** The address for which the certificate was reissued early. That happens once per address, even if it still does not match. */
   #reissuedFor = "";
   /** A certificate and the CA that signed it, as it was found last. */
   #matching = "";

@@ -128,10 +128,7 @@ export class Outbox {
   }
 }
 
-/**
- * Joins two appends into one. null if the later one does not begin where the earlier one ends: then the core has started over with that
- * peer.
- */
+/** Merges two appends. Returns null if they are not contiguous, which means that the core restarted replication to that peer. */
 function mergeAppends(earlier: Message, later: Message): Message | null {
   if (later.term !== earlier.term || later.index !== earlier.index + earlier.entries.length) return null;
   return { ...earlier, entries: [...earlier.entries, ...later.entries], commit: later.commit };

@@ -95,10 +95,7 @@ export class RaftPeer {
   /** Proposals that wait until the leader's write under way has ended. */
   readonly #buffered: (readonly Uint8Array[])[] = [];
   #bufferedBytes = 0;
-  /**
-   * A new leader's appends, which wait until its own term is on disk. They are few: one per peer and heartbeat, until a disk that hangs
-   * costs it the leadership.
-   */
+  /** A new leader's appends, held until its term is on disk. Bounded: one per peer and heartbeat, until a stalled disk deposes it. */
   readonly #earlyAppends: Message[] = [];
   readonly #checkpointSender: CheckpointSender;
   /** When each peer last said something, monotonic ms. Kept while this peer leads, for one term. */
@@ -441,10 +438,7 @@ export class RaftPeer {
     return this.#node.soft.role === "leader" ? this.#node.term : 0;
   }
 
-  /**
-   * Whether heartbeats may be acknowledged: this peer leads, has applied an entry of its own term, and no transfer of leadership is
-   * pending.
-   */
+  /** True if this peer is the leader, has applied an entry of its own term, and is not transferring leadership. */
   canAcknowledge(): boolean {
     if (this.#disk.stuck) return false;
     return this.leadingTerm !== 0 && this.#effects.applying.appliedTerm === this.leadingTerm && this.#node.status().transferee === NONE;
@@ -516,10 +510,7 @@ export class RaftPeer {
     this.#effects.send(to, "log", { kind: "raft", message });
   }
 
-  /**
-   * Whether this peer must fetch the checkpoint: false if its entries are committed here already, or the log has the checkpoint's last
-   * entry.
-   */
+  /** False if the checkpoint's entries are already committed here, or the log contains its last entry. */
   #needsCheckpoint({ index, term }: Checkpoint): boolean {
     return index > this.#node.committed && this.#log.term(index) !== term;
   }

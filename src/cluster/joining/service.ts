@@ -1,7 +1,4 @@
-/**
- * The leader's service for joining and leaving nodes: undoes joins that were not confirmed, completes removals, and changes Raft's
- * membership step by step to what is wanted.
- */
+/** Leader service that rolls back unconfirmed joins, completes removals, and reconciles Raft membership one step at a time. */
 import type { Clock } from "../../base/clock.ts";
 import type { LeaderService } from "../leadership.ts";
 import { isPeer } from "../../model/cluster/membership.ts";

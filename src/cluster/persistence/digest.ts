@@ -97,10 +97,7 @@ function toHex(lanes: Uint32Array): string {
   return [...lanes].map((lane) => lane.toString(16).padStart(8, "0")).join("");
 }
 
-/**
- * Equal rows give equal texts, however they were made. The text is like JSON, with sorted names and without undefined fields; byte arrays
- * have a form that no other value has.
- */
+/** Serializes equal rows identically: JSON-like, with sorted keys, no undefined fields, and a distinct form for byte arrays. */
 function canonicalJson(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value);
   if (typeof value !== "object" || value === null) return JSON.stringify(value) ?? "null";

@@ -34,10 +34,7 @@ export function halfRange(half: Half): KeyRange {
 
 const CRC_BYTES = 4;
 
-/**
- * Returns the CRC-32 (zlib's) of key and value, then the encoded value (src/base/value-codec.ts). The key is included to notice a row that lies
- * under another's key.
- */
+/** Prefixes the encoded value with a CRC-32 of key and value. Including the key detects a row stored under the wrong key. */
 export function addChecksum(key: string, value: unknown): Uint8Array {
   const sealed = encodeValue(value, CRC_BYTES);
   const crc = crc32(sealed.subarray(CRC_BYTES), crc32(key));

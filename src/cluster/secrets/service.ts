@@ -1,6 +1,4 @@
-/**
- * The leader's service for the key of the cluster's secrets: voters have it, nobody else does, and when a node ceases to vote the key is replaced.
- */
+/** Leader service that gives the cluster's secrets key to voters only, and rotates it when a node stops voting. */
 import type { Logger } from "../../base/log.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import type { Finding } from "../../model/health/doctor.ts";

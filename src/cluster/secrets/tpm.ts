@@ -63,10 +63,7 @@ export class Tpm {
     });
   }
 
-  /**
-   * The same, but asks the TPM only once after each start of the host. It may need a second, and an agent that starts again must be there before the
-   * claims of its VMs end.
-   */
+  /** Uses the TPM once per boot: it can take a second, and a restarted agent must be back before its VMs' claims expire. */
   async openCached(nodeId: string, sealed: string): Promise<string> {
     const path = this.#cachePath(nodeId);
     const [of, opened] = (await readFile(path, "utf8").catch(() => "")).split("\n");

@@ -60,10 +60,7 @@ export class LibvirtDriver implements Driver {
   private readonly feed: EventFeed;
   private readonly counter: SessionCounter;
   private readonly health: HealthChecker;
-  /**
-   * Processes of domains were seen here. If libvirt has a /proc of its own, as in a container, they are never seen. Then a missing process proves
-   * nothing.
-   */
+  /** Whether a domain process was ever seen. If libvirt has its own /proc, as in a container, a missing process proves nothing. */
   private seesProcesses = false;
   private known: Promise<Capabilities> | null = null;
 

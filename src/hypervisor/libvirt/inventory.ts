@@ -69,9 +69,7 @@ export class Inventory {
     return known === undefined || (known.id !== null && known.id !== dom.id) ? null : known.mark;
   }
 
-  /**
-   * The running domain that matches `ref` exactly. Null if it does not exist, or belongs to another cluster, to another generation, or not to roost.
-   */
+  /** Returns the running domain that matches `ref` exactly, or null. Other clusters, generations and unmanaged domains never match. */
   async find(ref: DomainRef, timeoutMs?: number): Promise<NonnullDomain | null> {
     const dom = await this.lookup(ref.vmId, timeoutMs);
     if (dom === null) return null;

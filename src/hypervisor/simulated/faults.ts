@@ -9,10 +9,7 @@ export type Operation = Exclude<keyof Session, "logout"> | "login" | "push" | "c
 export interface InjectedFault {
   operation: Operation;
   vmId?: string;
-  /**
-   * `before`, the default: nothing happens. `during`: the call fails, and what it asked for happens all the same, later.
-   * `after`: it has happened, and only the answer is lost.
-   */
+  /** `before` (default): no effect. `during`: the call fails but takes effect later. `after`: only the response is lost. */
   at?: "before" | "during" | "after";
   /** Default 1; Infinity for always. */
   times?: number;

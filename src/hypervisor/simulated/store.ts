@@ -1,7 +1,4 @@
-/**
- * What runs on a simulated hypervisor. It represents the host, not the agent. When a driver goes away, the domains stay, and the next driver finds
- * them.
- */
+/** The domains of a simulated host. They outlive a driver, so the next driver finds them. */
 import { RoostError } from "../../base/errors.ts";
 import type { DomainDevices, DomainSpec, DomainStatus } from "../driver.ts";
 import { simulatedDisk, simulatedNic, type SimulatedDisk } from "./devices.ts";

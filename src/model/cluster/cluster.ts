@@ -27,9 +27,7 @@ export interface Cluster {
   settings: Settings;
   /** Settings of single vdcs, by vdc name. `settings` applies to what is missing here. */
   vdcSettings?: Record<string, VdcSettings>;
-  /**
-   * Concurrency limits for single kinds of drivers, devices and backup managers, by their full names, sorted (src/model/task/limit-settings.ts).
-   */
+  /** Concurrency limits per driver, device or backup manager kind, sorted by full name (src/model/task/limit-settings.ts). */
   limits?: Record<string, string | number>;
   /** The longest `ha.claimMs` that an acknowledgement still in force may have granted. At least as long as the present setting. */
   longestClaimMs: number;
@@ -67,10 +65,7 @@ export interface TokenScope {
   voter: "yes" | "no" | "auto";
 }
 
-/**
- * The cluster generation takes the upper bits, so that every generation of a recovered cluster
- * is above all older ones. There is room for 2^20 clusters × 2^32 placements.
- */
+/** The cluster generation is the upper bits, so generations after a recovery exceed all older ones: 2^20 recoveries × 2^32 placements. */
 export const GENERATIONS_PER_CLUSTER_GENERATION = 2 ** 32;
 
 /**

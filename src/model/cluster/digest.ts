@@ -73,10 +73,7 @@ export interface DigestVerdict {
   missing: string[];
 }
 
-/**
- * What the answers to the newest question say; null before the first question.
- * What most replicas have counts as right, and the others differ from it.
- */
+/** Evaluates the latest digest request, or returns null if there was none. The most common digest counts as correct. */
 export function getDigestVerdict(view: View): DigestVerdict | null {
   const asked = view.digests.get("asked");
   if (asked?.kind !== "asked") return null;

@@ -26,10 +26,7 @@ export interface ClusterShutdown {
 
 const INACTIVE_STATES: ReadonlySet<VmState> = new Set<VmState>(["stopped", "suspended", "failed", "epilog", "deleted"]);
 
-/**
- * True if the VM neither runs nor is about to. VMs on a node that does not answer do
- * not count: nobody can end them before the node is back, and then they end.
- */
+/** True if the VM is neither running nor starting. VMs on an unreachable node are ignored: they stop only when it returns. */
 export function isVmInactive(view: Pick<View, "nodes">, vm: Vm): boolean {
   const holders = [vm.claim?.nodeId, vm.migration?.claim.nodeId].flatMap((id) => (id === undefined ? [] : (view.nodes.get(id) ?? [])));
   return (vm.desired.power === "off" || INACTIVE_STATES.has(vm.state)) && !holders.some(isResponsive);
@@ -46,10 +43,7 @@ export function listNodesStillDown(view: Pick<View, "nodes">, { runs }: ClusterS
   return [...view.nodes.values()].filter((node) => node.state !== "removed" && node.run !== undefined && node.run === runs[node.id]);
 }
 
-/**
- * True if this run of a node's agent must end with the cluster. If an agent
- * hears of the shutdown only when others are on again, it goes on with them.
- */
+/** True if this agent run must stop with the cluster. An agent that learns of the shutdown after others have restarted keeps running. */
 export function shouldStopWithCluster(view: Pick<View, "cluster" | "nodes">, me: { nodeId: string; run: string }): boolean {
   const shutdown = view.cluster?.shutdown;
   if (shutdown?.phase !== "off" || shutdown.runs[me.nodeId] !== me.run) return false;

@@ -1,7 +1,4 @@
-/**
- * How a node is switched off from outside, and how far an attempt has come. Kept
- * apart from the node's row, because that one goes into histories and exports.
- */
+/** Power fencing configuration and progress. Stored apart from the node row, which is copied into histories and exports. */
 import { objectSchema, number, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Violation } from "../../base/errors.ts";
 import { parseSealed } from "../cluster/keyring.ts";
@@ -91,9 +88,7 @@ export const REDFISH = "redfish";
 
 const AGENT_PATTERN = /^fence_[a-z0-9][a-z0-9_]{0,40}$/;
 const OPTION_PATTERN = /^[A-Za-z][A-Za-z0-9_-]{0,63}$/;
-/**
- * Matches the names of agents' options that hold secrets: password, passwd, snmp_priv_passwd. `identity_file` is only a path and does not match.
- */
+/** Matches fence agent options that hold secrets (password, passwd, snmp_priv_passwd), but not `identity_file`, which is only a path. */
 const SECRET_PATTERN = /pass|secret|token/i;
 /** Options that roost sets itself. */
 const RESERVED_OPTIONS = new Set(["action", "option"]);

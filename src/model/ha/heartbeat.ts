@@ -25,10 +25,7 @@ export interface Heartbeat {
   seq: number;
   /** Revision of the newest claim set that the keeper knows. */
   claimRevision: number;
-  /**
-   * The newest of this keeper's heartbeats whose acknowledgement has reached
-   * it; 0 if there is none. Only a node that hears the leader is granted time.
-   */
+  /** The latest heartbeat whose ack reached this keeper, or 0. Only a node that hears the leader is granted time. */
   heard: number;
 }
 
@@ -40,9 +37,7 @@ export interface Acknowledgement {
   bootId: string;
   nonce: string;
   seq: number;
-  /**
-   * How long the node may run what it claims, ms, counted from when it minted the heartbeat. 0 for a node that does not seem to hear the leader.
-   */
+  /** How long the node may run its claimed VMs, counted from the heartbeat's creation. 0 if it does not seem to hear the leader. */
   grantedMs: number;
   /** Revision of the node's claim set. If the heartbeat named an older revision, `claims` must contain the whole set. */
   claimRevision: number;

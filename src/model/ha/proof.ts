@@ -8,9 +8,7 @@ import type { Node } from "../node/node.ts";
 export type Proof =
   /** The node that held the claim confirmed that the VM is gone. */
   | { kind: "release"; nodeId: string; generation: number }
-  /**
-   * The node has a guardian, and the longest granted duration + margin has passed since its last acknowledgement (or since the leader's election).
-   */
+  /** The node has a guardian, and the longest grant plus margin has elapsed since its last ack (or the leader's election). */
   | { kind: "expiry"; nodeId: string; term: number; sinceAckMs: number; grantedMs: number; marginMs: number }
   /** Node `observerId` saw all of `device` powered off at the same time. */
   | { kind: "fence"; nodeId: string; by: "power"; device: string; observerId: string; attempt: number }

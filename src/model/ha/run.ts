@@ -15,10 +15,7 @@ export interface NodeRun {
   ended: string;
   /** True: the host went down, so nobody saw the end of the run. `toMs` is when the host was back. */
   hostWentDown: boolean;
-  /**
-   * The target's generation, if a live migration ended this run. The guest had
-   * stood still before it was handed over. Null if it did not end so, or not yet.
-   */
+  /** The target's generation if a live migration ended this run, otherwise null. The guest was paused before the handover. */
   movedTo: number | null;
   /** True: the run began with a guest that had arrived completely by a live migration. */
   arrived: boolean;

@@ -14,10 +14,7 @@ export function maxElectionMs(tickMs: number): number {
   return 2 * ELECTION_TICKS * tickMs;
 }
 
-/**
- * Time from the death of a leader until the keepers begin to kill, ms. In the worst
- * case the leader dies right before it would have acknowledged a heartbeat.
- */
+/** Time from a leader failure until keepers start killing VMs, in the worst case: it fails just before acknowledging a heartbeat. */
 export function electionBudgetMs(settings: Settings): number {
   return settings["ha.claimMs"] - settings["ha.killLeadMs"] - settings["ha.heartbeatMs"];
 }

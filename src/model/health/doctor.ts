@@ -1,7 +1,4 @@
-/**
- * Finds out what is wrong: compares what the nodes have with what the state
- * says they should have. Pure. Used by `roost doctor` and by the fault matrix.
- */
+/** Pure checks that compare what nodes have with what the state expects. Used by `roost doctor` and the fault matrix. */
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytes } from "../../base/units.ts";
 import { validateFenceOptions } from "../ha/fence-options.ts";

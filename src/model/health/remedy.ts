@@ -1,7 +1,4 @@
-/**
- * What roost can do against a problem. It follows from the problem's code and from the state as it is now, because an alert may be days
- * old. Pure.
- */
+/** Derives the remedies for a problem from its code and the current state, because an alert may be days old. */
 import type { Problem } from "./alert.ts";
 import type { Node } from "../node/node.ts";
 import { listRequiredPools } from "../placement/constraints.ts";

@@ -31,9 +31,7 @@ export function formatPort({ port, protocol }: { port: number; protocol: string 
   return `${port}/${protocol}`;
 }
 
-/**
- * Returns why the nodes cannot give up this port, or null if they can. Unlike `validatePortForward`, which old logs replay with, it knows the web port.
- */
+/** Returns why the nodes need this port, or null. Unlike `validatePortForward`, which replays old logs, it checks the web port. */
 export function findPortConflict(
   forward: ForwardedPort,
   nodes: Iterable<Pick<Node, "apiAddress" | "peerAddress" | "state">>,

@@ -226,10 +226,7 @@ export const IDENTITY_KEYS = ["name", "listen", "advertise", "zone", "labels"] a
 export type IdentityKey = (typeof IDENTITY_KEYS)[number];
 export const isIdentityKey = (key: ConfigKey): key is IdentityKey => IDENTITY_KEYS.some((one) => one === key);
 
-/**
- * Options that `roost up` and `roost join` store in the data folder when they are given, and use again
- * later. The log level is not among them, because it changes from day to day.
- */
+/** Options that `roost up` and `roost join` save in the data directory for later runs. The log level changes too often to be saved. */
 export const SAVED_KEYS = [
   "driver",
   "libvirtUri",
@@ -276,9 +273,7 @@ export interface ResolvedConfig {
   kept: SavedOptions;
 }
 
-/**
- * The sources, weakest first. `file` is the parsed config file, with keys that `findConfigKey` knows. `kept` is the parsed file of stored options.
- */
+/** Lowest precedence first. `file` is the parsed config file (keys known to `findConfigKey`); `kept` holds the saved options. */
 export interface ConfigSources {
   kept?: Record<string, unknown>;
   file?: Record<string, unknown>;
@@ -330,9 +325,7 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
   return { values: values as NodeConfig, sources: sources as ResolvedConfig["sources"], kept: keep };
 }
 
-/**
- * The flags that give another process of this program the same options, whatever its environment says. Options of the node's identity are left out.
- */
+/** Returns flags that give another roost process the same options regardless of its environment. Omits node identity options. */
 export function toFlags(values: NodeConfig): string[] {
   return CONFIG_KEYS.filter((key) => !isIdentityKey(key)).flatMap((key) => {
     const value = values[key];

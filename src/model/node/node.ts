@@ -7,10 +7,7 @@ import type { Firmware } from "../vm/vm.ts";
 
 export type NodeState = "joining" | "ready" | "not-ready" | "disabled" | "draining" | "maintenance" | "unreachable" | "fenced" | "removed";
 
-/**
- * `voter`: votes in Raft. `learner`: is on its way to voter. `follower`: is no
- * Raft peer, and follows a voter. `none`: is not confirmed yet, or was removed.
- */
+/** `learner`: becoming a Raft voter. `follower`: not a Raft peer; replicates from a voter. `none`: unconfirmed or removed. */
 export type PeerRole = "voter" | "learner" | "follower" | "none";
 
 /** Longest planned restart, ms. While a node is parked, its death frees no VM. */
@@ -27,19 +24,13 @@ export interface Node {
   stateWhy: string;
   /** An operator disabled the node, so nothing new is placed here. This outlasts silence, expiry and restarts, until the node is enabled again. */
   disabled?: boolean;
-  /**
-   * When the node's certificate ended, if the node was away then; wall clock ms. The node counts as
-   * disabled until it shows a join token. Absent: it has not lapsed.
-   */
+  /** Set if the certificate expired while the node was away (wall clock ms). The node is disabled until it presents a join token. */
   lapsed?: number;
   /** The node's VMs are leaving, or have left; absent: no drain. */
   drain?: Drain;
   /** VMs that a drain shut down and that must still be started again; absent: none. */
   restarting?: string[];
-  /**
-   * An operator said that the node's VMs shall not wait for its hypervisor's daemon. Until the daemon
-   * answers, the node ends the VMs that can run elsewhere. Absent: nobody said so.
-   */
+  /** Set by an operator: until the hypervisor daemon responds, the node stops the VMs that can run elsewhere instead of waiting. */
   givesUp?: true;
   role: PeerRole;
   /** The node votes and runs no VMs, so it needs no hypervisor. */
@@ -67,10 +58,7 @@ export interface Node {
   tokenId: string | null;
   /** What the agent reported when it last became ready; null before that. */
   info: NodeInfo | null;
-  /**
-   * `run`: the run of the node's agent that reported last. `formerRuns`: the
-   * few before it, whose late reports are ignored. Absent: none was reported.
-   */
+  /** `run`: the agent run that reported last, if any. `formerRuns`: the few before it, whose late reports are ignored. */
   run?: string;
   formerRuns?: string[];
   /** A planned restart is under way for so long, ms from its command, and expiry proofs wait for it. 0 if the node is not parked. */
@@ -169,10 +157,7 @@ export function nodeRemovedError(name: string, why: string): RoostError {
   );
 }
 
-/**
- * Nodes that may run VMs of which nobody knows. As long as there are any, nothing may be
- * placed. The order is the same on all replicas, because refusals name the nodes.
- */
+/** Nodes that may be running unknown VMs, which blocks all placement. The order is deterministic because errors list them. */
 export function listExcludedNodes(view: { readonly nodes: ReadonlyMap<string, Node> }): Node[] {
   const nodes = [...view.nodes.values()].filter((node) => node.leftOut !== undefined && node.state !== "removed");
   return nodes.toSorted((a, b) => a.peerId - b.peerId);

@@ -1,7 +1,4 @@
-/**
- * How much VMs take from which node. The scheduler's filters and the check of a plan when
- * it is applied both use these functions, so they cannot disagree.
- */
+/** Resource usage per node. Shared by the scheduler's filters and the applier's plan check, so they cannot disagree. */
 import { findClaim, listClaims } from "../ha/claim.ts";
 import { unmanagedUsage, type Node } from "../node/node.ts";
 import type { PinnedCpus } from "./cpu-pinning.ts";
@@ -11,10 +8,7 @@ import { getVmSize, type Vm } from "../vm/vm.ts";
 
 /** What the VMs take from one node. */
 export interface NodeUsage {
-  /**
-   * VMs with a claim on the node, in any state. In `prolog` and `boot` the
-   * claim already reserves the room. A VM that migrates counts on both nodes.
-   */
+  /** VMs with a claim on the node, in any state, including `prolog` and `boot`. A migrating VM counts on both nodes. */
   vms: number;
   memoryMib: number;
   cpus: number;

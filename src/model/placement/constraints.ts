@@ -215,10 +215,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   },
 ];
 
-/**
- * The first reason why `vm` may not be on `node`, or null if it may. What the VM itself already
- * holds there is not counted twice. O(1) with `usage`, else O(VMs on the node).
- */
+/** Returns the first reason `vm` cannot run on `node`, or null. Its own usage there counts once. O(1) with `usage`, else O(node's VMs). */
 export function checkPlacement(view: View, vm: Vm, node: Node, options: PlacementOptions = {}): Rejection<RejectionCode> | null {
   const context: PlacementContext = { ...options, view, settings: getSettings(view) };
   for (const link of PLACEMENT_CHECKS) {

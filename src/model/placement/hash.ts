@@ -1,7 +1,4 @@
-/**
- * A small stable hash for ties and signatures. The same text gives the same number on every machine and
- * in every release, so a plan can be made again years later. Not for secrets.
- */
+/** A non-cryptographic hash for tie-breaking and signatures, stable across machines and releases so that plans are reproducible. */
 
 /** Unsigned 32 bits: FNV-1a over UTF-16 units, then murmur3's avalanche, so that similar texts give very different numbers. */
 export function hash32(text: string): number {

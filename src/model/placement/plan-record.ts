@@ -92,10 +92,7 @@ export interface VmDecision {
   top: { nodeId: string; score: number }[];
   method: string;
   proven: boolean;
-  /**
-   * The VM moved there while it ran; this says for what: `by user:root`, `drain
-   * of n1`. Of such a decision only this, the node and the indexes are kept.
-   */
+  /** Why the VM was live-migrated: `by user:root`, `drain of n1`. Such a decision records only this, the node and the indexes. */
   moved?: string;
 }
 

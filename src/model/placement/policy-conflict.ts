@@ -16,10 +16,7 @@ export interface PolicyConflict {
 
 const NO_NODES: ReadonlySet<string> = new Set();
 
-/**
- * The smallest set of conflicting `must` policies that contains `policy`, in the
- * order given; null if there is none. `others` are the other enabled policies.
- */
+/** Returns the minimal set of conflicting `must` policies that includes `policy`, in input order, or null. `others` are enabled ones. */
 export function findPolicyConflict(view: ConflictView, policy: Policy, others: readonly Policy[]): PolicyConflict | null {
   if (!isHardPolicy(policy)) return null;
   const related = listRelatedPolicies(view, policy, others.filter(isHardPolicy));

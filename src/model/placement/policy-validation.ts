@@ -1,7 +1,4 @@
-/**
- * Checks that a policy is well formed, and that everything it names exists. The API uses it to
- * report all faults at once. It is checked again when the policy is applied.
- */
+/** Validates a policy and its references. The API reports all violations at once; the applier validates again. */
 import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { isValidName, validateLabels, NAME_RULE } from "../vm/validate.ts";

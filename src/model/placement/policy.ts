@@ -1,7 +1,4 @@
-/**
- * Placement policies: what they are, and what they say about a VM on a node. A `must` excludes some
- * of the nodes that the hard checks left. A `prefer` only puts them in order.
- */
+/** Placement policies. A `must` excludes nodes that passed the hard checks; a `prefer` only ranks them. */
 import { flag, type FieldSchemas, objectSchema, list, number, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
 import { listClaims } from "../ha/claim.ts";
 import type { Node } from "../node/node.ts";
@@ -160,10 +157,7 @@ export function describePolicy(view: PolicyView, policy: Policy): string {
   }
 }
 
-/**
- * True if the node is not in the primary zone of an active-active cluster. Unless a zone policy says
- * otherwise, such nodes are used only when the primary zone is full.
- */
+/** True outside the primary zone of an active-active cluster. Barring a zone policy, such nodes are used only once that zone is full. */
 export function isSecondary(view: PolicyView, node: Node): boolean {
   return view.zoneRoles.size > 0 && view.zoneRoles.get(node.zone) !== "primary";
 }

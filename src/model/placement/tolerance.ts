@@ -78,10 +78,7 @@ export function listLiveNodes(view: Pick<View, "cluster" | "nodes" | "vms" | "cl
   return found.sort();
 }
 
-/**
- * True if HA must find a new place for the VM when its node dies. A VM whose disks
- * die with the node has no other place anyway, so it does not count.
- */
+/** True if HA must relocate the VM when its node fails. A VM whose disks are lost with the node cannot run elsewhere and is excluded. */
 export function isAtRisk(view: Pick<View, "cluster" | "pools" | "poolIdByName">, vm: Vm | undefined): vm is Vm {
   if (vm === undefined || !vm.underHa || vm.desired.power !== "on" || vm.desired.deleted || vm.state === "deleted") return false;
   return findLocalPool(view, vm.definition) === null;

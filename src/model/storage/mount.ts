@@ -1,6 +1,4 @@
-/**
- * What the file system of a shared pool means for HA: how long the image locks of a dead node stay, and what is wrong with the mount. Pure.
- */
+/** How a shared pool's file system affects HA: how long a failed node's image locks persist, and what is wrong with the mount. */
 
 import { parsePoolName } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
@@ -29,9 +27,7 @@ export interface MountFinding {
 
 /** A longer lease is reported. The least that a Linux server accepts is 10 s. */
 const SHORT_LEASE_MS = 15_000;
-/**
- * Time from the end of the lease to the start of the VM. The server looks for old leases every few seconds, and a held disk is tried again every 5 s.
- */
+/** Time from lease expiry to VM start. The server expires leases every few seconds, and a locked disk is retried every 5 s. */
 const AFTER_LEASE_MS = 10_000;
 
 /** Other file systems that several hosts can mount, with what is known of them. */
@@ -52,9 +48,7 @@ export function lockTimeoutMs(mount: PoolMount): number {
   return mount.leaseMs === undefined ? 0 : mount.leaseMs + AFTER_LEASE_MS;
 }
 
-/**
- * The pool whose locks on the VM's disks stay longest after this node's death, and until how long after its last heartbeat. Null: there are no locks.
- */
+/** Returns the pool that keeps the VM's disks locked longest after this node fails, and for how long after its last heartbeat, or null. */
 export function findStaleLock(
   view: Pick<View, "nodes" | "poolIdByName">,
   definition: VmDefinition,

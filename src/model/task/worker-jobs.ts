@@ -1,7 +1,4 @@
-/**
- * Declares the jobs that a node's worker runs, with the schemas of their parameters and results. Each needs a handler in
- * src/agent/jobs/handlers.ts. See docs/checklists/new-job.md.
- */
+/** Declares worker jobs and their schemas. Each needs a handler in src/agent/jobs/handlers.ts; see docs/checklists/new-job.md. */
 import { validateSchema, type SchemaNode, list, object, oneOf, optional, text, type Infer, wholeNumber } from "../../base/schema.ts";
 import { volumeMetadataSchema } from "../storage/volume.ts";
 import type { JobRule } from "./job-rule.ts";

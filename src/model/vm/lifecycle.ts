@@ -1,7 +1,4 @@
-/**
- * The life cycle of a VM as one table. docs/lifecycle.md is drawn from it. A
- * command that would make any other change of state is refused when it is applied.
- */
+/** The VM state machine, from which docs/lifecycle.md is generated. Appliers reject any transition that is not listed here. */
 import { oneOf, type Schema } from "../../base/schema.ts";
 import type { Vm, VmState } from "./vm.ts";
 

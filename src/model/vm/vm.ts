@@ -136,10 +136,7 @@ export const vmDefinitionSchema = object({
   requirements: optional(nullable(text)),
   /** A number that replaces the score; the highest wins. */
   rank: optional(nullable(text)),
-  /**
-   * Asks for logical CPUs that only this VM uses; absent or null: it shares them. `one`: all of them, and the VM's memory, are from one
-   * NUMA node. `any`: from wherever they are free.
-   */
+  /** Requests dedicated logical CPUs; absent or null shares them. `one`: CPUs and memory from one NUMA node. `any`: any free CPUs. */
   cpuPinning: optional(nullable(object({ numa: oneOf(...VM_CHOICES.numa) }))),
   /** The CPU that the guest sees; absent or null: the driver decides. */
   cpu: optional(nullable(cpu)),

@@ -5,10 +5,7 @@ import type { Checkpoint, ConfState, Entry, EntryId, HardState, LogError, LogRea
 
 const NO_PEERS: ConfState = { voters: [], outgoing: [], learners: [], learnersNext: [], autoLeave: false };
 
-/**
- * The log in memory. Tests and the simulator use it alone; the durable log uses it for what is not compacted (leveldb.ts). Behaves like
- * etcd's MemoryStorage.
- */
+/** An in-memory log like etcd's MemoryStorage. Used by tests, the simulator, and the durable log for its uncompacted entries. */
 export class MemoryLog implements LogReader {
   private hardState: HardState = { term: 0, vote: 0, commit: 0 };
   private saved: Checkpoint = { index: 0, term: 0, confState: NO_PEERS, data: NO_DATA };

@@ -118,10 +118,7 @@ export async function* receiveChunks(
   }
 }
 
-/**
- * Yields messages as they arrive, and reads no further than the caller takes them. Node's own iterator would first join all waiting data,
- * which copies everything once more.
- */
+/** Yields messages with backpressure. Node's own iterator would concatenate all buffered data first, which costs an extra copy. */
 async function* readMessages(stream: ClientHttp2Stream, closed: Promise<void>): AsyncGenerator<Buffer> {
   const reader = new MessageReader(MAX_CHUNK_BYTES + CHUNK_OVERHEAD_BYTES);
   let next = Promise.withResolvers<Buffer[] | Status>();

@@ -75,10 +75,7 @@ export function assignItem(arena: Arena, item: Item, i: number, kind: PlanKind):
   if (item.overlay !== null) arena.where.set(item.vm.id, arena.nodes[i]!.id);
 }
 
-/**
- * Takes the item's own part out of the sums, because scores and checks expect
- * that. A migrating VM keeps its room on the source until it has arrived.
- */
+/** Subtracts the item's own usage, as scores and checks expect. A migrating VM holds its capacity on the source until it arrives. */
 export function liftItem(arena: Arena, item: Item, kind: PlanKind): void {
   if (kind !== "migrate") adjustForVm(arena, item.vm, -1);
 }

@@ -96,10 +96,7 @@ class Search {
     this.visit(depth + 1);
   }
 
-  /**
-   * Places left-out VMs in room that is still free. A search that was cut short
-   * may have left such room, because it places equal VMs in a fixed order.
-   */
+  /** Places unplaced VMs in capacity that an interrupted search left free because it places identical VMs in a fixed order. */
   private fill(node: Int32Array): void {
     for (const [k, i] of node.entries()) if (i !== -1) this.take(this.items[k]!, i);
     for (const k of this.order) {

@@ -1,7 +1,4 @@
-/**
- * Explains why a VM was placed where it is. The plan is made again
- * from the same view, request and seed, so only these three have to be kept.
- */
+/** Explains a placement by recomputing the plan, so only its view, request and seed need to be stored. */
 import { computeUsage, type Usage } from "../../model/placement/capacity.ts";
 import type { Rejection } from "../../model/placement/constraints.ts";
 import type { Node } from "../../model/node/node.ts";
@@ -23,10 +20,7 @@ export interface Verdict {
   chosen: boolean;
   /** Lowest wins; null if refused. */
   score: number | null;
-  /**
-   * The CPU and memory terms, whose mean is the balanced score. Null if
-   * the node refused, has reported no facts, or was scored by another rule.
-   */
+  /** The terms whose mean is the balanced score. Null if the node was rejected, has no facts, or was scored by another rule. */
   parts: { cpu: number; memory: number } | null;
   /** 0 is preferred. A higher tier is used only if no node of a lower one is left. */
   tier: number;

@@ -12,10 +12,7 @@ import { buildWasteTable, type SizeCount, sizeKey } from "./waste.ts";
 const EMPTY_NODE_COST = 0.02;
 /** Makes the fuller of two equal nodes win. */
 const FULLNESS_BONUS = 1e-4;
-/**
- * Among how many coming VMs a node can choose, for each √(VMs that the open room
- * holds). If many VMs are still to come, a node can wait for the right one.
- */
+/** Upcoming VMs that a node may choose from, per √(VMs that fit the open capacity). With many to come, it can wait for a good fit. */
 const LOOKAHEAD_FACTOR = 0.75;
 /** The waste table is made again when the room that is open, or will be, has changed by this factor. */
 const REBUILD_RATIO = 0.8;

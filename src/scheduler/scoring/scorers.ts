@@ -53,10 +53,7 @@ export const scoreConsolidate: Scorer = (arena, i, memory, cpus) => {
   return arena.cells[i * WIDTH + LIMIT_CPUS] === Number.POSITIVE_INFINITY ? freeMemory : (freeMemory + freeCpuRatio(arena, i, cpus)) / 2;
 };
 
-/**
- * The same, plus the difference between the free shares of memory and vCPUs.
- * Memory without vCPUs is of no use to any VM, nor are vCPUs without memory.
- */
+/** Also adds the difference between the free shares of memory and vCPUs, because neither is usable without the other. */
 export const scoreFullEven: Scorer = (arena, i, memory, cpus) => {
   const apart =
     arena.cells[i * WIDTH + LIMIT_CPUS] === Number.POSITIVE_INFINITY

@@ -133,9 +133,7 @@ class Forest {
   }
 }
 
-/**
- * The nodes of one group, as a trie of their hashes. The entries lie level by level, the buckets first. After them comes one entry for each node.
- */
+/** A hash trie of one group's nodes. Entries are stored level by level, buckets first, followed by one entry per node. */
 class Group {
   private readonly arena: Arena;
   private readonly running: boolean;

@@ -151,10 +151,7 @@ export class Headroom {
     return (bound ? 2 ** 40 : 0) + memory;
   }
 
-  /**
-   * Of all losses of `count` of these nodes, the worst one, if the rest has too
-   * little memory for it in total, or too few vCPUs. Null if there is none.
-   */
+  /** Returns the worst failure of `count` of these nodes that leaves too little total memory or vCPUs, or null. */
   worstBySum(among: readonly string[], count: number, blame: ReadonlySet<string> | undefined): Shortfall | null {
     for (const what of this.#limited ? (["memory", "cpus"] as const) : (["memory"] as const)) {
       const price = new Map(among.map((id) => [id, this.#exposure(id)[what] + this.#freeOn(id, what)]));
@@ -165,9 +162,7 @@ export class Headroom {
     return null;
   }
 
-  /**
-   * Checks the sums: do the remaining nodes have too little memory in total, or too few vCPUs? This bound needs no plan. Null if they have enough.
-   */
+  /** A bound that needs no plan: checks the remaining nodes' total memory and vCPUs. Null if both suffice. */
   checkTotals(lost: readonly string[], zone: string | null, blame: ReadonlySet<string> | undefined): Shortfall | null {
     this.#work.left -= 2 * lost.length;
     for (const resource of this.#limited ? (["memory", "cpus"] as const) : (["memory"] as const)) {
@@ -185,10 +180,7 @@ export class Headroom {
     return null;
   }
 
-  /**
-   * True if any loss of `all` and `more` of `among` leaves enough room, wherever
-   * each VM goes: see `validateCapacity` in model/placement/tolerance-check.ts.
-   */
+  /** True if losing `all` plus any `more` of `among` leaves enough capacity, wherever each VM goes. See `validateCapacity`. */
   survives(all: readonly string[], among: readonly string[], more: number): boolean {
     const certain = this.#exposures(all);
     const perhaps = among.map(this.#exposure);

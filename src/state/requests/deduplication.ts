@@ -56,10 +56,7 @@ export function isOtherNodesRequest(requestId: string, nodeId: string): boolean 
   return mark !== undefined && mark !== nodeIdSuffix(nodeId);
 }
 
-/**
- * The part of a request that is needed to find its answer. `asked` is a hash of the caller and his request; absent for nodes' own
- * proposals.
- */
+/** Identifies a request's cached response. `asked` hashes the caller and the request; it is absent for a node's own proposals. */
 export type RequestKey = Pick<Envelope, "requestId" | "asked">;
 
 /** The first answer, if it is kept. If another caller uses the same id, or asks for something else, it is a refusal. */

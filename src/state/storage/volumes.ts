@@ -228,10 +228,7 @@ export function getVolumePool(tx: Transaction, { pool: name }: Pick<Volume, "poo
   return pool;
 }
 
-/**
- * A deletion that was not sent yet goes to a node that answers. One that was sent stays, because a node that comes back late could delete a new
- * volume with the same name.
- */
+/** Reassigns unsent deletions to a reachable node. Sent ones stay: a node that returns late could delete a new volume of the same name. */
 export function reassignDeletions(tx: Transaction): void {
   for (const volume of tx.rows("volumes", ({ state, nodeId }) => state === "deleting" && nodeId === null)) {
     for (const task of tx.listOpenTasks(volume.id)) {

@@ -90,10 +90,7 @@ export function revertToRunning(tx: Transaction, vm: Vm, why: string): void {
   tx.putVm(vm.state === "shutdown" ? tx.transitionVm(row, "running", why, why) : row);
 }
 
-/**
- * The last step when a start is undone, which needs no worker. Everything after `place` has been undone, so nothing of the generation is left, and
- * the claim ends.
- */
+/** The last rollback step of a start, which needs no worker: everything after `place` is undone, so the claim ends. */
 export function releaseIfDue(tx: Transaction, task: Task): void {
   const place = findPlaceJob(task);
   if (place === undefined || !canUndoJob(task, place)) return;

@@ -11,10 +11,7 @@ export function findMigrationTask(tx: Transaction, vmId: string): Task | undefin
   return tx.listOpenTasks(vmId).find((task) => task.action === "migrate");
 }
 
-/**
- * Begins together with the migration in the row, even if an earlier task of the VM is not finished. The VM's node does that task's job before it
- * sends the guest.
- */
+/** Starts with the migration even if the VM has an unfinished task. The node runs that task's job before it sends the guest. */
 export function startMigrationTask(tx: Transaction, vm: Vm, from: Claim, to: Claim, cause: string): Task {
   const task = enqueue(tx, { action: "migrate", vm, cause, targetNodeId: to.nodeId });
   const { nodeId, generation } = from;

@@ -11,19 +11,13 @@ import { afterRun } from "../node/commands.ts";
 
 /** Changes of a VM that do not come from a job. The answers of jobs report the others. */
 export type VmObservation =
-  /**
-   * The node was unreachable, or somebody has unpaused the VM. `pause`: the VM had been frozen, until that time of its node's
-   * boot clock.
-   */
+  /** The node was unreachable, or someone unpaused the VM. `pause`: the VM was frozen until that time on its node's boot clock. */
   | { kind: "running"; pause?: { endedMs: number; lastedMs: number } }
   /** `signal`: its process got SIGSTOP. */
   | { kind: "paused"; trouble?: DiskIoError; signal?: true }
   /** Nothing of this generation runs here any more. This is a release. */
   | { kind: "gone"; cause: GoneCause; detail: string }
-  /**
-   * From the source of a live migration: everything has arrived, and its own domain is paused and stays so. This is a release, in favour of the
-   * target's generation.
-   */
+  /** From the migration source: all data has arrived and its domain stays paused. Releases the claim to the target's generation. */
   | { kind: "handed-over"; generation: number }
   /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. Since level 5. */
   | { kind: "deadline-armed" }

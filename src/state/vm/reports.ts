@@ -140,10 +140,7 @@ function onVmGone(tx: Transaction, vm: Vm, claim: Claim, observed: VmObservation
   }
 }
 
-/**
- * The VM starts again: the first time at once, and later each time after a longer pause if it ends soon after its start. roost never gives it up,
- * because nothing has failed.
- */
+/** Restarts the VM, at once the first time and with growing delay if it keeps ending early. It never gives up, because nothing failed. */
 function applyCrashBackoff(tx: Transaction, vm: Vm, ranWell: boolean): { row: Vm; retryAtMs: number; times: string } {
   const times = ranWell ? 1 : (vm.endedSoon ?? 0) + 1;
   const waitMs = backoffMs(times, CRASH_LOOP_MAX_MS);

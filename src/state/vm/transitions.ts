@@ -55,10 +55,7 @@ export type ReleaseOutcome =
   | { to: "stop"; why: string }
   | { to: "fail"; why: string };
 
-/**
- * The VM without its claim. The user's wish comes first: a deleted VM goes to `epilog`, and one that shall be off to `stopped`, whatever `afterwards`
- * says.
- */
+/** Drops the VM's claim. The desired state overrides `afterwards`: a deleted VM goes to `epilog`, a powered-off one to `stopped`. */
 export function releaseVm(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
   const after = applyRelease(tx, vm, afterwards);
   const max = tx.settings["ha.maxFailures"];
@@ -194,10 +191,7 @@ function isUnavailable(node: Node): boolean {
   return node.state === "fenced" || node.state === "unreachable" || node.state === "removed";
 }
 
-/**
- * Some VMs, and volumes without a VM, wait for an absent node to delete them. They move to another node that reaches their pools, if there is one
- * now.
- */
+/** Reassigns VMs and unattached volumes that an absent node was to delete to another node that can reach their pools, if any. */
 export function reassignCleanup(tx: Transaction): void {
   abortStuckDiskMoves(tx);
   reassignDeletions(tx);

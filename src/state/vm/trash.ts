@@ -20,10 +20,7 @@ import { forgetVm } from "./policies.ts";
 import { startCleanup, reassessHa } from "./transitions.ts";
 import { checkDisksDeletable } from "../storage/volumes.ts";
 
-/**
- * When the claim of a deleted VM has ended, for whatever reason, and only its disks are left, it goes into the trash, unless its owner wanted them
- * deleted.
- */
+/** Moves a deleted VM to the trash once its claim has ended and only its disks remain, unless the owner asked to delete them. */
 export function collectDeletedVms(tx: Transaction): void {
   for (const vm of tx.writtenRows("vms"))
     if (vm.desired.keepDisks === true && vm.state === "epilog" && vm.claim === null && vm.migration === undefined) moveToTrash(tx, vm);

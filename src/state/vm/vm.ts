@@ -272,10 +272,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   return { ids: placed, refused };
 }
 
-/**
- * If the disks were prepared under the VM's present generation and not deleted since, configure has nothing to do. Power-on looks at them again
- * anyway.
- */
+/** If the disks were prepared in the current generation and not deleted since, configure can be skipped. Power-on rechecks them. */
 function hasRun({ history, generation }: Vm): boolean {
   return history.some((entry) => entry.state === "running" && entry.generation === generation);
 }

@@ -31,10 +31,7 @@ export async function requireNoOverlay(
   );
 }
 
-/**
- * The file in the same folder that has newer data than the volume at `path`; null if there is none. A file that is older than the volume was already
- * merged into it.
- */
+/** Returns the sibling file with newer data than the volume at `path`, or null. An older file was already merged into the volume. */
 async function findNewerOverlay(path: string, rawPaths: ReadonlySet<string>): Promise<string | null> {
   const folder = dirname(path);
   const { mtimeMs } = await stat(path);

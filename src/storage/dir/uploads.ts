@@ -1,6 +1,4 @@
-/**
- * Keeps in the folder of a pool what users upload, until an import has made an image of it. An upload that gets no more bytes is deleted after a day.
- */
+/** Stages uploads in a pool's directory until they are imported as images. An upload that is idle for a day is deleted. */
 import { createHash } from "node:crypto";
 import { appendFile, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";

@@ -74,10 +74,7 @@ function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
   return { format: "qcow2", sizeBytes, trouble };
 }
 
-/**
- * An image file of this node that is to be copied into a pool. Throws `denied` if the API may not reach it, `not-found`, or `invalid` if it is not a
- * regular file.
- */
+/** Opens a local image to import. Throws `denied` if the API may not read it, `not-found`, or `invalid` if it is not a regular file. */
 export async function openHostImage(path: string, folders: HostDirs): Promise<VolumeLocation> {
   await requirePathAllowed(path, folders);
   let info;

@@ -10,10 +10,7 @@ import type { FromConsensus, CheckpointHandle, ToConsensus } from "../thread/pro
 
 /** A checkpoint is given up if nobody has asked for a chunk of it for this long. A fresh one is better then: the log need not reach back so far. */
 const IDLE_TTL_MS = 30_000;
-/**
- * Limit of the checkpoints held at once. A new peer needs one whose membership has the new peer in it, and making that must not break off
- * another transfer. Each takes disk space.
- */
+/** Checkpoints cost disk space, but a new peer needs one that lists it as a member, and creating that must not abort another transfer. */
 const MAX_CHECKPOINTS = 2;
 /** The main thread may stand still for seconds. After this long it counts as dead. */
 const READ_TIMEOUT_MS = 30_000;

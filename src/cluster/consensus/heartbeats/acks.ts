@@ -26,10 +26,7 @@ interface NodeAckState {
   longestAckMs: number;
 }
 
-/**
- * When the granted duration was lowered, the longer one of before is remembered for this many times itself. Whatever the margin for clock
- * rates is, it has run out by then.
- */
+/** After the grant duration is lowered, the old one is kept for this multiple of itself, which outlasts any clock drift margin. */
 const GRANT_RETENTION_FACTOR = 2;
 
 /**

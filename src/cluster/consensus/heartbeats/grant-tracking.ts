@@ -15,10 +15,7 @@ export class GrantTracker {
   /** Boot id and nonce of the node's keeper. A new keeper numbers its heartbeats from the beginning. */
   #keeper = "";
   #confirmed = 0;
-  /**
-   * The oldest and the newest grant that the node has not confirmed. A node confirms a grant by naming it, or a later one, as heard. null:
-   * none is open.
-   */
+  /** The oldest and newest unconfirmed grants, or null. A node confirms a grant by reporting it, or a later one, as heard. */
   #oldest: Grant | null = null;
   #newest: Grant | null = null;
 

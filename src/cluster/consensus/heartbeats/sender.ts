@@ -5,10 +5,7 @@ import type { Acknowledgement, Heartbeat } from "../../../model/ha/heartbeat.ts"
 import { NONE } from "../../../raft/core/types.ts";
 import type { KeeperLink, TimerGroup } from "../thread/effects.ts";
 
-/**
- * Delay of the first heartbeat to a new leader. The leader needs about this long to apply its term's first entry, and acknowledges nothing
- * before.
- */
+/** Delay of the first heartbeat to a new leader, which acknowledges nothing until it has applied its term's first entry. */
 const FIRST_BEAT_MS = 50;
 
 export interface HeartbeatEffects {

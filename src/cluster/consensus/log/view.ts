@@ -1,7 +1,4 @@
-/**
- * The durable log as Raft's core reads it, with the state's position and membership and the checkpoint that this node can give to a peer.
- * Also keeps the log's length within limits.
- */
+/** The Raft core's view of the durable log, applied position, membership and available checkpoint. Also bounds the log's length. */
 import {
   type Checkpoint,
   type ConfState,

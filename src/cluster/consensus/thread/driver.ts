@@ -53,10 +53,7 @@ export class ConsensusDriver {
   /** Nodes that others named and that the replicated state does not have yet. */
   readonly #discovered = new Map<string, Peer>();
   #removed: ReadonlySet<string> = new Set();
-  /**
-   * The cluster went on without this node (recover or restore). The node has no links to its own cluster generation, so its heartbeats are
-   * not acknowledged and it starts no VM.
-   */
+  /** The cluster was recovered or restored without this node. With no links, it gets no heartbeat acks and starts no VM. */
   #excluded: boolean;
   /** When each peer last said something, monotonic ms. */
   readonly #lastContactMs = new Map<number, number>();

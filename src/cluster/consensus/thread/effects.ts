@@ -55,10 +55,7 @@ export interface DriverEffects {
 export class TimerGroup {
   readonly #clock: Clock;
   readonly #cancels = new Set<() => void>();
-  /**
-   * Start of the common rhythm, monotonic ms. Regular work runs at multiples of its period from here on, so that an idle thread is woken
-   * once for all of it.
-   */
+  /** Monotonic origin of all periodic work, ms. Aligning the timers to it wakes an idle thread once for all of them. */
   readonly rhythmMs: number;
   stopped = false;
 

@@ -7,10 +7,7 @@ import type { MessagePort, Worker } from "node:worker_threads";
 import type { Membership } from "../../../model/cluster/membership.ts";
 import type { CommittedEntry, FromConsensus, ToConsensus } from "./protocol.ts";
 
-/**
- * Begins with 64-bit floats: the number of parts, the number of other numbers, the end of each part in the block (-1: the part is null),
- * then the other numbers. The parts follow.
- */
+/** A header of 64-bit floats (part count, number count, each part's end offset or -1 for null, the numbers), followed by the parts. */
 type Block = ArrayBuffer;
 
 /** Memberships change seldom, so they are not packed: a batch that has one travels as an object with its block. */

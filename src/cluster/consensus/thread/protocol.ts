@@ -142,10 +142,7 @@ export type ToConsensus =
   | { kind: "stop" };
 
 export type FromConsensus =
-  /**
-   * `electionMs`: the shortest time without a leader after which a peer campaigns. `leaderHeard`: shared memory that is kept up to date,
-   * see `Status.freshness`.
-   */
+  /** `electionMs`: the minimum election timeout. `leaderHeard`: continuously updated shared memory, see `Status.freshness`. */
   | { kind: "started"; electionMs: number; leaderHeard: SharedArrayBuffer }
   /** A node of the cluster says that this one was removed from it. */
   | { kind: "removed"; by: string }

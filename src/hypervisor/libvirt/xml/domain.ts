@@ -1,7 +1,4 @@
-/**
- * Domain definitions for libvirt (libvirt.org/formatdomain.html), and the mark that is read back from them. fast-xml-parser builds and reads the XML,
- * so no text can break it.
- */
+/** Builds libvirt domain XML (libvirt.org/formatdomain.html) and reads back its mark. fast-xml-parser handles all escaping. */
 import { type DiskAddress, diskSerial } from "../../../model/storage/disk.ts";
 import { XMLBuilder, XMLParser } from "fast-xml-parser";
 import { RoostError } from "../../../base/errors.ts";
