@@ -28,49 +28,49 @@ export class RoostError extends Error {
   /** What the reader can do about it. The CLI prints it on a line of its own. */
   readonly hint: string | undefined;
 
-  constructor(fault: ErrorInfo, hint?: string, options?: ErrorOptions) {
-    super(describeError(fault), options);
+  constructor(info: ErrorInfo, hint?: string, options?: ErrorOptions) {
+    super(describeError(info), options);
     this.name = "RoostError";
-    this.fault = fault;
+    this.fault = info;
     this.hint = hint;
   }
 }
 
 /** True if the same call may succeed later without being changed. */
-export function isRetryable(fault: ErrorInfo): boolean {
-  return fault.kind === "unavailable" || fault.kind === "timeout" || fault.kind === "conflict";
+export function isRetryable(info: ErrorInfo): boolean {
+  return info.kind === "unavailable" || info.kind === "timeout" || info.kind === "conflict";
 }
 
 /** True if another node may be able to serve the same call. */
-export function canTryOtherNode(fault: ErrorInfo): boolean {
-  return fault.kind === "unavailable" || (fault.kind === "precondition" && fault.elsewhere === true);
+export function canTryOtherNode(info: ErrorInfo): boolean {
+  return info.kind === "unavailable" || (info.kind === "precondition" && info.elsewhere === true);
 }
 
 /** One line for people. */
-export function describeError(fault: ErrorInfo): string {
-  switch (fault.kind) {
+export function describeError(info: ErrorInfo): string {
+  switch (info.kind) {
     case "invalid":
-      return fault.violations.map((v) => (v.field === "" ? v.message : `${v.field}: ${v.message}`)).join("; ");
+      return info.violations.map((v) => (v.field === "" ? v.message : `${v.field}: ${v.message}`)).join("; ");
     case "not-found":
-      return `no ${fault.what} is named ${JSON.stringify(fault.name)}`;
+      return `no ${info.what} is named ${JSON.stringify(info.name)}`;
     case "exists":
-      return `${/^[aeio]/.test(fault.what) ? "an" : "a"} ${fault.what} named ${JSON.stringify(fault.name)} exists already`;
+      return `${/^[aeio]/.test(info.what) ? "an" : "a"} ${info.what} named ${JSON.stringify(info.name)} exists already`;
     case "precondition":
-      return fault.legal === undefined ? fault.reason : `${fault.reason}; legal now: ${fault.legal.join(", ") || "nothing"}`;
+      return info.legal === undefined ? info.reason : `${info.reason}; legal now: ${info.legal.join(", ") || "nothing"}`;
     case "timeout":
-      return `${fault.what} took longer than ${fault.afterMs} ms${fault.setting === undefined ? "" : ` (setting ${fault.setting})`}`;
+      return `${info.what} took longer than ${info.afterMs} ms${info.setting === undefined ? "" : ` (setting ${info.setting})`}`;
     case "unsupported":
-      return `${fault.what} is not supported`;
+      return `${info.what} is not supported`;
     case "expired":
-      return `${fault.what} has expired`;
+      return `${info.what} has expired`;
     case "damaged":
-      return `${fault.what} is damaged`;
+      return `${info.what} is damaged`;
     case "exhausted":
     case "unavailable":
     case "conflict":
     case "denied":
     case "internal":
-      return fault.reason;
+      return info.reason;
   }
 }
 

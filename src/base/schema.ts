@@ -138,8 +138,8 @@ export function validateSchema(form: SchemaNode, value: unknown): string | null 
       return member === undefined ? `.${form.tag}: expected one of ${[...form.members.keys()].join(", ")}` : validateSchema(member, value);
     }
     case "either": {
-      const faults = form.of.map((one) => validateSchema(one, value));
-      return faults.includes(null) ? null : (faults[0] ?? null);
+      const violations = form.of.map((one) => validateSchema(one, value));
+      return violations.includes(null) ? null : (violations[0] ?? null);
     }
   }
 }
@@ -149,8 +149,8 @@ const NOT_AN_OBJECT = ": expected an object";
 function validateList(value: unknown, length: number, formAt: (i: number) => SchemaNode): string | null {
   if (!Array.isArray(value)) return ": expected a list";
   for (let i = 0; i < length; i++) {
-    const fault = validateSchema(formAt(i), value[i]);
-    if (fault !== null) return `[${i}]${fault}`;
+    const violation = validateSchema(formAt(i), value[i]);
+    if (violation !== null) return `[${i}]${violation}`;
   }
   return null;
 }
@@ -160,10 +160,10 @@ function validateFields(value: Record<string, unknown>, fields: readonly (readon
   for (let i = 0; i < fields.length; i++) {
     const [name, form] = fields[i] as (typeof fields)[number];
     // Read only the object's own fields, not inherited ones.
-    const fault = name.isWellFormed()
+    const violation = name.isWellFormed()
       ? validateSchema(form, Object.hasOwn(value, name) ? value[name] : undefined)
       : ": expected another name";
-    if (fault !== null) return `.${name}${fault}`;
+    if (violation !== null) return `.${name}${violation}`;
   }
   return null;
 }

@@ -37,25 +37,25 @@ type AttachmentPath = (string | number)[];
 /**
  * Encodes a value. Equal values with their fields in the same order give equal bytes.
  * @param value anything that JSON can say, with Uint8Arrays at any depth
- * @param room bytes to leave free at the beginning, for the caller's use
+ * @param headroom bytes to leave free at the beginning, for the caller's use
  * @returns often a view of memory that it shares with other values. Copy it to keep it for long or to transfer it.
  */
-export function encodeValue(value: unknown, room = 0): Uint8Array {
+export function encodeValue(value: unknown, headroom = 0): Uint8Array {
   const arrays: Uint8Array[] = [];
   const places: AttachmentPath[] = [];
   const plain = detachArrays(value, [], arrays, places);
   const text = JSON.stringify(arrays.length === 0 ? plain : [plain, ...places]);
-  const head = room + (arrays.length === 0 ? 0 : 1 + LENGTH_BYTES);
+  const head = headroom + (arrays.length === 0 ? 0 : 1 + LENGTH_BYTES);
   let rest = 0;
   for (const array of arrays) rest += array.length;
 
-  const most = head + text.length * MAX_UTF8_PER_UNIT + rest;
-  const alone = most > MAX_POOLED_BYTES;
-  const bytes = alone ? new Uint8Array(most) : reserveSlab(most);
+  const maxBytes = head + text.length * MAX_UTF8_PER_UNIT + rest;
+  const alone = maxBytes > MAX_POOLED_BYTES;
+  const bytes = alone ? new Uint8Array(maxBytes) : reserveSlab(maxBytes);
   const { written } = encoder.encodeInto(text, bytes.subarray(head));
-  if (head > room) {
-    bytes[room] = ATTACHMENTS_TAG;
-    for (let i = 0; i < LENGTH_BYTES; i++) bytes[room + 1 + i] = written >>> (24 - 8 * i);
+  if (head > headroom) {
+    bytes[headroom] = ATTACHMENTS_TAG;
+    for (let i = 0; i < LENGTH_BYTES; i++) bytes[headroom + 1 + i] = written >>> (24 - 8 * i);
   }
   let at = head + written;
   for (const array of arrays) {

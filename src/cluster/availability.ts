@@ -54,9 +54,9 @@ export class Availability {
 
   /** Another node says that this one was removed. Returns true if that is news. */
   markRemoved(nodeId: string): boolean {
-    const isNews = this.#removedBy === null;
+    const isFirstNotice = this.#removedBy === null;
     this.#removedBy = nodeId;
-    return isNews;
+    return isFirstNotice;
   }
 
   /** Why no call can succeed now; null: callers may wait. */

@@ -85,10 +85,10 @@ function desiredVoters(input: MembershipInput): number[] {
   const alive = present.filter((node) => !dead(node));
   const missing = present.filter(dead).slice(0, Math.max(0, target - alive.length - others.length));
   const keep = [...alive, ...missing];
-  const least = selectVoters(keep, others, target, { votes, healthy });
-  if (!keep.every(healthy)) return peerIds(least);
+  const minimal = selectVoters(keep, others, target, { votes, healthy });
+  if (!keep.every(healthy)) return peerIds(minimal);
   const best = selectVoters([], [...keep, ...others], target, { votes, healthy });
-  return peerIds(zoneImbalance(best) < zoneImbalance(least) ? best : least);
+  return peerIds(zoneImbalance(best) < zoneImbalance(minimal) ? best : minimal);
 }
 
 /** Cuts `kept` down to `target` nodes, or fills it up from `others`. Each next node is of the zone that has fewest so far. */

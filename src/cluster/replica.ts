@@ -405,11 +405,11 @@ export class Replica implements Store {
     // Claims first, then the batch's acknowledgement: a leader must not acknowledge heartbeats with claims from before its term.
     if (changes.some(({ table }) => table === "nodes" || table === "vms" || table === "cluster")) this.#postClaims();
     // If the disk does not keep up, report the batch later: Raft hands out only so much that is not reported as applied.
-    const room = db.waitForCapacity();
+    const capacity = db.waitForCapacity();
     // A leader's first entry, or a change of membership: Raft waits until it is applied.
     const isTurn = entries.some(({ data }) => data === null);
-    if (room === null) this.#outbox.applied(batch, isTurn || bytes >= APPLIED_BYTES);
-    else void room.then(() => this.#outbox.applied(batch, true));
+    if (capacity === null) this.#outbox.applied(batch, isTurn || bytes >= APPLIED_BYTES);
+    else void capacity.then(() => this.#outbox.applied(batch, true));
     for (const [envelope, outcome] of outcomes) this.#proposals.resolve(envelope, outcome);
     this.#reads.wake(this.#state);
     const changed = changedObjects(changes);

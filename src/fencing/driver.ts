@@ -86,8 +86,8 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
     if (clock.monotonicMs() + POLL_MS > endMs) break;
     await new Promise<void>((resolve) => clock.after(POLL_MS, resolve));
   }
-  const told = complaint === "" || complaint === last ? "" : `; the order: ${complaint}`;
-  throw new RoostError({ kind: "unavailable", reason: `${fence.name} did not report off within ${timeoutMs} ms: ${last}${told}` });
+  const detail = complaint === "" || complaint === last ? "" : `; the order: ${complaint}`;
+  throw new RoostError({ kind: "unavailable", reason: `${fence.name} did not report off within ${timeoutMs} ms: ${last}${detail}` });
 }
 
 /** Does the work with a time limit, which also ends the work. */

@@ -7,17 +7,17 @@ import { agentFence, findAgent, validateAgentOptions, readMetadata } from "./fen
 import { validateRedfishOptions, redfishFence } from "./redfish.ts";
 
 /** Throws `unavailable` if its program is not installed here. */
-export async function openFence(device: FenceDevice, folders: readonly string[]): Promise<PowerFence> {
+export async function openFence(device: FenceDevice, dirs: readonly string[]): Promise<PowerFence> {
   if (device.agent === REDFISH) return redfishFence(device.options, device.secrets);
-  const program = await findAgent(device.agent, folders);
+  const program = await findAgent(device.agent, dirs);
   const { options, secrets } = filterFenceOptions(device);
   return agentFence(program, { ...options, ...secrets }, Object.keys(secrets));
 }
 
 /** What the driver finds wrong with the options. Throws `unavailable` if its program is not installed here, or does not describe its options. */
-export async function validateDriverOptions(device: FenceDevice, folders: readonly string[], signal: AbortSignal): Promise<Violation[]> {
+export async function validateDriverOptions(device: FenceDevice, dirs: readonly string[], signal: AbortSignal): Promise<Violation[]> {
   const secrets = Object.keys(device.secrets);
   if (device.agent === REDFISH) return validateRedfishOptions(device.options, secrets);
-  const metadata = await readMetadata(await findAgent(device.agent, folders), signal);
+  const metadata = await readMetadata(await findAgent(device.agent, dirs), signal);
   return validateAgentOptions(metadata, [...Object.keys(device.options), ...secrets]);
 }

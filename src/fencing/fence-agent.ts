@@ -22,10 +22,10 @@ export interface AgentProgram {
   path: string;
 }
 
-/** Finds the program in the first folder that has it. Throws `unavailable` if no folder has it, or if other users can write to it. */
-export async function findAgent(name: string, folders: readonly string[]): Promise<AgentProgram> {
-  for (const folder of folders) {
-    const path = join(folder, name);
+/** Finds the program in the first directory that has it. Throws `unavailable` if no directory has it, or if other users can write to it. */
+export async function findAgent(name: string, dirs: readonly string[]): Promise<AgentProgram> {
+  for (const dir of dirs) {
+    const path = join(dir, name);
     const row = await stat(path).catch(() => null);
     if (row === null || !row.isFile()) continue;
     await access(path, constants.X_OK).catch(() => {
@@ -39,7 +39,7 @@ export async function findAgent(name: string, folders: readonly string[]): Promi
     return { name, path };
   }
   throw new RoostError(
-    { kind: "unavailable", reason: `${name} is not installed here (looked in ${folders.join(", ")})` },
+    { kind: "unavailable", reason: `${name} is not installed here (looked in ${dirs.join(", ")})` },
     "install it on every node that shall be able to fence others: package fence-agents",
   );
 }
@@ -100,17 +100,17 @@ export function parseMetadata(xml: string): AgentMetadata {
 /** Returns unknown options and missing required ones together. */
 export function validateAgentOptions(metadata: AgentMetadata, options: readonly string[]): Violation[] {
   const known = metadata.parameters.map(({ name }) => name);
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   for (const option of options) {
     if (known.includes(option)) continue;
     const near = suggest(option, known);
-    faults.push({ field: `options.${option}`, message: `is not known to the agent${near === null ? "" : `; did you mean ${near}?`}` });
+    violations.push({ field: `options.${option}`, message: `is not known to the agent${near === null ? "" : `; did you mean ${near}?`}` });
   }
   for (const { name, required, hasDefault } of metadata.parameters) {
     if (required && !hasDefault && name !== "action" && !options.includes(name))
-      faults.push({ field: `options.${name}`, message: "is needed by the agent" });
+      violations.push({ field: `options.${name}`, message: "is needed by the agent" });
   }
-  return faults;
+  return violations;
 }
 
 function runAgent(

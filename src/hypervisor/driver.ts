@@ -118,7 +118,7 @@ interface Consoles {
 
 interface Hotplug {
   /**
-   * Gives a running domain a disk or a network card. A cdrom is put into the domain's drive with this target, in place of what is in it. Throws
+   * Gives a running domain a disk or a NIC. A cdrom is put into the domain's drive with this target, in place of what is in it. Throws
    * `precondition` or `unsupported` if the domain can have the device only from its next start on.
    */
   plug(ref: DomainRef, device: Device): Promise<void>;
@@ -130,13 +130,13 @@ interface Hotplug {
 
 interface LiveMigration {
   /** Begins to move a running domain away. The guest notices nothing yet. A domain has at most one migration at a time. */
-  emigrate(ref: DomainRef): Promise<OutgoingMigration>;
+  migrateOut(ref: DomainRef): Promise<OutgoingMigration>;
   /**
    * Prepares for a domain that arrives from another node.
    * @param spec has the generation that the domain will have here. Both sides use its volumes, which are shared and never made here.
    * @param offer from the source's `OutgoingMigration`
    */
-  immigrate(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration>;
+  migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration>;
 }
 
 interface CpuPinning {
@@ -194,7 +194,7 @@ export interface UnmanagedDefinition {
  * a stream of bytes. The caller transports both, and has checked which node is at the other end:
  *
  *     source                          target
- *     emigrate → offer           →    immigrate → ticket, stream
+ *     migrateOut → offer         →    migrateIn → ticket, stream
  *     push(ticket, stream)       ⇄    stream
  *     receipt                    →    complete(receipt)
  *     (who may run is decided)
@@ -335,7 +335,7 @@ export interface NicAttachment {
 
 export type Device = { disk: DiskAttachment } | { nic: NicAttachment };
 
-/** The target of a disk, or the MAC address of a network card. */
+/** The target of a disk, or the MAC address of a NIC. */
 export type DeviceName = { disk: string } | { nic: string };
 
 export interface DomainDevices {

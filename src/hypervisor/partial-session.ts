@@ -9,7 +9,7 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
     ...core,
     ...(consoles ?? { openSerial: refuse("a serial console"), openScreen: refuse("a screen") }),
     ...(hotplug ?? { plug: refuse("hot plug"), unplug: refuse("hot unplug"), grow: refuse("growing a disk in use") }),
-    ...(migration ?? { emigrate: refuse("live migration"), immigrate: refuse("live migration") }),
+    ...(migration ?? { migrateOut: refuse("live migration"), migrateIn: refuse("live migration") }),
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
     ...(adoption ?? { listUnmanaged: () => Promise.resolve([]), describeUnmanaged: refuse("importing a VM") }),

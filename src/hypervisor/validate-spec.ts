@@ -13,29 +13,29 @@ const CONTROL = /[\u0000-\u001f\ufffe\uffff]/;
 
 /** Every fault of `spec`; empty if it is good. */
 export function validateDomainSpec(spec: DomainSpec): Violation[] {
-  const faults: Violation[] = [];
-  const fault = (field: string, message: string): void => void faults.push({ field, message });
+  const violations: Violation[] = [];
+  const addViolation = (field: string, message: string): void => void violations.push({ field, message });
   const text = (field: string, value: string): void => {
-    if (CONTROL.test(value)) fault(field, "holds a control character");
+    if (CONTROL.test(value)) addViolation(field, "holds a control character");
   };
   const path = (field: string, value: string): void => {
     text(field, value);
-    if (!value.startsWith("/")) fault(field, `expected an absolute path, got ${JSON.stringify(value)}`);
+    if (!value.startsWith("/")) addViolation(field, `expected an absolute path, got ${JSON.stringify(value)}`);
   };
-  if (!UUID.test(spec.vmId)) fault("vmId", `expected a lower-case UUID, got ${JSON.stringify(spec.vmId)}`);
-  if (!Number.isSafeInteger(spec.generation) || spec.generation < 0) fault("generation", "expected a whole number from 0");
-  if (spec.clusterId === "") fault("clusterId", "is empty");
+  if (!UUID.test(spec.vmId)) addViolation("vmId", `expected a lower-case UUID, got ${JSON.stringify(spec.vmId)}`);
+  if (!Number.isSafeInteger(spec.generation) || spec.generation < 0) addViolation("generation", "expected a whole number from 0");
+  if (spec.clusterId === "") addViolation("clusterId", "is empty");
   text("clusterId", spec.clusterId);
-  if (spec.name === "") fault("name", "is empty");
+  if (spec.name === "") addViolation("name", "is empty");
   text("name", spec.name);
-  if (!Number.isSafeInteger(spec.cpus) || spec.cpus < 1) fault("cpus", "expected a whole number from 1");
-  if (!Number.isSafeInteger(spec.memoryMib) || spec.memoryMib < 1) fault("memoryMib", "expected a whole number of MiB from 1");
+  if (!Number.isSafeInteger(spec.cpus) || spec.cpus < 1) addViolation("cpus", "expected a whole number from 1");
+  if (!Number.isSafeInteger(spec.memoryMib) || spec.memoryMib < 1) addViolation("memoryMib", "expected a whole number of MiB from 1");
   const placement = spec.cpuPlacement ?? null;
   if (placement !== null) {
     if (placement.cpus.length === 0 || placement.cpus.some((cpu) => !Number.isSafeInteger(cpu) || cpu < 0))
-      fault("cpuPlacement.cpus", "expected numbers of logical CPUs");
+      addViolation("cpuPlacement.cpus", "expected numbers of logical CPUs");
     if (placement.kind === "pinned" && placement.cpus.length !== spec.cpus)
-      fault("cpuPlacement.cpus", `expected one CPU for each of ${spec.cpus} vCPUs, got ${placement.cpus.length}`);
+      addViolation("cpuPlacement.cpus", `expected one CPU for each of ${spec.cpus} vCPUs, got ${placement.cpus.length}`);
   }
   if (spec.cpu !== null && spec.cpu !== undefined) {
     if (spec.cpu.model !== null) text("cpu.model", spec.cpu.model);
@@ -55,24 +55,25 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
     const { source } = disk;
     if (source.kind === "network") {
       text(`${field}.source.name`, source.name);
-      if (source.hosts.length === 0) fault(`${field}.source.hosts`, "expected at least one host");
+      if (source.hosts.length === 0) addViolation(`${field}.source.hosts`, "expected at least one host");
     } else path(`${field}.source.path`, source.path);
-    if (!TARGET[disk.bus].test(disk.target)) fault(`${field}.target`, `${JSON.stringify(disk.target)} is no target on bus ${disk.bus}`);
-    if (targets.has(disk.target)) fault(`${field}.target`, `${disk.target} is taken by an earlier disk`);
+    if (!TARGET[disk.bus].test(disk.target))
+      addViolation(`${field}.target`, `${JSON.stringify(disk.target)} is no target on bus ${disk.bus}`);
+    if (targets.has(disk.target)) addViolation(`${field}.target`, `${disk.target} is taken by an earlier disk`);
     targets.add(disk.target);
-    if (disk.device === "cdrom" && disk.bus === "virtio") fault(`${field}.bus`, "a cdrom needs bus sata, scsi or ide");
+    if (disk.device === "cdrom" && disk.bus === "virtio") addViolation(`${field}.bus`, "a cdrom needs bus sata, scsi or ide");
   }
   const macs = new Set<string>();
   for (const [index, nic] of spec.nics.entries()) {
     const field = `nics[${index}]`;
-    if (!MAC.test(nic.mac)) fault(`${field}.mac`, `expected six lower-case hex pairs, got ${JSON.stringify(nic.mac)}`);
-    if (macs.has(nic.mac)) fault(`${field}.mac`, `${nic.mac} is taken by an earlier nic`);
+    if (!MAC.test(nic.mac)) addViolation(`${field}.mac`, `expected six lower-case hex pairs, got ${JSON.stringify(nic.mac)}`);
+    if (macs.has(nic.mac)) addViolation(`${field}.mac`, `${nic.mac} is taken by an earlier nic`);
     macs.add(nic.mac);
     if (nic.bridge === null) continue;
-    if (nic.bridge === "") fault(`${field}.bridge`, "is empty");
+    if (nic.bridge === "") addViolation(`${field}.bridge`, "is empty");
     text(`${field}.bridge`, nic.bridge);
   }
-  return faults;
+  return violations;
 }
 
 export function requireValidSpec(spec: DomainSpec, clusterId: string, more: Violation[] = []): void {

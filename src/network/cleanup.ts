@@ -5,7 +5,7 @@ import { systemClock } from "../base/clock.ts";
 import { silentLogger } from "../base/log.ts";
 import { LinuxFabric } from "./linux.ts";
 
-/** A folder for each node of the host; made anew at each boot. */
+/** A directory for each node of the host; made anew at each boot. */
 export const RUN_DIR = "/run/roost";
 
 /** The interfaces of VMs in virtual networks (`tapName`). */

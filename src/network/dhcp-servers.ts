@@ -29,9 +29,9 @@ export class DhcpServers {
   /** By the bridge that they serve. */
   readonly #servers = new Map<string, Server>();
 
-  /** @param folder the servers read their files there, as another user than root */
-  constructor(folder: string, effects: DhcpEffects) {
-    this.#dir = folder;
+  /** @param dir the servers read their files there, as another user than root */
+  constructor(dir: string, effects: DhcpEffects) {
+    this.#dir = dir;
     this.#effects = effects;
   }
 
@@ -49,19 +49,19 @@ export class DhcpServers {
 
   async #serveOne(network: LocalNetwork): Promise<void> {
     const { bridge } = interfaceNames(network);
-    const folder = join(this.#dir, bridge);
-    const files = buildServerFiles(network, folder);
+    const dir = join(this.#dir, bridge);
+    const files = buildServerFiles(network, dir);
     const server = this.#servers.get(bridge);
     if (server !== undefined && !needsRestart(server, files, network)) {
       for (const { ip, mac } of network.hosts) server.given.set(ip, mac);
       if (server.files.leases === files.leases && server.files.names === files.names) return;
-      await writeFiles(folder, files);
+      await writeFiles(dir, files);
       server.files = files;
       return server.program.reload();
     }
     await server?.program.stop();
-    await mkdir(folder, { recursive: true, mode: 0o755 });
-    await writeFiles(folder, files);
+    await mkdir(dir, { recursive: true, mode: 0o755 });
+    await writeFiles(dir, files);
     const program = this.#createProcess(bridge, network.name);
     this.#servers.set(bridge, { program, files, given: new Map(network.hosts.map(({ ip, mac }) => [ip, mac])) });
     await program.start();
@@ -76,10 +76,10 @@ export class DhcpServers {
   }
 
   #createProcess(bridge: string, name: string): SupervisedProcess {
-    const folder = join(this.#dir, bridge);
-    const [program, ...args] = [...this.#effects.enter, "dnsmasq", "--keep-in-foreground", `--conf-file=${folder}/options`];
+    const dir = join(this.#dir, bridge);
+    const [program, ...args] = [...this.#effects.enter, "dnsmasq", "--keep-in-foreground", `--conf-file=${dir}/options`];
     return new SupervisedProcess(
-      { what: `the DHCP and DNS server of network ${name}`, program, args, pidPath: pidFilePath(folder) },
+      { what: `the DHCP and DNS server of network ${name}`, program, args, pidPath: pidFilePath(dir) },
       this.#effects,
     );
   }
@@ -95,10 +95,10 @@ function needsRestart({ files, given }: Server, { options }: ServerFiles, { host
   return files.options !== options || hosts.some(({ ip, mac }) => (given.get(ip) ?? mac) !== mac);
 }
 
-async function writeFiles(folder: string, files: ServerFiles): Promise<void> {
-  for (const [name, text] of Object.entries(files)) await writeFile(join(folder, name), text as string);
+async function writeFiles(dir: string, files: ServerFiles): Promise<void> {
+  for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text as string);
 }
 
-function pidFilePath(folder: string): string {
-  return join(folder, "pid");
+function pidFilePath(dir: string): string {
+  return join(dir, "pid");
 }

@@ -16,8 +16,8 @@ export interface ServerFiles {
   names: string;
 }
 
-/** Texts of the files of a network's server in `folder`. Pure. */
-export function buildServerFiles(network: LocalNetwork, folder: string): ServerFiles {
+/** Texts of the files of a network's server in `dir`. Pure. */
+export function buildServerFiles(network: LocalNetwork, dir: string): ServerFiles {
   const { bridge } = interfaceNames(network);
   const { gateway, subnet, mtu, hosts } = network;
   const options = [
@@ -28,7 +28,7 @@ export function buildServerFiles(network: LocalNetwork, folder: string): ServerF
     "bind-interfaces",
     // Leases never end: an address belongs to its VM. A MAC address that is not in the file gets no answer.
     `dhcp-range=${subnet.split("/")[0]},static,${formatNetmask(network)},infinite`,
-    `dhcp-hostsfile=${folder}/leases`,
+    `dhcp-hostsfile=${dir}/leases`,
     "dhcp-ignore=tag:!known",
     // Else the host's log has lines for each VM of the cluster that is created. The agent tells its last words if it ends.
     "log-facility=-",
@@ -39,7 +39,7 @@ export function buildServerFiles(network: LocalNetwork, folder: string): ServerF
     `dhcp-option=option:router${gateway === null ? "" : `,${gateway}`}`,
     "dhcp-option=tag:secondary,option:router",
     `dhcp-option=option:mtu,${mtu}`,
-    ...(network.lan === undefined ? routedOptions(network, folder) : lanOptions(network)),
+    ...(network.lan === undefined ? routedOptions(network, dir) : lanOptions(network)),
   ];
   return {
     options: joinLines(options),
@@ -50,12 +50,12 @@ export function buildServerFiles(network: LocalNetwork, folder: string): ServerF
   };
 }
 
-function routedOptions({ gateway, dns }: LocalNetwork, folder: string): string[] {
+function routedOptions({ gateway, dns }: LocalNetwork, dir: string): string[] {
   return [
     "dhcp-authoritative",
     `dhcp-option=option:dns-server,${gateway}`,
     "no-hosts",
-    `addn-hosts=${folder}/names`,
+    `addn-hosts=${dir}/names`,
     `domain=${DNS_DOMAIN}`,
     `local=/${DNS_DOMAIN}/`,
     "expand-hosts",

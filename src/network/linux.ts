@@ -67,16 +67,16 @@ export class LinuxFabric implements Fabric {
   /** What was made last, without fault; null: nothing, or it had one. */
   #applied: (AppliedNetworks & { text: string }) | null = null;
 
-  /** @param folder for notes, and for the files of the DHCP and DNS servers */
-  constructor(folder: string, { clock, log, enter = [] }: LinuxEffects) {
+  /** @param dir for notes, and for the files of the DHCP and DNS servers */
+  constructor(dir: string, { clock, log, enter = [] }: LinuxEffects) {
     this.#enter = enter;
     this.#log = log;
     this.#clock = clock;
-    this.#savedSettingsPath = join(folder, "forwarding-was-off");
-    this.#servers = new DhcpServers(join(folder, "servers"), { clock, log, enter });
+    this.#savedSettingsPath = join(dir, "forwarding-was-off");
+    this.#servers = new DhcpServers(join(dir, "servers"), { clock, log, enter });
     const listTables = (): Promise<string> => this.#run(["nft", "list", "tables"]);
-    this.#guard = new FlushGuard(join(folder, "servers"), { clock, log, enter, listTables });
-    this.#wireguard = new Wireguard(join(folder, "wireguard"), (command, input) => this.#run(command, input));
+    this.#guard = new FlushGuard(join(dir, "servers"), { clock, log, enter, listTables });
+    this.#wireguard = new Wireguard(join(dir, "wireguard"), (command, input) => this.#run(command, input));
   }
 
   get wireguardKey(): string | undefined {

@@ -1,4 +1,4 @@
-/** Asks this host's kernel whether packets to an address go to a certain network card. */
+/** Asks this host's kernel whether packets to an address go to a certain NIC. */
 import { createSocket } from "node:dgram";
 import { setTimeout } from "node:timers/promises";
 import { runProgram } from "../base/process/run.ts";
@@ -8,7 +8,7 @@ const RETRY_MS = 200;
 /** RFC 863: what arrives there is thrown away. */
 const DISCARD_PORT = 9;
 
-/** Why packets to `ip` would not go to this card on this bridge, for people; null if they do. */
+/** Why packets to `ip` would not go to this NIC on this bridge, for people; null if they do. */
 export async function checkNeighbor(ip: string, { bridge, mac }: { bridge: string; mac: string }): Promise<string | null> {
   const route = await queryFirst<{ type?: string; dev?: string; gateway?: string; via?: object }>(["route", "get", ip]);
   if (route?.type !== undefined) return `it is a ${route.type} address of the node`;

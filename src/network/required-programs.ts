@@ -16,7 +16,7 @@ export function findPackage(program: string): string | undefined {
 }
 
 export function isInstalled(program: string, exists: (path: string) => boolean = existsSync): boolean {
-  return BIN_DIRS.some((folder) => exists(join(folder, program)));
+  return BIN_DIRS.some((dir) => exists(join(dir, program)));
 }
 
 /** Packages that this host lacks, sorted. */

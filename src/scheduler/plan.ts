@@ -188,17 +188,17 @@ function planOneByOne(arena: Arena, items: readonly Item[], score: Scorer, reque
 
 /** Places as many VMs as it can. When packing, it also uses as few nodes as it can. */
 function planBatch(arena: Arena, items: readonly Item[], score: Scorer, request: PlanRequest, scoring: Scoring): Outcome {
-  const most = placeMost(arena, items, score, request, scoring === "even" ? largestFirst(arena, items) : requestOrder(items, request));
-  if (scoring !== "consolidate" || holdsCapacity(arena, items, request)) return most;
+  const best = placeMost(arena, items, score, request, scoring === "even" ? largestFirst(arena, items) : requestOrder(items, request));
+  if (scoring !== "consolidate" || holdsCapacity(arena, items, request)) return best;
   const budget = request.searchSteps ?? DEFAULT_REPACK_STEPS;
   const {
     attempt: packed,
     opened,
     bound,
-  } = packOnFewestNodes(arena, items, most.attempt, compactOrder(items), leastAvailable, request.kind, budget);
+  } = packOnFewestNodes(arena, items, best.attempt, compactOrder(items), leastAvailable, request.kind, budget);
   const attempt = topUp(arena, items, packed, leastAvailable, request.kind);
-  const method = attempt === most.attempt ? most.method : "compact";
-  return { ...most, attempt, method, proven: most.proven && opened === bound };
+  const method = attempt === best.attempt ? best.method : "compact";
+  return { ...best, attempt, method, proven: best.proven && opened === bound };
 }
 
 function placeMost(arena: Arena, items: readonly Item[], score: Scorer, request: PlanRequest, order: readonly number[]): Outcome {

@@ -245,13 +245,13 @@ class FailureLinter {
       (policy) => isHardPolicy(policy) && listPolicyMembers(this.view, policy).some((id) => this.members.has(id)),
     );
     if (waits([]) || !waits(concerned)) return null;
-    const least = minimizeSet(concerned, waits);
-    if (!least.some((policy) => this.focus.includes(policy))) return null;
+    const minimal = minimizeSet(concerned, waits);
+    if (!minimal.some((policy) => this.focus.includes(policy))) return null;
     return {
       code,
       severity: "warning",
       message: "members cannot all be placed",
-      policies: least,
+      policies: minimal,
       vmIds: vmIds.slice(0, MAX_LISTED_VMS),
       lost: names,
     };

@@ -246,7 +246,7 @@ function canMigrate(vm: Vm): boolean {
 }
 
 function largest(on: readonly Item[][]): number {
-  return on.reduce((most, items) => items.reduce((more, { memory }) => Math.max(more, memory), most), 0);
+  return on.reduce((max, items) => items.reduce((more, { memory }) => Math.max(more, memory), max), 0);
 }
 
 /** Standard deviation of `n` values, from their sum and the sum of their squares. */

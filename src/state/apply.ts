@@ -199,8 +199,8 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
   try {
     const notYet = checkCommandLevel(state, type);
     if (notYet !== null) throw notYet;
-    const fault = validateCommand(command);
-    if (fault !== null) throw new TypeError(fault);
+    const violation = validateCommand(command);
+    if (violation !== null) throw new TypeError(violation);
     fencing.cancelFenceAttempt(tx, tx.envelope.origin);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
     trash.collectDeletedVms(tx);
@@ -232,10 +232,10 @@ function isResourceExhaustion(thrown: unknown): boolean {
 
 function failureEvent(tx: Transaction, type: CommandType): Event {
   const { state, envelope, index, term } = tx;
-  const told = new Transaction(state, envelope, { index, term });
+  const eventTx = new Transaction(state, envelope, { index, term });
   const name = state.nodes.get(envelope.origin)?.name ?? envelope.origin;
-  told.emit("command.failed", envelope.origin, name, `${type} of ${name} could not be applied, and was refused`, envelope.origin);
-  return told.events[0] as Event;
+  eventTx.emit("command.failed", envelope.origin, name, `${type} of ${name} could not be applied, and was refused`, envelope.origin);
+  return eventTx.events[0] as Event;
 }
 
 function errorOutcome(error: RoostError): Outcome {

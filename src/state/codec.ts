@@ -24,8 +24,8 @@ export const MAX_COMMAND_BYTES = 6 * 2 ** 20;
 
 /** @throws RoostError `invalid` for a command that does not match its type, or that no node could read or send */
 export function encodeEnvelope(envelope: Envelope): Uint8Array {
-  const fault = validateCommand(envelope.command);
-  if (fault !== null) throw invalid("command", `is no ${envelope.command.type}: ${fault}`);
+  const violation = validateCommand(envelope.command);
+  if (violation !== null) throw invalid("command", `is no ${envelope.command.type}: ${violation}`);
   if (exceedsDepth(envelope, MAX_COMMAND_DEPTH)) throw invalid("command", `is more than ${MAX_COMMAND_DEPTH} lists and objects deep`);
   const bytes = encodeValue(envelope);
   if (bytes.length > MAX_COMMAND_BYTES)

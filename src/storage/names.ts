@@ -18,7 +18,7 @@ export function checkFileName(name: string): void {
   }
 }
 
-/** Volumes that roost makes are directly in the pool's folder. Throws `invalid`. */
+/** Volumes that roost makes are directly in the pool's directory. Throws `invalid`. */
 export function checkVolumeName(name: string): void {
   checkFileName(name);
   if (name.includes("/")) throw invalid("name", `${JSON.stringify(name)}: volumes are made at the top of a pool, not in a folder`);

@@ -6,7 +6,7 @@
  * - Names are checked (src/storage/names.ts). Nothing outside of the pool is read or written, not even through links.
  * - A volume appears completely or not at all. Making one never replaces another with the same name, because a slow node must not overwrite the disk
  *   of a VM that already runs elsewhere.
- * - Each call checks again that this really is the pool, because an unmounted folder looks like an empty one. If it is not, the call fails with
+ * - Each call checks again that this really is the pool, because an unmounted directory looks like an empty one. If it is not, the call fails with
  *   `unavailable`.
  * - Everything has a time limit. Long calls also have a signal.
  * - What a driver cannot do is an optional member that it leaves out.
@@ -120,8 +120,8 @@ export interface OpenOptions {
   /** Whose view this is; in marks, markers and names of unfinished files. */
   nodeId: string;
   /**
-   * May make the folder (local pools) and write the marker where there is none. For a shared pool true on one node once, when it is
-   * created: a node that marks whatever folder it finds would hide that its mount is missing.
+   * May make the directory (local pools) and write the marker where there is none. For a shared pool true on one node once, when it is
+   * created: a node that marks whatever directory it finds would hide that its mount is missing.
    */
   mayInitialise: boolean;
   /** An operator said so: a marker of a node or pool that is no more is replaced. */

@@ -9,18 +9,18 @@ const RETRY_MS = 60_000;
 
 export function imagesService(store: Store, { clock, newId }: { clock: Clock; newId: () => string }): LeaderService {
   /** When each copy was last asked for, by image and node. */
-  const askedMs = new Map<string, number>();
+  const requestedMs = new Map<string, number>();
   return {
     name: "images",
     intervalMs: 1_000,
     onChange: false,
     async run(term) {
       const nowMs = clock.monotonicMs();
-      for (const [key, atMs] of askedMs) if (nowMs - atMs >= RETRY_MS) askedMs.delete(key);
+      for (const [key, atMs] of requestedMs) if (nowMs - atMs >= RETRY_MS) requestedMs.delete(key);
       for (const { name, nodeId } of listMissingCopies(store.view())) {
         const key = `${name} ${nodeId}`;
-        if (askedMs.has(key)) continue;
-        askedMs.set(key, nowMs);
+        if (requestedMs.has(key)) continue;
+        requestedMs.set(key, nowMs);
         await store.propose({ type: "image.copy", volumeId: newId(), name, nodeId }, { actor: "images", term });
       }
     },

@@ -91,7 +91,7 @@ t.test("a push that ends when its migration is long over stops nobody; a pause b
   const confirmed = (): number => keeper.asked.filter((op) => op === "confirm").length;
   const before = confirmed();
   const session = await driver.login();
-  const emigration = await session.emigrate(ref);
+  const emigration = await session.migrateOut(ref);
   const signal = new AbortController().signal;
   const options = { signal, bandwidthMibPerSecond: null, downtimeMs: 1, generation: 9, progress: () => {} };
   const resumed = new Promise<void>((resolve) => void driver.watch(({ kind }) => kind === "resumed" && resolve()));

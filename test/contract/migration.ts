@@ -82,8 +82,8 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
       here: DomainRef,
       there: DomainSpec,
     ): Promise<{ emigration: OutgoingMigration; immigration: IncomingMigration }> => {
-      const emigration = await out.emigrate(here);
-      return { emigration, immigration: await into.immigrate(there, emigration.offer) };
+      const emigration = await out.migrateOut(here);
+      return { emigration, immigration: await into.migrateIn(there, emigration.offer) };
     };
     const whole = async (here: DomainRef, there: DomainSpec, seen: number[] = []): Promise<IncomingMigration> => {
       const { emigration, immigration } = await begin(here, there);
@@ -176,7 +176,7 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
       const { emigration, immigration } = await begin(here, there);
       t.equal(await stateOf(into, there), "paused");
       await t.rejects(into.resume(there));
-      await t.rejects(into.immigrate(there, emigration.offer), "one at a time");
+      await t.rejects(into.migrateIn(there, emigration.offer), "one at a time");
       await into.destroy(there);
       t.equal(await stateOf(into, there), null);
       await t.rejects(immigration.complete(emigration.offer));
@@ -187,11 +187,11 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
 
     await t.test("only what runs emigrates, and only to its like", async (t) => {
       const { here, there } = await running();
-      await t.rejects(out.emigrate({ vmId: here.vmId, generation: 6 }));
-      await t.rejects(into.immigrate(there, new TextEncoder().encode("{}")));
+      await t.rejects(out.migrateOut({ vmId: here.vmId, generation: 6 }));
+      await t.rejects(into.migrateIn(there, new TextEncoder().encode("{}")));
       t.equal(await stateOf(into, there), null);
       await out.destroy(here);
-      await t.rejects(out.emigrate(here));
+      await t.rejects(out.migrateOut(here));
     });
 
     await t.test("drivers that were started again find both paused, and can take either", async (t) => {

@@ -58,7 +58,7 @@ t.test("a driver with only the core lists nothing, and refuses the optional oper
   const session = composeSession({} as CoreSession, { pinning: { confine: () => Promise.resolve() } });
   t.same([await session.stats(), await session.listUnmanaged()], [[], []]);
   await t.resolves(session.confine(ref, { vcpus: 1, cpus: [0] }));
-  for (const call of [() => session.emigrate(ref), () => session.openSerial(ref), () => session.unplug(ref, { disk: "vdb" })])
+  for (const call of [() => session.migrateOut(ref), () => session.openSerial(ref), () => session.unplug(ref, { disk: "vdb" })])
     await t.rejects(async () => void (await call()), /is not supported/);
 });
 

@@ -65,7 +65,7 @@ export async function sendMigration(
   };
   try {
     const startedMs = performance.now();
-    const emigration = await session.emigrate(ref);
+    const emigration = await session.migrateOut(ref);
     try {
       wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer) });
       const { ticket } = await wire.receive("ticket", settings["vm.bootTimeoutMs"]);

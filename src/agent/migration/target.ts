@@ -59,7 +59,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
         await register();
         const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal);
         const spec = deps.spec(vm, ref, attachments);
-        const immigration = await session.immigrate(spec, Buffer.from(offer, "base64"));
+        const immigration = await session.migrateIn(spec, Buffer.from(offer, "base64"));
         const ended = AbortSignal.any([signal, wire.closed]);
         try {
           await deps.nicsUp?.(vm, vm.definition.nics, () => session.devices(ref), ended);

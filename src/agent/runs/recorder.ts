@@ -93,8 +93,8 @@ export class RunRecorder {
         await session.destroy(ref);
         this.#onEnd(ref, "ended by the agent");
       },
-      emigrate: async (ref) => {
-        const emigration = await session.emigrate(ref);
+      migrateOut: async (ref) => {
+        const emigration = await session.migrateOut(ref);
         return overlay(emigration, {
           push: async (ticket, stream, options) => {
             const receipt = await emigration.push(ticket, stream, options);
@@ -103,8 +103,8 @@ export class RunRecorder {
           },
         });
       },
-      immigrate: async (spec, offer) => {
-        const immigration = await session.immigrate(spec, offer);
+      migrateIn: async (spec, offer) => {
+        const immigration = await session.migrateIn(spec, offer);
         return overlay(immigration, {
           complete: async (receipt) => {
             await immigration.complete(receipt);

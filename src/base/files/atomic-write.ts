@@ -11,8 +11,8 @@ export async function writeDurably(path: string, text: string): Promise<void> {
   await syncDir(dirname(path));
 }
 
-/** After this, file names that were added to the folder or removed from it survive a power cut. */
+/** After this, file names that were added to the directory or removed from it survive a power cut. */
 export async function syncDir(path: string): Promise<void> {
-  await using folder = await open(path, "r");
-  await folder.sync();
+  await using dir = await open(path, "r");
+  await dir.sync();
 }

@@ -1,10 +1,10 @@
 /**
- * Writes a small ISO 9660 image: files in one folder, with their names as they are (ECMA-119, and Joliet for names with lower-case letters and
+ * Writes a small ISO 9660 image: files in one directory, with their names as they are (ECMA-119, and Joliet for names with lower-case letters and
  * dashes). The same files and time give the same bytes.
  *
  *     sector 16  primary descriptor, 17 Joliet's, 18 the end of descriptors
  *            19  path tables: little-endian and big-endian, for each of the two
- *            23  the root, 24 the root with Joliet's names; two more for each folder on the way to the files
+ *            23  the root, 24 the root with Joliet's names; two more for each directory on the way to the files
  *                then the files
  */
 
@@ -31,8 +31,8 @@ interface Extent {
 
 /**
  * @param label the volume's name, at most 16 characters
- * @param files by name; a few, for the folder takes one sector
- * @param path the folder of the files, from the root down
+ * @param files by name; a few, for the directory takes one sector
+ * @param path the directory of the files, from the root down
  */
 export function buildIsoImage(label: string, files: ReadonlyMap<string, Uint8Array>, timeMs: number, path: readonly string[] = []): Buffer {
   const time = new Date(timeMs);
@@ -118,18 +118,18 @@ function buildPathTable(tree: Tree, path: readonly string[], order: "little" | "
 }
 
 function buildDirectory(tree: Tree, depth: number, entries: readonly Buffer[], time: Date): Buffer {
-  const folder = Buffer.concat([
-    // The folder itself, and the one above it, which for the root is the same.
+  const dir = Buffer.concat([
+    // The directory itself, and the one above it, which for the root is the same.
     dirRecord("\0", dirExtent(tree, depth), time, true),
     dirRecord("\x01", dirExtent(tree, Math.max(0, depth - 1)), time, true),
     ...entries,
   ]);
-  if (folder.length > SECTOR_BYTES) throw new RangeError(`an image of ${entries.length} files is not supported`);
-  return folder;
+  if (dir.length > SECTOR_BYTES) throw new RangeError(`an image of ${entries.length} files is not supported`);
+  return dir;
 }
 
 /** ECMA-119, 9.1. */
-function dirRecord(name: string | Buffer, { sector, bytes }: Extent, time: Date, isFolder: boolean): Buffer {
+function dirRecord(name: string | Buffer, { sector, bytes }: Extent, time: Date, isDir: boolean): Buffer {
   const id = typeof name === "string" ? Buffer.from(name, "latin1") : name;
   const row = Buffer.alloc((33 + id.length + 1) & ~1);
   row.writeUInt8(row.length, 0);
@@ -137,7 +137,7 @@ function dirRecord(name: string | Buffer, { sector, bytes }: Extent, time: Date,
   writeBothEndian32(row, 10, bytes);
   const day = [time.getUTCFullYear() - 1900, time.getUTCMonth() + 1, time.getUTCDate()];
   row.set([...day, time.getUTCHours(), time.getUTCMinutes(), time.getUTCSeconds()], 18);
-  row.writeUInt8(isFolder ? 2 : 0, 25);
+  row.writeUInt8(isDir ? 2 : 0, 25);
   writeBothEndian16(row, 28, 1);
   row.writeUInt8(id.length, 32);
   id.copy(row, 33);

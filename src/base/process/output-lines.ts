@@ -12,12 +12,12 @@ const MAX_STDERR_LENGTH = 2_000;
  */
 export async function* streamLines(program: string, args: readonly string[], signal: AbortSignal): AsyncGenerator<string> {
   const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: ["ignore", "pipe", "pipe"] });
-  let said = "";
-  child.stderr.on("data", (part: Buffer) => (said = (said + part.toString("utf8")).slice(-MAX_STDERR_LENGTH)));
+  let output = "";
+  child.stderr.on("data", (part: Buffer) => (output = (output + part.toString("utf8")).slice(-MAX_STDERR_LENGTH)));
   const ended = new Promise<string | null>((resolve) => {
     child.once("error", (error) => resolve(error.message));
     child.once("close", (code, by) =>
-      resolve(code === 0 || signal.aborted ? null : lastOutputLine(said) || `it ended with ${by ?? `code ${code}`}`),
+      resolve(code === 0 || signal.aborted ? null : lastOutputLine(output) || `it ended with ${by ?? `code ${code}`}`),
     );
   });
   const end = (): void => killProcessGroup(child.pid, "SIGTERM");

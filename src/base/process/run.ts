@@ -45,8 +45,8 @@ export class ProgramError extends RoostError {
   readonly exit: number | NodeJS.Signals | null;
   readonly stderr: string;
 
-  constructor(fault: RoostError["fault"], ended: { exit: ProgramError["exit"]; stderr: string }, hint?: string, options?: ErrorOptions) {
-    super(fault, hint, options);
+  constructor(info: RoostError["fault"], ended: { exit: ProgramError["exit"]; stderr: string }, hint?: string, options?: ErrorOptions) {
+    super(info, hint, options);
     this.exit = ended.exit;
     this.stderr = ended.stderr;
   }
@@ -75,8 +75,8 @@ export function runProgram(program: string, args: readonly string[], options: Ru
       stdio: [options.input === undefined ? "ignore" : "pipe", "pipe", "pipe"],
     });
     let stderr = "";
-    const failure = (fault: RoostError["fault"], exit: ProgramError["exit"] = null, cause?: unknown): ProgramError =>
-      new ProgramError(fault, { exit, stderr: maskSecrets(stderr, secrets) }, undefined, { cause });
+    const failure = (info: RoostError["fault"], exit: ProgramError["exit"] = null, cause?: unknown): ProgramError =>
+      new ProgramError(info, { exit, stderr: maskSecrets(stderr, secrets) }, undefined, { cause });
     const timers = new Set<NodeJS.Timeout>();
     const settle = (end: () => void): void => {
       for (const timer of timers) clearTimeout(timer);

@@ -77,8 +77,8 @@ export class SupervisedProcess {
     const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: ["ignore", "pipe", "pipe"] });
     this.#child = child;
     this.#problem = null;
-    let said = "";
-    const listen = (chunk: Buffer): void => void (said = (said + chunk.toString("utf8")).slice(-MAX_STDERR_LENGTH));
+    let output = "";
+    const listen = (chunk: Buffer): void => void (output = (output + chunk.toString("utf8")).slice(-MAX_STDERR_LENGTH));
     child.stdout.on("data", listen);
     child.stderr.on("data", listen);
     this.#exited = new Promise((resolve) => {
@@ -86,7 +86,7 @@ export class SupervisedProcess {
         this.#child = null;
         // What it started must not keep its ports and files.
         killProcessGroup(child.pid, "SIGKILL");
-        if (this.#shouldRun) this.#scheduleRestart(how, lastOutputLine(said), clock.monotonicMs() - startedMs);
+        if (this.#shouldRun) this.#scheduleRestart(how, lastOutputLine(output), clock.monotonicMs() - startedMs);
         resolve();
       };
       child.once("error", (error) =>

@@ -45,26 +45,26 @@ const GOOGLE_RPC = {
 const google = protobuf.Root.fromJSON(GOOGLE_RPC);
 const detailType = messageType("roost.v1.ErrorDetail");
 
-export function toDetail(fault: ErrorInfo, hint?: string): ErrorDetail {
+export function toDetail(info: ErrorInfo, hint?: string): ErrorDetail {
   return {
-    reason: REASONS[fault.kind],
-    message: detailMessage(fault),
+    reason: REASONS[info.kind],
+    message: detailMessage(info),
     hint: hint ?? "",
-    violations: fault.kind === "invalid" ? fault.violations : [],
-    retryable: isRetryable(fault),
-    retryElsewhere: canTryOtherNode(fault),
-    allowedActions: fault.kind === "precondition" ? (fault.legal ?? []) : [],
-    objectKind: "what" in fault ? fault.what : "",
-    name: "name" in fault ? fault.name : "",
-    afterMs: fault.kind === "timeout" ? fault.afterMs : 0,
-    setting: fault.kind === "timeout" ? (fault.setting ?? "") : "",
+    violations: info.kind === "invalid" ? info.violations : [],
+    retryable: isRetryable(info),
+    retryElsewhere: canTryOtherNode(info),
+    allowedActions: info.kind === "precondition" ? (info.legal ?? []) : [],
+    objectKind: "what" in info ? info.what : "",
+    name: "name" in info ? info.name : "",
+    afterMs: info.kind === "timeout" ? info.afterMs : 0,
+    setting: info.kind === "timeout" ? (info.setting ?? "") : "",
   };
 }
 
-function detailMessage(fault: ErrorInfo): string {
-  if (fault.kind === "precondition") return fault.reason;
+function detailMessage(info: ErrorInfo): string {
+  if (info.kind === "precondition") return info.reason;
   // The faults themselves are in `violations`. Trailers are too small to repeat them.
-  return fault.kind === "invalid" && fault.violations.length > 1 ? `${fault.violations.length} faults` : describeError(fault);
+  return info.kind === "invalid" && info.violations.length > 1 ? `${info.violations.length} faults` : describeError(info);
 }
 
 function fromDetail(detail: ErrorDetail__Output): RoostError {
@@ -117,8 +117,8 @@ function toErrorInfo(detail: ErrorDetail__Output): ErrorInfo {
  * Makes trailers with the fault in roost's own form and in google.rpc's.
  * @param code the gRPC status that was chosen for the fault
  */
-export function errorTrailers(fault: ErrorInfo, hint: string | undefined, code: number): grpc.Metadata {
-  const detail = toDetail(fault, hint);
+export function errorTrailers(info: ErrorInfo, hint: string | undefined, code: number): grpc.Metadata {
+  const detail = toDetail(info, hint);
   const bytes = detailType.encode(detailType.fromObject(detail)).finish();
   const trailers = new grpc.Metadata();
   trailers.set(ERROR_TRAILER, Buffer.from(bytes));
@@ -127,11 +127,11 @@ export function errorTrailers(fault: ErrorInfo, hint: string | undefined, code: 
     return { typeUrl: `type.googleapis.com/google.rpc.${name}`, value: type.encode(type.fromObject(value)).finish() };
   };
   const details = [pack("ErrorInfo", { reason: detail.reason, domain: "roost" })];
-  if (fault.kind === "invalid") {
-    details.push(pack("BadRequest", { fieldViolations: fault.violations.map(({ field, message }) => ({ field, description: message })) }));
+  if (info.kind === "invalid") {
+    details.push(pack("BadRequest", { fieldViolations: info.violations.map(({ field, message }) => ({ field, description: message })) }));
   }
   const status = google.lookupType("Status");
-  const packed = status.encode(status.fromObject({ code, message: describeError(fault).slice(0, 1_024), details })).finish();
+  const packed = status.encode(status.fromObject({ code, message: describeError(info).slice(0, 1_024), details })).finish();
   trailers.set(STATUS_TRAILER, Buffer.from(packed));
   return trailers;
 }

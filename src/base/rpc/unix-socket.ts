@@ -70,21 +70,21 @@ export function listenError(address: string, error: Error & { code?: string }): 
 }
 
 /**
- * Lets the server listen at `path`. The socket is made in a private folder and then moved to its place with mode 0600. So there is no moment at
+ * Lets the server listen at `path`. The socket is made in a private directory and then moved to its place with mode 0600. So there is no moment at
  * which others could connect. Returns a function that removes it.
  */
 export async function listenUnix(listener: Server, path: string): Promise<() => Promise<void>> {
   if (await isListening(path)) {
     throw precondition(`another roost agent uses ${path}`, "stop it first (roost down), or use another --data folder");
   }
-  const folder = await mkdtemp(join(dirname(path), ".socket-"));
-  const born = join(folder, "s");
+  const dir = await mkdtemp(join(dirname(path), ".socket-"));
+  const born = join(dir, "s");
   await once(listener.listen(born), "listening").catch((error: Error) => {
     throw precondition(`cannot listen on ${path}: ${error.message}`, "a socket's path may have at most 107 bytes");
   });
   await chmod(born, 0o600);
   await rename(born, path);
-  await rmdir(folder);
+  await rmdir(dir);
   return async () => await rm(path, { force: true });
 }
 

@@ -9,7 +9,7 @@ import { formatBytesExact, formatMib, type ParsedQuantity, parseBytes, parseMib 
 /** How people write one kind of value. */
 export interface FieldCodec {
   /** The value for the API; undefined after a fault. */
-  read: (written: unknown, field: string, faults: Violation[]) => unknown;
+  read: (written: unknown, field: string, violations: Violation[]) => unknown;
   /** As people write it; undefined if it says nothing and may be left out. */
   write: (value: unknown) => unknown;
 }
@@ -18,34 +18,34 @@ export interface FieldCodec {
 export type Fields = Readonly<Record<string, FieldCodec>>;
 
 export const text: FieldCodec = {
-  read(value, field, faults) {
+  read(value, field, violations) {
     if (typeof value === "string") return value;
     // YAML reads `name: 42` as a number, but people mean the text. A number that
     // would be printed differently arrives here as text already (base/text/yaml.ts).
     if (typeof value === "number" || typeof value === "boolean") return String(value);
     const empty = value === null ? '; "" is an empty one' : "";
-    faults.push({ field, message: `expected a text, not ${describeType(value)}${empty}` });
+    violations.push({ field, message: `expected a text, not ${describeType(value)}${empty}` });
     return undefined;
   },
   write: (value) => (value === "" ? undefined : value),
 };
 
 export const integer: FieldCodec = {
-  read(value, field, faults) {
+  read(value, field, violations) {
     if (typeof value === "number" && Number.isSafeInteger(value)) return value;
-    faults.push({ field, message: `expected a whole number, not ${describeType(value)}` });
+    violations.push({ field, message: `expected a whole number, not ${describeType(value)}` });
     return undefined;
   },
   write: (value) => value,
 };
 
 export const boolean: FieldCodec = {
-  read(value, field, faults) {
+  read(value, field, violations) {
     if (typeof value === "boolean") return value;
     // YAML's other spellings, which arrive as they were written.
     if (value === "True" || value === "TRUE") return true;
     if (value === "False" || value === "FALSE") return false;
-    faults.push({ field, message: `expected true or false, not ${describeType(value)}` });
+    violations.push({ field, message: `expected true or false, not ${describeType(value)}` });
     return undefined;
   },
   write: (value) => value,
@@ -53,10 +53,10 @@ export const boolean: FieldCodec = {
 
 function size(parse: (text: string) => ParsedQuantity, format: (size: number) => string): FieldCodec {
   return {
-    read(value, field, faults) {
+    read(value, field, violations) {
       const parsed = parse(typeof value === "number" ? String(value) : typeof value === "string" ? value : "");
       if (parsed.ok) return parsed.value;
-      faults.push({ field, message: `expected ${parsed.expected}, not ${describeType(value)}` });
+      violations.push({ field, message: `expected ${parsed.expected}, not ${describeType(value)}` });
       return undefined;
     },
     write: (value) => (value === 0 ? undefined : format(Number(value))),
@@ -68,22 +68,22 @@ export const bytes = size(parseBytes, formatBytesExact);
 
 /** Texts by name, such as labels. */
 export const stringMap: FieldCodec = {
-  read(value, field, faults) {
+  read(value, field, violations) {
     if (!isObject(value)) {
-      faults.push({ field, message: `expected key: value pairs, not ${describeType(value)}` });
+      violations.push({ field, message: `expected key: value pairs, not ${describeType(value)}` });
       return undefined;
     }
-    return Object.fromEntries(Object.entries(value).map(([key, entry]) => [key, text.read(entry, `${field}.${key}`, faults) ?? ""]));
+    return Object.fromEntries(Object.entries(value).map(([key, entry]) => [key, text.read(entry, `${field}.${key}`, violations) ?? ""]));
   },
   write: (value) => (Object.keys(value as object).length === 0 ? undefined : value),
 };
 
 /** A list of texts. A single text counts as a list of one. */
 export const stringList: FieldCodec = {
-  read(value, field, faults) {
+  read(value, field, violations) {
     if (typeof value === "string" || typeof value === "number") return [String(value)];
-    if (Array.isArray(value)) return value.map((entry, i) => text.read(entry, `${field}[${i}]`, faults) ?? "");
-    faults.push({ field, message: `expected a list of texts, not ${describeType(value)}` });
+    if (Array.isArray(value)) return value.map((entry, i) => text.read(entry, `${field}[${i}]`, violations) ?? "");
+    violations.push({ field, message: `expected a list of texts, not ${describeType(value)}` });
     return undefined;
   },
   write: (value) => ((value as unknown[]).length === 0 ? undefined : value),
@@ -91,9 +91,9 @@ export const stringList: FieldCodec = {
 
 export function list(form: FieldCodec): FieldCodec {
   return {
-    read(value, field, faults) {
-      if (Array.isArray(value)) return value.map((entry, i) => form.read(entry, `${field}[${i}]`, faults) ?? {});
-      faults.push({ field, message: `expected a list, not ${describeType(value)}` });
+    read(value, field, violations) {
+      if (Array.isArray(value)) return value.map((entry, i) => form.read(entry, `${field}[${i}]`, violations) ?? {});
+      violations.push({ field, message: `expected a list, not ${describeType(value)}` });
       return undefined;
     },
     write: (value) => ((value as unknown[]).length === 0 ? undefined : (value as unknown[]).map(form.write)),
@@ -103,7 +103,7 @@ export function list(form: FieldCodec): FieldCodec {
 /** An object with these fields. One that is empty is written too, because its presence may mean something. */
 export function object(fields: Fields): FieldCodec {
   return {
-    read: (value, field, faults) => readObject(value, fields, field, faults),
+    read: (value, field, violations) => readObject(value, fields, field, violations),
     write: (value) => writeObject(value as object, fields),
   };
 }
@@ -120,10 +120,10 @@ function splitCamelCase(field: string, mark: "-" | "_"): string {
   return field.replaceAll(/[A-Z]/g, (letter) => mark + letter.toLowerCase());
 }
 
-export function readObject(value: unknown, fields: Fields, field: string, faults: Violation[]): Record<string, unknown> | undefined {
+export function readObject(value: unknown, fields: Fields, field: string, violations: Violation[]): Record<string, unknown> | undefined {
   const keys = Object.keys(fields).map(toYamlKey);
   if (!isObject(value)) {
-    faults.push({ field, message: `expected ${keys.slice(0, 3).join(", ")}, … as key: value pairs, not ${describeType(value)}` });
+    violations.push({ field, message: `expected ${keys.slice(0, 3).join(", ")}, … as key: value pairs, not ${describeType(value)}` });
     return undefined;
   }
   const out: Record<string, unknown> = {};
@@ -131,26 +131,26 @@ export function readObject(value: unknown, fields: Fields, field: string, faults
     const at = field === "" ? written : `${field}.${written}`;
     const found = findField(fields, written);
     if (found === null) {
-      faults.push({ field: at, message: `unknown key${didYouMean(written, keys)}; known: ${keys.join(", ")}` });
+      violations.push({ field: at, message: `unknown key${didYouMean(written, keys)}; known: ${keys.join(", ")}` });
       continue;
     }
     // An empty value in YAML is null. It means the same as a missing key.
     if (entry === null || entry === undefined) continue;
     if (Object.hasOwn(out, found.name)) {
-      faults.push({ field: at, message: `${found.key} is given twice, in two spellings` });
+      violations.push({ field: at, message: `${found.key} is given twice, in two spellings` });
       continue;
     }
-    const result = found.form.read(entry, at, faults);
+    const result = found.form.read(entry, at, violations);
     if (result !== undefined) out[found.name] = result;
   }
   return out;
 }
 
 export function writeObject(value: object, fields: Fields): Record<string, unknown> {
-  const said = value as Record<string, unknown>;
+  const source = value as Record<string, unknown>;
   return Object.fromEntries(
     Object.entries(fields).flatMap(([name, form]) => {
-      const written = said[name] === undefined || said[name] === null ? undefined : form.write(said[name]);
+      const written = source[name] === undefined || source[name] === null ? undefined : form.write(source[name]);
       return written === undefined ? [] : [[toYamlKey(name), written]];
     }),
   );

@@ -1,4 +1,4 @@
-/** Gives a data folder its identity: founds a cluster of one node, or joins one with a token. */
+/** Gives a data directory its identity: founds a cluster of one node, or joins one with a token. */
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
@@ -58,7 +58,7 @@ export async function bootstrapCluster(
     ttlMs: NODE_TTL_MS,
     serial: newSecret(16),
   });
-  // Sealed before it is written anywhere: neither the data folder nor the log ever has it in clear text.
+  // Sealed before it is written anywhere: neither the data directory nor the log ever has it in clear text.
   const { keyring } = newKeyring(clusterId, new Map([[nodeId, (await keyOf(nodeId)).publicKey]]), recovery);
   const caKey = sealSecret({ keyring }, { place: CA_KEY, text: ca.keyPem });
   return {

@@ -1,5 +1,5 @@
 /**
- * A data folder that was copied to another host, or came there with a cloned disk, is the same node a second time. Both would speak in one
+ * A data directory that was copied to another host, or came there with a cloned disk, is the same node a second time. Both would speak in one
  * name: votes and heartbeats of the one would count for the other.
  */
 import { isIP } from "node:net";
@@ -13,7 +13,7 @@ import { splitListen } from "../../base/host-port.ts";
 const PROBE_TIMEOUT_MS = 1_500;
 
 /**
- * To be asked while no agent of this folder runs: then whoever answers as this node, where it is known, is another host.
+ * To be asked while no agent of this directory runs: then whoever answers as this node, where it is known, is another host.
  * @throws RoostError `precondition` if somebody does
  */
 export async function requireNotCloned(identity: Identity, dataDir: string): Promise<void> {

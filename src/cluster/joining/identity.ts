@@ -17,7 +17,7 @@ export interface Identity {
   generation?: number;
   /** The generation of the cluster that went on without this node while it was off. Until it rejoins, it talks to no node of its own generation. */
   leftOut?: number;
-  /** The cluster has removed this node for good. Only `roost join` uses the data folder again, for a new node. */
+  /** The cluster has removed this node for good. Only `roost join` uses the data directory again, for a new node. */
   removed?: true;
   name: string;
   zone: string;
@@ -36,7 +36,7 @@ export interface Identity {
   peers: Peer[];
   /** The CA's key, sealed, and who can open it. Only on the node that founds the cluster, and only until the state has both. */
   founding: { caKey: string; keyring?: Keyring } | null;
-  /** Raft index before which this folder has no secrets in clear text any more, as older programs wrote them. */
+  /** Raft index before which this directory has no secrets in clear text any more, as older programs wrote them. */
   purgedBefore?: number;
   /** This node votes and runs no VMs. */
   witness?: boolean;
@@ -47,7 +47,7 @@ export interface Identity {
 const FILE = "identity.json";
 
 /**
- * Returns null if the data folder has no identity: the node is in no cluster.
+ * Returns null if the data directory has no identity: the node is in no cluster.
  * @throws RoostError `precondition` if the file cannot be read, `damaged` if it is no identity.
  */
 export async function loadIdentity(dataDir: string): Promise<Identity | null> {
@@ -76,7 +76,7 @@ function isIdentity(value: unknown): value is Identity {
   return typeof clusterId === "string" && typeof nodeId === "string" && typeof peerId === "number" && typeof tls === "object";
 }
 
-/** For a node whose agent does not run. Closes the folder to other users, because its databases may be new. */
+/** For a node whose agent does not run. Closes the directory to other users, because its databases may be new. */
 export async function saveIdentity(dataDir: string, identity: Identity): Promise<void> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 });
   await chmod(dataDir, 0o700);
@@ -101,7 +101,7 @@ export function updateIdentity(dataDir: string, changes: Partial<Identity>): Pro
   return changed;
 }
 
-/** Deletes what an unfinished join wrote, so that the data folder can join again. */
+/** Deletes what an unfinished join wrote, so that the data directory can join again. */
 export async function deleteJoinFiles(dataDir: string): Promise<void> {
   // Delete the identity last: as long as it is there, the rest is known to be of an unfinished join.
   for (const name of ["state", "raft", "raft.acked", FILE]) await rm(join(dataDir, name), { recursive: true, force: true });

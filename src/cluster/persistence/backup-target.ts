@@ -1,4 +1,4 @@
-/** Puts backups off this host: into a folder that is mounted there, or by a command of the host's administrator. */
+/** Puts backups off this host: into a directory that is mounted there, or by a command of the host's administrator. */
 import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { syncDir } from "../../base/files/atomic-write.ts";
@@ -8,7 +8,7 @@ import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
 import type { TableSnapshot } from "./digest.ts";
 
 /**
- * Which of a cluster's backups stay in a folder: the newest ones, then the last one of each of the newest days, and of each of the newest months. Days
+ * Which of a cluster's backups stay in a directory: the newest ones, then the last one of each of the newest days, and of each of the newest months. Days
  * without a backup do not count. So nothing is deleted as long as no new backups come. `period`: how much of `2026-12-23T…` names it.
  */
 const RETENTION = [
@@ -37,7 +37,7 @@ export async function deleteStagedBackup(data: string): Promise<void> {
 
 /**
  * @param to an absolute path, or `|` and a command for the shell. The command finds the backup's path in ROOST_BACKUP
- * @param data the node's data folder
+ * @param data the node's data directory
  */
 export function openStateBackupTarget(to: string, data: string): StateBackupTarget {
   if (!to.startsWith("|")) return { name: to, put: (head, tables) => writeToDir(to, data, head, tables) };
@@ -59,17 +59,17 @@ export function openStateBackupTarget(to: string, data: string): StateBackupTarg
   };
 }
 
-async function writeToDir(folder: string, data: string, head: StateBackupHeader, tables: readonly TableSnapshot[]): Promise<number> {
-  await requireMount(folder, data);
+async function writeToDir(dir: string, data: string, head: StateBackupHeader, tables: readonly TableSnapshot[]): Promise<number> {
+  await requireMount(dir, data);
   const name = backupFileName(head);
-  const bytes = await writeBackupFile(join(folder, `${name}.partial`), head, tables);
-  await rename(join(folder, `${name}.partial`), join(folder, name));
-  await syncDir(folder);
-  const own = (await readdir(folder)).filter((file) => file.startsWith(backupFilePrefix(head)));
+  const bytes = await writeBackupFile(join(dir, `${name}.partial`), head, tables);
+  await rename(join(dir, `${name}.partial`), join(dir, name));
+  await syncDir(dir);
+  const own = (await readdir(dir)).filter((file) => file.startsWith(backupFilePrefix(head)));
   const times = own.filter((file) => file.endsWith(".backup")).map((file) => file.slice(backupFilePrefix(head).length));
-  for (const old of listExpiredBackups(times)) await rm(join(folder, backupFilePrefix(head) + old), { force: true });
+  for (const old of listExpiredBackups(times)) await rm(join(dir, backupFilePrefix(head) + old), { force: true });
   for (const part of own.filter((file) => file.endsWith(".partial"))) {
-    const path = join(folder, part);
+    const path = join(dir, part);
     const { mtimeMs } = await stat(path).catch(() => ({ mtimeMs: Infinity }));
     if (head.createdAtMs - mtimeMs > ABANDONED_MS) await rm(path, { force: true });
   }
@@ -91,14 +91,14 @@ export function listExpiredBackups(times: readonly string[]): string[] {
   return newestFirst.filter((time) => !kept.has(time));
 }
 
-/** If the share is not mounted, its folder is there nevertheless, on the disk that a backup is to survive. */
-async function requireMount(folder: string, data: string): Promise<void> {
-  const [place, ...here] = await Promise.all([folder, "/", data].map((path) => stat(path))).catch((thrown: Error) => {
+/** If the share is not mounted, its directory is there nevertheless, on the disk that a backup is to survive. */
+async function requireMount(dir: string, data: string): Promise<void> {
+  const [place, ...here] = await Promise.all([dir, "/", data].map((path) => stat(path))).catch((thrown: Error) => {
     throw new RoostError({ kind: "precondition", reason: thrown.message });
   });
   if (here.some(({ dev }) => dev === place?.dev))
     throw new RoostError(
-      { kind: "precondition", reason: `${folder} is on a disk of this host: nothing is mounted there` },
+      { kind: "precondition", reason: `${dir} is on a disk of this host: nothing is mounted there` },
       "mount the share; or use a command, which may write to wherever it wants",
     );
 }

@@ -66,9 +66,9 @@ const JOURNAL_BYTES = 2 * 2 ** 20;
 
 /**
  * Uses LevelDB as the state's database.
- * @param syncFolder makes durable what LevelDB has written to a folder's journals.
+ * @param syncDir makes durable what LevelDB has written to a directory's journals.
  */
-export function wrapLevelDb(db: Level<string, Uint8Array>, syncFolder = syncJournals): StateDatabase {
+export function wrapLevelDb(db: Level<string, Uint8Array>, syncDir = syncJournals): StateDatabase {
   return {
     async batch(operations, options) {
       const batch = db.batch();
@@ -81,7 +81,7 @@ export function wrapLevelDb(db: Level<string, Uint8Array>, syncFolder = syncJour
         if (++taken % ROWS_PER_BATCH === 0) await new Promise((resolve) => setImmediate(resolve));
       }
       const sync = options.sync || bytes + (await journalBytes(db.location)) > JOURNAL_BYTES;
-      if (sync) await syncFolder(db.location);
+      if (sync) await syncDir(db.location);
       await batch.write({ sync });
     },
     iterator: (range) => db.iterator({ ...range, highWaterMarkBytes: READ_AHEAD_BYTES } as object),
@@ -104,20 +104,20 @@ export function wrapLevelDb(db: Level<string, Uint8Array>, syncFolder = syncJour
 }
 
 /** Bytes in the journal that is being written; Infinity while rows of the journal before it are not in a table yet. */
-async function journalBytes(folder: string): Promise<number> {
-  const journals = listJournals(await readdir(folder));
+async function journalBytes(dir: string): Promise<number> {
+  const journals = listJournals(await readdir(dir));
   const [last] = journals;
   if (last === undefined) return 0;
-  return journals.length > 1 ? Infinity : (await stat(join(folder, last)).catch(() => ({ size: Infinity }))).size;
+  return journals.length > 1 ? Infinity : (await stat(join(dir, last)).catch(() => ({ size: Infinity }))).size;
 }
 
 /**
  * Syncs all journals. LevelDB itself syncs only the present one. The one before may still be in the kernel's cache until its rows are in a
  * table: a power cut would lose these rows and keep later ones.
  */
-async function syncJournals(folder: string): Promise<void> {
-  for (const name of listJournals(await readdir(folder))) {
-    await using file = await open(join(folder, name), "r").catch(() => null);
+async function syncJournals(dir: string): Promise<void> {
+  for (const name of listJournals(await readdir(dir))) {
+    await using file = await open(join(dir, name), "r").catch(() => null);
     // The journal is gone: its rows are in a table, which LevelDB has synced.
     if (file === null) continue;
     await file.datasync();

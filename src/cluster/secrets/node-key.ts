@@ -1,6 +1,6 @@
 /**
- * The node's own key, to which the cluster seals the key of its secrets once the node votes. It lies outside the data folder, so that a copy of
- * that folder opens nothing. Where the host has a TPM, the file is sealed by it.
+ * The node's own key, to which the cluster seals the key of its secrets once the node votes. It lies outside the data directory, so that a copy of
+ * that directory opens nothing. Where the host has a TPM, the file is sealed by it.
  */
 import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import { HOST_TPM, isSealedByTpm, type Tpm } from "./tpm.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
-/** `ROOST_ETC`: another folder than /etc/roost, for users who cannot write there. */
+/** `ROOST_ETC`: another directory than /etc/roost, for users who cannot write there. */
 function keyDir(env: Environment): string {
   return join(env["ROOST_ETC"] ?? "/etc/roost", "keys");
 }
@@ -71,16 +71,16 @@ export async function sealNodeKey(nodeId: string, env: Environment, tpm: Tpm): P
 
 /** Puts a new key in the place of the node's key. Nothing that was sealed to the old one can be opened any more. */
 export async function rotateNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair> {
-  const folder = keyDir(env);
+  const dir = keyDir(env);
   const pair = newKeyPair();
   try {
-    await mkdir(folder, { recursive: true, mode: 0o700 });
-    await chmod(folder, 0o700);
-    await writeDurably(join(folder, nodeId), `${pair.privateKey}\n`);
+    await mkdir(dir, { recursive: true, mode: 0o700 });
+    await chmod(dir, 0o700);
+    await writeDurably(join(dir, nodeId), `${pair.privateKey}\n`);
     await tpm.clearCache(nodeId);
   } catch (thrown) {
     throw precondition(
-      `cannot keep the node's key in ${folder}: ${asRoostError(thrown).message}`,
+      `cannot keep the node's key in ${dir}: ${asRoostError(thrown).message}`,
       "a user who may not write to /etc names another folder with ROOST_ETC, outside the data folder",
     );
   }

@@ -31,15 +31,15 @@ export class Tpm {
    * @param tcti where tpm2-tools find the TPM, as their option `--tcti` says it
    * @param runDir is emptied when the host starts
    */
-  constructor(tcti: string, runFolder: string) {
+  constructor(tcti: string, runDir: string) {
     this.#tcti = tcti;
-    this.#runDir = runFolder;
+    this.#runDir = runDir;
   }
 
   /** @param secret up to 128 bytes */
   async seal(secret: string): Promise<string> {
-    return await this.#withParent(async (parent, folder) => {
-      const [publicPart, privatePart] = [join(folder, "public"), join(folder, "private")];
+    return await this.#withParent(async (parent, dir) => {
+      const [publicPart, privatePart] = [join(dir, "public"), join(dir, "private")];
       const parts = ["--public", publicPart, "--private", privatePart];
       await this.#run(
         "tpm2_create",
@@ -53,8 +53,8 @@ export class Tpm {
   /** @throws ProgramError also if another TPM sealed it, or this one was cleared since */
   async open(sealed: string): Promise<string> {
     const [, publicBytes = "", privateBytes = ""] = FORMAT.exec(sealed) ?? [];
-    return await this.#withParent(async (parent, folder) => {
-      const [publicPart, privatePart, object] = [join(folder, "public"), join(folder, "private"), join(folder, "object")];
+    return await this.#withParent(async (parent, dir) => {
+      const [publicPart, privatePart, object] = [join(dir, "public"), join(dir, "private"), join(dir, "object")];
       await writeFile(publicPart, publicBytes, "base64");
       await writeFile(privatePart, privateBytes, "base64");
       const parts = ["--public", publicPart, "--private", privatePart];
@@ -88,10 +88,10 @@ export class Tpm {
   }
 
   /** The parent key is made anew each time: a TPM makes the same one until somebody clears it. */
-  async #withParent<T>(use: (parent: string, folder: string) => Promise<T>): Promise<T> {
-    const folder = await mkdtemp(join(tmpdir(), "roost-tpm-"));
+  async #withParent<T>(use: (parent: string, dir: string) => Promise<T>): Promise<T> {
+    const dir = await mkdtemp(join(tmpdir(), "roost-tpm-"));
     try {
-      const parent = join(folder, "parent");
+      const parent = join(dir, "parent");
       await this.#run("tpm2_createprimary", [
         "--hierarchy",
         "o",
@@ -102,9 +102,9 @@ export class Tpm {
         "--key-context",
         parent,
       ]);
-      return await use(parent, folder);
+      return await use(parent, dir);
     } finally {
-      await rm(folder, { recursive: true, force: true });
+      await rm(dir, { recursive: true, force: true });
     }
   }
 

@@ -17,7 +17,7 @@ export interface LibvirtDriverContext {
   readonly pushed: Map<string, NonnullDomain>;
   /** Domains that arrive from another node and are not complete yet, by `refKey`. */
   readonly arriving: Set<string>;
-  /** Folder for the sockets of migrations and TPMs. The daemon and QEMU must see it under the same path. */
+  /** Directory for the sockets of migrations and TPMs. The daemon and QEMU must see it under the same path. */
   readonly migrationDir: string;
   readonly startTimeoutMs: number;
   readonly destroyTimeoutMs: number;

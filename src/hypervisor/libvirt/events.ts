@@ -58,10 +58,10 @@ export class EventFeed {
     }
     this.append(async () => {
       const mark = await this.findMark(message);
-      const told = mark === null ? null : translate(event, end, mark);
-      if (mark === null || told === null) return;
-      if (told.kind === "gone") this.inventory.forget(mark);
-      this.emit(told);
+      const translated = mark === null ? null : translate(event, end, mark);
+      if (mark === null || translated === null) return;
+      if (translated.kind === "gone") this.inventory.forget(mark);
+      this.emit(translated);
     });
   }
 

@@ -60,8 +60,8 @@ export class HealthChecker {
     } catch (error) {
       const { message, cause } = asRoostError(error);
       // libvirt's own message, without the name of the call.
-      const said = (cause instanceof LibvirtFailure ? cause.message : message).replace(/[\s:]+$/, "");
-      return { why: `no VM can be started: ${said}`.slice(0, MAX_REASON_LENGTH), blind: false };
+      const detail = (cause instanceof LibvirtFailure ? cause.message : message).replace(/[\s:]+$/, "");
+      return { why: `no VM can be started: ${detail}`.slice(0, MAX_REASON_LENGTH), blind: false };
     }
   }
 
@@ -77,12 +77,12 @@ export class HealthChecker {
   }
 
   private async probe(): Promise<Connection> {
-    const asked = (async () => {
+    const request = (async () => {
       const connection = this.connection?.isOpen === true ? this.connection : await this.open();
       await connection.call("CONNECT_GET_LIB_VERSION", null, { timeoutMs: PROBE_TIMEOUT_MS });
       return connection;
     })();
-    return await withTimeout(asked, PROBE_TIMEOUT_MS, "asking libvirt");
+    return await withTimeout(request, PROBE_TIMEOUT_MS, "asking libvirt");
   }
 
   private async open(): Promise<Connection> {
@@ -100,7 +100,7 @@ export class HealthChecker {
   private async startEmpty(connection: Connection): Promise<void> {
     const { emulatorPath, arch } = this.context;
     const { kvm } = await this.context.acceleration();
-    const folder = await mkdtemp(join(tmpdir(), "roost-trial-"));
+    const dir = await mkdtemp(join(tmpdir(), "roost-trial-"));
     try {
       const spec = {
         vmId: randomUUID(),
@@ -112,14 +112,14 @@ export class HealthChecker {
         boot: null,
         disks: [],
         nics: [],
-        serialLogPath: join(folder, "serial.log"),
+        serialLogPath: join(dir, "serial.log"),
       };
       const xml = buildDomainXml(spec, { kvm, emulatorPath, arch });
       const flags = constants.VIR_DOMAIN_START_PAUSED | constants.VIR_DOMAIN_START_AUTODESTROY;
       const { dom } = await connection.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: START_TIMEOUT_MS });
       await connection.call("DOMAIN_DESTROY", { dom }, { timeoutMs: START_TIMEOUT_MS });
     } finally {
-      await rm(folder, { recursive: true, force: true });
+      await rm(dir, { recursive: true, force: true });
     }
   }
 }

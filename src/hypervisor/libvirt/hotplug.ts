@@ -1,4 +1,4 @@
-/** Disks and network cards that come and go while a domain runs. libvirt adds them at once; the guest must let go of what is taken away. */
+/** Disks and NICs that come and go while a domain runs. libvirt adds them at once; the guest must let go of what is taken away. */
 import { RoostError } from "../../base/errors.ts";
 import type { Device, DeviceName, DomainDevices } from "../driver.ts";
 import type { LibvirtDriverContext } from "./context.ts";

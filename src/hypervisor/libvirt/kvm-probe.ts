@@ -57,9 +57,9 @@ export function bootSector(): Uint8Array {
 /** Runs the probe, which takes a second or two. Throws `unavailable` only if not even an emulated guest runs, so that no VM could. */
 export async function probeAcceleration(options: ProbeOptions): Promise<ProbeResult> {
   if (options.arch !== "x86_64") return { kvm: false, reason: `KVM is only probed on x86_64, not on ${options.arch}` };
-  const folder = await mkdtemp(join(tmpdir(), "roost-probe-"));
+  const dir = await mkdtemp(join(tmpdir(), "roost-probe-"));
   try {
-    const diskPath = join(folder, "sector.raw");
+    const diskPath = join(dir, "sector.raw");
     await writeFile(diskPath, bootSector());
     const emulated = await run("tcg", diskPath, options, options.timeoutMs);
     if (emulated.printedMs === null) {
@@ -77,7 +77,7 @@ export async function probeAcceleration(options: ProbeOptions): Promise<ProbeRes
     options.log.info("probed hardware virtualisation", { kvm: result.kvm, reason: result.reason });
     return result;
   } finally {
-    await rm(folder, { recursive: true, force: true });
+    await rm(dir, { recursive: true, force: true });
   }
 }
 
@@ -103,7 +103,7 @@ async function run(
     seen.abort();
   };
   const ended = runProgram("timeout", [...guard, ...args], { what: "QEMU", timeoutMs: limitMs, signal: seen.signal, onOutput });
-  const said = await ended.then(
+  const output = await ended.then(
     () => "QEMU ended without output",
     (thrown: unknown) => {
       const { fault, message } = asRoostError(thrown);
@@ -112,5 +112,5 @@ async function run(
       return `no output within ${Math.round(limitMs)} ms${stderr === "" ? "" : `; QEMU said: ${stderr.slice(0, 500)}`}`;
     },
   );
-  return { printedMs, said };
+  return { printedMs, said: output };
 }

@@ -199,13 +199,13 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
 }
 
 /**
- * Makes a folder for one socket.
+ * Makes a directory for one socket.
  * @param owner the user as which QEMU runs; null for the daemon itself, which is root
  */
 async function createSocketDir(context: LibvirtDriverContext, owner: { uid: number; gid: number } | null): Promise<string> {
-  const folder = context.migrationDir;
-  await mkdir(folder, { recursive: true, mode: 0o711 });
-  const place = join(folder, randomBytes(3).toString("base64url"));
+  const dir = context.migrationDir;
+  await mkdir(dir, { recursive: true, mode: 0o711 });
+  const place = join(dir, randomBytes(3).toString("base64url"));
   await mkdir(place, { mode: 0o700 });
   if (owner !== null && owner.uid !== 0) await chown(place, owner.uid, owner.gid);
   return place;

@@ -250,12 +250,12 @@ export class LibvirtSession implements Session {
     return describeUnmanaged(this.context.client, name);
   }
 
-  emigrate(ref: DomainRef): Promise<OutgoingMigration> {
+  migrateOut(ref: DomainRef): Promise<OutgoingMigration> {
     this.requireOpen();
     return migrateOut(this.context, ref);
   }
 
-  async immigrate(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+  async migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
     this.requireOpen();
     requireValidSpec(spec, this.context.clusterId, await validateFiles(spec));
     return await migrateIn(this.context, spec, offer);

@@ -79,9 +79,9 @@ async function lookupByName(client: LibvirtClient, name: string): Promise<Nonnul
   return await nullIfNoDomain(client.call("DOMAIN_LOOKUP_BY_NAME", { name }));
 }
 
-async function nullIfNoDomain(asked: Promise<{ dom: NonnullDomain }>): Promise<NonnullDomain | null> {
+async function nullIfNoDomain(lookup: Promise<{ dom: NonnullDomain }>): Promise<NonnullDomain | null> {
   try {
-    return (await asked).dom;
+    return (await lookup).dom;
   } catch (error) {
     if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return null;
     throw error;

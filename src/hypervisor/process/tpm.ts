@@ -20,39 +20,39 @@ export function hasSwtpm(): boolean {
 
 /** Makes a new TPM with its own keys and certificates. `use` gets the file with its state, which is deleted afterwards. */
 export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path: string) => Promise<T>): Promise<T> {
-  const folder = await mkdtemp(join(tmpdir(), "roost-tpm-"));
+  const dir = await mkdtemp(join(tmpdir(), "roost-tpm-"));
   try {
-    const path = join(folder, "state.raw");
+    const path = join(dir, "state.raw");
     await writeFile(path, "");
     const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
     await runProgram("swtpm_setup", args, { what: "making a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
     return await use(path);
   } finally {
-    await rm(folder, { recursive: true, force: true });
+    await rm(dir, { recursive: true, force: true });
   }
 }
 
 /** Where a domain's QEMU finds its TPM. libvirt's AppArmor profile allows the QEMU to use a socket with this name (virt-aa-helper.c). */
-export function tpmSocket(folder: string, spec: Pick<DomainSpec, "vmId" | "generation" | "name">): string {
-  return join(folder, `tpm.tunnelmigrate.dest.${domainName(spec, spec.name)}`);
+export function tpmSocket(dir: string, spec: Pick<DomainSpec, "vmId" | "generation" | "name">): string {
+  return join(dir, `tpm.tunnelmigrate.dest.${domainName(spec, spec.name)}`);
 }
 
 /** @param owner the user as which QEMU runs; null: the same as this process */
-export async function startTpm(folder: string, spec: DomainSpec, owner: { uid: number; gid: number } | null): Promise<void> {
+export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: number; gid: number } | null): Promise<void> {
   if (spec.tpm === undefined) return;
-  await stopTpm(folder, spec);
-  await mkdir(folder, { recursive: true, mode: 0o711 });
-  const socket = tpmSocket(folder, spec);
+  await stopTpm(dir, spec);
+  await mkdir(dir, { recursive: true, mode: 0o711 });
+  const socket = tpmSocket(dir, spec);
   await rm(socket, { force: true });
   const access = owner === null ? "" : `,uid=${owner.uid},gid=${owner.gid}`;
-  const args = ["socket", "--tpm2", "--daemon", "--terminate", "--pid", `file=${pidFile(folder, spec)}`];
+  const args = ["socket", "--tpm2", "--daemon", "--terminate", "--pid", `file=${pidFile(dir, spec)}`];
   args.push("--tpmstate", `backend-uri=file://${spec.tpm.statePath},mode=0600`, "--ctrl", `type=unixio,path=${socket},mode=0600${access}`);
   await runProgram("swtpm", args, { what: "starting the VM's TPM", timeoutMs: START_TIMEOUT_MS, package: "swtpm" });
 }
 
 /** Ends what is left of a domain's TPM; no error if there is none. SIGKILL, because nothing may be written to its state any more. */
-export async function stopTpm(folder: string, ref: DomainRef): Promise<void> {
-  const file = pidFile(folder, ref);
+export async function stopTpm(dir: string, ref: DomainRef): Promise<void> {
+  const file = pidFile(dir, ref);
   const pid = Number(await readFile(file, "utf8").catch(() => ""));
   if (pid === 0) return;
   // The number may belong to another process by now.
@@ -61,6 +61,6 @@ export async function stopTpm(folder: string, ref: DomainRef): Promise<void> {
   await rm(file, { force: true });
 }
 
-function pidFile(folder: string, { vmId, generation }: DomainRef): string {
-  return join(folder, `tpm-${vmId}-g${generation}.pid`);
+function pidFile(dir: string, { vmId, generation }: DomainRef): string {
+  return join(dir, `tpm-${vmId}-g${generation}.pid`);
 }

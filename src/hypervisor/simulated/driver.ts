@@ -285,8 +285,8 @@ export class SimulatedDriver implements Driver {
         }),
       listUnmanaged: () => Promise.resolve([]),
       describeUnmanaged: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
-      emigrate: (ref) => run("emigrate", ref, "migrate", () => this.emigrate(ref)),
-      immigrate: (spec, offer) => run("immigrate", spec, "migrate", () => this.immigrate(spec, offer)),
+      migrateOut: (ref) => run("emigrate", ref, "migrate", () => this.migrateOut(ref)),
+      migrateIn: (spec, offer) => run("immigrate", spec, "migrate", () => this.migrateIn(spec, offer)),
       logout: () => {
         open = false;
         release();
@@ -329,7 +329,7 @@ export class SimulatedDriver implements Driver {
     if (paused) this.emit({ kind: "paused", vmId, generation });
   }
 
-  private async emigrate(ref: DomainRef): Promise<OutgoingMigration> {
+  private async migrateOut(ref: DomainRef): Promise<OutgoingMigration> {
     const { vmId, generation, memoryMib, state } = await this.require(ref);
     if (state !== "running" && state !== "paused") throw precondition(`domain ${refKey(ref)} is ${state}, not running`);
     const words = { vmId, generation, totalBytes: memoryMib * STREAM_BYTES_PER_MIB };
@@ -351,7 +351,7 @@ export class SimulatedDriver implements Driver {
     };
   }
 
-  private async immigrate(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+  private async migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
     requireValidSpec(spec, this.options.clusterId);
     const { vmId, generation } = spec;
     const words = decodeHandshake(offer);

@@ -3,7 +3,8 @@ import type { Clock } from "../../base/clock.ts";
 import type { RoostError } from "../../base/errors.ts";
 import type { DomainRef, Session } from "../driver.ts";
 
-export type Operation = Exclude<keyof Session, "logout"> | "login" | "push" | "complete";
+type MigrationStep = "emigrate" | "immigrate" | "push" | "complete";
+export type Operation = Exclude<keyof Session, "logout" | "migrateOut" | "migrateIn"> | "login" | MigrationStep;
 
 /** A fault to order: the next `times` calls of `operation` (on `vmId` only, if given) wait `delayMs`, then fail with `fail`. */
 export interface InjectedFault {

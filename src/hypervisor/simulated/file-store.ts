@@ -1,5 +1,5 @@
 /**
- * Simulated domains as files, one for each VM, in a folder. They survive the agent, and the keeper can end one by deleting its file. The calls are
+ * Simulated domains as files, one for each VM, in a directory. They survive the agent, and the keeper can end one by deleting its file. The calls are
  * synchronous, because a few small files take less time than handing each call to a thread, and hundreds of VMs must not wait for a simulation.
  */
 import {
@@ -45,8 +45,8 @@ export class FileDomainStore implements DomainStore {
   private readonly known = new Map<string, CachedFile>();
 
   /** `nowMs`: for tests; wall clock. */
-  constructor(folder: string, deps: { log: Logger; nowMs?: () => number }) {
-    this.folder = folder;
+  constructor(dir: string, deps: { log: Logger; nowMs?: () => number }) {
+    this.folder = dir;
     this.nowMs = deps.nowMs ?? Date.now;
     this.log = deps.log;
   }

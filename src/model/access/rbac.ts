@@ -82,10 +82,10 @@ export function intersectGrants(grants: Grants, limit: Grants): Grants {
   return { ...(role === undefined ? {} : { role }), ...(Object.keys(vdcs).length === 0 ? {} : { vdcs }) };
 }
 
-/** The first scope in which `asked` gives more than `held`; undefined if it gives more nowhere. */
-export function findExceededScope(asked: Grants, held: Grants): Scope | undefined {
-  return [null, ...Object.keys(asked.vdcs ?? {}).toSorted()].find(
-    (scope) => roleRank(effectiveRole(asked, scope)) > roleRank(effectiveRole(held, scope)),
+/** The first scope in which `requested` gives more than `held`; undefined if it gives more nowhere. */
+export function findExceededScope(requested: Grants, held: Grants): Scope | undefined {
+  return [null, ...Object.keys(requested.vdcs ?? {}).toSorted()].find(
+    (scope) => roleRank(effectiveRole(requested, scope)) > roleRank(effectiveRole(held, scope)),
   );
 }
 

@@ -75,20 +75,20 @@ export interface DigestVerdict {
 
 /** Evaluates the latest digest request, or returns null if there was none. The most common digest counts as correct. */
 export function getDigestVerdict(view: View): DigestVerdict | null {
-  const asked = view.digests.get("asked");
-  if (asked?.kind !== "asked") return null;
+  const request = view.digests.get("asked");
+  if (request?.kind !== "asked") return null;
   const reports = [...view.digests.values()].filter(
-    (row): row is DigestReport => row.kind === "reported" && row.revision === asked.revision,
+    (row): row is DigestReport => row.kind === "reported" && row.revision === request.revision,
   );
   const groups = Map.groupBy(reports, ({ tables }) => tables.map(({ table, rows, hash }) => `${table} ${rows} ${hash}`).join());
-  const [most = [], ...others] = [...groups.values()].toSorted(
+  const [majority = [], ...others] = [...groups.values()].toSorted(
     (a, b) => b.length - a.length || ((a[0]?.nodeId ?? "") < (b[0]?.nodeId ?? "") ? -1 : 1),
   );
-  const [truth] = most;
+  const [truth] = majority;
   return {
-    asked,
+    asked: request,
     tables: truth?.tables ?? [],
-    agreeing: most.map(({ nodeId }) => nodeId),
+    agreeing: majority.map(({ nodeId }) => nodeId),
     differing: truth === undefined ? [] : others.flat().flatMap((report) => diffDigests(report, truth)),
     missing: [...view.nodes.values()]
       .filter((node) => node.state !== "removed" && node.state !== "joining" && !reports.some(({ nodeId }) => nodeId === node.id))

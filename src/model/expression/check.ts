@@ -44,8 +44,8 @@ export function checkRank(text: string): CheckResult {
 }
 
 /** The fault on one line, with its place: `"cpus >" at 7: a value is missing`. */
-export function formatExpressionError(text: string, fault: ExpressionError): string {
-  return `${JSON.stringify(text)} at ${fault.at + 1}: ${fault.message}`;
+export function formatExpressionError(text: string, error: ExpressionError): string {
+  return `${JSON.stringify(text)} at ${error.at + 1}: ${error.message}`;
 }
 
 class TypeCheckError extends Error {

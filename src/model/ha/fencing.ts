@@ -100,40 +100,40 @@ export function isSecretOption(name: string): boolean {
 
 /** Finds everything that is wrong with a device and that shows without its agent. */
 export function validateFenceDevice(device: FenceDevice): Violation[] {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   const { name, level, agent, options, secrets, timeoutMs } = device;
   if (!/^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(name))
-    faults.push({ field: "device", message: "expected 1 to 63 lower-case letters, digits and dashes, with no dash at either end" });
+    violations.push({ field: "device", message: "expected 1 to 63 lower-case letters, digits and dashes, with no dash at either end" });
   if (!Number.isInteger(level) || level < 1 || level > FENCING_LIMITS.levels)
-    faults.push({ field: "level", message: `expected 1 to ${FENCING_LIMITS.levels}` });
+    violations.push({ field: "level", message: `expected 1 to ${FENCING_LIMITS.levels}` });
   if (agent !== REDFISH && !AGENT_PATTERN.test(agent))
-    faults.push({
+    violations.push({
       field: "agent",
       message: `expected redfish or the name of a fence agent such as fence_ipmilan, not ${JSON.stringify(agent)}`,
     });
   if (timeoutMs < FENCING_LIMITS.timeoutMinMs || timeoutMs > FENCING_LIMITS.timeoutMaxMs)
-    faults.push({
+    violations.push({
       field: "timeout_ms",
       message: `expected ${FENCING_LIMITS.timeoutMinMs} to ${FENCING_LIMITS.timeoutMaxMs} ms, not ${timeoutMs}`,
     });
   const all = [...Object.entries(options), ...Object.entries(secrets)];
-  if (all.length > FENCING_LIMITS.options) faults.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options}` });
+  if (all.length > FENCING_LIMITS.options) violations.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options}` });
   for (const [key, value] of all) {
     const field = `options.${key.slice(0, 64)}`;
-    if (!OPTION_PATTERN.test(key)) faults.push({ field, message: "expected a name of letters, digits, dashes and underscores" });
-    else if (RESERVED_OPTIONS.has(key)) faults.push({ field, message: "is what roost says itself" });
-    else if (key.endsWith("_script")) faults.push({ field, message: "would run a program of the node's: not supported" });
+    if (!OPTION_PATTERN.test(key)) violations.push({ field, message: "expected a name of letters, digits, dashes and underscores" });
+    else if (RESERVED_OPTIONS.has(key)) violations.push({ field, message: "is what roost says itself" });
+    else if (key.endsWith("_script")) violations.push({ field, message: "would run a program of the node's: not supported" });
     else if (value.length > FENCING_LIMITS.optionLength * (parseSealed(value) === null ? 1 : SEALED_SIZE_FACTOR))
-      faults.push({ field, message: `is longer than ${FENCING_LIMITS.optionLength} characters` });
+      violations.push({ field, message: `is longer than ${FENCING_LIMITS.optionLength} characters` });
     // The agents' contract is one option on each line.
-    else if (/[\0\r\n]/.test(value) && agent !== REDFISH) faults.push({ field, message: "expected one line" });
+    else if (/[\0\r\n]/.test(value) && agent !== REDFISH) violations.push({ field, message: "expected one line" });
   }
   for (const key of Object.keys(options)) {
-    if (Object.hasOwn(secrets, key)) faults.push({ field: `options.${key}`, message: "is given as a secret, too" });
+    if (Object.hasOwn(secrets, key)) violations.push({ field: `options.${key}`, message: "is given as a secret, too" });
     else if (isSecretOption(key) && !key.endsWith("_script"))
-      faults.push({ field: `options.${key}`, message: "is a secret: command lines are seen by others; it goes into --secret-file" });
+      violations.push({ field: `options.${key}`, message: "is a secret: command lines are seen by others; it goes into --secret-file" });
   }
-  return faults;
+  return violations;
 }
 
 /** A fencing attempt that may still switch the node off. */

@@ -21,9 +21,9 @@ export function electionBudgetMs(settings: Settings): number {
 
 /** The answering nodes whose elections may last longer than the claims allow. A node that has not reported its time counts as quick enough. */
 export function listSlowElectionNodes(view: View, settings: Settings): Node[] {
-  const roomMs = electionBudgetMs(settings);
+  const budgetMs = electionBudgetMs(settings);
   return [...view.nodes.values()]
-    .filter((node) => isResponsive(node) && (node.info?.electionMs ?? 0) > roomMs)
+    .filter((node) => isResponsive(node) && (node.info?.electionMs ?? 0) > budgetMs)
     .toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
@@ -31,13 +31,13 @@ export function listSlowElectionNodes(view: View, settings: Settings): Node[] {
 export function checkElectionTiming(view: View, settings: Settings): { reason: string; todo: string } | null {
   const slow = listSlowElectionNodes(view, settings);
   if (slow.length === 0) return null;
-  const roomMs = electionBudgetMs(settings);
+  const budgetMs = electionBudgetMs(settings);
   const longestMs = Math.max(...slow.map((node) => node.info?.electionMs ?? 0));
   // Round down to tens, because they are easier to remember.
-  const tickMs = Math.floor(roomMs / maxElectionMs(1) / 10) * 10;
+  const tickMs = Math.floor(budgetMs / maxElectionMs(1) / 10) * 10;
   return {
     reason:
-      `an election may last ${longestMs} ms on ${formatList(slow.map(({ name }) => name))}, and claims of ${settings["ha.claimMs"]} ms leave ${roomMs} ms for it: ` +
+      `an election may last ${longestMs} ms on ${formatList(slow.map(({ name }) => name))}, and claims of ${settings["ha.claimMs"]} ms leave ${budgetMs} ms for it: ` +
       "each death of a leader would end the HA VMs of all nodes",
     todo: tickMs >= 10 ? `restart them one after the other: roost down, then roost up --raft-tick-ms ${tickMs}` : "give ha.claimMs more",
   };
@@ -57,14 +57,14 @@ export function maxWatchdogTimeoutMs(settings: Pick<Settings, "ha.claimMs" | "ha
 
 /** Names the nodes whose watchdogs are too slow for these settings, and what to do; null if there are none. */
 export function checkWatchdogTiming(view: View, settings: Settings): { reason: string; todo: string } | null {
-  const roomMs = maxWatchdogTimeoutMs(settings);
-  const slow = [...view.nodes.values()].filter(({ info }) => (info?.watchdogMs ?? -Infinity) > roomMs);
+  const budgetMs = maxWatchdogTimeoutMs(settings);
+  const slow = [...view.nodes.values()].filter(({ info }) => (info?.watchdogMs ?? -Infinity) > budgetMs);
   if (slow.length === 0) return null;
   const longestMs = Math.max(...slow.map(({ info }) => info?.watchdogMs ?? 0));
-  const seconds = Math.floor(roomMs / 1_000);
+  const seconds = Math.floor(budgetMs / 1_000);
   return {
     reason:
-      `the watchdog takes ${longestMs} ms on ${formatList(slow.map(({ name }) => name).toSorted())}, and claims of ${settings["ha.claimMs"]} ms leave ${roomMs} ms for it: ` +
+      `the watchdog takes ${longestMs} ms on ${formatList(slow.map(({ name }) => name).toSorted())}, and claims of ${settings["ha.claimMs"]} ms leave ${budgetMs} ms for it: ` +
       "VMs under HA could not run there",
     todo:
       seconds >= 1

@@ -89,17 +89,18 @@ export const ALERT_LIMITS = {
 
 /** What is wrong with a receiver and can be seen without trying it. */
 export function validateReceiver({ name, by, repeatMs }: Pick<Receiver, "name" | "by" | "repeatMs">): Violation[] {
-  const faults: Violation[] = [];
-  if (!isValidName(name)) faults.push({ field: "name", message: `expected ${NAME_RULE}` });
+  const violations: Violation[] = [];
+  if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (repeatMs !== 0 && (repeatMs < ALERT_LIMITS.repeatMinMs || repeatMs > ALERT_LIMITS.repeatMaxMs))
-    faults.push({ field: "repeat_ms", message: "expected 0 for never, or 1 minute to 30 days" });
-  if (by.kind === "webhook") return faults;
+    violations.push({ field: "repeat_ms", message: "expected 0 for never, or 1 minute to 30 days" });
+  if (by.kind === "webhook") return violations;
   if (by.to.length === 0 || by.to.length > ALERT_LIMITS.recipients)
-    faults.push({ field: "to", message: `expected 1 to ${ALERT_LIMITS.recipients} mail addresses` });
+    violations.push({ field: "to", message: `expected 1 to ${ALERT_LIMITS.recipients} mail addresses` });
   for (const [i, address] of by.to.entries())
-    if (!isEmailAddress(address)) faults.push({ field: `to[${i}]`, message: `expected a mail address, not ${JSON.stringify(address)}` });
-  if (!isEmailAddress(by.from)) faults.push({ field: "from", message: `expected a mail address, not ${JSON.stringify(by.from)}` });
-  return faults;
+    if (!isEmailAddress(address))
+      violations.push({ field: `to[${i}]`, message: `expected a mail address, not ${JSON.stringify(address)}` });
+  if (!isEmailAddress(by.from)) violations.push({ field: "from", message: `expected a mail address, not ${JSON.stringify(by.from)}` });
+  return violations;
 }
 
 function isEmailAddress(address: string): boolean {
@@ -120,18 +121,18 @@ export interface PendingNotifications {
 }
 
 export function getPendingNotifications(receiver: Receiver, alerts: Iterable<Alert>, nowMs: number): PendingNotifications {
-  const news: PendingNotifications = { began: [], lasting: [], ended: [] };
-  if ((receiver.pausedUntilMs ?? 0) > nowMs) return news;
+  const pending: PendingNotifications = { began: [], lasting: [], ended: [] };
+  if ((receiver.pausedUntilMs ?? 0) > nowMs) return pending;
   for (const alert of alerts) {
-    const told = Object.hasOwn(alert.told, receiver.name) ? alert.told[receiver.name] : undefined;
+    const notified = Object.hasOwn(alert.told, receiver.name) ? alert.told[receiver.name] : undefined;
     if (alert.endedAtMs !== undefined) {
       // Who was never told of it need not hear that it is over.
-      if (told !== undefined && told.end !== true) news.ended.push(alert);
+      if (notified !== undefined && notified.end !== true) pending.ended.push(alert);
     } else if (receiver.least === "error" && alert.severity === "warning") continue;
-    else if (told === undefined) news.began.push(alert);
-    else if (receiver.repeatMs > 0 && nowMs - told.atMs >= receiver.repeatMs) news.lasting.push(alert);
+    else if (notified === undefined) pending.began.push(alert);
+    else if (receiver.repeatMs > 0 && nowMs - notified.atMs >= receiver.repeatMs) pending.lasting.push(alert);
   }
-  return news;
+  return pending;
 }
 
 export const hasNotifications = ({ began, lasting, ended }: PendingNotifications): boolean =>

@@ -152,14 +152,14 @@ function poolSpaceFindings(view: View): Finding[] {
   for (const pool of view.pools.values()) {
     for (const node of view.nodes.values()) {
       const status = isResponsive(node) ? node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available) : undefined;
-      const room = status === undefined ? "enough" : getSpaceLevel(status);
-      if (status === undefined || room === "enough") continue;
+      const spaceLevel = status === undefined ? "enough" : getSpaceLevel(status);
+      if (status === undefined || spaceLevel === "enough") continue;
       found.push({
         code: "pool-room",
-        severity: room === "full" ? "error" : "warning",
+        severity: spaceLevel === "full" ? "error" : "warning",
         where: pool.shared ? "cluster" : node.name,
         ...findingSubject("pool", pool.name),
-        what: `is ${formatPoolSpace(status)}${room === "full" ? ": nothing new is made there, and guests that write are stopped when it is full" : ""}`,
+        what: `is ${formatPoolSpace(status)}${spaceLevel === "full" ? ": nothing new is made there, and guests that write are stopped when it is full" : ""}`,
         do: `${describeTrashUsage(view, pool, node.id)}free space, delete VMs that you do not need, or make its file system larger`,
       });
       // All nodes see the same shared pool, so report it once.
@@ -182,17 +182,17 @@ function poolSpaceFindings(view: View): Finding[] {
   return found;
 }
 
-/** VMs that receive each other's frames, because their network cards have the same MAC address. On different bridges the frames may never meet. */
+/** VMs that receive each other's frames, because their NICs have the same MAC address. On different bridges the frames may never meet. */
 function macFindings(view: View): Finding[] {
   const vms = [...view.vms.values()].filter((vm) => vm.state !== "deleted").map((vm) => vm.definition);
-  return [...groupNicsByMac(vms)].flatMap(([mac, cards]): Finding[] => {
-    const [first, ...others] = cards;
+  return [...groupNicsByMac(vms)].flatMap(([mac, nicRefs]): Finding[] => {
+    const [first, ...others] = nicRefs;
     if (first === undefined || others.length === 0) return [];
-    const bridges = [...new Set(cards.map(({ bridge }) => bridge))];
+    const bridges = [...new Set(nicRefs.map(({ bridge }) => bridge))];
     return [
       {
         code: "same-mac",
-        severity: bridges.length < cards.length ? "error" : "warning",
+        severity: bridges.length < nicRefs.length ? "error" : "warning",
         where: `bridge ${bridges.join(", ")}`,
         ...findingSubject("vm", first.vm),
         what: `has the MAC address ${mac}, and so has ${others.map(({ vm }) => vm).join(", ")}: if they are in the same network, neither can be reached reliably`,
@@ -212,8 +212,8 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   const where = view.nodes.get(nodeId)?.name ?? nodeId;
   const found: Finding[] = [];
   const add = (code: FindingCode, severity: Finding["severity"], subject: string | Subject, what: string, todo: string): void => {
-    const told = typeof subject === "string" ? { subject, about: { kind: "node" as const, name: where } } : subject;
-    found.push({ code, severity, where, ...told, what, do: todo });
+    const target = typeof subject === "string" ? { subject, about: { kind: "node" as const, name: where } } : subject;
+    found.push({ code, severity, where, ...target, what, do: todo });
   };
   const notReady = view.nodes.get(nodeId)?.info?.notReady;
   if (notReady !== undefined) {
@@ -318,7 +318,7 @@ function mountFindings(view: View): Finding[] {
   );
 }
 
-/** Pools that were made before nodes said which folders may be pools, in folders that a node does not allow. */
+/** Pools that were made before nodes said which directories may be pools, in directories that a node does not allow. */
 function poolPathFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap(({ id, name }) =>
     [...view.nodes.values()].flatMap((node): Finding[] => {

@@ -57,20 +57,20 @@ function parseSource(source: string): FirewallRule["from"] | undefined {
 
 /** Everything that is wrong with a firewall that somebody asks for. */
 export function validateFirewall({ name, vms, labels, allow }: Firewall): Violation[] {
-  const faults: Violation[] = validateLabels(labels, "labels");
-  if (!isValidName(name)) faults.push({ field: "name", message: `expected ${NAME_RULE}` });
+  const violations: Violation[] = validateLabels(labels, "labels");
+  if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (vms.length === 0 && Object.keys(labels).length === 0)
-    faults.push({ field: "vms", message: "expected names of VMs, or labels that they have" });
+    violations.push({ field: "vms", message: "expected names of VMs, or labels that they have" });
   if (vms.length > LIMITS.vms)
-    faults.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; a label takes any number of VMs` });
-  if (allow.length > LIMITS.allow) faults.push({ field: "allow", message: `expected at most ${LIMITS.allow} rules` });
-  for (const [i, vm] of vms.entries()) if (!isValidName(vm)) faults.push({ field: `vms[${i}]`, message: "expected the name of a VM" });
+    violations.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; a label takes any number of VMs` });
+  if (allow.length > LIMITS.allow) violations.push({ field: "allow", message: `expected at most ${LIMITS.allow} rules` });
+  for (const [i, vm] of vms.entries()) if (!isValidName(vm)) violations.push({ field: `vms[${i}]`, message: "expected the name of a VM" });
   for (const [i, rule] of allow.entries()) {
     if (parseFirewallRule(rule) !== null) continue;
     const message = `expected a rule such as tcp/80, tcp/22@10.0.0.0/8, udp/53@app=web or icmp, not ${JSON.stringify(rule.slice(0, 80))}`;
-    faults.push({ field: `allow[${i}]`, message });
+    violations.push({ field: `allow[${i}]`, message });
   }
-  return faults;
+  return violations;
 }
 
 export function firewallAppliesTo({ vms, labels }: Firewall, definition: Pick<VmDefinition, "name" | "labels">): boolean {

@@ -1,27 +1,27 @@
-/** Finds network cards with the same MAC address. Where their frames meet, switches and DHCP servers take two VMs for one. */
+/** Finds NICs with the same MAC address. Where their frames meet, switches and DHCP servers take two VMs for one. */
 import type { VmDefinition } from "../vm/vm.ts";
 
 export interface NicRef {
   vm: string;
-  /** Position of the card in the VM's `nics`. */
+  /** Position of the NIC in the VM's `nics`. */
   index: number;
   bridge: string;
 }
 
-/** Address → the cards that have it, in the order of the definitions. */
+/** Address → the NICs that have it, in the order of the definitions. */
 export function groupNicsByMac(definitions: Iterable<VmDefinition>): Map<string, NicRef[]> {
-  const cards = new Map<string, NicRef[]>();
+  const nicsByMac = new Map<string, NicRef[]>();
   for (const { name, nics } of definitions) {
     nics.forEach(({ mac, bridge }, index) => {
       // It is chosen when the VM is created.
       if (mac === "") return;
-      const same = cards.get(mac);
-      const card = { vm: name, index, bridge };
-      if (same === undefined) cards.set(mac, [card]);
-      else same.push(card);
+      const same = nicsByMac.get(mac);
+      const ref = { vm: name, index, bridge };
+      if (same === undefined) nicsByMac.set(mac, [ref]);
+      else same.push(ref);
     });
   }
-  return cards;
+  return nicsByMac;
 }
 
 export function isUnicastMac(mac: string): boolean {

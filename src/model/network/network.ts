@@ -185,12 +185,12 @@ export function getNameServers(network: NewNetwork): string[] {
 export function nodeAddresses(network: NewNetwork, nodes: Iterable<{ id: string; peerId: number }>): Map<string, string> {
   if (network.lan !== undefined) return new Map();
   const highest = subnetRange(network).last - 2;
-  const room = Math.max(0, highest - leaseRange(network).last);
+  const spare = Math.max(0, highest - leaseRange(network).last);
   const taken = new Map<number, string>();
   for (const { id, peerId } of [...nodes].toSorted((a, b) => a.peerId - b.peerId)) {
-    if (taken.size === room) break;
-    let slot = (peerId - 1) % room;
-    while (taken.has(slot)) slot = (slot + 1) % room;
+    if (taken.size === spare) break;
+    let slot = (peerId - 1) % spare;
+    while (taken.has(slot)) slot = (slot + 1) % spare;
     taken.set(slot, id);
   }
   return new Map([...taken].map(([slot, id]) => [id, formatIp(highest - slot)]));

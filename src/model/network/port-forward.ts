@@ -46,9 +46,10 @@ export function findPortConflict(
 /** @param nodeAddresses `host:port` at which the nodes listen */
 export function validatePortForward(forward: ForwardedPort, nodeAddresses: readonly string[]): Violation[] {
   const wrong = (["port", "vmPort"] as const).filter((field) => forward[field] < 1 || forward[field] > 65_535);
-  const faults = wrong.map((field) => ({ field, message: `expected 1 to 65535, not ${forward[field]}` }));
+  const violations = wrong.map((field) => ({ field, message: `expected 1 to 65535, not ${forward[field]}` }));
   const isOfRoost = forward.protocol === "tcp" && nodeAddresses.some((address) => address.endsWith(`:${forward.port}`));
   const use = isOfRoost ? "roost" : RESERVED_PORTS[formatPort(forward)];
-  if (use !== undefined) faults.push({ field: "port", message: `the nodes need ${formatPort(forward)} for ${use}: choose another port` });
-  return faults;
+  if (use !== undefined)
+    violations.push({ field: "port", message: `the nodes need ${formatPort(forward)} for ${use}: choose another port` });
+  return violations;
 }

@@ -24,12 +24,12 @@ const LIMITS = { fixed: 1_024, dns: 3, vlan: 4_094 } as const;
 type Expect = (isGood: boolean, field: string, message: string) => void;
 
 export function validateNetwork(network: NewNetwork): Violation[] {
-  const faults: Violation[] = [];
-  const expect: Expect = (isGood, field, message) => void (isGood || faults.push({ field, message }));
+  const violations: Violation[] = [];
+  const expect: Expect = (isGood, field, message) => void (isGood || violations.push({ field, message }));
   validateFields(network, expect);
-  if (faults.length === 0) validateRange(network, expect);
-  if (faults.length === 0) validateGateway(network, expect);
-  return faults;
+  if (violations.length === 0) validateRange(network, expect);
+  if (violations.length === 0) validateGateway(network, expect);
+  return violations;
 }
 
 function validateFields({ name, base, size, prefix, mtu, fixed, lan, gateway, dns = [] }: NewNetwork, expect: Expect): void {
@@ -87,8 +87,8 @@ function validateIp(text: string, field: string, expect: Expect): void {
   expect(parseIp(text) !== null, field, `expected an IPv4 address such as 10.20.0.0, not ${quote(text)}`);
 }
 
-function isInRange(number: number, least: number, most: number): boolean {
-  return Number.isSafeInteger(number) && number >= least && number <= most;
+function isInRange(number: number, min: number, max: number): boolean {
+  return Number.isSafeInteger(number) && number >= min && number <= max;
 }
 
 function quote(text: string): string {

@@ -335,7 +335,7 @@ export function toFlags(values: NodeConfig): string[] {
   });
 }
 
-/** The local socket of the daemon that uses this data folder. */
+/** The local socket of the daemon that uses this data directory. */
 export function socketPath(data: string): string {
   return `${data}/roost.sock`;
 }

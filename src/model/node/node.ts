@@ -208,7 +208,7 @@ export interface NodeInfo {
   /** Unused memory, and how busy all CPUs were lately. Measured in coarse steps, so that there are few reports. */
   freeMemoryMib?: number;
   cpuUsedPercent?: number;
-  /** What the programs in the probes folder printed, by key, sorted. */
+  /** What the programs in the probes directory printed, by key, sorted. */
   values?: Record<string, string>;
   /** What the driver can do besides starting and ending VMs, sorted; absent: not reported. */
   actions?: string[];
@@ -297,7 +297,7 @@ export interface PoolStatus {
   promisedBytes?: number;
   /** The file system on which a shared pool is; absent: not found out. */
   mount?: PoolMount;
-  /** The pool is older than the rule about folders, and this node's options do not allow its folder: why, and what to type. Absent: they do. */
+  /** The pool is older than the rule about directories, and this node's options do not allow its directory: why, and what to type. Absent: they do. */
   outside?: { why: string; todo: string };
 }
 

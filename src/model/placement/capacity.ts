@@ -112,8 +112,8 @@ export function getNodeLimits(node: Node, settings: Settings, exclusiveCpus = 0)
 }
 
 /** The one capacity check, shared so that the scheduler and the state always agree. */
-export function fits(used: number, asked: number, limit: number): boolean {
-  return used + asked <= limit;
+export function fits(used: number, requested: number, limit: number): boolean {
+  return used + requested <= limit;
 }
 
 /** Rounds down, but not because of binary fractions: 100 × 1.15 = 114.99999999999999 counts as 115. */

@@ -47,20 +47,20 @@ export function listPinnedCpus(
  */
 export function chooseCpus(node: Node, vm: Vm, held: readonly PinnedCpus[]): number[] | null {
   const numa = node.info?.cpuTopology?.numa ?? [];
-  const asked = vm.definition.cpus;
+  const requested = vm.definition.cpus;
   const taken = new Set(held.flatMap(({ cpus }) => cpus));
   const free = numa.map((one) => ({ one, cpus: one.cpus.filter((cpu) => !taken.has(cpu)) }));
   const left = free.reduce((sum, { cpus }) => sum + cpus.length, 0);
-  if (left - asked < 1) return null;
+  if (left - requested < 1) return null;
   const whole = free
-    .filter(({ one, cpus }) => cpus.length >= asked && numaFreeMib(one, held) >= numaMemoryMib(vm))
+    .filter(({ one, cpus }) => cpus.length >= requested && numaFreeMib(one, held) >= numaMemoryMib(vm))
     .toSorted((a, b) => a.cpus.length - b.cpus.length || a.one.id - b.one.id);
-  if (whole[0] !== undefined) return whole[0].cpus.slice(0, asked);
+  if (whole[0] !== undefined) return whole[0].cpus.slice(0, requested);
   if (vm.definition.cpuPinning?.numa === "one") return null;
   return free
     .toSorted((a, b) => b.cpus.length - a.cpus.length || a.one.id - b.one.id)
     .flatMap(({ cpus }) => cpus)
-    .slice(0, asked);
+    .slice(0, requested);
 }
 
 /** Why the VM cannot have these CPUs for itself on the node; null if it can. */

@@ -25,8 +25,8 @@ export function findPolicyConflict(view: ConflictView, policy: Policy, others: r
   if (findContradiction(view, related) !== null) return null;
   const all = [...related, policy];
   if (findContradiction(view, all) === null) return null;
-  const least = minimizeSet(all, (set) => findContradiction(view, set) !== null);
-  return { policies: least, why: findContradiction(view, least) ?? "" };
+  const minimal = minimizeSet(all, (set) => findContradiction(view, set) !== null);
+  return { policies: minimal, why: findContradiction(view, minimal) ?? "" };
 }
 
 /**
@@ -34,15 +34,15 @@ export function findPolicyConflict(view: ConflictView, policy: Policy, others: r
  * be true. The list is gone through again until nothing more can be removed, because additional elements may also make `holds` false.
  */
 export function minimizeSet<T>(all: readonly T[], holds: (set: readonly T[]) => boolean): T[] {
-  let least = [...all];
-  for (let before = -1; before !== least.length;) {
-    before = least.length;
-    for (const one of least) {
-      const without = least.filter((other) => other !== one);
-      if (holds(without)) least = without;
+  let minimal = [...all];
+  for (let before = -1; before !== minimal.length;) {
+    before = minimal.length;
+    for (const one of minimal) {
+      const without = minimal.filter((other) => other !== one);
+      if (holds(without)) minimal = without;
     }
   }
-  return least;
+  return minimal;
 }
 
 /** Most checks of a member on a node. If more are needed, nothing is reported, because commands must apply in milliseconds. */

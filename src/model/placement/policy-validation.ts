@@ -12,17 +12,17 @@ const ZONE_ROLES: readonly string[] = ["primary", "secondary"];
 
 /** Returns every fault, with the field's name as in the API's Policy. The caller checks whether the policy's own name is taken. */
 export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles">): Violation[] {
-  const faults: Violation[] = [];
-  const add = (field: string, message: string): void => void faults.push({ field, message });
+  const violations: Violation[] = [];
+  const add = (field: string, message: string): void => void violations.push({ field, message });
   if (!isValidName(policy.name)) add("name", `expected ${NAME_RULE}`);
   if (!Number.isSafeInteger(policy.weight) || policy.weight < 0 || policy.weight > POLICY_LIMITS.weight)
     add("weight", `expected a whole number from 0 to ${POLICY_LIMITS.weight}, not ${policy.weight}`);
   if (policy.members.length > POLICY_LIMITS.members)
     add("members", `expected at most ${POLICY_LIMITS.members} VMs, not ${policy.members.length}; choose them by a label`);
   for (const [i, id] of policy.members.entries()) if (!view.vms.has(id)) add(`members[${i}]`, `there is no VM ${id}`);
-  faults.push(...validateLabels(policy.memberLabels ?? {}, "member_labels"));
+  violations.push(...validateLabels(policy.memberLabels ?? {}, "member_labels"));
   validateTarget(policy, view, add);
-  return faults;
+  return violations;
 }
 
 function validateTarget(

@@ -24,20 +24,21 @@ import { getVmSize, type Vm } from "../vm/vm.ts";
 /** Everything that is wrong with the proof, in words. Empty if the proof holds for this view. */
 export function validateToleranceProof(view: View, proof: ToleranceProof): string[] {
   if (proof.viewIndex !== view.index) return [`the proof is of revision ${proof.viewIndex}, this is ${view.index}`];
-  const faults = proof.evidence.flatMap((one) =>
+  const violations = proof.evidence.flatMap((one) =>
     one.kind === "room" ? validateCapacity(view, one.losses) : validatePlacements(view, one),
   );
   for (const lost of enumerateFailures(view, proof.goal)) {
-    if (!proof.evidence.some((one) => covers(one, lost))) faults.push(`nothing is shown for the loss of ${formatNodeNames(view, lost)}`);
+    if (!proof.evidence.some((one) => covers(one, lost)))
+      violations.push(`nothing is shown for the loss of ${formatNodeNames(view, lost)}`);
   }
-  return faults;
+  return violations;
 }
 
 /** Every set of nodes whose loss the goal includes, as sorted ids. */
 export function* enumerateFailures(view: View, goal: ToleranceProof["goal"]): Generator<readonly string[]> {
   const mortal = listLiveNodes(view);
-  const most = Math.min(goal.nodes, mortal.length);
-  for (let size = mustCheckSubsets(view) ? Math.min(1, most) : most; size <= most; size++)
+  const maxFailures = Math.min(goal.nodes, mortal.length);
+  for (let size = mustCheckSubsets(view) ? Math.min(1, maxFailures) : maxFailures; size <= maxFailures; size++)
     if (size > 0) yield* combinations(mortal, size, 0, []);
   if (goal.zones) for (const nodeIds of listLiveZones(view, mortal, goal).values()) yield nodeIds;
 }
@@ -63,20 +64,20 @@ function validatePlacements(view: View, { lost, moves }: Evidence & { kind: "pla
   const where = `loss of ${formatNodeNames(view, lost)}`;
   const after = simulateFailure(view, lost);
   const waiting = new Map(listAffectedVms(view, lost).map((vm) => [vm.id, vm]));
-  const faults: string[] = [];
+  const violations: string[] = [];
   for (const [vmId, nodeId] of moves) {
     const vm = after.view.vms.get(vmId);
     const node = after.view.nodes.get(nodeId);
     if (vm === undefined || node === undefined || !waiting.delete(vmId)) {
-      faults.push(`${where}: ${vmId} on ${nodeId} is no answer`);
+      violations.push(`${where}: ${vmId} on ${nodeId} is no answer`);
       continue;
     }
     const refusal = checkPlacement(after.view, vm, node, { usage: after.usage, pinning: "preferred" });
-    if (refusal !== null) faults.push(`${where}: ${vm.definition.name} cannot be on ${refusal.detail}`);
+    if (refusal !== null) violations.push(`${where}: ${vm.definition.name} cannot be on ${refusal.detail}`);
     after.put(vm, node);
   }
-  for (const vm of waiting.values()) faults.push(`${where}: ${vm.definition.name} has no place`);
-  return faults;
+  for (const vm of waiting.values()) violations.push(`${where}: ${vm.definition.name} has no place`);
+  return violations;
 }
 
 /** The view without the lost nodes, with their VMs waiting; `put` gives a VM a claim in it. */
@@ -159,11 +160,11 @@ function groupByEligibleNodes(view: View, vms: readonly Vm[]): { nodes: Node[]; 
   const groups = new Map<string, { nodes: Node[]; memoryMib: number; cpus: number; example: Vm }>();
   const known = new Map<string, { nodes: Node[]; key: string }>();
   const nodesFor = (vm: Vm): { nodes: Node[]; key: string } => {
-    const asked = { ...vm, desired: { ...vm.desired, nodeId: null } };
-    const facts = constraintKey(view, asked);
+    const unpinned = { ...vm, desired: { ...vm.desired, nodeId: null } };
+    const facts = constraintKey(view, unpinned);
     let found = known.get(facts);
     if (found === undefined) {
-      const allows = (node: Node): boolean => node.state === "ready" && fixed.every((link) => link.check(context, asked, node) === null);
+      const allows = (node: Node): boolean => node.state === "ready" && fixed.every((link) => link.check(context, unpinned, node) === null);
       const nodes = [...view.nodes.values()].filter(allows);
       known.set(facts, (found = { nodes, key: nodes.map(({ id }) => id).join(" ") }));
     }

@@ -5,7 +5,7 @@
 
 export interface KnownImage {
   maker: string;
-  /** Address of the folder that has the image and the list of checksums. */
+  /** Address of the directory that has the image and the list of checksums. */
   folder: string;
   list: string;
   /** @param arch as these distributions call it: amd64, arm64 */

@@ -5,13 +5,13 @@ import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 import type { Pool } from "./pool.ts";
 
-/** The mount of a pool's folder on one node. */
+/** The mount of a pool's directory on one node. */
 export interface PoolMount {
   /** The kernel's name for it: `nfs4`, `ceph`, `xfs`. */
   type: string;
   /** What is mounted there: `san:/vms`. */
   source: string;
-  /** The mount point: the pool's folder, or one above it. */
+  /** The mount point: the pool's directory, or one above it. */
   at: string;
   /** Mount options, with commas between. */
   options: string;

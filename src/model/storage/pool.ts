@@ -7,7 +7,7 @@ export interface Pool {
   name: string;
   /** Its driver's name (src/storage/drivers.ts). */
   kind: string;
-  /** For drivers that take one: a folder, the same on each node. Absent in a `dir` pool: a folder in each node's data folder (DEFAULT_POOL). */
+  /** For drivers that take one: a directory, the same on each node. Absent in a `dir` pool: a directory in each node's data directory (DEFAULT_POOL). */
   path?: string;
   /** Other settings of its driver. Only the driver knows what they mean. Absent: none. */
   settings?: Readonly<Record<string, string>>;
@@ -15,17 +15,17 @@ export interface Pool {
   secrets?: Readonly<Record<string, string>>;
   /** True: all nodes see the same files, so a VM with its disks there can be recovered elsewhere. */
   shared: boolean;
-  /** For a shared pool: two nodes had it at the same time. From then on a folder without its marker is a missing mount, and is never marked again. */
+  /** For a shared pool: two nodes had it at the same time. From then on a directory without its marker is a missing mount, and is never marked again. */
   proven?: true;
-  /** An operator said, at that Raft index, that this node shall use the folder as it is. */
+  /** An operator said, at that Raft index, that this node shall use the directory as it is. */
   takeOver?: { nodeId: string; index: number };
-  /** Each node has it only where its own options allow its folder. Absent: the pool is older than that rule, and stays where it is. */
+  /** Each node has it only where its own options allow its directory. Absent: the pool is older than that rule, and stays where it is. */
   confined?: true;
   createdAtMs: number;
   revision: number;
 }
 
-/** The pool that each cluster has from its beginning. It is local to each node, in the node's data folder. */
+/** The pool that each cluster has from its beginning. It is local to each node, in the node's data directory. */
 export const DEFAULT_POOL = "default";
 
 export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> {
@@ -50,7 +50,7 @@ export function poolSettings({ path, settings }: Pick<Pool, "path" | "settings">
   return { ...(path === undefined ? {} : { path }), ...settings };
 }
 
-/** Where the pool is, for people, and to distinguish pools of the same kind: the path of a folder, or `portal=san target=iqn.x`. */
+/** Where the pool is, for people, and to distinguish pools of the same kind: the path of a directory, or `portal=san target=iqn.x`. */
 export function poolLocation({ path, settings = {} }: Pick<Pool, "path" | "settings">): string {
   const others = Object.keys(settings).toSorted();
   if (path === undefined && others.length === 0) return "each node's data folder";

@@ -20,7 +20,7 @@ export type TaskAction =
   | "unpause"
   | "delete"
   | "migrate"
-  /** The VM gets and loses disks and network cards while it runs. */
+  /** The VM gets and loses disks and NICs while it runs. */
   | "reconfigure"
   /** A VM that is off gets its own disks in another pool. */
   | "move-disks"

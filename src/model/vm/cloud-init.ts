@@ -55,14 +55,14 @@ export function diffFirstBootFields(before: ContextDefinition, after: ContextDef
 }
 
 /** The row, without what was not said, and what is wrong; fields are those of the context, as people write them. */
-export function validateGuestContext(said: ContextInput): { context: ContextDefinition; faults: Violation[] } {
-  const { hostname, user, password, userData, files, format, reruns } = said;
-  const faults: Violation[] = [];
-  const expect = (isGood: boolean, field: string, message: string): void => void (isGood || faults.push({ field, message }));
-  const sshKeys = said.sshKeys.map((key) => key.trim());
+export function validateGuestContext(input: ContextInput): { context: ContextDefinition; faults: Violation[] } {
+  const { hostname, user, password, userData, files, format, reruns } = input;
+  const violations: Violation[] = [];
+  const expect = (isGood: boolean, field: string, message: string): void => void (isGood || violations.push({ field, message }));
+  const sshKeys = input.sshKeys.map((key) => key.trim());
   expect(hostname === "" || HOST_NAME.test(hostname), "hostname", "expected a host name such as web1 or web1.example.com");
   expect(user === "" || USER.test(user), "user", "expected the name of a Linux account, such as ann");
-  faults.push(...validateSshKeys(sshKeys));
+  violations.push(...validateSshKeys(sshKeys));
   expect(
     password === "" || PASSWORD_HASH.test(password),
     "password",
@@ -98,6 +98,6 @@ export function validateGuestContext(said: ContextInput): { context: ContextDefi
       ...(format === "configdrive" ? { format } : {}),
       ...(reruns === 0 ? {} : { reruns }),
     },
-    faults,
+    faults: violations,
   };
 }

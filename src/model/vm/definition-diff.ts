@@ -34,8 +34,8 @@ const SUMMARY_FIELDS = ["source", "pool", "size", "network", "bridge", "ip"];
 
 function formatDevice(device: string, values: Values): string {
   if (!values.has(device)) return "removed";
-  const told = SUMMARY_FIELDS.flatMap((key) => values.get(`${device}.${key}`) ?? []);
-  return `added (${told.join(", ")})`;
+  const summary = SUMMARY_FIELDS.flatMap((key) => values.get(`${device}.${key}`) ?? []);
+  return `added (${summary.join(", ")})`;
 }
 
 /** With an entry for each disk and NIC as a whole, which does not change with its values. */

@@ -26,10 +26,10 @@ export interface Guest {
 export const QUIESCE_MS = { least: 1_000, usual: 30_000, most: 600_000 } as const;
 const MAX_ADDRESSES_PER_NIC = 4;
 
-/** A few IPv4 addresses for each of the VM's own network cards, in the order of the cards. All else that the guest says is dropped. */
-export function filterGuestAddresses(nics: readonly { mac: string }[], said: readonly GuestAddress[]): GuestAddress[] {
+/** A few IPv4 addresses for each of the VM's own NICs, in the order of the NICs. All else that the guest says is dropped. */
+export function filterGuestAddresses(nics: readonly { mac: string }[], reported: readonly GuestAddress[]): GuestAddress[] {
   return nics.flatMap(({ mac }) => {
-    const ips = new Set(said.filter((one) => one.mac.toLowerCase() === mac && isHostAddress(one.ip)).map(({ ip }) => ip));
+    const ips = new Set(reported.filter((one) => one.mac.toLowerCase() === mac && isHostAddress(one.ip)).map(({ ip }) => ip));
     return [...ips].slice(0, MAX_ADDRESSES_PER_NIC).map((ip) => ({ mac, ip }));
   });
 }
@@ -44,12 +44,12 @@ export interface DisplayAddress extends GuestAddress {
   source: "lease" | "confirmed" | "guest";
 }
 
-/** For a card with a lease only the lease counts, because the network lets no other address out. */
+/** For a NIC with a lease only the lease counts, because the network lets no other address out. */
 export function listDisplayAddresses(nics: readonly { mac: string; ip?: string }[], { addresses = [] }: Guest = {}): DisplayAddress[] {
   return nics.flatMap(({ mac, ip }): DisplayAddress[] => {
-    const said = addresses.filter((one) => one.mac === mac);
-    if (ip === undefined) return said.map((one) => ({ ...one, source: "guest" }));
-    return [{ mac, ip, source: said.some((one) => one.ip === ip) ? "confirmed" : "lease" }];
+    const reported = addresses.filter((one) => one.mac === mac);
+    if (ip === undefined) return reported.map((one) => ({ ...one, source: "guest" }));
+    return [{ mac, ip, source: reported.some((one) => one.ip === ip) ? "confirmed" : "lease" }];
   });
 }
 

@@ -56,12 +56,12 @@ function canRejoin(node: Node): boolean {
 }
 
 function validatePoolRefs(definition: VmDefinition, view: View): Violation[] {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   const need = (field: string, pool: string | undefined): void => {
     if (pool === undefined || view.poolIdByName.has(pool)) return;
     const names = [...view.poolIdByName.keys()].toSorted();
     const known = names.length === 0 ? "there is none yet: roost pool create" : `known: ${names.slice(0, 20).join(", ")}`;
-    faults.push({ field, message: `no pool is named ${JSON.stringify(pool)}${didYouMean(pool, names)}; ${known}` });
+    violations.push({ field, message: `no pool is named ${JSON.stringify(pool)}${didYouMean(pool, names)}; ${known}` });
   };
   if (definition.boot !== null) {
     need("boot.kernel", splitReference(definition.boot.kernel)?.pool);
@@ -72,7 +72,7 @@ function validatePoolRefs(definition: VmDefinition, view: View): Violation[] {
     const pool = disk.source === null ? undefined : splitReference(disk.source)?.pool;
     if (pool !== disk.pool) need(`disks[${i}].source`, pool);
   });
-  return faults;
+  return violations;
 }
 
 /** Networks that are not there, and addresses that a VM cannot have in them. */
@@ -109,7 +109,7 @@ function validateVdcRef({ vdc }: VmDefinition, view: View): Violation[] {
 
 /** Finds misspelt names of probe values, which would keep the VM pending for ever. The values of nodes that are away count too. */
 function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   // Collect the known names only if a definition uses a probe value. Most do not, and a batch has hundreds of definitions.
   let known: Set<string> | null = null;
   for (const field of ["requirements", "rank"] as const) {
@@ -122,17 +122,17 @@ function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
       if (known.has(open.key)) continue;
       const names = [...known].toSorted();
       const there = names.length === 0 ? "no node has a probe that prints anything" : `there are ${names.slice(0, 20).join(", ")}`;
-      faults.push({
+      violations.push({
         field,
         message: formatExpressionError(text, { at, message: `no node's probes print ${open.key}${didYouMean(open.key, names)}; ${there}` }),
       });
     }
   }
-  return faults;
+  return violations;
 }
 
 function validateSize({ memoryMib, cpus }: VmDefinition, { nodes, settings, largest, widest }: MaxCapacity): Violation[] {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   const where = (node: Node): string => (nodes === 1 ? `node ${node.name} has` : `the largest node, ${node.name}, has`);
   if (!fits(0, memoryMib, largest.memoryMib)) {
     const { info } = largest.node;
@@ -141,13 +141,13 @@ function validateSize({ memoryMib, cpus }: VmDefinition, { nodes, settings, larg
         ? ""
         : ` (${info.memoryMib} MiB − ${info.reserveMib} MiB reserve, × scheduler.memoryRatio ${settings["scheduler.memoryRatio"]})`;
     const message = `${memoryMib} MiB can never fit: ${where(largest.node)} ${largest.memoryMib} MiB for VMs${detail}`;
-    faults.push({ field: "memory", message });
+    violations.push({ field: "memory", message });
   }
   if (!fits(0, cpus, widest.cpus)) {
     const message = `${cpus} vCPUs can never fit: ${where(widest.node)} ${widest.cpus} (scheduler.cpuRatio ${settings["scheduler.cpuRatio"]})`;
-    faults.push({ field: "cpus", message });
+    violations.push({ field: "cpus", message });
   }
-  return faults;
+  return violations;
 }
 
 function validateArch({ arch }: VmDefinition, { archs }: MaxCapacity): Violation[] {

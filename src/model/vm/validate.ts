@@ -58,7 +58,7 @@ interface FieldRule<Field extends keyof VmDefinition> {
    * Checks what was said, and returns what the row keeps: a default if nothing was said, or undefined for no field at all, so that older definitions
    * keep the same bytes. `key` is the field's name as people write it.
    */
-  check: (said: ReceivedDefinition[Field], key: string, faults: Validator, context: DefinitionContext) => VmDefinition[Field];
+  check: (value: ReceivedDefinition[Field], key: string, errors: Validator, context: DefinitionContext) => VmDefinition[Field];
   /**
    * True: a change holds at once for a VM that runs. False: the VM gets it at its next start. A function, where a part of the field can change at
    * once: returns what the VM has until then.
@@ -70,60 +70,61 @@ interface FieldRule<Field extends keyof VmDefinition> {
 
 /** Every field of a definition. The compiler asks for a line for each field of the API's message. */
 const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]: FieldRule<Field> } = {
-  name: { live: true, check: (said, key, faults) => faults.name(key, said) },
+  name: { live: true, check: (value, key, errors) => errors.name(key, value) },
   description: { live: true, check: validateDescription },
-  cpus: { live: false, check: (said, key, faults) => faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of CPUs") },
+  cpus: { live: false, check: (value, key, errors) => errors.integer(key, value, 1, VM_LIMITS.cpus, "a number of CPUs") },
   sockets: {
     live: false,
     level: LEVEL_5,
-    check: (said, key, faults) => (said === 0 ? undefined : faults.integer(key, said, 1, VM_LIMITS.cpus, "a number of sockets")),
+    check: (value, key, errors) => (value === 0 ? undefined : errors.integer(key, value, 1, VM_LIMITS.cpus, "a number of sockets")),
   },
   memoryMib: {
     live: false,
-    check: (said, key, faults) => faults.integer(key, said, MIN_MEMORY_MIB, VM_LIMITS.memoryMib, "an amount of memory in MiB"),
+    check: (value, key, errors) => errors.integer(key, value, MIN_MEMORY_MIB, VM_LIMITS.memoryMib, "an amount of memory in MiB"),
   },
-  arch: { live: false, check: (said, key, faults, context) => faults.choice(key, said, ARCHS, context.arch) },
+  arch: { live: false, check: (value, key, errors, context) => errors.choice(key, value, ARCHS, context.arch) },
   boot: { live: false, check: validateBoot },
   disks: { live: false, check: validateDisks },
   nics: { live: false, check: validateNics },
   context: { live: false, check: validateContext },
   labels: { live: true, check: validateLabelsField },
-  vdc: { live: true, check: (said, key, faults) => (said === "" || said === DEFAULT_VDC ? undefined : faults.name(key, said)) },
-  partition: { live: true, check: (said, key, faults) => (said === "" ? undefined : faults.name(key, said)) },
-  requirements: { live: true, check: (said, key, faults) => faults.expression(key, said, checkRequirements) },
-  rank: { live: true, check: (said, key, faults) => faults.expression(key, said, checkRank) },
+  vdc: { live: true, check: (value, key, errors) => (value === "" || value === DEFAULT_VDC ? undefined : errors.name(key, value)) },
+  partition: { live: true, check: (value, key, errors) => (value === "" ? undefined : errors.name(key, value)) },
+  requirements: { live: true, check: (value, key, errors) => errors.expression(key, value, checkRequirements) },
+  rank: { live: true, check: (value, key, errors) => errors.expression(key, value, checkRank) },
   cpuPinning: {
     live: false,
-    check: (said, key, faults) => (said === null ? undefined : { numa: faults.choice(`${key}.numa`, said.numa, VM_CHOICES.numa, "any") }),
+    check: (value, key, errors) =>
+      value === null ? undefined : { numa: errors.choice(`${key}.numa`, value.numa, VM_CHOICES.numa, "any") },
   },
   cpu: { live: false, check: validateCpu },
-  bootOrder: { live: false, check: (said) => (said.length === 0 ? undefined : [...new Set(said)]) },
+  bootOrder: { live: false, check: (value) => (value.length === 0 ? undefined : [...new Set(value)]) },
   clock: {
     live: false,
-    check: (said, key, faults) => (faults.choice(key, said, VM_CHOICES.clock, "utc") === "local" ? "local" : undefined),
+    check: (value, key, errors) => (errors.choice(key, value, VM_CHOICES.clock, "utc") === "local" ? "local" : undefined),
   },
   firmware: {
     live: false,
-    check: (said, key, faults) => {
-      const firmware = faults.choice(key, said, VM_CHOICES.firmware, "bios");
+    check: (value, key, errors) => {
+      const firmware = errors.choice(key, value, VM_CHOICES.firmware, "bios");
       return firmware === "bios" ? undefined : firmware;
     },
   },
-  machineType: { live: false, level: LEVEL_5, check: (said) => (said === "" ? undefined : said) },
-  tpm: { live: false, check: (said) => said || undefined },
+  machineType: { live: false, level: LEVEL_5, check: (value) => (value === "" ? undefined : value) },
+  tpm: { live: false, check: (value) => value || undefined },
   os: {
     live: false,
-    check: (said, key, faults) => (faults.choice(key, said, VM_CHOICES.os, "other") === "windows" ? "windows" : undefined),
+    check: (value, key, errors) => (errors.choice(key, value, VM_CHOICES.os, "other") === "windows" ? "windows" : undefined),
   },
-  watchdog: { live: false, check: (said) => said || undefined },
-  restart: { live: true, check: (said, key, faults) => faults.choice(key, said, VM_CHOICES.restart, "on-failure") },
+  watchdog: { live: false, check: (value) => value || undefined },
+  restart: { live: true, check: (value, key, errors) => errors.choice(key, value, VM_CHOICES.restart, "on-failure") },
   // Whether the VM has a deadline is promised to its node's keeper, and holds until the VM ends there.
   ha: { live: (running, { priority }) => ({ ...running, priority }), check: validateHa },
-  protected: { live: true, check: (said) => said || undefined },
+  protected: { live: true, check: (value) => value || undefined },
 };
 
 interface AnyRule {
-  check: (...said: never[]) => unknown;
+  check: (...value: never[]) => unknown;
   live: boolean | ((...values: never[]) => unknown);
   level?: number;
 }
@@ -132,23 +133,23 @@ const RULES: readonly (readonly [field: string, rule: AnyRule])[] = Object.entri
 
 /** Checks everything before it returns, so that a user sees all faults at once. Field names are those of the YAML form. */
 export function validateDefinition(input: ReceivedDefinition, context: DefinitionContext): DefinitionResult {
-  const faults = new Validator();
+  const errors = new Validator();
   const row: Record<string, unknown> = {};
-  const said = { ...input, nics: nicsOrDefault(input, context), context: contextOrDefault(input) };
+  const value = { ...input, nics: nicsOrDefault(input, context), context: contextOrDefault(input) };
   for (const [field, { check }] of RULES) {
-    const kept = check(...([said[field as keyof ReceivedDefinition], toYamlKey(field), faults, context] as never[]));
+    const kept = check(...([value[field as keyof ReceivedDefinition], toYamlKey(field), errors, context] as never[]));
     if (kept !== undefined) row[field] = kept;
   }
   // FIELDS has a rule for each field, which returns what the row has there.
   const definition = row as unknown as VmDefinition;
-  validateMachine(definition, faults);
+  validateMachine(definition, errors);
   const bytes = definitionBytes(definition);
-  if (faults.all.length === 0 && bytes > VM_LIMITS.definitionBytes)
-    faults.add(
+  if (errors.all.length === 0 && bytes > VM_LIMITS.definitionBytes)
+    errors.add(
       "",
       `expected a definition of at most ${VM_LIMITS.definitionBytes} bytes, not ${bytes}: shorten its labels, expressions or cmdline`,
     );
-  return faults.all.length === 0 ? { ok: true, definition } : { ok: false, violations: faults.all, partial: definition };
+  return errors.all.length === 0 ? { ok: true, definition } : { ok: false, violations: errors.all, partial: definition };
 }
 
 /** The fields that a definition has and that came after the oldest level, as people write their names. */
@@ -270,69 +271,69 @@ function quote(value: string): string {
 }
 
 /** Characters that nobody sees are refused for all texts of a request, before anything is looked at here. */
-function validateDescription(said: string, key: string, faults: Validator): string | undefined {
+function validateDescription(value: string, key: string, errors: Validator): string | undefined {
   const { descriptionLength } = VM_LIMITS;
-  if (said.length > descriptionLength) faults.add(key, `expected at most ${descriptionLength} characters, not ${said.length}`);
-  return said === "" ? undefined : said;
+  if (value.length > descriptionLength) errors.add(key, `expected at most ${descriptionLength} characters, not ${value.length}`);
+  return value === "" ? undefined : value;
 }
 
-function validateCpu(cpu: ReceivedDefinition["cpu"], key: string, faults: Validator): CpuDefinition | undefined {
+function validateCpu(cpu: ReceivedDefinition["cpu"], key: string, errors: Validator): CpuDefinition | undefined {
   if (cpu === null) return undefined;
   const { model, features } = cpu;
   if (model !== "" && !CPU_NAME_PATTERN.test(model))
-    faults.add(`${key}.model`, `expected a CPU model as libvirt names it, or host, not ${quote(model)}`);
+    errors.add(`${key}.model`, `expected a CPU model as libvirt names it, or host, not ${quote(model)}`);
   if (features.length > VM_LIMITS.cpuFeatures)
-    faults.add(`${key}.features`, `expected at most ${VM_LIMITS.cpuFeatures} features, not ${features.length}`);
+    errors.add(`${key}.features`, `expected at most ${VM_LIMITS.cpuFeatures} features, not ${features.length}`);
   features.forEach((feature, i) => {
     if (!CPU_NAME_PATTERN.test(feature))
-      faults.add(`${key}.features[${i}]`, `expected a CPU feature as libvirt names it, such as avx2, not ${quote(feature)}`);
+      errors.add(`${key}.features[${i}]`, `expected a CPU feature as libvirt names it, such as avx2, not ${quote(feature)}`);
   });
   if (model === "" && features.length === 0) return undefined;
   return { model: model === "" ? null : model, features: [...new Set(features)].toSorted() };
 }
 
-function validateBoot(boot: ReceivedDefinition["boot"], key: string, faults: Validator): BootDefinition | null {
+function validateBoot(boot: ReceivedDefinition["boot"], key: string, errors: Validator): BootDefinition | null {
   if (boot === null) return null;
   const { kernel, initrd, cmdline } = boot;
-  if (kernel === "") faults.add(`${key}.kernel`, "expected POOL/FILE of a kernel; leave out boot to boot from the first disk");
-  else faults.reference(`${key}.kernel`, kernel);
-  if (initrd !== "") faults.reference(`${key}.initrd`, initrd);
-  if (cmdline.length > MAX_CMDLINE) faults.add(`${key}.cmdline`, `expected at most ${MAX_CMDLINE} characters, not ${cmdline.length}`);
-  if (!isPrintable(cmdline)) faults.add(`${key}.cmdline`, "expected one line without control characters");
+  if (kernel === "") errors.add(`${key}.kernel`, "expected POOL/FILE of a kernel; leave out boot to boot from the first disk");
+  else errors.reference(`${key}.kernel`, kernel);
+  if (initrd !== "") errors.reference(`${key}.initrd`, initrd);
+  if (cmdline.length > MAX_CMDLINE) errors.add(`${key}.cmdline`, `expected at most ${MAX_CMDLINE} characters, not ${cmdline.length}`);
+  if (!isPrintable(cmdline)) errors.add(`${key}.cmdline`, "expected one line without control characters");
   return { kernel, initrd: initrd === "" ? null : initrd, cmdline };
 }
 
 /** Whether the VM can have its boot order, firmware and TPM, with everything else that it has. */
-function validateMachine(definition: VmDefinition, faults: Validator): void {
+function validateMachine(definition: VmDefinition, errors: Validator): void {
   const { arch, boot, bootOrder, disks, firmware, cpus, sockets = 1, machineType = LATEST_MACHINE_TYPE } = definition;
-  if (cpus % sockets !== 0) faults.add("sockets", `expected a number that divides cpus (${cpus}), not ${sockets}`);
+  if (cpus % sockets !== 0) errors.add("sockets", `expected a number that divides cpus (${cpus}), not ${sockets}`);
   if (machineType !== LATEST_MACHINE_TYPE) {
     if (!isPcMachineType(machineType) || arch !== "x86_64")
-      faults.add("machine-type", `expected latest or, for x86_64, a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
+      errors.add("machine-type", `expected latest or, for x86_64, a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
     else if (firmware !== undefined && !isQ35(machineType))
-      faults.add("machine-type", `expected a q35 type such as pc-q35-7.2, because the firmware is ${firmware}`);
+      errors.add("machine-type", `expected a q35 type such as pc-q35-7.2, because the firmware is ${firmware}`);
     else if (isQ35(machineType) && disks.some(({ bus }) => bus === "ide"))
-      faults.add("machine-type", "expected an i440fx type such as pc-i440fx-7.2, because q35 has no IDE bus");
+      errors.add("machine-type", "expected an i440fx type such as pc-i440fx-7.2, because q35 has no IDE bus");
   }
   const bootable = [...disks.map(({ target }) => target), "cdrom"];
   const unknown = bootOrder?.find((name) => !bootable.includes(name));
-  if (unknown !== undefined) faults.add("boot-order", `expected some of ${bootable.join(", ")}, not ${quote(unknown)}`);
-  if (bootOrder !== undefined && boot !== null) faults.add("boot-order", "has no effect beside boot, which starts a kernel directly");
+  if (unknown !== undefined) errors.add("boot-order", `expected some of ${bootable.join(", ")}, not ${quote(unknown)}`);
+  if (bootOrder !== undefined && boot !== null) errors.add("boot-order", "has no effect beside boot, which starts a kernel directly");
   for (const field of ["firmware", "tpm"] as const) {
     if (definition[field] === undefined) continue;
-    if (arch !== "x86_64") faults.add(field, `cannot be given to a VM for ${arch}: only x86_64 has it`);
+    if (arch !== "x86_64") errors.add(field, `cannot be given to a VM for ${arch}: only x86_64 has it`);
     if (listNvramDisks(definition).length === 0)
-      faults.add(field, "needs a disk that is the VM's own, because its state is kept in the same pool");
+      errors.add(field, "needs a disk that is the VM's own, because its state is kept in the same pool");
   }
   if (firmware === undefined) return;
-  if (boot !== null) faults.add("firmware", "expected either a firmware or boot, which starts a kernel without one");
+  if (boot !== null) errors.add("firmware", "expected either a firmware or boot, which starts a kernel without one");
   disks.forEach(({ bus }, i) => {
-    if (bus === "ide") faults.add(`disks[${i}].bus`, `expected sata: a VM with firmware ${firmware} has no IDE`);
+    if (bus === "ide") errors.add(`disks[${i}].bus`, `expected sata: a VM with firmware ${firmware} has no IDE`);
   });
 }
 
-function validateDisks(disks: ReceivedDefinition["disks"], key: string, faults: Validator, context: DefinitionContext): DiskDefinition[] {
-  if (disks.length > VM_LIMITS.disks) faults.add(key, `expected at most ${VM_LIMITS.disks} disks, not ${disks.length}`);
+function validateDisks(disks: ReceivedDefinition["disks"], key: string, errors: Validator, context: DefinitionContext): DiskDefinition[] {
+  if (disks.length > VM_LIMITS.disks) errors.add(key, `expected at most ${VM_LIMITS.disks} disks, not ${disks.length}`);
   const taken = new Map<string, number>();
   disks.forEach((disk, i) => {
     if (disk.target === "") return;
@@ -341,17 +342,17 @@ function validateDisks(disks: ReceivedDefinition["disks"], key: string, faults: 
       const other = taken.get(name);
       if (other === undefined) taken.set(name, i);
       else if (disks[other]?.target === disk.target)
-        faults.add(`${key}[${i}].target`, `${quote(disk.target)} is the target of ${key}[${other}] already`);
-      else faults.add(`${key}[${i}].target`, `expected another letter: ${key}[${other}] has this place on bus ${bus}`);
+        errors.add(`${key}[${i}].target`, `${quote(disk.target)} is the target of ${key}[${other}] already`);
+      else errors.add(`${key}[${i}].target`, `expected another letter: ${key}[${other}] has this place on bus ${bus}`);
     }
   });
   for (const target of context.existingTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
   return disks.map((disk, i) => {
-    const from = resolveDiskSource(resolveDiskVolume(disk, `${key}[${i}]`, faults, context), `${key}[${i}]`, faults, context);
+    const from = resolveDiskSource(resolveDiskVolume(disk, `${key}[${i}]`, errors, context), `${key}[${i}]`, errors, context);
     // The copy of an image stays beside the image, unless there is a pool in which HA protects it.
     const takesUsual = from.source === "" || (isImageCopy(disk) && context.pool !== DEFAULT_POOL);
     const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
-    return validateDisk({ ...from, pool }, `${key}[${i}]`, taken, faults);
+    return validateDisk({ ...from, pool }, `${key}[${i}]`, taken, errors);
   });
 }
 
@@ -360,11 +361,11 @@ export function isImageCopy({ image, device, clone }: DiskInput): boolean {
 }
 
 /** A disk that attaches an existing volume takes what it leaves out from the volume's row. */
-function resolveDiskVolume(disk: DiskInput, field: string, faults: Validator, { vmId, findVolume }: DefinitionContext): DiskInput {
+function resolveDiskVolume(disk: DiskInput, field: string, errors: Validator, { vmId, findVolume }: DefinitionContext): DiskInput {
   if (disk.volumeId === "" || findVolume === undefined) return disk;
   const volume = findVolume(disk.volumeId);
   if (volume === undefined) {
-    faults.add(`${field}.volume-id`, `volume ${quote(disk.volumeId)} does not exist; see roost volume list`);
+    errors.add(`${field}.volume-id`, `volume ${quote(disk.volumeId)} does not exist; see roost volume list`);
     return disk;
   }
   const { id, pool, format, sizeBytes, standalone = false } = volume;
@@ -374,9 +375,9 @@ function resolveDiskVolume(disk: DiskInput, field: string, faults: Validator, { 
 }
 
 /** An image is another name for the source. */
-function resolveDiskSource(disk: DiskInput, field: string, faults: Validator, { images = new Map() }: DefinitionContext): DiskInput {
+function resolveDiskSource(disk: DiskInput, field: string, errors: Validator, { images = new Map() }: DefinitionContext): DiskInput {
   if (disk.image === "") return disk;
-  if (disk.source !== "") faults.add(`${field}.image`, "expected either an image or a source");
+  if (disk.source !== "") errors.add(`${field}.image`, "expected either an image or a source");
   const source = images.get(disk.image);
   if (source !== undefined) return { ...disk, source };
   const known =
@@ -384,41 +385,41 @@ function resolveDiskSource(disk: DiskInput, field: string, faults: Validator, { 
   const way = KNOWN_IMAGES.has(disk.image)
     ? `; get it first: roost image import ${disk.image}`
     : `${didYouMean(disk.image, [...images.keys()])}; ${known}`;
-  faults.add(`${field}.image`, `no image is named ${quote(disk.image)}${way}`);
+  errors.add(`${field}.image`, `no image is named ${quote(disk.image)}${way}`);
   // Something legal, so that nothing else is said about a missing source.
   return { ...disk, source: [...images.values()][0] ?? "default/unknown" };
 }
 
-function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>, faults: Validator): DiskDefinition {
-  const device = faults.choice(`${field}.device`, disk.device, VM_CHOICES.diskDevice, "disk");
+function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>, errors: Validator): DiskDefinition {
+  const device = errors.choice(`${field}.device`, disk.device, VM_CHOICES.diskDevice, "disk");
   const cdrom = device === "cdrom";
   const { source, sizeBytes: size } = disk;
-  if (source !== "") faults.reference(`${field}.source`, source);
+  if (source !== "") errors.reference(`${field}.source`, source);
   const pool = disk.pool !== "" ? disk.pool : (splitReference(source)?.pool ?? "");
-  if (pool === "") faults.add(`${field}.pool`, "expected the name of a pool");
-  else if (!isValidName(pool)) faults.add(`${field}.pool`, `expected the name of a pool, not ${quote(pool)}`);
+  if (pool === "") errors.add(`${field}.pool`, "expected the name of a pool");
+  else if (!isValidName(pool)) errors.add(`${field}.pool`, `expected the name of a pool, not ${quote(pool)}`);
   // A read-only medium needs no copy of its own.
   const clone = disk.clone ?? !cdrom;
-  if (source === "" && cdrom) faults.add(`${field}.source`, "expected POOL/FILE of an image; a cdrom cannot be empty");
-  if (source === "" && !cdrom && disk.clone === false) faults.add(`${field}.source`, "expected POOL/FILE, because clone is false");
+  if (source === "" && cdrom) errors.add(`${field}.source`, "expected POOL/FILE of an image; a cdrom cannot be empty");
+  if (source === "" && !cdrom && disk.clone === false) errors.add(`${field}.source`, "expected POOL/FILE, because clone is false");
   if (source === "" && !cdrom && size === 0 && disk.volumeId === "")
-    faults.add(`${field}.size`, "expected a size, because the disk has no source");
+    errors.add(`${field}.size`, "expected a size, because the disk has no source");
   if (source !== "" && !clone && size !== 0)
-    faults.add(`${field}.size`, "cannot be given for a source that is used as it is (clone: false)");
-  if (size < 0 || size > MAX_DISK_BYTES || !Number.isSafeInteger(size)) faults.add(`${field}.size`, "expected a size up to 1024TiB");
+    errors.add(`${field}.size`, "cannot be given for a source that is used as it is (clone: false)");
+  if (size < 0 || size > MAX_DISK_BYTES || !Number.isSafeInteger(size)) errors.add(`${field}.size`, "expected a size up to 1024TiB");
   else if (size % 512 !== 0)
-    faults.add(
+    errors.add(
       `${field}.size`,
       `expected a multiple of 512 bytes, not ${size}B; use a binary unit, such as ${Math.ceil(size / 2 ** 20)}MiB`,
     );
-  const bus = faults.choice(`${field}.bus`, disk.bus, VM_CHOICES.diskBus, cdrom ? "sata" : "virtio");
-  if (cdrom && bus === "virtio") faults.add(`${field}.bus`, "expected sata, scsi or ide for a cdrom");
-  const format = faults.choice(`${field}.format`, disk.format, VM_CHOICES.diskFormat, cdrom ? "raw" : "qcow2");
+  const bus = errors.choice(`${field}.bus`, disk.bus, VM_CHOICES.diskBus, cdrom ? "sata" : "virtio");
+  if (cdrom && bus === "virtio") errors.add(`${field}.bus`, "expected sata, scsi or ide for a cdrom");
+  const format = errors.choice(`${field}.format`, disk.format, VM_CHOICES.diskFormat, cdrom ? "raw" : "qcow2");
   if (disk.shareable) {
     if (clone || source === "")
-      faults.add(`${field}.shareable`, "expected a source with clone: false: no other VM can use a disk that belongs to this VM");
-    if (format !== "raw") faults.add(`${field}.shareable`, "expected format: raw: two writers would damage the tables inside a qcow2 file");
-    if (cdrom || disk.readonly) faults.add(`${field}.shareable`, "is only for disks that are written; a read-only disk does not need it");
+      errors.add(`${field}.shareable`, "expected a source with clone: false: no other VM can use a disk that belongs to this VM");
+    if (format !== "raw") errors.add(`${field}.shareable`, "expected format: raw: two writers would damage the tables inside a qcow2 file");
+    if (cdrom || disk.readonly) errors.add(`${field}.shareable`, "is only for disks that are written; a read-only disk does not need it");
   }
   return {
     ...(disk.volumeId === "" ? {} : { volumeId: disk.volumeId }),
@@ -427,12 +428,12 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
     sizeBytes: size === 0 ? null : size,
     clone,
     format,
-    target: validateTarget(disk.target, bus, `${field}.target`, taken, faults),
+    target: validateTarget(disk.target, bus, `${field}.target`, taken, errors),
     bus,
     device,
     readonly: cdrom || disk.readonly,
     ...(disk.shareable ? { shareable: true as const } : {}),
-    cache: faults.choice(`${field}.cache`, disk.cache, VM_CHOICES.diskCache, "default"),
+    cache: errors.choice(`${field}.cache`, disk.cache, VM_CHOICES.diskCache, "default"),
   };
 }
 
@@ -444,10 +445,10 @@ function targetOnBus(bus: DiskDefinition["bus"], target: string): string {
   return TARGET_PREFIX[bus] + target.slice(2);
 }
 
-function validateTarget(target: string, bus: DiskDefinition["bus"], field: string, taken: Map<string, number>, faults: Validator): string {
+function validateTarget(target: string, bus: DiskDefinition["bus"], field: string, taken: Map<string, number>, errors: Validator): string {
   const prefix = TARGET_PREFIX[bus];
   if (target !== "") {
-    if (!/^(?:vd|sd|hd)[a-z]$/.test(target)) faults.add(field, `expected a name such as ${prefix}a, not ${quote(target)}`);
+    if (!/^(?:vd|sd|hd)[a-z]$/.test(target)) errors.add(field, `expected a name such as ${prefix}a, not ${quote(target)}`);
     return target;
   }
   for (let letter = 0; letter < 26; letter++) {
@@ -456,14 +457,14 @@ function validateTarget(target: string, bus: DiskDefinition["bus"], field: strin
     taken.set(free, -1);
     return free;
   }
-  faults.add(field, `expected at most 26 disks on bus ${bus}`);
+  errors.add(field, `expected at most 26 disks on bus ${bus}`);
   return `${prefix}a`;
 }
 
-function validateContext(said: ReceivedDefinition["context"], key: string, faults: Validator): ContextDefinition | undefined {
-  if (said === null) return undefined;
-  const checked = validateGuestContext(said);
-  for (const { field, message } of checked.faults) faults.add(`${key}.${field}`, message);
+function validateContext(value: ReceivedDefinition["context"], key: string, errors: Validator): ContextDefinition | undefined {
+  if (value === null) return undefined;
+  const checked = validateGuestContext(value);
+  for (const { field, message } of checked.faults) errors.add(`${key}.${field}`, message);
   return checked.context;
 }
 
@@ -475,49 +476,49 @@ function nicsOrDefault({ nics, noNics }: ReceivedDefinition, { network = null }:
   return nics.length > 0 || noNics || network === null ? nics : [{ network, ip: "", bridge: "", mac: "", model: "", script: "" }];
 }
 
-function validateNics(nics: readonly NicInput[], key: string, faults: Validator, context: DefinitionContext): NicDefinition[] {
-  if (nics.length > VM_LIMITS.nics) faults.add(key, `expected at most ${VM_LIMITS.nics} nics, not ${nics.length}`);
+function validateNics(nics: readonly NicInput[], key: string, errors: Validator, context: DefinitionContext): NicDefinition[] {
+  if (nics.length > VM_LIMITS.nics) errors.add(key, `expected at most ${VM_LIMITS.nics} nics, not ${nics.length}`);
   const seen = new Map<string, number>();
   return nics.map((nic, i) => {
-    const place = { ...validateNicAttachment(nic, `${key}[${i}]`, faults, context), ...(nic.script === "" ? {} : { script: nic.script }) };
+    const place = { ...validateNicAttachment(nic, `${key}[${i}]`, errors, context), ...(nic.script === "" ? {} : { script: nic.script }) };
     if (nic.script !== "" && !isScriptName(nic.script))
-      faults.add(`${key}[${i}].script`, `expected the name of a file in the nodes' folder nic-scripts, not ${quote(nic.script)}`);
-    const model = faults.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
+      errors.add(`${key}[${i}].script`, `expected the name of a file in the nodes' folder nic-scripts, not ${quote(nic.script)}`);
+    const model = errors.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
     // On a network it follows from the address.
     if (nic.mac === "" && place.network !== undefined) return { ...place, mac: "", model };
     const mac = nic.mac === "" ? generateMac(context.vmId, i) : nic.mac.toLowerCase();
-    if (!isUnicastMac(mac)) faults.add(`${key}[${i}].mac`, `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
+    if (!isUnicastMac(mac)) errors.add(`${key}[${i}].mac`, `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
     const other = seen.get(mac);
-    if (other !== undefined) faults.add(`${key}[${i}].mac`, `${quote(mac)} is the address of ${key}[${other}] already`);
+    if (other !== undefined) errors.add(`${key}[${i}].mac`, `${quote(mac)} is the address of ${key}[${other}] already`);
     seen.set(mac, i);
     return { ...place, mac, model };
   });
 }
 
-/** No path, so that it leads out of no folder. */
+/** No path, so that it leads out of no directory. */
 export function isScriptName(name: string): boolean {
   return /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(name);
 }
 
 /** On a virtual network, perhaps with an address in it, or on a bridge of the node. */
 function validateNicAttachment(
-  { network: said, ip, bridge }: NicInput,
+  { network: value, ip, bridge }: NicInput,
   field: string,
-  faults: Validator,
+  errors: Validator,
   context: DefinitionContext,
 ): Pick<NicDefinition, "network" | "ip" | "bridge"> {
-  const network = said === "" && bridge === "" ? (context.network ?? "") : said;
+  const network = value === "" && bridge === "" ? (context.network ?? "") : value;
   if (network !== "") {
-    if (!isValidName(network)) faults.add(`${field}.network`, `expected the name of a network, not ${quote(network)}`);
-    if (ip !== "" && parseIp(ip) === null) faults.add(`${field}.ip`, `expected an IPv4 address such as 10.0.0.7, not ${quote(ip)}`);
+    if (!isValidName(network)) errors.add(`${field}.network`, `expected the name of a network, not ${quote(network)}`);
+    if (ip !== "" && parseIp(ip) === null) errors.add(`${field}.ip`, `expected an IPv4 address such as 10.0.0.7, not ${quote(ip)}`);
     return { network, ...(ip === "" ? {} : { ip }), bridge };
   }
   if (!isBridgeName(bridge))
-    faults.add(`${field}.bridge`, `expected the name of a bridge on the node${bridge === "" ? "" : `, not ${quote(bridge)}`}`);
+    errors.add(`${field}.bridge`, `expected the name of a bridge on the node${bridge === "" ? "" : `, not ${quote(bridge)}`}`);
   if (isNetworkBridge(bridge))
-    faults.add(`${field}.bridge`, `${bridge} belongs to a virtual network: name that with network (roost network list -o wide)`);
+    errors.add(`${field}.bridge`, `${bridge} belongs to a virtual network: name that with network (roost network list -o wide)`);
   if (ip !== "")
-    faults.add(`${field}.ip`, "expected a network too: roost gives addresses on a bridge of the nodes after roost network create --bridge");
+    errors.add(`${field}.ip`, "expected a network too: roost gives addresses on a bridge of the nodes after roost network create --bridge");
   return { bridge };
 }
 
@@ -531,40 +532,40 @@ export function generateMac(vmId: string, index: number): string {
 
 /** Checks labels of VMs and of nodes: the same rules apply to both. */
 export function validateLabels(labels: Record<string, string>, field: string): Violation[] {
-  const faults: Violation[] = [];
+  const violations: Violation[] = [];
   const entries = Object.entries(labels);
   if (entries.length > VM_LIMITS.labels)
-    faults.push({ field, message: `expected at most ${VM_LIMITS.labels} labels, not ${entries.length}` });
+    violations.push({ field, message: `expected at most ${VM_LIMITS.labels} labels, not ${entries.length}` });
   for (const [key, value] of entries) {
     if (!/^[a-z0-9](?:[a-z0-9._/-]{0,61}[a-z0-9])?$/.test(key)) {
-      faults.push({
+      violations.push({
         field: `${field}.${key.slice(0, 80)}`,
         message: "expected a key of 1 to 63 lower-case letters, digits, dots, slashes and dashes",
       });
     }
     if (value.length > 255 || !isPrintable(value)) {
-      faults.push({ field: `${field}.${key.slice(0, 80)}`, message: "expected a value of at most 255 characters on one line" });
+      violations.push({ field: `${field}.${key.slice(0, 80)}`, message: "expected a value of at most 255 characters on one line" });
     }
   }
-  return faults;
+  return violations;
 }
 
-function validateLabelsField(said: Record<string, string>, key: string, faults: Validator): Record<string, string> {
-  faults.all.push(...validateLabels(said, key));
+function validateLabelsField(value: Record<string, string>, key: string, errors: Validator): Record<string, string> {
+  errors.all.push(...validateLabels(value, key));
   // Sort them, so that the same labels give the same bytes in the replicated state.
-  return Object.fromEntries(Object.entries(said).toSorted(([a], [b]) => (a < b ? -1 : 1)));
+  return Object.fromEntries(Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1)));
 }
 
-function validateHa(said: ReceivedDefinition["ha"], key: string, faults: Validator): HaDefinition {
-  const priority = said?.priority ?? 0;
+function validateHa(value: ReceivedDefinition["ha"], key: string, errors: Validator): HaDefinition {
+  const priority = value?.priority ?? 0;
   if (!Number.isSafeInteger(priority) || priority < 0 || priority > MAX_PRIORITY) {
-    faults.add(`${key}.priority`, `expected a whole number from 0 to ${MAX_PRIORITY}, not ${priority}`);
+    errors.add(`${key}.priority`, `expected a whole number from 0 to ${MAX_PRIORITY}, not ${priority}`);
   }
   // Files of older versions say `stop`.
-  const loss = said?.onQuorumLoss === "stop" ? "" : (said?.onQuorumLoss ?? "");
+  const loss = value?.onQuorumLoss === "stop" ? "" : (value?.onQuorumLoss ?? "");
   return {
-    enabled: said?.enabled ?? null,
+    enabled: value?.enabled ?? null,
     priority,
-    onQuorumLoss: loss === "" ? "stop" : faults.choice(`${key}.on-quorum-loss`, loss, VM_CHOICES.onQuorumLoss, "freeze"),
+    onQuorumLoss: loss === "" ? "stop" : errors.choice(`${key}.on-quorum-loss`, loss, VM_CHOICES.onQuorumLoss, "freeze"),
   };
 }

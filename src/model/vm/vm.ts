@@ -267,7 +267,7 @@ export interface Vm {
   definedOn?: string;
   /** What the VM will be when its claim has ended, and what it starts with next. Absent: no change waits for that. */
   nextDefinition?: VmDefinition;
-  /** Its node was asked to give the running VM these disks and network cards, and may have done so. Absent: no. */
+  /** Its node was asked to give the running VM these disks and NICs, and may have done so. Absent: no. */
   plugging?: Devices;
   /**
    * Disk targets and MAC addresses that the guest was asked to release and still has. QEMU cannot withdraw such a request, and the guest acts on it at

@@ -69,8 +69,8 @@ class Changer {
 
   simple(changes: readonly PeerChange[]): Membership | string {
     if (this.joint) return "a joint configuration takes no simple change";
-    const fault = this.apply(changes);
-    if (fault !== null) return fault;
+    const error = this.apply(changes);
+    if (error !== null) return error;
     if (symmetricDiffSize(this.before.sets.incoming, this.sets.incoming) > 1)
       return "more than one voter changed without a joint configuration";
     return this.finish();
@@ -80,8 +80,8 @@ class Changer {
     if (this.joint) return "the configuration is joint already";
     if (this.sets.incoming.size === 0) return "a configuration without voters cannot become joint";
     for (const id of this.sets.incoming) this.sets.outgoing.add(id);
-    const fault = this.apply(changes);
-    if (fault !== null) return fault;
+    const error = this.apply(changes);
+    if (error !== null) return error;
     this.sets.autoLeave = autoLeave;
     return this.finish();
   }

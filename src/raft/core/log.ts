@@ -160,9 +160,9 @@ export class RaftLog {
    */
   nextCommitted(allowUnstable: boolean): readonly Entry[] {
     if (!this.hasNextCommitted(allowUnstable)) return NO_ENTRIES;
-    const room = this.maxApplyingSize - this.applyingSize;
-    assert(room > 0, "no room for entries to apply");
-    const entries = this.slice(this.applying + 1, this.maxAppliableIndex(allowUnstable) + 1, room);
+    const remaining = this.maxApplyingSize - this.applyingSize;
+    assert(remaining > 0, "no room for entries to apply");
+    const entries = this.slice(this.applying + 1, this.maxAppliableIndex(allowUnstable) + 1, remaining);
     if (typeof entries === "string") throw new AssertionError(`entries to apply after ${this.applying} are ${entries}`);
     return entries;
   }

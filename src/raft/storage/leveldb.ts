@@ -87,7 +87,7 @@ export class LevelLog implements LogReader {
   private closed = false;
 
   /**
-   * Opens the log in the folder `path`, or starts a new one.
+   * Opens the log in the directory `path`, or starts a new one.
    * @throws RoostError `damaged` if its content cannot be trusted, `unavailable` if it is in use or cannot be read.
    */
   static async open(path: string, options: LevelLogOptions = {}): Promise<LevelLog> {

@@ -14,7 +14,7 @@ const CHECK_INTERVAL_BYTES = 128 * 1024;
 /**
  * Returns the same database, whose files are `bytes` long from the beginning. It must be written by one batch at a time, and by nobody
  * else.
- * @param path the database's folder.
+ * @param path the database's directory.
  * @param bytes about as much as LevelDB writes to one file, which is its write buffer. Beyond it the file grows as it would without this.
  */
 export function withPreallocation(db: LogDatabase, path: string, bytes: number): LogDatabase {

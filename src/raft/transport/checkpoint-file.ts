@@ -104,31 +104,31 @@ export class PartialCheckpoint {
 /** With less free space than this, neither the Raft log nor the state can be opened again, because they are written to at their start. */
 const RESERVE_BYTES = 64 * 2 ** 20;
 
-async function isNearlyFull(folder: string): Promise<boolean> {
-  const { bavail, bsize } = await statfs(folder);
+async function isNearlyFull(dir: string): Promise<boolean> {
+  const { bavail, bsize } = await statfs(dir);
   return bavail * bsize < RESERVE_BYTES;
 }
 
-/** Deletes what was received into `folder` if its disk is nearly full. A checkpoint can be sent again, but without space nothing can be opened. */
-export async function reclaimSpace(folder: string): Promise<void> {
-  if (await isNearlyFull(dirname(folder))) await rm(folder, { recursive: true, force: true });
+/** Deletes what was received into `dir` if its disk is nearly full. A checkpoint can be sent again, but without space nothing can be opened. */
+export async function reclaimSpace(dir: string): Promise<void> {
+  if (await isNearlyFull(dirname(dir))) await rm(dir, { recursive: true, force: true });
 }
 
-/** Receives checkpoints in a folder. The file's name is the checkpoint's id, with `.part` behind it until the checkpoint is whole. */
-export function checkpointInbox(folder: string): CheckpointInbox {
+/** Receives checkpoints in a directory. The file's name is the checkpoint's id, with `.part` behind it until the checkpoint is whole. */
+export function checkpointInbox(dir: string): CheckpointInbox {
   /** Name of the checkpoint that was received last. It may still wait to be installed when the next one is offered. */
   let whole = "";
   const clean = async (...keep: string[]): Promise<void> => {
-    const names = await readdir(folder).catch(() => []);
-    for (const name of names) if (!keep.includes(name)) await rm(join(folder, name), { force: true });
+    const names = await readdir(dir).catch(() => []);
+    for (const name of names) if (!keep.includes(name)) await rm(join(dir, name), { force: true });
   };
   return {
     async open(id) {
-      // The id comes from another node, and must not lead out of the folder.
+      // The id comes from another node, and must not lead out of the directory.
       if (!/^[A-Za-z0-9-]{1,64}$/.test(id)) throw new RoostError({ kind: "damaged", what: "the name of a checkpoint" });
       const part = `${id}.part`;
       await clean(part, whole);
-      const partial = await PartialCheckpoint.open(join(folder, part));
+      const partial = await PartialCheckpoint.open(join(dir, part));
       return {
         get chunks() {
           return partial.chunks;
@@ -141,7 +141,7 @@ export function checkpointInbox(folder: string): CheckpointInbox {
         },
         append: (chunk) => partial.append(chunk),
         async finish(crc) {
-          const path = join(folder, id);
+          const path = join(dir, id);
           await partial.finish(crc, path);
           whole = id;
           return path;

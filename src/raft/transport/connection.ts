@@ -48,7 +48,7 @@ export interface ConnectionEvents {
  * Opens a connection. TLS and HTTP/2 begin only after TCP is connected: a node that has lost a peer tries often, and needs its CPU for the
  * election then (docs/design/016-leader-crash.md).
  */
-export function connectToPeer(peer: Peer, identity: TlsIdentity, told: ConnectionEvents): Connection {
+export function connectToPeer(peer: Peer, identity: TlsIdentity, events: ConnectionEvents): Connection {
   const tcp = new Socket();
   let session: ClientHttp2Session | null = null;
   let stopPinging = (): void => {};
@@ -61,7 +61,7 @@ export function connectToPeer(peer: Peer, identity: TlsIdentity, told: Connectio
     stopPinging();
     session?.destroy();
     tcp.destroy();
-    told.onClose(why, ending);
+    events.onClose(why, ending);
   };
   const end = (why: string): void => over(why, "closed");
   const fail = (error: Error): void => over(error.message, isConnectionRefused(error) ? "nobody-there" : "closed");
@@ -104,12 +104,12 @@ export function connectToPeer(peer: Peer, identity: TlsIdentity, told: Connectio
     opened.once("connect", () => {
       if (isOver) return;
       opened.setLocalWindowSize(WINDOW_BYTES);
-      ping(() => told.onConnect());
+      ping(() => events.onConnect());
     });
     opened.on("error", fail);
     opened.once("close", () => end("closed"));
     opened.once("goaway", () => end("the peer goes away"));
-    told.onOpen(opened);
+    events.onOpen(opened);
   };
   tcp.once("connect", () => failOnThrow(startSession));
   failOnThrow(() => tcp.connect(splitListen(peer.address)));

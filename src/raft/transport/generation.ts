@@ -46,7 +46,7 @@ export class LocalGeneration {
     this.#proof = proof;
   }
 
-  prove(proof: string): void {
+  setProof(proof: string): void {
     this.#proof = proof;
   }
 

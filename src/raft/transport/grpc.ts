@@ -97,7 +97,7 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
     const { generation, isProven } = own.parseRemote(headers, identity.ca);
     // News of a later one can make this node stay out for good, so do not take it from a node that was removed or is unknown.
     if (!(generation > own.number) || !byNodeId.has(nodeId) || removedIds.has(nodeId)) return generation;
-    if (isProven || isWordEnough) events.outdated?.(generation);
+    if (isProven || isWordEnough) events.onNewerGeneration?.(generation);
     else if (!unproven.has(nodeId)) {
       unproven.add(nodeId);
       log.warn(UNPROVEN_MESSAGE, { node: nodeId, generation });
@@ -192,8 +192,8 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
       ofOtherCa.clear();
       server.updateIdentity(renewed);
     },
-    prove: (proof) => own.prove(proof),
-    async place(wanted) {
+    setProof: (proof) => own.setProof(proof),
+    async listen(wanted) {
       await server.listenTls(wanted.listen, identity);
       if (wanted.address === place.address) return;
       place = wanted;

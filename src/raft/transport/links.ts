@@ -78,12 +78,12 @@ export interface PeerLinks {
   /** Uses another certificate for new connections. Open ones go on. */
   updateIdentity(identity: TlsIdentity): void;
   /** Shows this proof of the cluster generation from now on (generation.ts). */
-  prove(proof: string): void;
+  setProof(proof: string): void;
   /**
    * Listens at these addresses and no others, and tells other nodes the new address from now on.
    * @throws RoostError `precondition` if this node cannot listen there.
    */
-  place(place: LinkAddresses): Promise<void>;
+  listen(addresses: LinkAddresses): Promise<void>;
   close(): Promise<void>;
 }
 
@@ -104,7 +104,7 @@ export interface LinkEvents {
   /** A node tells its address. Called for each stream that it opens. */
   onAddress?(nodeId: string, address: string): void;
   /** A node proved that there is a later cluster generation: the cluster went on without this node. */
-  outdated?(generation: number): void;
+  onNewerGeneration?(generation: number): void;
   /** The stream to the peer broke. Frames on their way may be lost. */
   onBroken(peer: Peer): void;
   /**

@@ -71,9 +71,9 @@ export class Sender {
 
   /** Whether a frame was sent since the last call. */
   takeActivity(): boolean {
-    const said = this.#hasSent;
+    const hadSent = this.#hasSent;
     this.#hasSent = false;
-    return said;
+    return hadSent;
   }
 
   send(payload: Uint8Array): boolean {

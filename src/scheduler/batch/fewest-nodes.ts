@@ -82,24 +82,24 @@ function emptyNodes(arena: Arena, placed: readonly Item[]): number[] {
 function minNodeCount(arena: Arena, placed: readonly Item[], empty: readonly number[]): number {
   const isEmpty = new Set(empty);
   const inUse = [...arena.nodes.keys()].filter((i) => !isEmpty.has(i));
-  let least = 0;
+  let min = 0;
   for (const [limit, usedColumn, which] of [
     [LIMIT_MEMORY, USED_MEMORY, "memory"],
     [LIMIT_CPUS, USED_CPUS, "cpus"],
   ] as const) {
     const free = (i: number): number => arena.cells[i * WIDTH + limit]! - arena.cells[i * WIDTH + usedColumn]!;
     const sizes = placed.map((item) => item[which]);
-    const rooms = inUse.map(free);
+    const capacities = inUse.map(free);
     const more = empty.map(free).toSorted((a, b) => b - a);
-    let [low, high] = [least, more.length];
+    let [low, high] = [min, more.length];
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if (resourceBound(sizes, [...rooms, ...more.slice(0, middle)]) >= sizes.length) high = middle;
+      if (resourceBound(sizes, [...capacities, ...more.slice(0, middle)]) >= sizes.length) high = middle;
       else low = middle + 1;
     }
-    least = Math.max(least, low);
+    min = Math.max(min, low);
   }
-  return least;
+  return min;
 }
 
 /** The same VMs, restricted to the open nodes. VMs that prefer some nodes keep their whole choice. VMs that `start` did not place get no node. */

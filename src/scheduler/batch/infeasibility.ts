@@ -27,19 +27,20 @@ function findOversized(free: FreeCapacity, items: readonly SizedItem[]): Shortfa
     const vmIds = [item.vm.id];
     const { eligible } = item.class;
     if (eligible.length === 0) return { kind: "node", vmIds, resource: null, needed: 1, available: 0, size: 0 };
-    let room = most.get(item.class);
-    if (room === undefined) most.set(item.class, (room = { memory: largest(free.memory, eligible), cpus: largest(free.cpus, eligible) }));
+    let capacity = most.get(item.class);
+    if (capacity === undefined)
+      most.set(item.class, (capacity = { memory: largest(free.memory, eligible), cpus: largest(free.cpus, eligible) }));
     for (const resource of RESOURCES)
-      if (item[resource] > room[resource])
-        return { kind: "vm", vmIds, resource, needed: item[resource], available: room[resource], size: 0 };
+      if (item[resource] > capacity[resource])
+        return { kind: "vm", vmIds, resource, needed: item[resource], available: capacity[resource], size: 0 };
   }
   return null;
 }
 
 function largest(free: Float64Array, nodes: Int32Array): number {
-  let most = 0;
-  for (const i of nodes) most = Math.max(most, free[i]!);
-  return most;
+  let largest = 0;
+  for (const i of nodes) largest = Math.max(largest, free[i]!);
+  return largest;
 }
 
 /** All VMs together, then the VMs of each class. */
@@ -57,7 +58,7 @@ function checkTotals(free: FreeCapacity, items: readonly SizedItem[]): Shortfall
     const nodes = eligibleNodes(group);
     for (const resource of RESOURCES) {
       const needed = group.reduce((sum, item) => sum + item[resource], 0);
-      const smallest = group.reduce((least, item) => Math.min(least, item[resource]), Infinity);
+      const smallest = group.reduce((min, item) => Math.min(min, item[resource]), Infinity);
       const available = nodes.reduce((sum, i) => sum + (free[resource][i]! >= smallest ? free[resource][i]! : 0), 0);
       if (needed > available) return { kind: "sum", vmIds: itemIds(group), resource, needed, available, size: smallest };
     }

@@ -7,10 +7,7 @@ import { compareValues } from "./attempt.ts";
 import type { Item } from "../items.ts";
 
 export const DEFAULT_SEARCH_STEPS = 2_000_000;
-/**
- * With more items than this there is no search: it would reach only the last
- * leaves of so deep a tree. The greedy ways and `repack` do better there.
- */
+/** Larger batches skip the search, which would reach only the last leaves of so deep a tree; greedy placement and `repack` do better. */
 const MAX_ITEMS = 512;
 
 export interface SearchResult {
@@ -48,7 +45,7 @@ class Search {
     this.items = items;
     this.budget = budget;
     this.best = floor;
-    this.ranks = items.reduce((most, item) => Math.max(most, item.rank + 1), 1);
+    this.ranks = items.reduce((max, item) => Math.max(max, item.rank + 1), 1);
     this.value = Array.from({ length: this.ranks }, () => 0);
     this.node = new Int32Array(items.length).fill(-1);
     const free = freeCapacity(arena);
@@ -133,14 +130,14 @@ class Search {
   /** The most that can still be reached: at each rank, as many of the smallest VMs as the room of all nodes together holds. */
   private ceiling(depth: number): number[] {
     const ceiling = [...this.value];
-    let roomMemory = 0;
-    let roomCpus = 0;
-    let least = Number.POSITIVE_INFINITY;
-    for (let d = depth; d < this.order.length; d++) least = Math.min(least, this.items[this.order[d]!]!.memory);
+    let freeMemory = 0;
+    let freeCpus = 0;
+    let min = Number.POSITIVE_INFINITY;
+    for (let d = depth; d < this.order.length; d++) min = Math.min(min, this.items[this.order[d]!]!.memory);
     for (let i = 0; i < this.freeMemory.length; i++) {
-      if (this.freeMemory[i]! < least) continue;
-      roomMemory += this.freeMemory[i]!;
-      roomCpus += this.freeCpus[i]!;
+      if (this.freeMemory[i]! < min) continue;
+      freeMemory += this.freeMemory[i]!;
+      freeCpus += this.freeCpus[i]!;
     }
     this.steps += this.freeMemory.length;
     for (let d = depth; d < this.order.length;) {
@@ -151,15 +148,15 @@ class Search {
         memory.push(this.items[this.order[d]!]!.memory);
         cpus.push(this.items[this.order[d]!]!.cpus);
       }
-      ceiling[rank]! += Math.min(countWithin(memory, roomMemory), countWithin(cpus, roomCpus));
+      ceiling[rank]! += Math.min(countWithin(memory, freeMemory), countWithin(cpus, freeCpus));
     }
     return ceiling;
   }
 }
 
-function countWithin(sizes: number[], room: number): number {
+function countWithin(sizes: number[], capacity: number): number {
   sizes.sort((a, b) => a - b);
-  let left = room;
+  let left = capacity;
   let count = 0;
   while (count < sizes.length && sizes[count]! <= left) left -= sizes[count++]!;
   return count;

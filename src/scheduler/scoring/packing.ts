@@ -47,29 +47,31 @@ export class BinPacker {
 
   /** The score for placing `item` now. It is the same function as before, unless the room has changed enough to matter. O(nodes). */
   scorer(item: Item): Scorer {
-    const room = this.capacity();
-    const opening = this.waitingMemory <= room.openMemory && this.waitingCpus <= room.openCpus;
+    const capacity = this.capacity();
+    const opening = this.waitingMemory <= capacity.openMemory && this.waitingCpus <= capacity.openCpus;
     this.waitingMemory -= item.memory;
     this.waitingCpus -= item.cpus;
-    const expected = opening ? room.openMemory : Math.min(room.memory, Math.max(room.openMemory, this.waitingMemory + item.memory));
+    const expected = opening
+      ? capacity.openMemory
+      : Math.min(capacity.memory, Math.max(capacity.openMemory, this.waitingMemory + item.memory));
     if (
       this.current === null ||
       expected < this.capacityAtBuild * REBUILD_RATIO ||
       expected > this.capacityAtBuild / REBUILD_RATIO ||
       opening !== this.currentOpening
     ) {
-      this.current = this.makeScorer(expected, opening, room);
+      this.current = this.makeScorer(expected, opening, capacity);
       this.currentOpening = opening;
       this.capacityAtBuild = expected;
     }
     return this.current;
   }
 
-  private makeScorer(expected: number, opening: boolean, room: Capacity): Scorer {
+  private makeScorer(expected: number, opening: boolean, capacity: Capacity): Scorer {
     if (this.known < MIN_SAMPLES) return scoreFullEven;
     const mean = this.sizes.reduce((sum, { memory, count }) => sum + memory * count, 0) / this.known;
     const looks = Math.max(1, LOOKAHEAD_FACTOR * Math.sqrt(expected / Math.max(1, mean)));
-    const table = buildWasteTable(this.sizes, { memory: room.limitMemory, cpus: room.limitCpus }, looks);
+    const table = buildWasteTable(this.sizes, { memory: capacity.limitMemory, cpus: capacity.limitCpus }, looks);
     return (arena, i, memory, cpus) => {
       const at = i * WIDTH;
       const freeMemory = arena.cells[at + LIMIT_MEMORY]! - arena.cells[at + USED_MEMORY]!;
@@ -85,17 +87,17 @@ export class BinPacker {
 
   private capacity(): Capacity {
     const { cells, nodes } = this.arena;
-    const room: Capacity = { memory: 0, openMemory: 0, openCpus: 0, limitMemory: 0, limitCpus: 0 };
+    const capacity: Capacity = { memory: 0, openMemory: 0, openCpus: 0, limitMemory: 0, limitCpus: 0 };
     for (let at = 0; at < nodes.length * WIDTH; at += WIDTH) {
       const free = cells[at + LIMIT_MEMORY]! - cells[at + USED_MEMORY]!;
-      room.memory += free;
-      room.limitMemory = Math.max(room.limitMemory, cells[at + LIMIT_MEMORY]!);
-      room.limitCpus = Math.max(room.limitCpus, cells[at + LIMIT_CPUS]!);
+      capacity.memory += free;
+      capacity.limitMemory = Math.max(capacity.limitMemory, cells[at + LIMIT_MEMORY]!);
+      capacity.limitCpus = Math.max(capacity.limitCpus, cells[at + LIMIT_CPUS]!);
       if (cells[at + USED_MEMORY] === 0) continue;
-      room.openMemory += free;
-      room.openCpus += cells[at + LIMIT_CPUS]! - cells[at + USED_CPUS]!;
+      capacity.openMemory += free;
+      capacity.openCpus += cells[at + LIMIT_CPUS]! - cells[at + USED_CPUS]!;
     }
-    return room;
+    return capacity;
   }
 }
 

@@ -316,7 +316,7 @@ function widen(kinds: Map<RequestClass, Demand>, own: RequestClass, { memory, cp
 
 function largest(values: readonly number[], count: number): number {
   if (count === 0) return 0;
-  if (count === 1) return values.reduce((most, one) => Math.max(most, one), 0);
+  if (count === 1) return values.reduce((max, one) => Math.max(max, one), 0);
   return values
     .toSorted((a, b) => b - a)
     .slice(0, count)

@@ -91,11 +91,11 @@ class ToleranceChecker {
     const mortal = listLiveNodes(this.#view);
     // The heaviest nodes come first. Arithmetic then soon covers all losses among the others.
     const order = mortal.toSorted((a, b) => this.#headroom.weight(b) - this.#headroom.weight(a) || (a < b ? -1 : 1));
-    const most = Math.min(goal.nodes, order.length);
+    const maxFailures = Math.min(goal.nodes, order.length);
     // This bound is for all losses at once. So it is found even if the budget does not suffice for each of them.
-    const short = most === 0 ? null : this.#headroom.worstBySum(order, most, this.#options.blame);
+    const short = maxFailures === 0 ? null : this.#headroom.worstBySum(order, maxFailures, this.#options.blame);
     if (short !== null && this.#options.first === true) found.impossible.push(short);
-    for (let size = mustCheckSubsets(this.#view) ? Math.min(1, most) : most; size <= most; size++)
+    for (let size = mustCheckSubsets(this.#view) ? Math.min(1, maxFailures) : maxFailures; size <= maxFailures; size++)
       if (size > 0) this.#walk(found, order, [], 0, size);
     if (goal.zones) {
       for (const [zone, lost] of listLiveZones(this.#view, mortal, goal)) {

@@ -74,13 +74,13 @@ export function recordAudit(
   state: State,
   envelope: Envelope,
   revision: number,
-  said: { outcome: Outcome; events: readonly Event[] },
+  result: { outcome: Outcome; events: readonly Event[] },
 ): RowChange[] {
   const { actor, atMs, command, via = LOCAL_SOCKET } = envelope;
-  const isAsked = actor.startsWith("user:") || actor === "anonymous";
+  const isUserRequest = actor.startsWith("user:") || actor === "anonymous";
   // What benchmarks write, and how far a reader has come, is no change of the cluster.
-  if (!isAsked || state.cluster === null || command.type === "bench.put" || command.type === "subscription.acknowledge") return [];
-  const { outcome, events } = said;
+  if (!isUserRequest || state.cluster === null || command.type === "bench.put" || command.type === "subscription.acknowledge") return [];
+  const { outcome, events } = result;
   const names = [...new Set(events.map(({ subjectName }) => subjectName))];
   const row: AuditRow = {
     revision,

@@ -66,8 +66,8 @@ export function create(tx: Transaction, { id, name, description, grants }: Comma
 export function update(tx: Transaction, { userId, description, grants }: Command<"user.update">): CommandResult {
   const user = requireUser(tx, userId);
   requireVdcs(tx, grants ?? {});
-  const { description: said = "", ...rest } = user;
-  const text = description ?? said;
+  const { description: previous = "", ...rest } = user;
+  const text = description ?? previous;
   const after: User = {
     ...rest,
     ...(text === "" ? {} : { description: text }),

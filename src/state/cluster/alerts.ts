@@ -34,8 +34,8 @@ export function markSent(tx: Transaction, { receiver: name, alertIds, problem }:
   for (const id of alertIds) {
     const alert = tx.get("alerts", id);
     if (alert === undefined) continue;
-    const told = alert.endedAtMs === undefined ? { atMs: tx.atMs } : { atMs: tx.atMs, end: true as const };
-    put(tx, { ...alert, told: { ...alert.told, [name]: told } });
+    const notified = alert.endedAtMs === undefined ? { atMs: tx.atMs } : { atMs: tx.atMs, end: true as const };
+    put(tx, { ...alert, told: { ...alert.told, [name]: notified } });
   }
   return { ids: alertIds };
 }
@@ -50,8 +50,8 @@ export function pause(tx: Transaction, { name, untilMs }: Command<"receiver.paus
 /** A new receiver with the same name must not count as notified. */
 export function forgetReceiver(tx: Transaction, { name }: Receiver): void {
   for (const alert of tx.rows("alerts", ({ told }) => Object.hasOwn(told, name))) {
-    const { [name]: _, ...told } = alert.told;
-    put(tx, { ...alert, told });
+    const { [name]: _, ...notified } = alert.told;
+    put(tx, { ...alert, told: notified });
   }
 }
 

@@ -74,8 +74,8 @@ export function updateSetting(tx: Transaction, command: Command<"setting.update"
   const parsed = parseSetting(command.key, String(command.value), cluster.level);
   if (!parsed.ok) throw invalid(command.key, `expected ${parsed.expected}`);
   if (command.vdc !== undefined) {
-    const fault = validateVdcSetting(parsed.key, command.vdc);
-    if (fault !== null) throw invalid(fault.field, fault.message);
+    const violation = validateVdcSetting(parsed.key, command.vdc);
+    if (violation !== null) throw invalid(violation.field, violation.message);
     const before = cluster.vdcSettings?.[command.vdc];
     const own: VdcSettings = { ...before, [parsed.key]: parsed.value };
     tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys({ ...cluster.vdcSettings, [command.vdc]: own }) });

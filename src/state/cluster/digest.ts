@@ -14,13 +14,13 @@ export function requestDigest(tx: Transaction, command: Command<"digest.ask">): 
 
 export function report(tx: Transaction, command: Command<"digest.report">): CommandResult {
   const node = requireOwnNode(tx, command.nodeId);
-  const asked = tx.get("digests", "asked");
+  const request = tx.get("digests", "asked");
   // There is a newer question meanwhile.
-  if (asked?.kind !== "asked" || asked.revision !== command.index) return { ids: [] };
+  if (request?.kind !== "asked" || request.revision !== command.index) return { ids: [] };
   const row: DigestReport = { kind: "reported", nodeId: node.id, revision: command.index, tables: command.tables };
   tx.put("digests", node.id, row);
   for (const other of tx.rows("digests")) {
-    if (other.kind !== "reported" || other.revision !== asked.revision || other.nodeId === node.id) continue;
+    if (other.kind !== "reported" || other.revision !== request.revision || other.nodeId === node.id) continue;
     const [first] = diffDigests(row, other);
     if (first === undefined) continue;
     const name = tx.state.nodes.get(other.nodeId)?.name ?? other.nodeId;
@@ -29,7 +29,7 @@ export function report(tx: Transaction, command: Command<"digest.report">): Comm
       "cluster.diverged",
       node.id,
       node.name,
-      `table ${first.table} differs from ${name}'s at revision ${asked.revision}${where}`,
+      `table ${first.table} differs from ${name}'s at revision ${request.revision}${where}`,
       node.id,
     );
     break;

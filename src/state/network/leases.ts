@@ -69,8 +69,9 @@ function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: stri
   if (nic.network === undefined) return nic;
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
   if (network === undefined) throw invalid(`${field}.network`, `no network is named ${nic.network}`, "`roost network list` shows them");
-  const asked = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
-  const ip = asked === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, asked, { field: `${field}.ip`, vdc });
+  const requested = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
+  const ip =
+    requested === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, requested, { field: `${field}.ip`, vdc });
   const mac = nic.mac === "" ? (listedMac(network, ip) ?? ipToMac(ip)) : nic.mac;
   const why = checkMac(network, ip, mac);
   if (why !== null) throw invalid(`${field}.mac`, why, "leave mac out to get the right one");

@@ -16,8 +16,8 @@ export function set(tx: Transaction, command: Command<"fencing.set">): CommandRe
   const node = tx.requireNode(command.nodeId);
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
   const { device } = command;
-  const faults = validateFenceDevice(device);
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+  const violations = validateFenceDevice(device);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   requireSealed(tx, device);
   const before = tx.get("fencing", node.id);
   const others = (before?.devices ?? []).filter(({ name }) => name !== device.name);

@@ -349,14 +349,14 @@ export function edit(tx: Transaction, command: Command<"node.edit">): CommandRes
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
   const changed = Object.entries({ ...node.labels, ...command.labels }).filter((entry): entry is [string, string] => entry[1] !== null);
   const labels = Object.fromEntries(changed.toSorted(([a], [b]) => (a < b ? -1 : 1)));
-  const faults = validateLabels(labels, "labels");
+  const violations = validateLabels(labels, "labels");
   for (const [field, value] of [
     ["zone", command.zone],
     ["partition", command.partition],
   ] as const) {
-    if (value !== null && value !== "" && !isValidName(value)) faults.push({ field, message: `expected ${NAME_RULE}` });
+    if (value !== null && value !== "" && !isValidName(value)) violations.push({ field, message: `expected ${NAME_RULE}` });
   }
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults });
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   const partition = command.partition ?? node.partition ?? "";
   const strangers = tx
     .listNodeVms(node.id)

@@ -56,9 +56,9 @@ export class CallerResults extends Table<CallerRequest> {
   nextEviction(): CallerRequest | null {
     if (this.#resultCount < MAX_CALLER_RESULTS) return null;
     // Answers from before level 3 are dropped first. Their mark applies to all callers, so it must not be set late.
-    let [whose, most] = ["", this.#byCaller.get("")?.length ?? 0];
-    if (most === 0)
-      for (const [by, { length }] of this.#byCaller) if (length > most || (length === most && by < whose)) [whose, most] = [by, length];
+    let [whose, max] = ["", this.#byCaller.get("")?.length ?? 0];
+    if (max === 0)
+      for (const [by, { length }] of this.#byCaller) if (length > max || (length === max && by < whose)) [whose, max] = [by, length];
     return this.get(this.#byCaller.get(whose)?.[0]?.requestId ?? "") ?? null;
   }
 

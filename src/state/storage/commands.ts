@@ -17,6 +17,6 @@ export const VOLUME_COMMANDS = {
 };
 
 export const POOL_COMMANDS = {
-  /** A node shall use the pool's folder as it is, although it has no marker, or that of a removed node or deleted pool. */
+  /** A node shall use the pool's directory as it is, although it has no marker, or that of a removed node or deleted pool. */
   "pool.take-over": command({ name: text, nodeId: text }),
 };

@@ -150,10 +150,10 @@ function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly D
       `roost pool list shows which nodes reach each pool${elsewhere}`,
     );
   }
-  const room = statusOf(node, target);
-  if (room !== undefined && getSpaceLevel(room) === "full")
+  const space = statusOf(node, target);
+  if (space !== undefined && getSpaceLevel(space) === "full")
     throw new RoostError(
-      { kind: "exhausted", reason: `pool ${target.name} is ${formatPoolSpace(room)}` },
+      { kind: "exhausted", reason: `pool ${target.name} is ${formatPoolSpace(space)}` },
       "free space there, or use another pool",
     );
   return node;

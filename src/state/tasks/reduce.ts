@@ -162,8 +162,8 @@ function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { k
     const after = replaceJob(task, { ...ended, state, error });
     // Measured from begin to answer by the same node's clock. The leader's clock, which says when the job was sent, may differ by hours.
     const tookMs = at.atMs - (job.begunAtMs ?? job.sentAtMs ?? at.atMs);
-    const ranUntold = isStartTask(task) && job.name === "power-on" && outcome.ok && tookMs > UNREPORTED_RUN_MS;
-    return finishIfDone(ranUntold ? keepDisks(after) : after, at);
+    const ranUnreported = isStartTask(task) && job.name === "power-on" && outcome.ok && tookMs > UNREPORTED_RUN_MS;
+    return finishIfDone(ranUnreported ? keepDisks(after) : after, at);
   }
   if (outcome.ok) {
     const { result } = outcome;

@@ -11,8 +11,8 @@ import type { Transaction } from "../transaction.ts";
 export function recordAddresses(tx: Transaction, command: Command<"guest.addresses">): CommandResult {
   const vm = requireReportedVm(tx, command);
   const kept = filterGuestAddresses(vm.definition.nics, command.addresses);
-  const said = kept.length === 0 ? "no address" : formatList(kept.map(({ ip }) => ip));
-  return put(tx, { ...vm, guest: { ...vm.guest, addresses: kept } }, `its guest agent says that it has ${said}`);
+  const summary = kept.length === 0 ? "no address" : formatList(kept.map(({ ip }) => ip));
+  return put(tx, { ...vm, guest: { ...vm.guest, addresses: kept } }, `its guest agent says that it has ${summary}`);
 }
 
 export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce">): CommandResult {

@@ -1,5 +1,5 @@
 /**
- * Disks and network cards that a VM gets and loses while it runs. Its node does this by the job `reconfigure`. The row says from the sending
+ * Disks and NICs that a VM gets and loses while it runs. Its node does this by the job `reconfigure`. The row says from the sending
  * on what the VM may have by then, so that nothing of it is given to others or deleted, wherever the job stops.
  */
 import { invalid } from "../../base/errors.ts";
@@ -74,12 +74,12 @@ export function withDeviceList(vm: Vm, field: "pendingUnplugs" | "detachedDevice
 const diskKey = ({ target }: DiskDefinition): string => target;
 const nicKey = ({ mac }: NicDefinition): string => mac;
 
-function resolveDevices(before: Devices, asked: Devices, left: ReadonlySet<string>): Devices {
+function resolveDevices(before: Devices, requested: Devices, left: ReadonlySet<string>): Devices {
   const mix = <T>(had: readonly T[], wants: readonly T[], keyOf: (device: T) => string): T[] => [
     ...wants.filter((device) => !left.has(keyOf(device))),
     ...had.filter((device) => left.has(keyOf(device))),
   ];
-  return { disks: mix(before.disks, asked.disks, diskKey), nics: mix(before.nics, asked.nics, nicKey) };
+  return { disks: mix(before.disks, requested.disks, diskKey), nics: mix(before.nics, requested.nics, nicKey) };
 }
 
 // What a node reports about the devices of a VM that it runs.

@@ -152,8 +152,8 @@ function applyCrashBackoff(tx: Transaction, vm: Vm, ranWell: boolean): { row: Vm
 }
 
 /** No pause after the first time, then it doubles. */
-function backoffMs(times: number, mostMs: number): number {
-  return times <= 1 ? 0 : Math.min(mostMs, BACKOFF_MIN_MS * 2 ** Math.min(times - 2, 30));
+function backoffMs(times: number, maxMs: number): number {
+  return times <= 1 ? 0 : Math.min(maxMs, BACKOFF_MIN_MS * 2 ** Math.min(times - 2, 30));
 }
 
 /** Back to `pending` after a pause, or failed for good. The first retry after a good run is at once. */

@@ -65,9 +65,9 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
       `bring it back under another name: roost vm undelete ${vmId} --name NAME`,
     );
   const present = [...tx.state.vms.values()].map((other) => other.definition);
-  const cards = groupNicsByMac([...present, definition]);
+  const nicsByMac = groupNicsByMac([...present, definition]);
   const rivals = definition.nics
-    .flatMap(({ mac }) => (cards.get(mac) ?? []).map((card) => card.vm))
+    .flatMap(({ mac }) => (nicsByMac.get(mac) ?? []).map((nic) => nic.vm))
     .filter((other) => other !== definition.name);
   if (rivals.length > 0)
     throw new RoostError(

@@ -22,7 +22,7 @@ import { requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../storage/volume-attachments.ts";
 
-export function change(tx: Transaction, { vmId, definition: asked, revision }: Command<"vm.change">): CommandResult {
+export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.change">): CommandResult {
   const vm = tx.requireVm(vmId);
   const { name } = vm.definition;
   if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
@@ -30,14 +30,16 @@ export function change(tx: Transaction, { vmId, definition: asked, revision }: C
     const reason = `somebody else has changed vm ${name} since you looked at it (revision ${revision}, now ${vm.definitionRevision})`;
     throw new RoostError({ kind: "conflict", reason }, "look at it again, and repeat your change");
   }
-  if (asked.name !== name && tx.state.vmIdByName.has(asked.name)) throw new RoostError({ kind: "exists", what: "vm", name: asked.name });
-  if (getVdcName(asked) !== getVdcName(vm.definition)) throw invalid("vdc", `expected ${getVdcName(vm.definition)}: a VM stays in its vdc`);
-  const missing = listRequiredPools(asked).find((pool) => !tx.state.poolIdByName.has(pool));
+  if (requested.name !== name && tx.state.vmIdByName.has(requested.name))
+    throw new RoostError({ kind: "exists", what: "vm", name: requested.name });
+  if (getVdcName(requested) !== getVdcName(vm.definition))
+    throw invalid("vdc", `expected ${getVdcName(vm.definition)}: a VM stays in its vdc`);
+  const missing = listRequiredPools(requested).find((pool) => !tx.state.poolIdByName.has(pool));
   if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
-  requireDisksKept(tx, vm, asked);
-  requireProtectionKept(vm, asked);
-  requireNvramKept(vm, asked);
-  const { vm: bound, definition: wanted } = bindDisks(tx, vm, updateLeases(tx, vm.id, asked));
+  requireDisksKept(tx, vm, requested);
+  requireProtectionKept(vm, requested);
+  requireNvramKept(vm, requested);
+  const { vm: bound, definition: wanted } = bindDisks(tx, vm, updateLeases(tx, vm.id, requested));
   const changed = diffDefinitions(vm.nextDefinition ?? vm.definition, wanted);
   // The guest may let go of a device now that it did not let go of before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
@@ -89,7 +91,7 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
 /** A disk that was made may have the only copy of some data. So it can only grow, and nothing else takes its place. */
 function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const data = ({ pool, source, clone, format }: DiskDefinition): string => JSON.stringify([pool, source, clone, format]);
-  const faults = wanted.disks.flatMap((after, index): Violation[] => {
+  const violations = wanted.disks.flatMap((after, index): Violation[] => {
     const { target } = after;
     const field = `disks[${index}]`;
     const before = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].find((disk) => disk.target === target);
@@ -109,11 +111,11 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     if (data(after) !== data(before))
       return [{ field, message: `${target} exists already: its pool, source, format and clone cannot be changed` }];
     if (after.sizeBytes === before.sizeBytes) return [];
-    const least = before.sizeBytes ?? volume?.sizeBytes ?? 0;
-    if (after.sizeBytes !== null && after.sizeBytes >= least) return [];
-    return [{ field: `${field}.size`, message: `expected ${formatBytes(least)} or more: a disk can only grow` }];
+    const minBytes = before.sizeBytes ?? volume?.sizeBytes ?? 0;
+    if (after.sizeBytes !== null && after.sizeBytes >= minBytes) return [];
+    return [{ field: `${field}.size`, message: `expected ${formatBytes(minBytes)} or more: a disk can only grow` }];
   });
-  if (faults.length > 0) throw new RoostError({ kind: "invalid", violations: faults }, "nothing was changed");
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
 }
 
 function isFreedImmediately(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {

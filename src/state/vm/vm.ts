@@ -40,17 +40,17 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
   const names = new Set<string>();
   let number = cluster.nextVmNumber;
   const taskIds: string[] = [];
-  for (const { id, definition: asked, hold, nodeId, power, hardware } of command.vms) {
+  for (const { id, definition: requested, hold, nodeId, power, hardware } of command.vms) {
     if (tx.get("vms", id) !== undefined) throw new RoostError({ kind: "exists", what: "vm", name: id });
     // An adopted VM brings its id along. When the one in the trash is deleted for good, it would take the new one's row and disks.
     const trashed = tx.get("trash", id)?.vm.definition.name;
     if (trashed !== undefined)
       throw new RoostError({ kind: "precondition", reason: `vm ${trashed} is in the trash` }, `roost vm undelete ${id} brings it back`);
-    if (tx.state.vmIdByName.has(asked.name) || names.has(asked.name))
-      throw new RoostError({ kind: "exists", what: "vm", name: asked.name });
+    if (tx.state.vmIdByName.has(requested.name) || names.has(requested.name))
+      throw new RoostError({ kind: "exists", what: "vm", name: requested.name });
     if (nodeId !== null) tx.requireNode(nodeId);
-    names.add(asked.name);
-    const definition = allocateLeases(tx, id, asked);
+    names.add(requested.name);
+    const definition = allocateLeases(tx, id, requested);
     const local = listLocalPools(tx, { definition });
     const missing = listRequiredPools(definition).find((name) => !tx.state.poolIdByName.has(name));
     if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
@@ -131,13 +131,13 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
     }
     case "shutdown":
     case "force-shutdown": {
-      const isAsked = same?.action === action && same.cancel === null;
-      if (isAsked && vm.renews !== true) return same;
+      const isRequested = same?.action === action && same.cancel === null;
+      if (isRequested && vm.renews !== true) return same;
       const { renews: _, ...kept } = vm;
       const row: Vm = { ...kept, desired: { ...vm.desired, power: "off", how: action === "force-shutdown" ? "force" : "graceful" } };
       tx.putVm(row);
       // It was to start again after that, and now stays off.
-      if (isAsked) return same;
+      if (isRequested) return same;
       const task = enqueue(tx, { action, vm: row, cause: "asked" });
       if (action === "shutdown" && vm.claim !== null) return task;
       cancelVmTasks(tx, vm.id, `${task.id} (${action} by ${who})`, task);

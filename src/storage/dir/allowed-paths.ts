@@ -1,5 +1,5 @@
 /**
- * Which folders of this host users of the API may reach. The host's owner decides this with the node's own options. If every folder could
+ * Which directories of this host users of the API may reach. The host's owner decides this with the node's own options. If every directory could
  * become a pool, a guest could read and write the host's own files.
  */
 import { realpath } from "node:fs/promises";
@@ -11,17 +11,17 @@ import { isWithin } from "./mount.ts";
 export interface HostDirs {
   /** The option `pool-folders`. */
   allowed: readonly string[];
-  /** The node's data folder, links resolved. Its keys, state and logs are there. */
+  /** The node's data directory, links resolved. Its keys, state and logs are there. */
   data: string;
 }
 
-/** The part of the data folder in which pools may be. */
+/** The part of the data directory in which pools may be. */
 const VOLUMES_DIR = "volumes";
 const DISKS_DIR = "disks";
-/** All parts of the data folder that hold disks of VMs. */
+/** All parts of the data directory that hold disks of VMs. */
 export const POOL_DIRS: readonly string[] = [VOLUMES_DIR, DISKS_DIR];
 
-/** The folder of the pool `default`. Users cannot name it, so no other pool can lie in it or around it. */
+/** The directory of the pool `default`. Users cannot name it, so no other pool can lie in it or around it. */
 export function defaultPoolPath({ data }: Pick<HostDirs, "data">): string {
   return join(data, DISKS_DIR);
 }
@@ -34,28 +34,26 @@ export async function checkPathAllowed(path: string, { allowed, data }: HostDirs
   const named = real === path ? path : `${path}, which is ${real},`;
   if (isWithin(real, data) || isWithin(data, real))
     return `${named} is where this node keeps its own keys and state (${data}); inside of it only ${volumes} is for pools`;
-  if (allowed.some((folder) => isWithin(real, folder))) return null;
+  if (allowed.some((dir) => isWithin(real, dir))) return null;
   return `${named} is in none of the folders that this node allows for pools: ${allowed.join(", ")}`;
 }
 
-/** The command that allows one more folder on the node. */
+/** The command that allows one more directory on the node. */
 export function allowPathHint(path: string, { allowed }: HostDirs): string {
   return `if the folder is the right one, allow it on each node: roost down && roost up --pool-folders ${[...allowed, path].join(",")}`;
 }
 
 /** The error if the API may not make a pool there; null if it may. */
-export async function checkPoolPath(path: string, folders: HostDirs): Promise<RoostError | null> {
-  const message = await checkPathAllowed(path, folders);
-  return message === null
-    ? null
-    : new RoostError({ kind: "invalid", violations: [{ field: "path", message }] }, allowPathHint(path, folders));
+export async function checkPoolPath(path: string, dirs: HostDirs): Promise<RoostError | null> {
+  const message = await checkPathAllowed(path, dirs);
+  return message === null ? null : new RoostError({ kind: "invalid", violations: [{ field: "path", message }] }, allowPathHint(path, dirs));
 }
 
 /** @throws RoostError `denied` with what to do */
-export async function requirePathAllowed(path: string, folders: HostDirs): Promise<void> {
-  const why = await checkPathAllowed(path, folders);
+export async function requirePathAllowed(path: string, dirs: HostDirs): Promise<void> {
+  const why = await checkPathAllowed(path, dirs);
   if (why === null) return;
-  const volumes = join(folders.data, VOLUMES_DIR);
+  const volumes = join(dirs.data, VOLUMES_DIR);
   throw new RoostError(
     { kind: "denied", reason: why },
     `on this node, copy the file into ${volumes} (make the folder if there is none), and import the copy; or use roost image import without --node: it sends a file from the machine where you type`,

@@ -10,9 +10,9 @@ const TEMP_PREFIX = ".roost-tmp.";
 /** Unfinished files on which this process works. All others of this node are left over from a crash. */
 const active = new Set<string>();
 
-/** Makes a new empty file of this node in the folder, readable only by its owner. Release it with `removeTemp`. */
-export async function createTemp(folder: string, nodeId: string): Promise<string> {
-  const path = join(folder, `${TEMP_PREFIX}${nodeId}.${randomBytes(8).toString("hex")}`);
+/** Makes a new empty file of this node in the directory, readable only by its owner. Release it with `removeTemp`. */
+export async function createTemp(dir: string, nodeId: string): Promise<string> {
+  const path = join(dir, `${TEMP_PREFIX}${nodeId}.${randomBytes(8).toString("hex")}`);
   active.add(path);
   try {
     await (await open(path, "wx", 0o600)).close();
@@ -32,9 +32,9 @@ export async function removeTemp(path: string): Promise<void> {
 }
 
 /** Deletes unfinished files of an earlier process of this node that was killed. Files of other nodes may still be in use, and stay. */
-export async function sweepTemps(folder: string, nodeId: string): Promise<void> {
-  for (const name of await readdir(folder)) {
-    const path = join(folder, name);
+export async function sweepTemps(dir: string, nodeId: string): Promise<void> {
+  for (const name of await readdir(dir)) {
+    const path = join(dir, name);
     if (!name.startsWith(`${TEMP_PREFIX}${nodeId}.`) || active.has(path)) continue;
     await unlinkIfExists(path);
   }
@@ -44,7 +44,7 @@ export async function sweepTemps(folder: string, nodeId: string): Promise<void> 
  * Gives a finished temporary file its name, durably. Returns false if the name is taken. It uses a link instead of a rename, because a rename would
  * replace the file of a node that was faster.
  */
-export async function publish(temp: string, path: string, folder: string): Promise<boolean> {
+export async function publish(temp: string, path: string, dir: string): Promise<boolean> {
   await syncPath(temp);
   try {
     await link(temp, path);
@@ -54,22 +54,22 @@ export async function publish(temp: string, path: string, folder: string): Promi
     const [ours, theirs] = await Promise.all([stat(temp), stat(path)]);
     if (ours.ino !== theirs.ino || ours.dev !== theirs.dev) return false;
   }
-  await syncPath(folder);
+  await syncPath(dir);
   return true;
 }
 
-/** Makes the bytes of a file, or the names in a folder, durable. */
+/** Makes the bytes of a file, or the names in a directory, durable. */
 export async function syncPath(path: string): Promise<void> {
   await using handle = await open(path, "r");
   await handle.sync();
 }
 
 /** Writes a small new file, completely or not at all. Returns false if there is one with that name. */
-export async function writeExclusive(folder: string, name: string, text: string, nodeId: string): Promise<boolean> {
-  const temp = await createTemp(folder, nodeId);
+export async function writeExclusive(dir: string, name: string, text: string, nodeId: string): Promise<boolean> {
+  const temp = await createTemp(dir, nodeId);
   try {
     await writeFile(temp, text, { flag: "r+" });
-    return await publish(temp, join(folder, name), folder);
+    return await publish(temp, join(dir, name), dir);
   } finally {
     await removeTemp(temp);
   }

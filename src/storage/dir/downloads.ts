@@ -1,5 +1,5 @@
 /**
- * Downloads images into the folder of a pool. What has arrived is kept in a file of this node, so that a download goes on where it stopped, also after
+ * Downloads images into the directory of a pool. What has arrived is kept in a file of this node, so that a download goes on where it stopped, also after
  * the agent was killed. curl does the work and not this process: a dead storage server would take the few threads that all file calls here share.
  */
 import { createHash } from "node:crypto";
@@ -20,7 +20,7 @@ import type { Downloads, FilePart, CreateVolumeOptions, VolumeLocation } from ".
 export interface PoolDir {
   path: string;
   nodeId: string;
-  /** Does work on files there, after a check that the folder is the pool. */
+  /** Does work on files there, after a check that the directory is the pool. */
   withPool<T>(work: string, act: () => Promise<T>): Promise<T>;
   /** Throws `exhausted` if this much more would leave too little space. */
   requireSpace(bytes: number, work: string): Promise<void>;
@@ -56,8 +56,8 @@ const TRANSIENT_STATUSES = [408, 425, 429, 500, 502, 503, 504];
 export class DirDownloads implements Downloads {
   readonly #dir: PoolDir;
 
-  constructor(folder: PoolDir) {
-    this.#dir = folder;
+  constructor(dir: PoolDir) {
+    this.#dir = dir;
   }
 
   async get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation> {

@@ -33,8 +33,8 @@ export function toPoolError(thrown: unknown, pool: Pool, work: string): RoostErr
     case "other":
       break;
   }
-  const said = tool === null ? asRoostError(thrown).message : lastOutputLine(tool.stderr);
-  return new RoostError({ kind: "internal", reason: `${work}: ${where}: ${said}` }, undefined, { cause: thrown });
+  const detail = tool === null ? asRoostError(thrown).message : lastOutputLine(tool.stderr);
+  return new RoostError({ kind: "internal", reason: `${work}: ${where}: ${detail}` }, undefined, { cause: thrown });
 }
 
 type Cause = "full" | "read-only" | "permission" | "stale" | "locked" | "other";

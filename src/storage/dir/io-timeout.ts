@@ -4,12 +4,12 @@
  */
 import { RoostError, unavailable } from "../../base/errors.ts";
 
-/** If this many calls hang in a folder, further ones are refused at once. */
+/** If this many calls hang in a directory, further ones are refused at once. */
 const MAX_STUCK_PER_DIR = 1;
 /** The same for the whole process. The Raft log uses the same threads, and must never wait for a mount. There are 4, unless configured otherwise. */
 const maxStuckCalls = (): number => Math.floor(Number(process.env["UV_THREADPOOL_SIZE"] ?? 4) / 2);
 
-/** Calls that hang now, by folder. They also count if the same pool is opened again. */
+/** Calls that hang now, by directory. They also count if the same pool is opened again. */
 const stuckCalls = new Map<string, number>();
 
 /** Runs file work with a time limit. While too many calls hang, further ones fail with `unavailable` at once. */

@@ -1,4 +1,4 @@
-/** What the kernel knows about the file system of a folder. Reads only files in /proc, which can be read even while the file system hangs. */
+/** What the kernel knows about the file system of a directory. Reads only files in /proc, which can be read even while the file system hangs. */
 import { readFile } from "node:fs/promises";
 import type { PoolMount } from "../../model/storage/mount.ts";
 
@@ -15,7 +15,7 @@ export async function readMount(path: string, procPath = "/proc/self"): Promise<
 }
 
 /**
- * Null, unless the folder belongs to a file system that should be mounted but is not. Then it returns why the folder must not be used, for people:
+ * Null, unless the directory belongs to a file system that should be mounted but is not. Then it returns why the directory must not be used, for people:
  * the mount would later hide what was written there, and the data in the file system would seem to be lost.
  * @param path absolute
  */
@@ -32,9 +32,9 @@ export async function checkMounted(path: string, fstabPath = "/etc/fstab", procP
   return `${path} lies on the file system that /etc/fstab has for ${at}, and that is not mounted on this node: mount ${at}`;
 }
 
-/** True if the path is the folder, or is inside it. Both are absolute. */
-export function isWithin(path: string, folder: string): boolean {
-  return path === folder || path.startsWith(folder === "/" ? folder : `${folder}/`);
+/** True if the path is the directory, or is inside it. Both are absolute. */
+export function isWithin(path: string, dir: string): boolean {
+  return path === dir || path.startsWith(dir === "/" ? dir : `${dir}/`);
 }
 
 /** If there are several mounts at one place, the last one in the list counts. Format: proc_pid_mountinfo(5). */

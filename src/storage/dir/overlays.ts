@@ -33,18 +33,18 @@ export async function requireNoOverlay(
 
 /** Returns the sibling file with newer data than the volume at `path`, or null. An older file was already merged into the volume. */
 async function findNewerOverlay(path: string, rawPaths: ReadonlySet<string>): Promise<string | null> {
-  const folder = dirname(path);
+  const dir = dirname(path);
   const { mtimeMs } = await stat(path);
-  for (const entry of await readdir(folder, { withFileTypes: true })) {
+  for (const entry of await readdir(dir, { withFileTypes: true })) {
     // A guest decides how a raw disk begins, and could imitate the header of a snapshot.
     if (!entry.isFile() || entry.name.startsWith(".") || entry.name.endsWith(".raw") || VM_VOLUME_PATTERN.test(entry.name)) continue;
-    const other = join(folder, entry.name);
+    const other = join(dir, entry.name);
     try {
       if (other === path || rawPaths.has(other) || (await stat(other)).mtimeMs < mtimeMs) continue;
       const backing = await readBackingName(other);
       if (backing === null) continue;
       // The name is untrusted. One that cannot be resolved is not this volume's.
-      if ((await realpath(isAbsolute(backing) ? backing : join(folder, backing)).catch(() => null)) === path) return other;
+      if ((await realpath(isAbsolute(backing) ? backing : join(dir, backing)).catch(() => null)) === path) return other;
     } catch (error) {
       // The file has disappeared meanwhile.
       if (errorCode(error) !== "ENOENT") throw error;

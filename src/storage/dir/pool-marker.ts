@@ -1,5 +1,5 @@
 /**
- * The marker file in a pool's folder. It distinguishes this folder from an empty mount point, from another pool, and, for shared pools, from a folder
+ * The marker file in a pool's directory. It distinguishes this directory from an empty mount point, from another pool, and, for shared pools, from a directory
  * with the same name on another file system.
  */
 import { readFile } from "node:fs/promises";
@@ -13,13 +13,13 @@ import { writeExclusive } from "./atomic-files.ts";
 
 export const MARKER_NAME = ".roost-pool";
 
-/** A pool whose driver was given a folder. */
+/** A pool whose driver was given a directory. */
 export type PoolWithPath = Pool & { path: string };
 
 interface Marker {
   poolId: string;
   shared: boolean;
-  /** The node to which the folder belongs, if the pool is not shared. */
+  /** The node to which the directory belongs, if the pool is not shared. */
   nodeId?: string;
 }
 
@@ -29,11 +29,11 @@ export type MarkerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName"
 export interface MarkerProblem {
   /** For people, with what to do. */
   text: string;
-  /** No known node or pool uses the folder, so an operator may give it to this pool. */
+  /** No known node or pool uses the directory, so an operator may give it to this pool. */
   isFree: boolean;
 }
 
-/** Null if the folder belongs to this pool. */
+/** Null if the directory belongs to this pool. */
 export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Promise<MarkerProblem | null> {
   const { nodeId } = viewer;
   const nodeName = viewer.nodeName ?? ((id: string): string => id);
@@ -76,12 +76,12 @@ export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Pr
   return null;
 }
 
-/** Marks the folder for this pool, if nobody has marked it. `checkMarker` then says to whom it belongs. */
+/** Marks the directory for this pool, if nobody has marked it. `checkMarker` then says to whom it belongs. */
 export async function writeMarker(pool: PoolWithPath, nodeId: string): Promise<void> {
   await writeExclusive(pool.path, MARKER_NAME, formatMarker(pool, nodeId), nodeId);
 }
 
-/** Gives the folder with its contents to this pool, unless a known node or pool uses it. */
+/** Gives the directory with its contents to this pool, unless a known node or pool uses it. */
 export async function takeOver(pool: PoolWithPath, viewer: MarkerContext): Promise<void> {
   if ((await checkMarker(pool, viewer))?.isFree === true)
     await writeDurably(join(pool.path, MARKER_NAME), formatMarker(pool, viewer.nodeId));

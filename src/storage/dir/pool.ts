@@ -1,5 +1,5 @@
 /**
- * Pool driver `dir`: qcow2 and raw files in a folder, also on a shared mount such as NFS. The volumes that it makes are complete copies and
+ * Pool driver `dir`: qcow2 and raw files in a directory, also on a shared mount such as NFS. The volumes that it makes are complete copies and
  * never overlays, because an overlay breaks as soon as its template changes.
  */
 import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
@@ -60,7 +60,7 @@ export const DIR_DRIVER: PoolDriver = {
   },
   open(pool, options) {
     if (pool.path !== undefined) return DirPool.open({ ...pool, path: pool.path }, options);
-    // No user of the API has chosen this folder, so nobody has to allow it.
+    // No user of the API has chosen this directory, so nobody has to allow it.
     const { folders, ...others } = options;
     return DirPool.open({ ...pool, path: folders === undefined ? "" : defaultPoolPath(folders) }, others);
   },
@@ -96,14 +96,14 @@ export class DirPool implements StoragePool {
       where: `pool ${JSON.stringify(pool.name)} (${pool.path})`,
       path: pool.path,
     });
-    const folder: PoolDir = {
+    const dir: PoolDir = {
       path: pool.path,
       nodeId: options.nodeId,
       withPool: (work, act) => this.#withPool(work, act),
       requireSpace: (bytes, work) => this.#requireSpace(bytes, work),
     };
-    this.downloads = new DirDownloads(folder);
-    this.uploads = new DirUploads(folder);
+    this.downloads = new DirDownloads(dir);
+    this.uploads = new DirUploads(dir);
   }
 
   static async open(pool: PoolWithPath, options: ResolvedOpenOptions): Promise<DirPool> {
@@ -114,7 +114,7 @@ export class DirPool implements StoragePool {
     try {
       await self.#guard.run("opening", async () => {
         if ((await self.#checkAccess()) !== null) return;
-        // Not for shared pools, where a missing folder means that the mount is missing.
+        // Not for shared pools, where a missing directory means that the mount is missing.
         if (options.mayInitialise && !pool.shared) await mkdir(pool.path, { recursive: true });
         if (options.mayInitialise) await writeMarker(pool, options.nodeId);
         if (options.takeOver === true) await takeOver(pool, options);
@@ -154,8 +154,8 @@ export class DirPool implements StoragePool {
     try {
       return await this.#guard.run("looking at the pool", work, this.#limits.statusMs);
     } catch (error) {
-      const told = toPoolError(error, this.pool, "looking at the pool");
-      return { ...status, problem: told.hint === undefined ? told.message : `${told.message}: ${told.hint}` };
+      const poolError = toPoolError(error, this.pool, "looking at the pool");
+      return { ...status, problem: poolError.hint === undefined ? poolError.message : `${poolError.message}: ${poolError.hint}` };
     }
   }
 
@@ -167,9 +167,9 @@ export class DirPool implements StoragePool {
 
   /** Checks that this much more leaves enough space for the guests that write there. Throws `exhausted` if there is not enough already. */
   async #hasSpace(bytes: number, work: string): Promise<boolean> {
-    const room = await this.#withPool(work, () => this.#readSpace());
-    if (getSpaceLevel(room) === "full") throw this.#poolFullError(work, room);
-    return getSpaceLevel({ ...room, freeBytes: room.freeBytes - bytes }) !== "full";
+    const space = await this.#withPool(work, () => this.#readSpace());
+    if (getSpaceLevel(space) === "full") throw this.#poolFullError(work, space);
+    return getSpaceLevel({ ...space, freeBytes: space.freeBytes - bytes }) !== "full";
   }
 
   async #requireSpace(bytes: number, work: string): Promise<void> {
@@ -177,12 +177,12 @@ export class DirPool implements StoragePool {
     throw this.#poolFullError(work, await this.#withPool(work, () => this.#readSpace()), `, and ${formatBytes(bytes)} more are to come`);
   }
 
-  #poolFullError(work: string, room: PoolSpace, more = ""): RoostError {
+  #poolFullError(work: string, space: PoolSpace, more = ""): RoostError {
     const where = `pool ${JSON.stringify(this.pool.name)} (${this.pool.path})`;
-    return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${formatPoolSpace(room)}${more}: ${FULL_RULE}` }, FULL_HINT);
+    return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${formatPoolSpace(space)}${more}: ${FULL_RULE}` }, FULL_HINT);
   }
 
-  /** Why nothing may be read or written there, whatever the folder contains; null: it may. */
+  /** Why nothing may be read or written there, whatever the directory contains; null: it may. */
   async #checkAccess(): Promise<string | null> {
     const { path, confined } = this.pool;
     const unmounted = await checkMounted(path);
@@ -191,7 +191,7 @@ export class DirPool implements StoragePool {
     return why === null ? null : `${why}; ${allowPathHint(path, this.#allowedDirs)}`;
   }
 
-  /** Null if the folder exists and belongs to this pool. */
+  /** Null if the directory exists and belongs to this pool. */
   async #checkHealth(): Promise<string | null> {
     const { path } = this.pool;
     if (!isAbsolute(path)) return `the path of pool ${JSON.stringify(this.pool.name)}, ${JSON.stringify(path)}, must begin with /`;
@@ -213,7 +213,7 @@ export class DirPool implements StoragePool {
     this.#swept = true;
   }
 
-  /** Does work on files in the pool, after a check that the folder is the pool. `work` names it in errors. */
+  /** Does work on files in the pool, after a check that the directory is the pool. `work` names it in errors. */
   async #withPool<T>(work: string, act: () => Promise<T>, limitMs?: number): Promise<T> {
     try {
       return await this.#guard.run(
@@ -380,20 +380,20 @@ export class DirPool implements StoragePool {
     fill: (temp: string) => Promise<void>,
   ): Promise<VolumeInfo> {
     checkVolumeName(name);
-    const folder = this.pool.path;
-    const path = join(folder, name);
+    const dir = this.pool.path;
+    const path = join(dir, name);
     const taken = (): RoostError => new RoostError({ kind: "exists", what: `volume in pool ${JSON.stringify(this.pool.name)}`, name });
     const temp = await this.#withPool(work, async () => {
       if (!this.#swept) await this.#sweep();
       if (await pathExists(path)) throw taken();
-      return await createTemp(folder, this.#nodeId);
+      return await createTemp(dir, this.#nodeId);
     });
     try {
       await fill(temp);
       // Syncing writes what the copy has left in memory, so it may take as long as the copy.
       const stamp = await this.#withPool(work, () => syncPath(temp).then(() => fileStamp(temp)), this.#limits.copyMs);
       await options?.confirm?.(stamp);
-      const published = await this.#withPool(work, () => publish(temp, path, folder));
+      const published = await this.#withPool(work, () => publish(temp, path, dir));
       if (!published) throw taken();
       return await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
     } finally {

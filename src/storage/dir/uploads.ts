@@ -22,8 +22,8 @@ export class DirUploads implements Uploads {
   readonly #dir: PoolDir;
   #nextSweep: NodeJS.Timeout | undefined;
 
-  constructor(folder: PoolDir) {
-    this.#dir = folder;
+  constructor(dir: PoolDir) {
+    this.#dir = dir;
   }
 
   async add(name: string, { offset, data }: { offset: number; data: Uint8Array }): Promise<number> {
@@ -76,7 +76,7 @@ export class DirUploads implements Uploads {
     await this.#dir.withPool("deleting an upload", () => unlinkIfExists(this.#path(name)));
   }
 
-  /** Deletes what got no bytes for a day, and comes back for the others. The caller has checked that the folder is the pool. */
+  /** Deletes what got no bytes for a day, and comes back for the others. The caller has checked that the directory is the pool. */
   async sweep(): Promise<void> {
     let nextMs = Infinity;
     for (const name of await readdir(this.#dir.path)) {

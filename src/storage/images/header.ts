@@ -75,8 +75,8 @@ function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
 }
 
 /** Opens a local image to import. Throws `denied` if the API may not read it, `not-found`, or `invalid` if it is not a regular file. */
-export async function openHostImage(path: string, folders: HostDirs): Promise<VolumeLocation> {
-  await requirePathAllowed(path, folders);
+export async function openHostImage(path: string, dirs: HostDirs): Promise<VolumeLocation> {
+  await requirePathAllowed(path, dirs);
   let info;
   try {
     info = await stat(path);

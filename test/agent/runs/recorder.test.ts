@@ -142,14 +142,14 @@ await t.test("what was pushed to another node does not run here, whatever a list
   const plain = bare();
   const session = await plain.login();
   // The simulated one would pause it; some hypervisors are late with that.
-  session.emigrate = () =>
+  session.migrateOut = () =>
     Promise.resolve({ offer: new Uint8Array(), push: () => Promise.resolve(new Uint8Array()), close: () => Promise.resolve() });
   plain.login = () => Promise.resolve(session);
   const { recorder, driver } = await open(plain);
   const over = await driver.login();
   await over.define(spec(1));
   await over.start(ref(1), { paused: false });
-  const emigration = await over.emigrate(ref(1));
+  const emigration = await over.migrateOut(ref(1));
   const options = { signal: new AbortController().signal, bandwidthMibPerSecond: null, downtimeMs: 300, generation: 2, progress: () => {} };
   await emigration.push(new Uint8Array(), new Duplex(), options);
   t.match(await over.list(), [{ state: "running" }]);
@@ -163,7 +163,7 @@ await t.test("what arrived whole is known to have, also by the agent that comes 
   const { open, ops, bare } = await setUp(t);
   const plain = bare();
   const session = await plain.login();
-  session.immigrate = async (incoming) => {
+  session.migrateIn = async (incoming) => {
     await session.define(incoming);
     await session.start(incoming, { paused: true });
     const done = (): Promise<void> => Promise.resolve();
@@ -171,7 +171,7 @@ await t.test("what arrived whole is known to have, also by the agent that comes 
   };
   plain.login = () => Promise.resolve(session);
   const first = await open(plain);
-  const immigration = await (await first.driver.login()).immigrate(spec(2), new Uint8Array());
+  const immigration = await (await first.driver.login()).migrateIn(spec(2), new Uint8Array());
   t.same(await ops(first.recorder), ["agent"], "not before it is whole");
   await immigration.complete(new Uint8Array());
   const second = await open(plain);

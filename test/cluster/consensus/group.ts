@@ -124,8 +124,8 @@ export class GroupPeer {
           fetchCheckpoint: (from, request) => this.#group.fetch(this, from, request),
           setPeers: (peers) => void (this.linked = peers),
           updateIdentity: () => undefined,
-          prove: () => undefined,
-          place: () => Promise.resolve(),
+          setProof: () => undefined,
+          listen: () => Promise.resolve(),
           close: async () => void (this.events = null),
         });
       },

@@ -116,7 +116,7 @@ async function two(
         onBroken: () => void end.broken++,
         onGone: () => void end.gone++,
         onRemoved: () => undefined,
-        outdated: (generation) => void end.outdated.push(generation),
+        onNewerGeneration: (generation) => void end.outdated.push(generation),
         onCheckpointRequest: (_nodeId, request) => end.chunks(request),
       },
     });
@@ -487,7 +487,7 @@ t.test("a stolen worker cannot put others out: neither as it calls them, nor as 
 
 t.test("who answers with a proof is believed as well; it may get the proof later", async (t) => {
   const { a, b } = await two(t, [2, 1]);
-  a.links.prove(proveGeneration(2, ca.keyPem));
+  a.links.setProof(proveGeneration(2, ca.keyPem));
   b.links.send(a.peer.peerId, "beat", bytes("from the past"));
   await until(() => b.outdated.length > 0, "told by the refusal");
   t.same(b.outdated, [2]);

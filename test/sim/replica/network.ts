@@ -65,8 +65,8 @@ export class SimNetwork {
         end.removed = removed;
       },
       updateIdentity: () => {},
-      prove: () => {},
-      place: () => Promise.resolve(),
+      setProof: () => {},
+      listen: () => Promise.resolve(),
       close: () => {
         if (this.#ends.get(peerId) === end) this.#ends.delete(peerId);
         return Promise.resolve();

@@ -92,12 +92,12 @@ export class FollowerFeeds {
     const nowMs = clock.monotonicMs();
     const { leader, term } = leaderInfo();
     const text = `${leader?.peerId ?? NONE}/${term}`;
-    const isNews = text !== this.#lastLeaderInfo;
+    const changed = text !== this.#lastLeaderInfo;
     this.#lastLeaderInfo = text;
     for (const session of this.#sessions.values()) {
       if (nowMs - session.heardMs > silenceMs * 2) this.#drop(session.peer.peerId);
       else {
-        if (isNews) session.newsMs = -Infinity;
+        if (changed) session.newsMs = -Infinity;
         this.#feed(session, nowMs);
       }
     }

@@ -230,12 +230,12 @@ export class Follower {
   #chooseSource(orAvoided: boolean, preferred: readonly Peer[] = []): void {
     const { clock, peers, trust, zone, log } = this.#effects;
     const nowMs = clock.monotonicMs();
-    const told = new Set(preferred.map((peer) => peer.peerId));
+    const preferredIds = new Set(preferred.map((peer) => peer.peerId));
     // Sorted by these in turn, 0 first: did not fail lately, is a voter, does not lead, is in the same zone. The last number gives each
     // follower its own order, which spreads them over the voters.
     const cost = (peer: Peer): number[] => [
       this.#isAvoided(peer.peerId) ? 1 : 0,
-      trust.isVoter(peer.peerId) || told.has(peer.peerId) ? 0 : 1,
+      trust.isVoter(peer.peerId) || preferredIds.has(peer.peerId) ? 0 : 1,
       peer.peerId === this.#lead ? 1 : 0,
       (peer.zone ?? "") === zone() ? 0 : 1,
       Math.imul(peer.peerId ^ Math.imul(this.#config.peerId, 0x9e3779b1), 0x85ebca6b) >>> 0,

@@ -58,8 +58,8 @@ export class HeartbeatSender {
     // Send an extra heartbeat if the newest one left before this acknowledgement came, and so cannot confirm it. Otherwise, on a slow link
     // or after a pause of this process, claims would be renewed one heartbeat later. Do the same after an answer that grants nothing: a
     // restarted keeper inherits the deadline of the one before, and its first heartbeat cannot say which answers that one missed.
-    const isTold = ack.seq >= this.#sentSeq && ack.grantedMs > 0;
-    if (isTold || this.#sentExtra) return;
+    const isGranted = ack.seq >= this.#sentSeq && ack.grantedMs > 0;
+    if (isGranted || this.#sentExtra) return;
     this.#sentExtra = true;
     await this.#beat();
   }

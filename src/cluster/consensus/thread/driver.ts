@@ -105,7 +105,7 @@ export class ConsensusDriver {
   async start(): Promise<void> {
     this.#links = await this.#effects.openLinks({
       onFrame: (from, payload) => this.#onFrame(from, payload),
-      outdated: (generation) => this.#effects.post({ kind: "left-out", generation }),
+      onNewerGeneration: (generation) => this.#effects.post({ kind: "left-out", generation }),
       onBroken: (peer) => {
         if (this.#lifetime.stopped) return;
         this.#role.unreachable(peer.peerId);
@@ -264,7 +264,7 @@ export class ConsensusDriver {
         this.#requireLinks().updateIdentity(message.identity);
         return;
       case "generation-proof":
-        this.#requireLinks().prove(message.proof);
+        this.#requireLinks().setProof(message.proof);
         return;
       case "voter-proof":
         this.#trust.addProof(message.proof);
@@ -352,7 +352,7 @@ export class ConsensusDriver {
 
   async #readdress(id: number, place: LinkAddresses): Promise<void> {
     const problem = await this.#requireLinks()
-      .place(place)
+      .listen(place)
       .then(() => null)
       .catch((thrown: unknown) => asRoostError(thrown).message);
     if (problem === null) this.#address = place.address;

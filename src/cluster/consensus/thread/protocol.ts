@@ -24,9 +24,9 @@ export interface ConsensusConfig {
   isWordEnough?: boolean;
   /** Generation of the cluster that went on without this node. If it is set, this node stays out. */
   leftOut?: number;
-  /** Folder of the Raft log. */
+  /** Directory of the Raft log. */
   logPath: string;
-  /** Folder in which checkpoints are received. */
+  /** Directory in which checkpoints are received. */
   inboxPath: string;
   place: LinkAddresses;
   /** Nodes whose address differs from the state's, as an operator told this node. */
@@ -42,7 +42,7 @@ export interface ConsensusConfig {
   heartbeatTicks: number;
   /** 32 random bits, which spread the election timeouts. */
   seed: number;
-  /** Data folder of the keeper that makes the heartbeats; null for a node that holds no claims. */
+  /** Data directory of the keeper that makes the heartbeats; null for a node that holds no claims. */
   keeperDataDir: string | null;
   logLevel: LogLevel;
 }

@@ -171,9 +171,9 @@ export class LibvirtClient {
     this.connection = connection;
     this.failures = 0;
     this.log.info("connected to libvirt", { socketPath: this.socketPath, uri: this.options.uri });
-    const wasTold = this.disconnectNotified;
+    const wasNotified = this.disconnectNotified;
     this.disconnectNotified = false;
-    if (wasTold) this.listener.connected();
+    if (wasNotified) this.listener.connected();
   }
 
   private onFailure(reason: RoostError): void {

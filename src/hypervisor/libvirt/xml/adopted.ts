@@ -92,13 +92,13 @@ function stripPassword(graphics: Element, found: UnmanagedDefinition): void {
 function readDisk(device: Element, found: UnmanagedDefinition): void {
   const { "@_device": kind = "disk", "@_type": type = "" } = getAttributes(device);
   const target = diskTarget(device);
-  const { "@_bus": said = "" } = getAttributes(findChild(device, "target"));
-  const bus = BUSES.find((one) => one === said);
+  const { "@_bus": declared = "" } = getAttributes(findChild(device, "target"));
+  const bus = BUSES.find((one) => one === declared);
   const path = getAttributes(findChild(device, "source"))["@_file"];
   const { "@_type": format = "raw" } = getAttributes(findChild(device, "driver"));
   if (kind === "floppy" || (path === undefined && kind === "cdrom")) return void found.leftOut.push(`the empty drive ${target}`);
   if (bus === undefined || (kind !== "disk" && kind !== "cdrom"))
-    return void found.faults.push(`disk ${target} is a ${kind} on bus ${said}, which roost does not have`);
+    return void found.faults.push(`disk ${target} is a ${kind} on bus ${declared}, which roost does not have`);
   if (type !== "file" || path === undefined)
     return void found.faults.push(`disk ${target} is no file, but ${type === "" ? "nothing" : `of type ${type}`}`);
   if (format !== "raw" && format !== "qcow2") return void found.faults.push(`disk ${target} has format ${format}; roost has raw and qcow2`);
@@ -110,11 +110,11 @@ async function readNic(device: Element, found: UnmanagedDefinition, bridgeOf: (n
   const source = getAttributes(findChild(device, "source"));
   const network = source["@_network"];
   const bridge = source["@_bridge"] ?? (network === undefined ? null : await bridgeOf(network));
-  const said = getAttributes(findChild(device, "model"))["@_type"] ?? "rtl8139";
-  const model = NIC_MODELS[said];
+  const declared = getAttributes(findChild(device, "model"))["@_type"] ?? "rtl8139";
+  const model = NIC_MODELS[declared];
   if (bridge === null)
     found.faults.push(`network card ${mac} is on no bridge${network === undefined ? "" : `: libvirt's network ${network} is off`}`);
-  else if (model === undefined) found.faults.push(`network card ${mac} is a ${said}; roost has virtio, e1000 and e1000e`);
+  else if (model === undefined) found.faults.push(`network card ${mac} is a ${declared}; roost has virtio, e1000 and e1000e`);
   else found.nics.push({ mac, bridge, model });
 }
 
@@ -163,7 +163,7 @@ function mergeDevice(device: Element, ownDevices: readonly Element[], spec: Doma
   const ours = ownDevices.find((other) => tagName(other) === name && deviceKey(other) === deviceKey(device));
   // roost reaches a screen by a socket of its own.
   if (name === "graphics") return [ours ?? device];
-  // The socket of the guest agent was in a folder that its host had.
+  // The socket of the guest agent was in a directory that its host had.
   if (name === "channel" && ours !== undefined) device[name] = childElements(device).filter((child) => tagName(child) !== "source");
   // Each node has its own QEMU.
   if (name === "emulator") return ours === undefined ? [] : [ours];
@@ -173,7 +173,7 @@ function mergeDevice(device: Element, ownDevices: readonly Element[], spec: Doma
   device[":@"] = { ...getAttributes(device), "@_type": getAttributes(ours)["@_type"] ?? "" };
   device[name] = [
     ...childElements(device).filter((child) => !behind.includes(tagName(child))),
-    // The target of a disk is its name in the guest, and that of a network card its name on the host.
+    // The target of a disk is its name in the guest, and that of a NIC its name on the host.
     ...childElements(ours).filter((child) => behind.includes(tagName(child))),
   ];
   return [device];

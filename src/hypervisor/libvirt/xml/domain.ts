@@ -109,7 +109,7 @@ export function emptyDriveXml(target: string, bus: string): string {
   });
 }
 
-/** A disk, drive or network card as libvirt describes it. `null`: libvirt does not say. */
+/** A disk, drive or NIC as libvirt describes it. `null`: libvirt does not say. */
 export interface ParsedDevice {
   /** libvirt's own name for it. */
   alias: string;

@@ -17,7 +17,7 @@ const PORTABLE_DEVICES = wordSet("controller graphics input video sound audio me
 /** Devices for characters, with the kinds that end in QEMU or in a socket of libvirt's own. */
 const CHAR_DEVICES = wordSet("serial console parallel channel redirdev");
 const CHAR_DEVICE_TYPES = wordSet("pty null spicevmc qemu-vdagent unix");
-/** Of disks and network cards; `source`, `driver` and some others are replaced by what the VM's row says. */
+/** Of disks and NICs; `source`, `driver` and some others are replaced by what the VM's row says. */
 const DISK_ELEMENTS = wordSet(
   "source auth backingStore driver target address alias boot serial readonly shareable wwn vendor product iotune geometry blockio",
 );

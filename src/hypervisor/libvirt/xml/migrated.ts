@@ -25,7 +25,7 @@ import {
 
 /** The elements of `<domain>` that belong to this node. */
 const LOCAL_ELEMENTS = ["metadata", "vcpu", "cputune", "numatune", "seclabel", "resource"];
-/** The same of a disk, and of a network card. */
+/** The same of a disk, and of a NIC. */
 const DISK_ELEMENTS = ["source", "auth", "backingStore", "readonly", "shareable"];
 const NIC_ELEMENTS = ["source", "target", "virtualport"];
 
@@ -94,7 +94,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       const source = findChild(findChild(device, "backend") ?? device, "source");
       if (source !== undefined) source[":@"] = { ...getAttributes(source), "@_path": options.tpmSocket };
     }
-    // libvirt chooses the name of the socket anew: the folder that it is in has another name here.
+    // libvirt chooses the name of the socket anew: the directory that it is in has another name here.
     if (tagName(device) === "graphics") {
       device[":@"] = { "@_type": getAttributes(device)["@_type"] ?? "vnc" };
       device["graphics"] = [{ listen: [], ":@": { "@_type": "socket" } }];
@@ -104,8 +104,9 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
     if (tagName(device) === "serial" || tagName(device) === "console") setLog(device, spec.serialLogPath);
   const missing = [...disks.keys()];
   if (missing.length > 0) throw mismatchError("disks", `the source has no disk ${missing.join(", ")}`);
-  const unasked = findUnexpectedParts(domain, ownDomain);
-  if (unasked.length > 0) throw mismatchError("definition", `the source names what this node does not give the VM: ${formatList(unasked)}`);
+  const unexpected = findUnexpectedParts(domain, ownDomain);
+  if (unexpected.length > 0)
+    throw mismatchError("definition", `the source names what this node does not give the VM: ${formatList(unexpected)}`);
   return writeXml([domain]);
 }
 
@@ -115,8 +116,8 @@ function replaceLocalParts(device: Element, ours: Element | undefined, names: re
   device[tagName(device)] = [...childElements(ours).filter(isOurs), ...childElements(device).filter((child) => !isOurs(child))];
 }
 
-function nicMac(card: Element): string {
-  return getAttributes(findChild(card, "mac"))["@_address"] ?? "";
+function nicMac(nic: Element): string {
+  return getAttributes(findChild(nic, "mac"))["@_address"] ?? "";
 }
 
 /** If the guest writes to a snapshot on top of its volume, it would suddenly find an older disk here. */

@@ -44,7 +44,7 @@ function isAllowedPart([path, value]: XmlPart): boolean {
  * @returns names such as `devices interface script`; none if the domain may be started
  */
 export function findUnexpectedParts(arrived: Element, own: Element): string[] {
-  const asked = new Set(flattenXml(own).map((part) => JSON.stringify(part)));
-  const others = flattenXml(arrived).filter((part) => !asked.has(JSON.stringify(part)) && !isAllowedPart(part));
+  const expected = new Set(flattenXml(own).map((part) => JSON.stringify(part)));
+  const others = flattenXml(arrived).filter((part) => !expected.has(JSON.stringify(part)) && !isAllowedPart(part));
   return [...new Set([...findRepeatedElements(arrived), ...others.map(([path]) => path.replace(/@_| #text/, ""))])];
 }

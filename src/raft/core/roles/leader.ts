@@ -80,13 +80,13 @@ function checkMembershipChange(raft: Raft, entry: Entry, index: number): Entry {
   // An entry without changes leaves the joint configuration, whatever transition it names.
   const leaves = decodeConfChange(entry).changes.length === 0;
   const joint = raft.tracker.isJoint();
-  let fault: string | null = null;
+  let error: string | null = null;
   if (raft.pendingConfIndex > raft.log.applied)
-    fault = `the change at ${raft.pendingConfIndex} may not be applied yet (applied ${raft.log.applied})`;
-  else if (joint && !leaves) fault = "the joint configuration must be left first";
-  else if (!joint && leaves) fault = "there is no joint configuration to leave";
-  if (fault !== null && !raft.settings.disableConfChangeValidation) {
-    raft.logEvent("info", `membership change refused: ${fault}`);
+    error = `the change at ${raft.pendingConfIndex} may not be applied yet (applied ${raft.log.applied})`;
+  else if (joint && !leaves) error = "the joint configuration must be left first";
+  else if (!joint && leaves) error = "there is no joint configuration to leave";
+  if (error !== null && !raft.settings.disableConfChangeValidation) {
+    raft.logEvent("info", `membership change refused: ${error}`);
     return { term: 0, index: 0, kind: "refused", data: NO_DATA };
   }
   raft.pendingConfIndex = index;
