@@ -27,29 +27,25 @@ const OPTIONS: Record<string, { required: boolean }> = {
 const SECRETS = new Set(["password"]);
 
 export function validateRedfishOptions(options: Readonly<Record<string, string>>, secrets: readonly string[]): Violation[] {
-  const violations: Violation[] = [];
+  const errors: Violation[] = [];
   const field = (name: string): string => `options.${name}`;
   for (const name of Object.keys(options)) {
     if (!Object.hasOwn(OPTIONS, name))
-      violations.push({ field: field(name), message: `is not one of ${[...Object.keys(OPTIONS), ...SECRETS].join(", ")}` });
+      errors.push({ field: field(name), message: `is not one of ${[...Object.keys(OPTIONS), ...SECRETS].join(", ")}` });
   }
-  for (const name of secrets) if (!SECRETS.has(name)) violations.push({ field: field(name), message: "is not one of password" });
+  for (const name of secrets) if (!SECRETS.has(name)) errors.push({ field: field(name), message: "is not one of password" });
   for (const [name, { required }] of Object.entries(OPTIONS)) {
-    if (required && (options[name] ?? "") === "") violations.push({ field: field(name), message: "is needed" });
+    if (required && (options[name] ?? "") === "") errors.push({ field: field(name), message: "is needed" });
   }
-  if (!secrets.includes("password")) violations.push({ field: field("password"), message: "is needed, by --secret-file" });
+  if (!secrets.includes("password")) errors.push({ field: field("password"), message: "is needed, by --secret-file" });
   const { ip, ca, fingerprint } = options;
-  if (ip !== undefined && parseHost(ip) === null) violations.push({ field: field("ip"), message: "expected HOST or HOST:PORT" });
+  if (ip !== undefined && parseHost(ip) === null) errors.push({ field: field("ip"), message: "expected HOST or HOST:PORT" });
   if (ca !== undefined && fingerprint !== undefined)
-    violations.push({
-      field: field("ca"),
-      message: "cannot be combined with fingerprint: use one of them to say which certificate is right",
-    });
-  if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----"))
-    violations.push({ field: field("ca"), message: "expected a PEM text" });
+    errors.push({ field: field("ca"), message: "cannot be combined with fingerprint: use one of them to say which certificate is right" });
+  if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----")) errors.push({ field: field("ca"), message: "expected a PEM text" });
   if (fingerprint !== undefined && !/^[0-9a-f]{64}$/.test(normalizeHex(fingerprint)))
-    violations.push({ field: field("fingerprint"), message: "expected the SHA-256 of the certificate: 64 hex digits" });
-  return violations;
+    errors.push({ field: field("fingerprint"), message: "expected the SHA-256 of the certificate: 64 hex digits" });
+  return errors;
 }
 
 export function redfishFence(options: Readonly<Record<string, string>>, secrets: Readonly<Record<string, string>>): PowerFence {

@@ -14,28 +14,28 @@ const CONTROL = /[\u0000-\u001f\ufffe\uffff]/;
 /** Every fault of `spec`; empty if it is good. */
 export function validateDomainSpec(spec: DomainSpec): Violation[] {
   const violations: Violation[] = [];
-  const addViolation = (field: string, message: string): void => void violations.push({ field, message });
+  const report = (field: string, message: string): void => void violations.push({ field, message });
   const text = (field: string, value: string): void => {
-    if (CONTROL.test(value)) addViolation(field, "holds a control character");
+    if (CONTROL.test(value)) report(field, "holds a control character");
   };
   const path = (field: string, value: string): void => {
     text(field, value);
-    if (!value.startsWith("/")) addViolation(field, `expected an absolute path, got ${JSON.stringify(value)}`);
+    if (!value.startsWith("/")) report(field, `expected an absolute path, got ${JSON.stringify(value)}`);
   };
-  if (!UUID.test(spec.vmId)) addViolation("vmId", `expected a lower-case UUID, got ${JSON.stringify(spec.vmId)}`);
-  if (!Number.isSafeInteger(spec.generation) || spec.generation < 0) addViolation("generation", "expected a whole number from 0");
-  if (spec.clusterId === "") addViolation("clusterId", "is empty");
+  if (!UUID.test(spec.vmId)) report("vmId", `expected a lower-case UUID, got ${JSON.stringify(spec.vmId)}`);
+  if (!Number.isSafeInteger(spec.generation) || spec.generation < 0) report("generation", "expected a whole number from 0");
+  if (spec.clusterId === "") report("clusterId", "is empty");
   text("clusterId", spec.clusterId);
-  if (spec.name === "") addViolation("name", "is empty");
+  if (spec.name === "") report("name", "is empty");
   text("name", spec.name);
-  if (!Number.isSafeInteger(spec.cpus) || spec.cpus < 1) addViolation("cpus", "expected a whole number from 1");
-  if (!Number.isSafeInteger(spec.memoryMib) || spec.memoryMib < 1) addViolation("memoryMib", "expected a whole number of MiB from 1");
+  if (!Number.isSafeInteger(spec.cpus) || spec.cpus < 1) report("cpus", "expected a whole number from 1");
+  if (!Number.isSafeInteger(spec.memoryMib) || spec.memoryMib < 1) report("memoryMib", "expected a whole number of MiB from 1");
   const placement = spec.cpuPlacement ?? null;
   if (placement !== null) {
     if (placement.cpus.length === 0 || placement.cpus.some((cpu) => !Number.isSafeInteger(cpu) || cpu < 0))
-      addViolation("cpuPlacement.cpus", "expected numbers of logical CPUs");
+      report("cpuPlacement.cpus", "expected numbers of logical CPUs");
     if (placement.kind === "pinned" && placement.cpus.length !== spec.cpus)
-      addViolation("cpuPlacement.cpus", `expected one CPU for each of ${spec.cpus} vCPUs, got ${placement.cpus.length}`);
+      report("cpuPlacement.cpus", `expected one CPU for each of ${spec.cpus} vCPUs, got ${placement.cpus.length}`);
   }
   if (spec.cpu !== null && spec.cpu !== undefined) {
     if (spec.cpu.model !== null) text("cpu.model", spec.cpu.model);
@@ -55,22 +55,21 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
     const { source } = disk;
     if (source.kind === "network") {
       text(`${field}.source.name`, source.name);
-      if (source.hosts.length === 0) addViolation(`${field}.source.hosts`, "expected at least one host");
+      if (source.hosts.length === 0) report(`${field}.source.hosts`, "expected at least one host");
     } else path(`${field}.source.path`, source.path);
-    if (!TARGET[disk.bus].test(disk.target))
-      addViolation(`${field}.target`, `${JSON.stringify(disk.target)} is no target on bus ${disk.bus}`);
-    if (targets.has(disk.target)) addViolation(`${field}.target`, `${disk.target} is taken by an earlier disk`);
+    if (!TARGET[disk.bus].test(disk.target)) report(`${field}.target`, `${JSON.stringify(disk.target)} is no target on bus ${disk.bus}`);
+    if (targets.has(disk.target)) report(`${field}.target`, `${disk.target} is taken by an earlier disk`);
     targets.add(disk.target);
-    if (disk.device === "cdrom" && disk.bus === "virtio") addViolation(`${field}.bus`, "a cdrom needs bus sata, scsi or ide");
+    if (disk.device === "cdrom" && disk.bus === "virtio") report(`${field}.bus`, "a cdrom needs bus sata, scsi or ide");
   }
   const macs = new Set<string>();
   for (const [index, nic] of spec.nics.entries()) {
     const field = `nics[${index}]`;
-    if (!MAC.test(nic.mac)) addViolation(`${field}.mac`, `expected six lower-case hex pairs, got ${JSON.stringify(nic.mac)}`);
-    if (macs.has(nic.mac)) addViolation(`${field}.mac`, `${nic.mac} is taken by an earlier nic`);
+    if (!MAC.test(nic.mac)) report(`${field}.mac`, `expected six lower-case hex pairs, got ${JSON.stringify(nic.mac)}`);
+    if (macs.has(nic.mac)) report(`${field}.mac`, `${nic.mac} is taken by an earlier nic`);
     macs.add(nic.mac);
     if (nic.bridge === null) continue;
-    if (nic.bridge === "") addViolation(`${field}.bridge`, "is empty");
+    if (nic.bridge === "") report(`${field}.bridge`, "is empty");
     text(`${field}.bridge`, nic.bridge);
   }
   return violations;

@@ -157,11 +157,8 @@ function vxlanSteps(network: LocalNetwork, local: string, there: ReadonlyMap<str
   const isSame = data?.id === id && data.local === local && data.port === VXLAN_PORT;
   const make = `link add name ${vxlan} mtu ${network.mtu} type vxlan id ${id} local ${local} dstport ${VXLAN_PORT}`;
   const steps = isSame ? [] : [...(found === undefined ? [] : [`link delete dev ${vxlan}`]), make];
-  return [
-    ...steps,
-    ...portSteps(vxlan, isSame ? found : undefined, bridge),
-    ...linkSettingSteps(vxlan, isSame ? found : undefined, network),
-  ];
+  const existing = isSame ? found : undefined;
+  return [...steps, ...portSteps(vxlan, existing, bridge), ...linkSettingSteps(vxlan, existing, network)];
 }
 
 function nodeLinkSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
@@ -181,10 +178,8 @@ function nodeLinkSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>):
 
 /** @param address with its prefix */
 export function tunnelSteps(found: Link | undefined, address: string, mtu: number): string[] {
-  return [
-    ...linkSettingSteps(TUNNEL_INTERFACE, found ?? { ifname: TUNNEL_INTERFACE }, { mtu }),
-    ...addressSteps(TUNNEL_INTERFACE, found, address, " scope link"),
-  ];
+  const settings = linkSettingSteps(TUNNEL_INTERFACE, found ?? { ifname: TUNNEL_INTERFACE }, { mtu });
+  return [...settings, ...addressSteps(TUNNEL_INTERFACE, found, address, " scope link")];
 }
 
 function portSteps(name: string, found: Link | undefined, bridge: string): string[] {

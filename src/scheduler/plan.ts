@@ -191,14 +191,10 @@ function planBatch(arena: Arena, items: readonly Item[], score: Scorer, request:
   const best = placeMost(arena, items, score, request, scoring === "even" ? largestFirst(arena, items) : requestOrder(items, request));
   if (scoring !== "consolidate" || holdsCapacity(arena, items, request)) return best;
   const budget = request.searchSteps ?? DEFAULT_REPACK_STEPS;
-  const {
-    attempt: packed,
-    opened,
-    bound,
-  } = packOnFewestNodes(arena, items, best.attempt, compactOrder(items), leastAvailable, request.kind, budget);
-  const attempt = topUp(arena, items, packed, leastAvailable, request.kind);
+  const packed = packOnFewestNodes(arena, items, best.attempt, compactOrder(items), leastAvailable, request.kind, budget);
+  const attempt = topUp(arena, items, packed.attempt, leastAvailable, request.kind);
   const method = attempt === best.attempt ? best.method : "compact";
-  return { ...best, attempt, method, proven: best.proven && opened === bound };
+  return { ...best, attempt, method, proven: best.proven && packed.opened === packed.bound };
 }
 
 function placeMost(arena: Arena, items: readonly Item[], score: Scorer, request: PlanRequest, order: readonly number[]): Outcome {

@@ -62,13 +62,8 @@ export function lint(view: View, focus: readonly Policy[], options: LintOptions 
   const impossible = new Set(
     findings.filter(({ code }) => code === "impossible" || code === "no-node").flatMap((finding) => finding.policies),
   );
-  const sound = on.filter((policy) => isHardPolicy(policy) && !impossible.has(policy));
-  const losses = new FailureLinter(
-    view,
-    [...others, ...on.filter((policy) => !impossible.has(policy))],
-    sound,
-    options.plans ?? planBudget(view),
-  );
+  const possible = on.filter((policy) => !impossible.has(policy));
+  const losses = new FailureLinter(view, [...others, ...possible], possible.filter(isHardPolicy), options.plans ?? planBudget(view));
   findings.push(...losses.findings());
   return { findings, complete: losses.complete };
 }

@@ -6,8 +6,8 @@
  * - Names are checked (src/storage/names.ts). Nothing outside of the pool is read or written, not even through links.
  * - A volume appears completely or not at all. Making one never replaces another with the same name, because a slow node must not overwrite the disk
  *   of a VM that already runs elsewhere.
- * - Each call checks again that this really is the pool, because an unmounted directory looks like an empty one. If it is not, the call fails with
- *   `unavailable`.
+ * - Each call checks again that this really is the pool, because an unmounted directory looks like an empty one. If it is not, the call
+ *   fails with `unavailable`.
  * - Everything has a time limit. Long calls also have a signal.
  * - What a driver cannot do is an optional member that it leaves out.
  */

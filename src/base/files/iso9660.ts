@@ -1,6 +1,6 @@
 /**
- * Writes a small ISO 9660 image: files in one directory, with their names as they are (ECMA-119, and Joliet for names with lower-case letters and
- * dashes). The same files and time give the same bytes.
+ * Writes a small ISO 9660 image: files in one directory, with their names as they are (ECMA-119, and Joliet for names with lower-case
+ * letters and dashes). The same files and time give the same bytes.
  *
  *     sector 16  primary descriptor, 17 Joliet's, 18 the end of descriptors
  *            19  path tables: little-endian and big-endian, for each of the two

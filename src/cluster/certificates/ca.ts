@@ -92,9 +92,8 @@ export async function issueCertificate(ca: Ca, requestPem: string, options: Issu
   ];
   if (options.subject.kind === "node") {
     // Nodes know each other by these ids, so a node must not get another's id as one of its names.
-    const requested = (options.names ?? []).filter(
-      (name) => isHost(name) && !/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\.*$/i.test(name),
-    );
+    const uuid = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\.*$/i;
+    const requested = (options.names ?? []).filter((name) => isHost(name) && !uuid.test(name));
     const names = [SERVER_NAME, options.subject.nodeId, ...requested];
     extensions.push(
       new x509.SubjectAlternativeNameExtension(

@@ -31,8 +31,8 @@ export class AddressBook {
   }
 
   /**
-   * To be called when a link to the node broke or could not be opened. The address that a node told may be wrong: a copy of its data directory
-   * on another host speaks in its name. So both addresses are tried in turn. Returns true if the other one is next.
+   * To be called when a link to the node broke or could not be opened. The address that a node told may be wrong: a copy of its data
+   * directory on another host speaks in its name. So both addresses are tried in turn. Returns true if the other one is next.
    */
   markUnreachable(nodeId: string): boolean {
     if (!this.#overrides.has(nodeId)) return false;

@@ -1,6 +1,6 @@
 /**
- * A data directory that was copied to another host, or came there with a cloned disk, is the same node a second time. Both would speak in one
- * name: votes and heartbeats of the one would count for the other.
+ * A data directory that was copied to another host, or came there with a cloned disk, is the same node a second time. Both would speak in
+ * one name: votes and heartbeats of the one would count for the other.
  */
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";

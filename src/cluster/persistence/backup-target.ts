@@ -8,8 +8,9 @@ import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
 import type { TableSnapshot } from "./digest.ts";
 
 /**
- * Which of a cluster's backups stay in a directory: the newest ones, then the last one of each of the newest days, and of each of the newest months. Days
- * without a backup do not count. So nothing is deleted as long as no new backups come. `period`: how much of `2026-12-23T…` names it.
+ * Which of a cluster's backups stay in a directory: the newest ones, then the last one of each of the newest days, and of each of the
+ * newest months. Days without a backup do not count. So nothing is deleted as long as no new backups come. `period`: how much of
+ * `2026-12-23T…` names it.
  */
 const RETENTION = [
   { count: 24, period: Infinity },

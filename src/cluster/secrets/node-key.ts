@@ -1,6 +1,6 @@
 /**
- * The node's own key, to which the cluster seals the key of its secrets once the node votes. It lies outside the data directory, so that a copy of
- * that directory opens nothing. Where the host has a TPM, the file is sealed by it.
+ * The node's own key, to which the cluster seals the key of its secrets once the node votes. It lies outside the data directory, so that a
+ * copy of that directory opens nothing. Where the host has a TPM, the file is sealed by it.
  */
 import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";

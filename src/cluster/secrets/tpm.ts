@@ -41,11 +41,8 @@ export class Tpm {
     return await this.#withParent(async (parent, dir) => {
       const [publicPart, privatePart] = [join(dir, "public"), join(dir, "private")];
       const parts = ["--public", publicPart, "--private", privatePart];
-      await this.#run(
-        "tpm2_create",
-        ["--parent-context", parent, "--sealing-input", "-", "--attributes", SEALED_ATTRIBUTES, ...parts],
-        secret,
-      );
+      const args = ["--parent-context", parent, "--sealing-input", "-", "--attributes", SEALED_ATTRIBUTES, ...parts];
+      await this.#run("tpm2_create", args, secret);
       return `tpm2 ${await readFile(publicPart, "base64")} ${await readFile(privatePart, "base64")}`;
     });
   }

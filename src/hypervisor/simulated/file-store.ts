@@ -1,6 +1,7 @@
 /**
- * Simulated domains as files, one for each VM, in a directory. They survive the agent, and the keeper can end one by deleting its file. The calls are
- * synchronous, because a few small files take less time than handing each call to a thread, and hundreds of VMs must not wait for a simulation.
+ * Simulated domains as files, one for each VM, in a directory. They survive the agent, and the keeper can end one by deleting its file. The
+ * calls are synchronous, because a few small files take less time than handing each call to a thread, and hundreds of VMs must not wait for
+ * a simulation.
  */
 import {
   closeSync,
@@ -37,7 +38,7 @@ interface CachedFile {
 
 export class FileDomainStore implements DomainStore {
   readonly shared = true;
-  private readonly folder: string;
+  private readonly dir: string;
   private readonly log: Logger;
   private readonly nowMs: () => number;
   private temporary = 0;
@@ -46,18 +47,18 @@ export class FileDomainStore implements DomainStore {
 
   /** `nowMs`: for tests; wall clock. */
   constructor(dir: string, deps: { log: Logger; nowMs?: () => number }) {
-    this.folder = dir;
+    this.dir = dir;
     this.nowMs = deps.nowMs ?? Date.now;
     this.log = deps.log;
   }
 
   list(): Promise<StoredDomain[]> {
     return runAsync(() => {
-      mkdirSync(this.folder, { recursive: true });
-      const names = readdirSync(this.folder)
+      mkdirSync(this.dir, { recursive: true });
+      const names = readdirSync(this.dir)
         .filter((name) => name.endsWith(SUFFIX))
         .toSorted();
-      const paths = names.map((name) => join(this.folder, name));
+      const paths = names.map((name) => join(this.dir, name));
       const domains = paths.map((path) => this.read(path)).filter((domain) => domain !== null);
       if (this.known.size > paths.length) {
         const there = new Set(paths);
@@ -73,9 +74,9 @@ export class FileDomainStore implements DomainStore {
 
   create(domain: StoredDomain): Promise<void> {
     return runAsync(() => {
-      mkdirSync(this.folder, { recursive: true });
+      mkdirSync(this.dir, { recursive: true });
       // Written under another name and then linked. So the name appears together with its content, and never replaces another domain's file.
-      const aside = join(this.folder, `.${domain.vmId}.${process.pid}.${this.temporary++}`);
+      const aside = join(this.dir, `.${domain.vmId}.${process.pid}.${this.temporary++}`);
       writeFileSync(aside, serialize(domain));
       try {
         linkSync(aside, this.filePath(domain.vmId));
@@ -107,7 +108,7 @@ export class FileDomainStore implements DomainStore {
 
   watch(changed: () => void): () => void {
     try {
-      const watcher = watch(this.folder, { persistent: false }, () => changed());
+      const watcher = watch(this.dir, { persistent: false }, () => changed());
       watcher.on("error", (error) => this.log.warn("watching simulated domains failed; polling goes on", { reason: error.message }));
       return () => watcher.close();
     } catch (error) {
@@ -117,7 +118,7 @@ export class FileDomainStore implements DomainStore {
   }
 
   filePath(vmId: string): string {
-    return join(this.folder, `${vmId}${SUFFIX}`);
+    return join(this.dir, `${vmId}${SUFFIX}`);
   }
 
   /** Null if there is no such file. Callers must not change the domain. */

@@ -89,18 +89,17 @@ export const ALERT_LIMITS = {
 
 /** What is wrong with a receiver and can be seen without trying it. */
 export function validateReceiver({ name, by, repeatMs }: Pick<Receiver, "name" | "by" | "repeatMs">): Violation[] {
-  const violations: Violation[] = [];
-  if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
+  const errors: Violation[] = [];
+  if (!isValidName(name)) errors.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (repeatMs !== 0 && (repeatMs < ALERT_LIMITS.repeatMinMs || repeatMs > ALERT_LIMITS.repeatMaxMs))
-    violations.push({ field: "repeat_ms", message: "expected 0 for never, or 1 minute to 30 days" });
-  if (by.kind === "webhook") return violations;
+    errors.push({ field: "repeat_ms", message: "expected 0 for never, or 1 minute to 30 days" });
+  if (by.kind === "webhook") return errors;
   if (by.to.length === 0 || by.to.length > ALERT_LIMITS.recipients)
-    violations.push({ field: "to", message: `expected 1 to ${ALERT_LIMITS.recipients} mail addresses` });
+    errors.push({ field: "to", message: `expected 1 to ${ALERT_LIMITS.recipients} mail addresses` });
   for (const [i, address] of by.to.entries())
-    if (!isEmailAddress(address))
-      violations.push({ field: `to[${i}]`, message: `expected a mail address, not ${JSON.stringify(address)}` });
-  if (!isEmailAddress(by.from)) violations.push({ field: "from", message: `expected a mail address, not ${JSON.stringify(by.from)}` });
-  return violations;
+    if (!isEmailAddress(address)) errors.push({ field: `to[${i}]`, message: `expected a mail address, not ${JSON.stringify(address)}` });
+  if (!isEmailAddress(by.from)) errors.push({ field: "from", message: `expected a mail address, not ${JSON.stringify(by.from)}` });
+  return errors;
 }
 
 function isEmailAddress(address: string): boolean {

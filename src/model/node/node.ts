@@ -297,7 +297,7 @@ export interface PoolStatus {
   promisedBytes?: number;
   /** The file system on which a shared pool is; absent: not found out. */
   mount?: PoolMount;
-  /** The pool is older than the rule about directories, and this node's options do not allow its directory: why, and what to type. Absent: they do. */
+  /** Set if this node's options forbid the directory of a pool that predates the rule: the reason, and the command that fixes it. */
   outside?: { why: string; todo: string };
 }
 

@@ -137,13 +137,9 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     about: "node and VM are of the same partition",
     check: (_context, vm, node) => {
       const [mine, its] = [vm.definition.partition ?? "", node.partition ?? ""];
-      return mine === its
-        ? null
-        : rejection(
-            "partition",
-            node,
-            `is in ${its === "" ? "no partition" : `partition ${its}`}, the VM in ${mine === "" ? "none" : mine}`,
-          );
+      if (mine === its) return null;
+      const nodePartition = its === "" ? "no partition" : `partition ${its}`;
+      return rejection("partition", node, `is in ${nodePartition}, the VM in ${mine === "" ? "none" : mine}`);
     },
   },
   {

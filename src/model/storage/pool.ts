@@ -7,7 +7,7 @@ export interface Pool {
   name: string;
   /** Its driver's name (src/storage/drivers.ts). */
   kind: string;
-  /** For drivers that take one: a directory, the same on each node. Absent in a `dir` pool: a directory in each node's data directory (DEFAULT_POOL). */
+  /** The pool's directory, the same on every node. A `dir` pool without one is stored in each node's data directory (DEFAULT_POOL). */
   path?: string;
   /** Other settings of its driver. Only the driver knows what they mean. Absent: none. */
   settings?: Readonly<Record<string, string>>;
@@ -15,7 +15,7 @@ export interface Pool {
   secrets?: Readonly<Record<string, string>>;
   /** True: all nodes see the same files, so a VM with its disks there can be recovered elsewhere. */
   shared: boolean;
-  /** For a shared pool: two nodes had it at the same time. From then on a directory without its marker is a missing mount, and is never marked again. */
+  /** Two nodes have seen this shared pool at once. From then on a directory without its marker is a missing mount, never marked again. */
   proven?: true;
   /** An operator said, at that Raft index, that this node shall use the directory as it is. */
   takeOver?: { nodeId: string; index: number };

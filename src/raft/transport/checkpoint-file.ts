@@ -109,7 +109,7 @@ async function isNearlyFull(dir: string): Promise<boolean> {
   return bavail * bsize < RESERVE_BYTES;
 }
 
-/** Deletes what was received into `dir` if its disk is nearly full. A checkpoint can be sent again, but without space nothing can be opened. */
+/** Deletes received checkpoints if the disk is nearly full. They can be sent again, but nothing can be opened without free space. */
 export async function reclaimSpace(dir: string): Promise<void> {
   if (await isNearlyFull(dirname(dir))) await rm(dir, { recursive: true, force: true });
 }

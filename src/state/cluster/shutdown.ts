@@ -53,12 +53,8 @@ export function start(tx: Transaction, _command: Command<"cluster.start">): Comm
   if (before !== undefined) {
     tx.put("cluster", "self", cluster);
     const away = listMissingNodes(tx.state, before).map(({ name }) => name);
-    tx.emit(
-      "cluster.power",
-      cluster.id,
-      cluster.name,
-      away.length === 0 ? "all nodes are back" : `VMs wait no longer for ${formatList(away)}`,
-    );
+    const message = away.length === 0 ? "all nodes are back" : `VMs wait no longer for ${formatList(away)}`;
+    tx.emit("cluster.power", cluster.id, cluster.name, message);
     if (shutdown === undefined) return { ids: [cluster.id] };
   }
   if (shutdown === undefined) throw new RoostError({ kind: "precondition", reason: "the cluster was not shut down: it is on" });

@@ -179,11 +179,8 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
   },
   "vdc.change"(tx, command) {
     const { name } = command;
-    putVdc(
-      tx,
-      tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "roost vdc list shows them")),
-      command,
-    );
+    const before = tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "roost vdc list shows them"));
+    putVdc(tx, before, command);
     return done(tx, "vdc.changed", name, name, "changed");
   },
   "vdc.delete"(tx, { name }) {

@@ -11,10 +11,8 @@ import type { Transaction } from "../transaction.ts";
 /** The VM's definition with an address and a MAC address for each of its NICs on a virtual network. What the definition names already is kept. */
 export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   if (definition.nics.every(({ network }) => network === undefined)) return definition;
-  return {
-    ...definition,
-    nics: definition.nics.map((nic, i) => allocateLease(tx, { vmId, vdc: getVdcName(definition) }, nic, `nics[${i}]`)),
-  };
+  const owner = { vmId, vdc: getVdcName(definition) };
+  return { ...definition, nics: definition.nics.map((nic, i) => allocateLease(tx, owner, nic, `nics[${i}]`)) };
 }
 
 /** For a VM that gave its addresses back: the same ones where they are free, others where not. */

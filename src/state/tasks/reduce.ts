@@ -206,10 +206,8 @@ function onRecalled(task: Task, path: string, at: EventTime): ReduceResult {
     return reject(`task ${task.id} has no job ${path} that could be sent elsewhere`);
   // If the task is being undone, a job that was sent may have been done, and is undone there.
   const back: JobState = JOBS[job.name].undo === null ? "failed" : "undo-waiting";
-  return finishIfDone(
-    replaceJob(task, { ...job, state: task.state === "rolling-back" ? back : "waiting", slot: null, progress: null }),
-    at,
-  );
+  const state = task.state === "rolling-back" ? back : "waiting";
+  return finishIfDone(replaceJob(task, { ...job, state, slot: null, progress: null }), at);
 }
 
 function onHandover(task: Task, { nodeId, generation, step }: TaskEvent & { kind: "handed-over" }): ReduceResult {
@@ -277,12 +275,8 @@ function onAlreadyOff(task: Task, cleaned: boolean, at: EventTime): ReduceResult
   });
   const cleaning = jobs.find((job) => job.name === "unconfigure");
   // The next jobs wait until these are done.
-  if (cleaning?.state === "waiting")
-    return finishIfDone(
-      markStarted({ ...task, jobs: jobs.map((job) => (job.state === "skipped" ? { ...job, state: "done" } : job)) }, at),
-      at,
-    );
-  return finishIfDone(markStarted({ ...task, jobs }, at), at);
+  const markSkippedDone = (job: Job): Job => (job.state === "skipped" ? { ...job, state: "done" } : job);
+  return finishIfDone(markStarted({ ...task, jobs: cleaning?.state === "waiting" ? jobs.map(markSkippedDone) : jobs }, at), at);
 }
 
 /** No new job begins, and each job with an undo must be undone. */

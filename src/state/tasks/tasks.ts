@@ -111,13 +111,8 @@ export function begin(tx: Transaction, command: Command<"task.begin">): CommandR
 export function progress(tx: Transaction, command: Command<"task.progress">): CommandResult {
   const { path, attempt } = command;
   // The source reports how far a migration is. The VM's row says how it ends.
-  updateTask(tx, requireDispatchedTask(tx, command), {
-    kind: "progress",
-    path,
-    attempt,
-    steps: truncateSteps(command.steps),
-    progress: command.progress,
-  });
+  const task = requireDispatchedTask(tx, command);
+  updateTask(tx, task, { kind: "progress", path, attempt, steps: truncateSteps(command.steps), progress: command.progress });
   return {};
 }
 

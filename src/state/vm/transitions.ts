@@ -84,12 +84,10 @@ function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
       ? unclaimed
       : redefineVm(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
   if (vm.desired.deleted) return tx.transitionVm(released, "epilog", "to be deleted");
-  if (vm.desired.power === "off")
-    return tx.transitionVm(
-      { ...released, failures: 0, retryAtMs: 0 },
-      "stopped",
-      afterwards.to === "recover" ? "its node is gone" : "shut down",
-    );
+  if (vm.desired.power === "off") {
+    const reason = afterwards.to === "recover" ? "its node is gone" : "shut down";
+    return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "stopped", reason);
+  }
   if (renews === true && afterwards.to !== "recover")
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", "restarts with its changed definition");
   switch (afterwards.to) {

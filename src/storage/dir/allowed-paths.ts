@@ -1,6 +1,6 @@
 /**
- * Which directories of this host users of the API may reach. The host's owner decides this with the node's own options. If every directory could
- * become a pool, a guest could read and write the host's own files.
+ * Which directories of this host users of the API may reach. The host's owner decides this with the node's own options. If every directory
+ * could become a pool, a guest could read and write the host's own files.
  */
 import { realpath } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";

@@ -1,6 +1,7 @@
 /**
- * Downloads images into the directory of a pool. What has arrived is kept in a file of this node, so that a download goes on where it stopped, also after
- * the agent was killed. curl does the work and not this process: a dead storage server would take the few threads that all file calls here share.
+ * Downloads images into the directory of a pool. What has arrived is kept in a file of this node, so that a download goes on where it
+ * stopped, also after the agent was killed. curl does the work and not this process: a dead storage server would take the few threads that
+ * all file calls here share.
  */
 import { createHash } from "node:crypto";
 import { appendFile, readFile, stat, writeFile } from "node:fs/promises";

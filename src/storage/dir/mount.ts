@@ -1,4 +1,4 @@
-/** What the kernel knows about the file system of a directory. Reads only files in /proc, which can be read even while the file system hangs. */
+/** The kernel's view of a directory's file system. Reads only /proc, which stays readable while the file system hangs. */
 import { readFile } from "node:fs/promises";
 import type { PoolMount } from "../../model/storage/mount.ts";
 
@@ -15,8 +15,8 @@ export async function readMount(path: string, procPath = "/proc/self"): Promise<
 }
 
 /**
- * Null, unless the directory belongs to a file system that should be mounted but is not. Then it returns why the directory must not be used, for people:
- * the mount would later hide what was written there, and the data in the file system would seem to be lost.
+ * Null, unless the directory belongs to a file system that should be mounted but is not. Then it returns why the directory must not be
+ * used, for people: the mount would later hide what was written there, and the data in the file system would seem to be lost.
  * @param path absolute
  */
 export async function checkMounted(path: string, fstabPath = "/etc/fstab", procPath = "/proc/self"): Promise<string | null> {

@@ -1,6 +1,6 @@
 /**
- * The marker file in a pool's directory. It distinguishes this directory from an empty mount point, from another pool, and, for shared pools, from a directory
- * with the same name on another file system.
+ * The marker file in a pool's directory. It distinguishes this directory from an empty mount point, from another pool, and, for shared
+ * pools, from a directory with the same name on another file system.
  */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";

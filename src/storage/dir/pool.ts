@@ -1,6 +1,6 @@
 /**
- * Pool driver `dir`: qcow2 and raw files in a directory, also on a shared mount such as NFS. The volumes that it makes are complete copies and
- * never overlays, because an overlay breaks as soon as its template changes.
+ * Pool driver `dir`: qcow2 and raw files in a directory, also on a shared mount such as NFS. The volumes that it makes are complete copies
+ * and never overlays, because an overlay breaks as soon as its template changes.
  */
 import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
 import { isAbsolute, join, sep } from "node:path";
@@ -318,12 +318,10 @@ export class DirPool implements StoragePool {
     }
     await this.#requireUnused(source.path, "writers", work, options);
     const fits = await this.#hasSpace(from.allocatedBytes, work);
-    const tooLarge = async (): Promise<RoostError> =>
-      this.#poolFullError(
-        work,
-        await this.#withPool(work, () => this.#readSpace()),
-        `, and the copy takes ${formatBytes(from.allocatedBytes)}`,
-      );
+    const tooLarge = async (): Promise<RoostError> => {
+      const space = await this.#withPool(work, () => this.#readSpace());
+      return this.#poolFullError(work, space, `, and the copy takes ${formatBytes(from.allocatedBytes)}`);
+    };
     if (!fits && source.format !== want.format) throw await tooLarge();
     return await this.#createAtomically(name, work, options, async (temp) => {
       // `cp` shares blocks if the file system can (XFS, btrfs, NFS 4.2), which takes no space, and keeps holes. qemu-img is needed only for another

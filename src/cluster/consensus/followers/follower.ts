@@ -205,17 +205,13 @@ export class Follower {
       this.#lag = behind;
       const leaderSilentMs = nowMs - (this.#effects.status.leaderHeardMs ?? -Infinity);
       const takesCheckpoint = fetches || this.#installing;
+      const isOffloadDue = nowMs - this.#chosenMs > LEADER_OFFLOAD_ELECTIONS * this.#electionMs;
       if (nowMs - this.#sourceContactMs > this.#electionMs && !this.#installing) this.#leaveSource("it is silent");
       else if (nowMs - this.#progressMs > 2 * this.#electionMs && !this.#installing)
         this.#leaveSource("it is behind what the leader has confirmed");
       else if (this.#lead === NONE && leaderSilentMs > 2 * this.#electionMs) this.#leaveSource("it hears no leader");
       // Do not leave the leader during a checkpoint: another voter would begin with one of its own.
-      else if (
-        this.#source.peerId === this.#lead &&
-        nowMs - this.#chosenMs > LEADER_OFFLOAD_ELECTIONS * this.#electionMs &&
-        !takesCheckpoint
-      )
-        this.#chooseSource(true);
+      else if (this.#source.peerId === this.#lead && isOffloadDue && !takesCheckpoint) this.#chooseSource(true);
       else this.#sendCursor();
     }
     if (this.#source === null) this.#chooseSource(true);
