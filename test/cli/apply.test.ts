@@ -95,3 +95,24 @@ t.test("every error is reported with its line, and nothing is changed", async (t
   t.match((await apply(host, `${vdc}just text\n`)).err, /all.yaml:4:1: kind: /);
   t.equal(host.cluster.store.state.vdcs.size, 0);
 });
+
+t.test("removing a disk of a VM on another node needs confirmation", async (t) => {
+  const host = await cliHost(2);
+  t.teardown(() => host.close());
+  t.teardown(startFakeAgents(host.cluster, host.cluster.nodeIds[1]));
+  const web = (disks: number): string =>
+    `kind: vm\nname: web\ncpus: 1\nmemory: 64MiB\ndisks:\n${"- {pool: p, size: 1MiB}\n".repeat(disks)}`;
+  await host.run(["pool", "create", "p", "--path", "/srv/p", "--shared"]);
+  host.files.set("web.yaml", web(2).replace("kind: vm\n", ""));
+  t.equal((await host.run(["vm", "create", "-f", "web.yaml", "--node", "n2", "--wait"])).code, 0);
+  t.match(await apply(host, web(1).replace("{pool", "{target: vda, pool")), { code: 2, err: /vm web loses its [^]*--yes/ });
+});
+
+t.test("a policy whose nodes were all removed can still be exported and applied", async (t) => {
+  const host = await open(t);
+  await apply(host, "kind: policy\nname: home\nrule: must\nnodes: [n1]\n");
+  const { state } = host.cluster.store;
+  const [policy] = state.policies.values();
+  state.write({ table: "policies", key: policy!.id, row: { ...policy!, target: { kind: "nodes", nodeIds: [] } } });
+  t.match(await apply(host, (await host.run(["export"])).out), { code: 0, out: /policy home: unchanged/ });
+});

@@ -140,3 +140,12 @@ tap.test("a tenant attaches only volumes of their own vdc, and a detached volume
   t.match(await use({ source: "p/used.raw" }), { kind: "denied" });
   t.equal(await use({ volumeId: "p/own.raw" }), null);
 });
+
+tap.test("a tenant learns nothing about another vdc's volume by naming it as a source", async (t) => {
+  const { olga, cluster } = await withTenant(t);
+  const other = { id: "v", pool: "p", file: "victim.qcow2", vdc: "hidden", nodeId: null, vmId: null, format: "qcow2" } as const;
+  cluster.store.state.volumes.write("v", { ...other, sizeBytes: 4_096, state: "ready", source: "", createdAtMs: 0, revision: 1 });
+  cluster.server.hooks.checkDisks = async () => [[{ field: "disks[0].size", message: "expected at least 4096 bytes" }]];
+  const definitions = [{ ...vm("web1", "web"), disks: [{ source: "p/victim.qcow2", sizeBytes: 512 }] }];
+  t.match(await catchError(olga.call("VmService", "CreateVm", { definitions }, LIMITS)), { kind: "denied" });
+});

@@ -68,6 +68,7 @@ t.test("a volume outlives its VM and moves to another one", async (t) => {
   await run("vm create -f db.yaml --stopped");
   t.match(await run("vm show db"), `Disk vda: pool local, 1GiB, volume ${id}`);
   t.notMatch(await run("vm apply -f db.yaml"), /exit|→/);
+  t.match(await run("export vms"), `volume-id: ${id}`, "a manifest keeps a standalone volume");
   await run("vm set db --remove-disk vda --yes");
   await run("vm create -f web.yaml --stopped");
   t.match(await run(`vm set web --attach-volume local/vol-${id}.qcow2`), /disks\[vdb\]: added/);
