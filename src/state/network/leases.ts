@@ -1,4 +1,4 @@
-/** Gives VMs their addresses when they are created, and takes them back with them: no lease is held by nobody. */
+/** IP address management (IPAM): leases addresses to VMs when they are created, and releases them with the VMs, so no lease is ever orphaned. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatIp, parseIp } from "../../model/network/ipv4.ts";
 import { checkLeasable, ipToMac, leaseRange, macToIp, type Network, networkBridgeName, subnetRange } from "../../model/network/network.ts";
