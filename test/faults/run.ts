@@ -210,7 +210,8 @@ class Injector {
   }
 
   onCall(call: Call): RoostError | null {
-    if (!call.subject.includes(VM)) return null;
+    // Volume files are not named after their VM.
+    if (!call.subject.includes(VM) && !call.subject.startsWith("vol-")) return null;
     const job = this.#world.sentJob(VM);
     const label =
       job === null || call.operation.includes("send:") ? call.operation : `${job.undo ? "undo of " : ""}${job.name} ${call.operation}`;
