@@ -70,5 +70,5 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   t.equal((await n1.roost("token", "list")).code, 0, "and works");
 
   const other = await n1.roost("upgrade", "/bin/true");
-  t.match(other.err, /\/bin\/true: is another program, not roost/);
+  t.match(other.err, /\/bin\/true: is not roost/);
 });
