@@ -40,12 +40,12 @@ export const HA_MUTATIONS = [
 export const FREEZE_MUTATIONS = [
   { name: "thaw-without-claim", takes: "that a frozen VM goes on only while the claim set still has its generation", seed: 16 },
   { name: "thaw-after-recover", takes: "that what was frozen before a recover never goes on", seed: 49 },
-  { name: "thaw-late", takes: "that a thaw which is under way when the time runs out ends with a kill", seed: 191 },
-  { name: "adopt-frozen", takes: "that what an earlier keeper froze is ended, not adopted as paused", seed: 143 },
+  { name: "thaw-late", takes: "that a thaw which is under way when the time runs out ends with a kill", seed: 292 },
+  { name: "adopt-frozen", takes: "that what an earlier keeper froze is ended, not adopted as paused", seed: 150 },
   { name: "resume-by-stranger", takes: "the signal that keeps a frozen VM from hearing anybody else", seed: 17 },
-  { name: "refused-thaw-is-frozen", takes: "that a VM is killed whose thaw was refused, and has opened some of its disks", seed: 59 },
+  { name: "refused-thaw-is-frozen", takes: "that a VM is killed whose thaw was refused, and has opened some of its disks", seed: 271 },
   { name: "freeze-during-backup", takes: "that a VM is not frozen while a backup holds its disks", seed: 23 },
-  { name: "release-while-running", takes: "looking whether the guest stood still when its disks were released", seed: 10 },
+  { name: "release-while-running", takes: "looking whether the guest stood still when its disks were released", seed: 49 },
   { name: "settle-while-writing", takes: "that a new keeper knows all only when the writes of what it never knew have ended", seed: 5 },
   { name: "freeze-migrating", takes: "that a VM which is migrating is not frozen", seed: 18 },
 ] as const;
