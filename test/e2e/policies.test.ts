@@ -161,7 +161,7 @@ t.test("placement, live", async (t) => {
 
   await t.test("a running VM that violates a policy is listed, and stays", async (t) => {
     const created = await run(["policy", "create", "east", "--rule", "must", "--vms", "ranked", "--nodes", "n1,n2"]);
-    t.match(created, { code: 0, stderr: /ranked is running on n3, but must be on n1, n2/ });
+    t.match(created, { code: 0, err: /ranked is running on n3, but must be on n1, n2/ });
     t.equal((await vm("ranked")).node, "n3");
     const refused = await run(["policy", "create", "not", "--rule", "must-not", "--vms", "ranked", "--nodes", "n1,n2"]);
     t.match(refused, { code: 4, err: /policies east, not cannot all be satisfied: no node is left for ranked/ });

@@ -177,7 +177,7 @@ t.test(
       t.match((await other.roost("state", "restore", bad, ...other.place, "--yes")).err, /at byte \d+/);
       t.match(await other.must("state", "restore", backup, ...other.place), /Nothing was changed/);
       await other.must(
-        "cluster",
+        "state",
         "restore",
         backup,
         ...other.place,

@@ -20,7 +20,11 @@ export function createResource(kindName: string): Form {
     fields: { name: { label: "Name", isNeeded: true }, ...toFormFields(fields, getDefault) },
     call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
     command: (texts) => resourceCommand([kind.name, "create", texts["name"] ?? ""], filled(texts), texts),
-    yaml: (texts) => ({ command: "roost apply --file -", text: toYaml(writeManifest(kind, body(texts))) }),
+    // A secret would end up in the shell history.
+    yaml: (texts) =>
+      filled(texts).some(({ secret }) => secret)
+        ? null
+        : { command: "roost apply --file -", text: toYaml(writeManifest(kind, body(texts))) },
     warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }

@@ -1,8 +1,9 @@
 /** Cloud images by name, from lists as the distributions publish them: with curl, a web server, and signatures that GnuPG made. */
 import { once } from "node:events";
-import { readFile, writeFile } from "node:fs/promises";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { run } from "../../../scripts/lab/run.ts";
@@ -37,9 +38,14 @@ t.test("a list that its makers do not sign", async (t) => {
 });
 
 t.test("a signed list", async (t) => {
-  const home = t.testdir({ list: UBUNTU_LIST });
+  // The path of tap's own directory is too long for the socket of gpg-agent.
+  const home = await mkdtemp(join(tmpdir(), "roost-gpg-"));
+  await writeFile(join(home, "list"), UBUNTU_LIST);
   const gpg = (...words: string[]): Promise<string> => run(["gpg", "--homedir", home, "--batch", "--yes", "--passphrase", "", ...words]);
-  t.teardown(() => run(["gpgconf", "--homedir", home, "--kill", "all"]));
+  t.teardown(async () => {
+    await run(["gpgconf", "--homedir", home, "--kill", "all"]);
+    await rm(home, { recursive: true, force: true });
+  });
   const signedBy = async (who: string): Promise<Buffer> => {
     await gpg("--quick-generate-key", who, "ed25519");
     await gpg("--local-user", who, "--detach-sign", join(home, "list"));
