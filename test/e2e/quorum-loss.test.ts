@@ -66,9 +66,9 @@ t.test("two nodes and a witness: one dies, then the quorum is lost and recovered
     async () => /left out of a recovered cluster/.test(await log(victim)),
     SOON_MS,
   );
-  const refusal = async (): Promise<string> => (await cluster.roostOn(victim, ["token", "create", "--timeout", "3s"])).stderr;
-  await waitFor(`the API of ${victim.name}`, async () => !(await refusal()).includes("cannot connect"), SOON_MS);
-  t.match(await refusal(), `recovered without this node (generation ${generation})`);
+  const createToken = async (): Promise<string> => (await cluster.roostOn(victim, ["token", "create", "--timeout", "3s"])).stderr;
+  await waitFor(`the API of ${victim.name}`, async () => !(await createToken()).includes("cannot connect"), SOON_MS);
+  t.match(await createToken(), `recovered without this node (generation ${generation})`);
   t.same(victim.qemuProcesses(), [], "nothing runs there");
   t.same(cluster.pids(again), Object.fromEntries(again.map((vm) => [vm.name, cluster.qemu(vm.id).pid])), "and each VM once");
   t.same(cluster.sampler.violations, [], cluster.sampler.summary());

@@ -9,6 +9,10 @@ import { parseIp } from "../../model/network/ipv4.ts";
 import { networkBridgeName } from "../../model/network/network.ts";
 
 import type { NetworkStatus } from "../../model/node/node.ts";
+import { FIREWALL } from "../../model/resources/firewall.ts";
+import { NETWORK } from "../../model/resources/network.ts";
+import { POOL } from "../../model/resources/pool.ts";
+import { PORT_FORWARD } from "../../model/resources/port-forward.ts";
 import type { Fabric, NodeNetworks } from "../../network/fabric.ts";
 import type { Event } from "../../state/outcome.ts";
 import { describeIgnoredForwards, desiredNetworks } from "./reconcile.ts";
@@ -29,16 +33,10 @@ const RESYNC_MS = 30_000;
 const RETRY_MS = 2_000;
 const FIRST_LOOKUP_MS = 1_000;
 
-/** Events after which the node's networks may have to be others. */
+/** Any event of these resource kinds, and the events below, may change what the node's networks should be. */
+const RELEVANT_KINDS = [FIREWALL, NETWORK, POOL, PORT_FORWARD].map(({ name }) => `${name}.`);
 const RELEVANT_EVENTS: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
-  "network.created",
-  "network.changed",
-  "network.deleted",
-  "network.forward",
-  "firewall.changed",
   "fencing.changed",
-  "pool.created",
-  "pool.deleted",
   "vm.created",
   "vm.changed",
   "vm.deleted",
@@ -48,6 +46,8 @@ const RELEVANT_EVENTS: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "node.state",
   "node.edited",
 ]);
+
+const isRelevant = ({ kind }: Event): boolean => RELEVANT_EVENTS.has(kind) || RELEVANT_KINDS.some((prefix) => kind.startsWith(prefix));
 
 export class NetworkReconciler {
   readonly #deps: NetworksDeps;
@@ -86,7 +86,7 @@ export class NetworkReconciler {
   /** Resolves when the networks that the local state knows are there. From then on they follow the state. */
   async start(): Promise<void> {
     this.#stop = this.#deps.store.subscribe((change) => {
-      if (this.#hasNewReports(change) || change.events.some(({ kind }) => RELEVANT_EVENTS.has(kind))) void this.#reconcile();
+      if (this.#hasNewReports(change) || change.events.some(isRelevant)) void this.#reconcile();
     });
     void this.#deps.fabric.watch?.(() => this.#resync(), this.#stopping.signal);
     await this.#reconcile();

@@ -18,6 +18,7 @@ export class Lifecycle {
   readonly #effects: LifecycleEffects;
   readonly #cleanups = new AsyncDisposableStack();
   #stopping: Promise<void> | null = null;
+  #recorded: Promise<void> | null = null;
   #resolveStopped: () => void = () => {};
   /** Resolves when all parts have ended. */
   readonly stopped = new Promise<void>((resolve) => (this.#resolveStopped = resolve));
@@ -56,9 +57,10 @@ export class Lifecycle {
     this.#resolveStopped();
   }
 
+  /** Only once: while the file is being rewritten, `roost up` would take this agent for a running one that it does not know. */
   async #recordStopping(): Promise<void> {
-    await recordAgent(this.#config, "ending").catch((thrown: unknown) =>
+    await (this.#recorded ??= recordAgent(this.#config, "ending").catch((thrown: unknown) =>
       this.#effects.log.warn("the data folder cannot be written", { reason: asRoostError(thrown).message }),
-    );
+    ));
   }
 }

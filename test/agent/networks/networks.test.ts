@@ -5,8 +5,9 @@ import { describeIgnoredForwards, desiredNetworks } from "../../../src/agent/net
 import { silentLogger } from "../../../src/base/log.ts";
 import { listInfrastructureHosts, MAX_FOLLOWER_HOSTS } from "../../../src/model/network/infrastructure.ts";
 import { type Fabric, type NodeNetworks, outboundOnlyFabric } from "../../../src/network/fabric.ts";
+import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
-import { CommandLog, joining } from "../../state/log.ts";
+import { CommandLog, definition, joining } from "../../state/log.ts";
 import { MemoryStore } from "../../support/cluster/memory-store.ts";
 
 const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
@@ -101,11 +102,13 @@ t.test("networks follow the state, and a fault is told and tried again", async (
   const applied: NodeNetworks[] = [];
   let problem = "nft is missing";
   let hostChanged = (): void => {};
+  let onApply = (): void => {};
   const fabric: Fabric = {
     mode: "bridged",
     watch: async (changed) => void (hostChanged = changed),
     apply: async (wanted) => {
       applied.push(wanted);
+      onApply();
       return new Map(problem === "" ? [] : wanted.networks.map(({ id }) => [id, problem]));
     },
   };
@@ -150,6 +153,22 @@ t.test("networks follow the state, and a fault is told and tried again", async (
   await more;
   t.same(networks.bridges(), ["roost1", "roost2"]);
   t.match(applied.at(-1)?.restricted, [{ group: "nodes", addresses: ["192.0.2.1", "192.0.2.2"] }], "a name stands for all its addresses");
+
+  // This clock never runs the periodic resync, so each change must wake the reconciler itself.
+  const web = { id: "web", definition: definition("web", { nics: [onLan] }), hold: true, nodeId: null, power: "off" } as const;
+  const forward = { name: "ssh", protocol: "tcp", port: 2_222, vmPort: 22, ip: "10.0.0.1", vmId: "web" };
+  const firewall = { name: "web", vms: ["web"], labels: {}, allow: [] };
+  const apply = async (command: Command): Promise<unknown> => {
+    const reconciled = new Promise<void>((resolve) => (onApply = resolve));
+    await store.propose(command, { actor: "test" });
+    await reconciled;
+    return applied.at(-1)?.networks[0]?.forwards?.map(({ from }) => from) ?? [];
+  };
+  await apply({ type: "vm.create", vms: [web] });
+  t.same(await apply({ type: "resource.create", kind: "port-forward", spec: forward }), [null], "open to all");
+  t.same(await apply({ type: "resource.create", kind: "firewall", spec: firewall }), [[]], "closed by the firewall");
+  t.same(await apply({ type: "resource.delete", kind: "firewall", key: "web" }), [null]);
+  t.same(await apply({ type: "resource.delete", kind: "port-forward", key: "ssh" }), []);
   await networks.stop();
   await networks.remove();
   t.same(applied.at(-1)?.networks, []);
