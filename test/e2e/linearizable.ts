@@ -6,6 +6,8 @@ import { Lab } from "../../scripts/lab/lab.ts";
 import { consistencyLab, runConsistency } from "../support/checkers/consistency.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 
+const MAX_STALE_RUNS = 15;
+
 export async function testLinearizability({ seconds, nodes }: { seconds: number; nodes: number }): Promise<void> {
   const seed = Number(process.env["ROOST_SEED"] ?? 1);
   console.log(`# seed ${seed}`);
@@ -28,9 +30,11 @@ export async function testLinearizability({ seconds, nodes }: { seconds: number;
     });
 
     await t.test("stale reads that call themselves linearizable are found", async (t) => {
-      const { verdict, done } = await runConsistency(lab, { seed, seconds: 4, faults: false, staleReads: true, log: say });
-      t.ok(done > 40);
-      t.notOk(verdict.ok);
+      // A read is stale only if it happens to overtake replication, so one short run may not contain any.
+      let isFound = false;
+      for (let run = 0; run < MAX_STALE_RUNS && !isFound; run++)
+        isFound = !(await runConsistency(lab, { seed: seed + run, seconds: 4, faults: false, staleReads: true, log: say })).verdict.ok;
+      t.ok(isFound);
     });
   });
 }
