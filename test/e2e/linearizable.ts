@@ -32,8 +32,11 @@ export async function testLinearizability({ seconds, nodes }: { seconds: number;
     await t.test("stale reads that call themselves linearizable are found", async (t) => {
       // A read is stale only if it happens to overtake replication, so one short run may not contain any.
       let isFound = false;
-      for (let run = 0; run < MAX_STALE_RUNS && !isFound; run++)
-        isFound = !(await runConsistency(lab, { seed: seed + run, seconds: 4, faults: false, staleReads: true, log: say })).verdict.ok;
+      for (let run = 0; run < MAX_STALE_RUNS && !isFound; run++) {
+        const { verdict, done } = await runConsistency(lab, { seed: seed + run, seconds: 4, faults: false, staleReads: true, log: say });
+        t.ok(done > 40);
+        isFound = !verdict.ok;
+      }
       t.ok(isFound);
     });
   });
