@@ -6,4 +6,4 @@
 import { writeFile } from "node:fs/promises";
 import { lifecyclePage } from "./docs/lifecycle.ts";
 
-await writeFile(new URL("../docs/lifecycle.md", import.meta.url), lifecyclePage());
+await writeFile(new URL("../docs/explanation/lifecycle.md", import.meta.url), lifecyclePage());

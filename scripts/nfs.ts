@@ -1,5 +1,5 @@
 /**
- * What a dead node leaves behind on a real NFS server (docs/never-twice.md, rule 21): `npm run nfs`, some five minutes. Two emulated machines,
+ * What a dead node leaves behind on a real NFS server (docs/explanation/never-twice.md, rule 21): `npm run nfs`, some five minutes. Two emulated machines,
  * Debian's kernel as server and client. The client writes to a disk, its cable is pulled, and its process killed with SIGKILL; the next
  * owner, on the server, takes the disk and writes. Then the cable is plugged in again.
  *

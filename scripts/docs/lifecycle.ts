@@ -1,4 +1,4 @@
-/** docs/lifecycle.md as text, drawn from the one table in src/model/vm/lifecycle.ts. */
+/** docs/explanation/lifecycle.md as text, drawn from the one table in src/model/vm/lifecycle.ts. */
 import { allowedActions, TRANSITIONS } from "../../src/model/vm/lifecycle.ts";
 import type { VmState } from "../../src/model/vm/vm.ts";
 

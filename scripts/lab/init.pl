@@ -15,7 +15,7 @@ use warnings;
 my ($dir, $name) = @ARGV;
 my $POLL_S = 0.05;
 my $RESTART_MS = 500;
-# An agent that runs ends with 70 over a fault; one that finds the fault while it starts, with 5 (docs/cli-json.md).
+# An agent that runs ends with 70 over a fault; one that finds the fault while it starts, with 5 (docs/reference/cli-json.md).
 my %FAULT = (70 => 1, 5 => 1);
 my $feed = "$dir/data/run/guardian";
 my (%pid_of, $armed, $wanted_agent, $wanted_libvirtd, $failing, $again_ms);

@@ -1,4 +1,4 @@
-/** Exit codes (docs/cli-json.md), and how errors are printed. */
+/** Exit codes (docs/reference/cli-json.md), and how errors are printed. */
 import { asRoostError, describeError, type ErrorInfo, type RoostError } from "../base/errors.ts";
 import { sanitizeLines } from "../base/text/sanitize.ts";
 import { colorize, type Io } from "./io.ts";

@@ -65,13 +65,13 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
     password: $6$salt$hash     # as \`openssl passwd -6\` prints it
     user-data: "#cloud-config" # more for cloud-init, as it is
     files: {/etc/motd: Welcome}
-    format: nocloud            # or configdrive, for guests that read only OpenStack's (docs/guests.md)
+    format: nocloud            # or configdrive, for guests that read only OpenStack's (roost docs guests)
     reruns: 0                  # roost vm set --rerun raises it: then cloud-init does its work again
   labels: { tier: front }
   description: Shop front, ask Ann   # for people
   vdc: web                     # the tenant; some settings can differ for each. Default: default
   partition: gold              # run only on nodes of this partition; default: on nodes without one
-  requirements: label.disk = "ssd" & cpus >= 8   # run only on nodes for which this is true (docs/expressions.md)
+  requirements: label.disk = "ssd" & cpus >= 8   # run only on nodes for which this is true (roost docs expressions)
   rank: freeMemoryMib          # choose the node with the highest value, instead of the usual score
   cpu-pinning: {numa: one}     # CPUs that no other VM uses, from one NUMA node; any: from wherever they are free
   cpu:
@@ -79,8 +79,8 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
     features: [avx2]           # run only on nodes that have these
   boot-order: [cdrom, vda]     # what the firmware tries first; default: the disks, then the CDs
   clock: local                 # the guest's hardware clock shows local time, as Windows expects; default: utc
-  firmware: uefi-secure        # bios, uefi, or uefi with secure boot (docs/firmware.md); default: bios
-  machine-type: pc-q35-7.2     # or latest; default: the VM keeps the one it last ran with (docs/updating-vms.md)
+  firmware: uefi-secure        # bios, uefi, or uefi with secure boot (roost docs firmware); default: bios
+  machine-type: pc-q35-7.2     # or latest; default: the VM keeps the one it last ran with (roost docs updating-vms)
   sockets: 1                   # CPU sockets; must divide cpus. Default: 1
   tpm: true                    # a TPM 2.0, as Windows 11 asks for
   os: windows                  # the guest gets what Windows expects of a hypervisor; default: other
@@ -89,7 +89,7 @@ const VM_FILE = `A VM definition, in YAML or JSON. All fields but name, cpus and
   ha:
     enabled: true              # default: true if all its pools are shared
     priority: 10               # VMs with a higher number are recovered first
-    on-quorum-loss: freeze     # without a quorum: freeze, kill or keep it running (docs/ha.md)
+    on-quorum-loss: freeze     # without a quorum: freeze, kill or keep it running (roost docs ha)
   protected: true              # it cannot be deleted until you use \`roost vm unprotect\`
 
 For several VMs write documents with --- between them, or

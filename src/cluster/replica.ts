@@ -295,7 +295,7 @@ export class Replica implements Store {
 
   /**
    * This machine was off since its last hello. Somebody may have vouched for that, so its VMs may run elsewhere by now. Together with other
-   * nodes from before it could be a majority again, and start them a second time (docs/never-twice.md, rule 20).
+   * nodes from before it could be a majority again, and start them a second time (docs/explanation/never-twice.md, rule 20).
    */
   #checkExclusion(generation: number): void {
     const { boot } = this.#effects;

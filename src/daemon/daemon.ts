@@ -1,4 +1,4 @@
-/** Starts the agent's parts (`parts/`) in order, and stops them in reverse. See docs/checklists/new-daemon-part.md. */
+/** Starts the agent's parts (`parts/`) in order, and stops them in reverse. See docs/development/new-daemon-part.md. */
 import { mkdir } from "node:fs/promises";
 import { openBootClock } from "../agent/keeper/boot-clock.ts";
 import { systemClock } from "../base/clock.ts";

@@ -1,6 +1,6 @@
 /**
  * Remembers when this leader saw that a node which a recover had left out was accounted for. Until that moment other nodes
- * may have acknowledged its heartbeats (docs/never-twice.md, rule 14). Nodes that were accounted for before this leader's
+ * may have acknowledged its heartbeats (docs/explanation/never-twice.md, rule 14). Nodes that were accounted for before this leader's
  * election need no entry: the leader's wait after its election covers them.
  */
 import type { View } from "../model/view.ts";

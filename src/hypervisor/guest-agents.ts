@@ -26,7 +26,7 @@ export interface GuestAgents {
 }
 
 const FAILURES = {
-  absent: ["no guest agent runs in the VM", "wait until it has booted, or install qemu-guest-agent in it (docs/guests.md)"],
+  absent: ["no guest agent runs in the VM", "wait until it has booted, or install qemu-guest-agent in it (roost docs guests)"],
   silent: ["the guest agent does not answer", "it may still do what was asked; `roost vm console` shows what the guest prints"],
   refused: ["the guest agent refused", undefined],
 } as const;

@@ -1,4 +1,4 @@
-/** Every declared resource kind. To add one, see docs/checklists/new-resource.md. */
+/** Every declared resource kind. To add one, see docs/development/new-resource.md. */
 import type { Secret } from "./cluster/keyring.ts";
 import { listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
 import { FIREWALL } from "./resources/firewall.ts";

@@ -235,7 +235,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
   "scheduler.rank": {
     kind: "rank",
     initial: "freeMemoryMib",
-    about: "Expression for scheduler.scoring rank, computed for each node: docs/expressions.md.",
+    about: "Expression for scheduler.scoring rank, computed for each node: roost docs expressions.",
   },
   "scheduler.memoryRatio": {
     kind: "number",

@@ -103,9 +103,9 @@ function pairSteps(network: LocalNetwork, lan: Lan): string[] {
 export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]): LinkCommands | string {
   const there = new Map(links.map((link) => [link.ifname, link]));
   const host = there.get(lan.bridge);
-  if (host === undefined) return `this node has no bridge ${lan.bridge}; make it in the host's network settings (docs/networks.md)`;
+  if (host === undefined) return `this node has no bridge ${lan.bridge}; make it in the host's network settings (roost docs networks)`;
   if (host.linkinfo?.info_kind !== "bridge")
-    return `${lan.bridge} is no bridge, and roost changes no interface of the host; make a bridge over it (docs/networks.md)`;
+    return `${lan.bridge} is no bridge, and roost changes no interface of the host; make a bridge over it (roost docs networks)`;
   const { mtu = network.mtu } = host;
   if (mtu < network.mtu)
     return `${lan.bridge} takes packets of ${mtu} bytes, not ${network.mtu}; raise its MTU, or make the network with --mtu ${mtu}`;

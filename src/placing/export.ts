@@ -1,4 +1,4 @@
-/** Writes the live cluster as a plan file (docs/planfile.md), with names instead of ids and without secrets. Pure. */
+/** Writes the live cluster as a plan file (docs/reference/planfile.md), with names instead of ids and without secrets. Pure. */
 import { listRequiredPools, getSettings } from "../model/placement/constraints.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { Node } from "../model/node/node.ts";

@@ -6,7 +6,7 @@ import type { OpenOptions, PoolDriver, PoolLimits, StoragePool } from "./pool.ts
 
 const DEFAULT_LIMITS: PoolLimits = { fileMs: 10_000, statusMs: 3_000, toolMs: 30_000, copyMs: 3_600_000 };
 
-/** All kinds of pools (docs/checklists/new-pool-driver.md). */
+/** All kinds of pools (docs/development/new-pool-driver.md). */
 export const POOL_DRIVERS = new Map<string, PoolDriver>([["dir", DIR_DRIVER]]);
 
 type Settings = Readonly<Record<string, string>>;

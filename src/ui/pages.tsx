@@ -1,4 +1,4 @@
-/** Every page with its address. To add one, write a line here (docs/checklists/new-page.md). */
+/** Every page with its address. To add one, write a line here (docs/development/new-page.md). */
 import { signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { EventList } from "./pages/events.tsx";

@@ -28,7 +28,7 @@ const TIGHT = [
   ["fragmented, 50 nodes", (seed: number) => fragmented(seed, 50, 300)],
 ] as const;
 
-/** What was measured against what is to be reached, by docs/scheduler.md and the issue. */
+/** What was measured against what is to be reached, by docs/explanation/scheduler.md and the issue. */
 const goals: { what: string; goal: string; measured: string; ok: boolean }[] = [];
 
 if (wanted("speed")) speed();

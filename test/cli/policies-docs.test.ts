@@ -1,10 +1,10 @@
-/** The commands of docs/policies.md are run as they stand there. */
+/** The commands of docs/how-to/policies.md are run as they stand there. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { cliHost, startFakeAgents } from "../support/api/cli.ts";
 
-const text = readFileSync(join(import.meta.dirname, "../../docs/policies.md"), "utf8");
+const text = readFileSync(join(import.meta.dirname, "../../docs/how-to/policies.md"), "utf8");
 const block = /```sh\n([\s\S]*?)```/.exec(text)?.[1] ?? "";
 /** In the text; NODE, VM and [...] are for the reader to fill in. */
 const inline = [...text.replaceAll(/```[\s\S]*?```/g, "").matchAll(/`roost ([^`]+)`/g)]

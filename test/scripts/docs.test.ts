@@ -4,8 +4,8 @@ import t from "tap";
 import { lifecyclePage } from "../../scripts/docs/lifecycle.ts";
 import { TRANSITIONS } from "../../src/model/vm/lifecycle.ts";
 
-const page = await readFile(new URL("../../docs/lifecycle.md", import.meta.url), "utf8");
-t.equal(page, lifecyclePage(), "docs/lifecycle.md is up to date; if not: node scripts/docs.ts");
+const page = await readFile(new URL("../../docs/explanation/lifecycle.md", import.meta.url), "utf8");
+t.equal(page, lifecyclePage(), "docs/explanation/lifecycle.md is up to date; if not: node scripts/docs.ts");
 
 // The diagram shares what it can; drawn out again it must be the table.
 const boxed = new Set<string>();

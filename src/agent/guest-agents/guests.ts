@@ -1,4 +1,4 @@
-/** Looks after the guests of this node through their guest agents (docs/guests.md). Nothing else waits for this. */
+/** Looks after the guests of this node through their guest agents (docs/how-to/guests.md). Nothing else waits for this. */
 import { runEvery } from "../../base/clock.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { Guest, type GuestDeps, vmGoneError } from "./guest.ts";

@@ -53,7 +53,7 @@ export class NodeReporter {
   /** Sends the hello once all local VMs are registered and nothing stale remains. Returns false if the keeper is not ready for it. */
   async sendHello(node: Node): Promise<boolean> {
     const { keeper, propose, nodeInfo, log } = this.#deps;
-    // The node must give up a park before the cluster forgets it (docs/never-twice.md, rule 9). A node that was left out gets no time before it is
+    // The node must give up a park before the cluster forgets it (docs/explanation/never-twice.md, rule 9). A node that was left out gets no time before it is
     // accounted for. It reports the time that its keeper still has.
     const reply = await keeper.unpark();
     if (!reply.ok && node.leftOut === undefined) return false;

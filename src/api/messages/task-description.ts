@@ -1,4 +1,4 @@
-/** Describes a task for people: what happened, what it is waiting for, and what to do (docs/tasks.md). Pure. */
+/** Describes a task for people: what happened, what it is waiting for, and what to do (docs/explanation/tasks.md). Pure. */
 import { parseImageName } from "../../model/storage/image-catalog.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { formatDuration } from "../../base/units.ts";

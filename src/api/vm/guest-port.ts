@@ -33,7 +33,7 @@ async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
     if ((await checkNeighbor(ip, nic).catch(String)) === null) return socket;
     socket.destroy();
   }
-  throw precondition(reason, `docs/guests.md says what this needs; or use: roost vm console ${name}`);
+  throw precondition(reason, `roost docs guests says what this needs; or use: roost vm console ${name}`);
 }
 
 /** The guest's address, if this node can reach it. Throws `precondition` with the reason if not. */

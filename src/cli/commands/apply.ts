@@ -1,4 +1,4 @@
-/** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/manifests.md). */
+/** roost apply and roost export: manifests with any mix of resource kinds and VMs (docs/how-to/manifests.md). */
 import { type DefinitionInput, exportDefinition, listRedactedKeys, readDefinition } from "../../model/vm/definition-format.ts";
 import { asRoostError, invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";

@@ -81,7 +81,7 @@ async function getTask(session: Session, id: string): Promise<Task__Output> {
 }
 
 export function addTaskCommands(program: RoostCommand, io: Io): void {
-  const task = program.command("task").description("what roost does and has done, job by job (docs/tasks.md)");
+  const task = program.command("task").description("what roost does and has done, job by job (roost docs tasks)");
 
   task
     .command("list")

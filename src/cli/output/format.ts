@@ -1,4 +1,4 @@
-/** The four forms of an answer. Tables are for people and may change. Scripts can rely on json and yaml (docs/cli-json.md). */
+/** The four forms of an answer. Tables are for people and may change. Scripts can rely on json and yaml (docs/reference/cli-json.md). */
 import { invalid } from "../../base/errors.ts";
 import { sanitizeJson, sanitizeLines } from "../../base/text/sanitize.ts";
 import type { Io } from "../io.ts";

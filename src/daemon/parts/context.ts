@@ -1,4 +1,4 @@
-/** What every part of the agent gets (docs/checklists/new-daemon-part.md). */
+/** What every part of the agent gets (docs/development/new-daemon-part.md). */
 import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
 import type { NodeConfig } from "../../model/node/config.ts";

@@ -85,7 +85,7 @@ export function getSettings({ cluster }: Pick<View, "cluster">): Settings {
   return settings;
 }
 
-/** The hard constraints in order (docs/scheduler.md). The first one that refuses gives the reason. */
+/** The hard constraints in order (docs/explanation/scheduler.md). The first one that refuses gives the reason. */
 export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
     code: "requested-node",

@@ -1,4 +1,4 @@
-/** The VM state machine, from which docs/lifecycle.md is generated. Appliers reject any transition that is not listed here. */
+/** The VM state machine, from which docs/explanation/lifecycle.md is generated. Appliers reject any transition that is not listed here. */
 import { oneOf, type Schema } from "../../base/schema.ts";
 import type { Vm, VmState } from "./vm.ts";
 

@@ -67,5 +67,5 @@ function describeUnprotected({ name, disks }: VmDefinition, localPools: readonly
   const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
     ? `roost vm move-disks ${name} --pool POOL moves its disks to a shared pool`
     : "it uses a file there in place, and a copy in a shared pool would help";
-  return `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; ${help} (docs/pools.md)`;
+  return `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; ${help} (roost docs pools)`;
 }

@@ -1,4 +1,4 @@
-/** The schema and validation of plan files, which hold a cluster and a request for offline planning (docs/planfile.md). */
+/** The schema and validation of plan files, which hold a cluster and a request for offline planning (docs/reference/planfile.md). */
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { checkRank, checkRequirements, formatExpressionError } from "../../model/expression/check.ts";
 
@@ -226,7 +226,7 @@ export function parsePlanRequest(value: unknown): PlanFileRequest {
 }
 
 function throwIfInvalid(violations: Violation[], where: string): void {
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `see docs/planfile.md for the form of ${where}`);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `see roost docs planfile for the form of ${where}`);
 }
 
 function parseRows<F extends Fields>(value: unknown, path: string, fields: F, violations: Violation[]): Row<F>[] {

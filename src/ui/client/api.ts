@@ -1,4 +1,4 @@
-/** The REST API, which is all that the page uses (docs/rest.md). */
+/** The REST API, which is all that the page uses (docs/reference/rest.md). */
 
 const BASE = "/v1";
 

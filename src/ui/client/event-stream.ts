@@ -1,4 +1,4 @@
-/** Follows `GET /events` (docs/rest.md). It resumes after the last revision seen, so no event is missed or repeated. */
+/** Follows `GET /events` (docs/reference/rest.md). It resumes after the last revision seen, so no event is missed or repeated. */
 import { computed, signal } from "@preact/signals";
 import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
 

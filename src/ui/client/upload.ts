@@ -1,4 +1,4 @@
-/** Sends an image file by the tus protocol (docs/images.md). After a break it goes on, also if the page was closed and the same file is given again. */
+/** Sends an image file by the tus protocol (docs/how-to/images.md). After a break it goes on, also if the page was closed and the same file is given again. */
 import { ApiError, request } from "./api.ts";
 
 /** The page learns after each piece how far the upload is. */

@@ -17,7 +17,7 @@ export const statusMessage = signal("");
 /** True: it is not connected again by itself. */
 export const isClosed = signal(false);
 
-/** How the server ends a connection (docs/console.md). After all other codes it is worth another try. */
+/** How the server ends a connection (docs/how-to/console.md). After all other codes it is worth another try. */
 const CLOSE_NORMAL = 1000;
 const CLOSE_REJECTED = 4000;
 const RECONNECT_MS = 2_000;

@@ -36,7 +36,7 @@ export interface Form<Key extends string = string> {
   command(values: Record<Key, string>): string;
   /** The same as a file, if the command line takes one. `command` is the line that reads it from standard input. */
   yaml?(values: Record<Key, string>): { command: string; text: string } | null;
-  /** Each form shows the plan of its call (docs/rest.md#dry-runs). This adds what the call's own answer says, in sentences. null: its call has no plan. */
+  /** Each form shows the plan of its call (docs/reference/rest.md#dry-runs). This adds what the call's own answer says, in sentences. null: its call has no plan. */
   plan?: ((answer: never) => string[]) | null;
   /** Warnings in the response to its dry run, shown after what would happen. */
   warnings?(response: never): string[];

@@ -1,4 +1,4 @@
-/** Each thing that can be stolen or lent opens what docs/stolen-credentials.md says, for as long as it says, and no more. */
+/** Each thing that can be stolen or lent opens what docs/how-to/stolen-credentials.md says, for as long as it says, and no more. */
 import { X509Certificate } from "node:crypto";
 import tap from "tap";
 import { createKeyAndRequest } from "../../../src/base/crypto/certificate-request.ts";

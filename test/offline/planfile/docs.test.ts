@@ -1,11 +1,11 @@
-/** The examples of docs/planfile.md are read and planned as they stand there. */
+/** The examples of docs/reference/planfile.md are read and planned as they stand there. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { runSchedulerExplain, runSchedulerPlan, runSchedulerReplay, runWhatIf } from "../../../src/offline/planfile/run.ts";
 import { readCluster, readRequest } from "../../../src/offline/planfile/read.ts";
 
-const text = readFileSync(join(import.meta.dirname, "../../../docs/planfile.md"), "utf8");
+const text = readFileSync(join(import.meta.dirname, "../../../docs/reference/planfile.md"), "utf8");
 const blocks = [...text.matchAll(/```(\w*)\n([\s\S]*?)```/g)].map(([, form = "", content = ""]) => ({ form, content }));
 const [clusterText = "", clusterJson = "", requestText = "", requestJson = "", answer = ""] = blocks.map(({ content }) => content);
 

@@ -78,7 +78,7 @@ function randomCase(random: Random): Case {
   };
 }
 
-// The brute force. Its rules are written again, from docs/admission.md and docs/policies.md.
+// The brute force. Its rules are written again, from docs/explanation/admission.md and docs/how-to/policies.md.
 
 const isDead = (state: string): boolean => state === "unreachable" || state === "fenced";
 

@@ -1,6 +1,6 @@
 /**
  * A checker of plan answers that shares no code with the scheduler: it knows plan files in their JSON form and the rules of
- * docs/planfile.md and docs/policies.md, and nothing else.
+ * docs/reference/planfile.md and docs/how-to/policies.md, and nothing else.
  */
 export interface CheckNode {
   name: string;

@@ -31,7 +31,7 @@ function requireHash(sha256: string): void {
 
 /**
  * The program runs as root, so even an admin's credential is not enough. Root on a voter already controls the cluster
- * (docs/stolen-credentials.md).
+ * (docs/how-to/stolen-credentials.md).
  */
 function requireRoot({ identity }: CallContext): void {
   if (isHostRoot(identity)) return;

@@ -9,7 +9,7 @@ import { formatTable } from "../../output/table.ts";
 import { addAuditLog } from "../access/audit-log.ts";
 
 export function addAuditCommands(program: RoostCommand, io: Io): void {
-  const audit = program.command("audit").description("who did what, and where VMs really ran (docs/audit.md)");
+  const audit = program.command("audit").description("who did what, and where VMs really ran (roost docs audit)");
   addAuditLog(audit, io);
   audit
     .command("runs [vm...]")

@@ -20,7 +20,7 @@ import { addRebalanceLimits, type RebalanceFlags, rebalanceLimits } from "./reba
 export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   addExplain(program, io);
   addWhatIf(program, io);
-  const scheduler = program.command("scheduler").description("make earlier plans again, and plans without a cluster (docs/planfile.md)");
+  const scheduler = program.command("scheduler").description("make earlier plans again, and plans without a cluster (roost docs planfile)");
   addLive(scheduler, io, handlers);
   addOffline(scheduler, io, handlers);
 }

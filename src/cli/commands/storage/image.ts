@@ -115,7 +115,7 @@ async function reportImport(session: Session, name: string, taskId: string, wait
 }
 
 export function addImageCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  const image = program.command("image").description("what VMs are made from (docs/images.md)");
+  const image = program.command("image").description("what VMs are made from (roost docs images)");
 
   image
     .command("list")

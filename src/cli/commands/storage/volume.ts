@@ -60,7 +60,7 @@ function formatVolume(volume: Volume__Output): string {
 }
 
 export function addVolumeCommands(program: RoostCommand, io: Io): void {
-  const volume = program.command("volume").description("the disks of VMs, and images for them (docs/pools.md)");
+  const volume = program.command("volume").description("the disks of VMs, and images for them (roost docs pools)");
 
   volume
     .command("list")

@@ -13,7 +13,7 @@ export const NEW_VM_OPTIONS: readonly (readonly [flags: string, about: string])[
   ["--cdrom <image...>", "images in its CD drives. Without --image its disk is empty, and the first CD boots"],
   [
     "--os <system>",
-    "windows: firmware, TPM, clock, disk and network card as Windows 11 wants them for its installation (docs/firmware.md)",
+    "windows: firmware, TPM, clock, disk and network card as Windows 11 wants them for its installation (roost docs firmware)",
   ],
   ["--cpus <number>", "default: 2"],
   ["--sockets <number>", "CPU sockets; must divide --cpus (default: 1)"],

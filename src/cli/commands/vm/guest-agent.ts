@@ -1,4 +1,4 @@
-/** What the guest agent of a running VM does: passwords, keys, and file systems that stand still (docs/guests.md). */
+/** What the guest agent of a running VM does: passwords, keys, and file systems that stand still (docs/how-to/guests.md). */
 import { invalid } from "../../../base/errors.ts";
 import { parseDuration } from "../../../base/units.ts";
 import type { RoostCommand } from "../../command.ts";

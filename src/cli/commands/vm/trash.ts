@@ -15,7 +15,7 @@ function selectByName(vms: readonly TrashedVm__Output[], names: readonly string[
 }
 
 export function addTrashCommands(program: RoostCommand, io: Io): void {
-  const trash = program.command("trash").description("deleted VMs whose disks are kept for a while (docs/pools.md)");
+  const trash = program.command("trash").description("deleted VMs whose disks are kept for a while (roost docs pools)");
 
   trash
     .command("list")

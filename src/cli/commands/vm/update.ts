@@ -1,4 +1,4 @@
-/** roost vm set, edit and apply: three ways to give VMs another definition (docs/updating-vms.md). */
+/** roost vm set, edit and apply: three ways to give VMs another definition (docs/how-to/updating-vms.md). */
 import { type DefinitionInput, writeDefinition } from "../../../model/vm/definition-format.ts";
 import { asRoostError, invalid, precondition, type Violation } from "../../../base/errors.ts";
 import type { CreateVmResponse__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";

@@ -12,7 +12,7 @@ export interface SchedulerService {
   WhatIf: Rpc<WhatIfRequest__Output, WhatIfResponse__Output>;
   /** Live migrations that would even out the cluster, step by step, each proven to fit; moves nothing. */
   PlanRebalance: Rpc<PlanRebalanceRequest__Output, PlanRebalanceResponse__Output>;
-  /** The cluster as a plan file (docs/planfile.md). */
+  /** The cluster as a plan file (docs/reference/planfile.md). */
   ExportPlanFile: Rpc<ExportPlanFileRequest__Output, ExportPlanFileResponse__Output>;
 }
 

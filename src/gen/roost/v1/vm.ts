@@ -71,7 +71,7 @@ export interface VmDefinition__Output {
   vdc: string;
   /** Only nodes of this partition; empty is the one without a name. */
   partition: string;
-  /** Condition over node values that must hold, and number that replaces the score, highest first: docs/expressions.md. */
+  /** Condition over node values that must hold, and number that replaces the score, highest first: docs/reference/expressions.md. */
   requirements: string;
   rank: string;
   /** Unset: its CPUs are shared. */
