@@ -4,7 +4,7 @@ import type { ComponentChildren, JSX } from "preact";
 import type { Role } from "../../model/access/rbac.ts";
 import type { ApiError } from "../client/api.ts";
 import { query } from "../router.ts";
-import { hasQuorum, hasRole, canViewCluster } from "../client/store.ts";
+import { hasQuorum, hasRole, canViewCluster, nodes, vmsByName } from "../client/store.ts";
 import { formatAge } from "../format/text.ts";
 
 /** run: all is well. go: on its way. wait: waits. off: off or left over. bad: broken. */
@@ -54,12 +54,46 @@ export function Action({
   );
 }
 
-/** Says what did not happen, why, and the way out. */
+/** Lowercase names that are never capitalized. */
+const PROPER_NAMES: ReadonlySet<string> = new Set(["roost", "libvirt", "systemd", "nftables", "dnsmasq"]);
+
+/** Capitalizes a server message, unless it starts with a name. */
+export function capitalize(text: string): string {
+  const [word] = /^[a-z]+(?=[ ,]|$)/.exec(text) ?? [];
+  if (word === undefined || PROPER_NAMES.has(word) || vmsByName.peek().has(word) || nodes.peek().some(({ name }) => name === word))
+    return text;
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** A message or hint from the server as a sentence, with `backticked` parts as code. Titles and cells pass `period={false}`. */
+export function Prose({ text, period = true }: { text: string; period?: boolean }): JSX.Element {
+  const parts = capitalize(text).split(/`([^`]+)`/);
+  return (
+    <>
+      {parts.map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part))}
+      {period && /[^.?!]$/.test(text) && "."}
+    </>
+  );
+}
+
+/** A link to the documentation that the node serves. @param page `how-to/NAME` */
+export function DocsLink({ page, children = "Learn more" }: { page: string; children?: ComponentChildren }): JSX.Element {
+  return (
+    <a href={`/docs/${page}`} target="_blank">
+      {children}
+    </a>
+  );
+}
+
+/** Shows what failed, why, and what to do about it. */
 export function ErrorMessage({ what, error }: { what: string; error: ApiError | null }): JSX.Element | null {
   if (error === null) return null;
   return (
     <p class="note bad" role="alert">
-      <b class="st bad">{what}</b> <span>{[error.message, error.hint].filter(Boolean).join(/[.?]$/.test(error.message) ? " " : "; ")}</span>
+      <b class="st bad">{what}</b>{" "}
+      <span>
+        <Prose text={error.message} /> <Prose text={error.hint} />
+      </span>
     </p>
   );
 }
