@@ -34,18 +34,14 @@ export function parseMib(text: string): ParsedQuantity {
   return Number.isInteger(mib) ? { ok: true, value: mib } : { ok: false, expected: "a whole number of MiB, such as 512MiB or 2GiB" };
 }
 
-/** Shows the size in the largest binary unit that is exact, else with two decimals in the largest unit that fits: `10GiB`, `1.50GiB`. */
+/** A size for people, to one decimal: `512 MiB`, `10 GiB`, `1.5 GiB`. A rounded size keeps its `.0`. */
 export function formatBytes(bytes: number): string {
-  let shown = `${bytes}B`;
-  for (const unit of ["KiB", "MiB", "GiB", "TiB"]) {
-    const size = SIZE_UNITS[unit] ?? 1;
-    if (bytes < size) break;
-    shown = Number.isInteger(bytes / size) ? `${bytes / size}${unit}` : `${(bytes / size).toFixed(2)}${unit}`;
-  }
-  return shown;
+  const unit = ["TiB", "GiB", "MiB", "KiB"].find((name) => Math.abs(bytes) >= (SIZE_UNITS[name] ?? 1)) ?? "B";
+  const count = bytes / (SIZE_UNITS[unit] ?? 1);
+  return `${Number.isInteger(count) ? count : count.toFixed(1)} ${unit}`;
 }
 
-/** Like formatBytes, but always exact. `vm export` uses it. */
+/** A size as input, exact and without a space: `1536MiB`. For manifests and suggested commands. */
 export function formatBytesExact(bytes: number): string {
   for (const unit of ["TiB", "GiB", "MiB", "KiB"]) {
     const size = SIZE_UNITS[unit] ?? 1;
@@ -55,7 +51,7 @@ export function formatBytesExact(bytes: number): string {
 }
 
 export function formatMib(mib: number): string {
-  return mib >= 1024 && mib % 1024 === 0 ? `${mib / 1024}GiB` : `${mib}MiB`;
+  return formatBytes(mib * 2 ** 20);
 }
 
 /** A VM's generation for people: the cluster's generation, a dot, and the count of its placements. */
@@ -102,8 +98,8 @@ export function formatSetting(key: string, value: string): string {
   // For every setting 0 means "none" or "never".
   if (value === "" || count === 0 || !Number.isSafeInteger(count)) return value;
   if (key.endsWith("Ms")) return formatDurationExact(count);
-  if (key.endsWith("Mib")) return formatMib(count);
-  return key.endsWith("Mibps") ? `${formatMib(count)}/s` : value;
+  if (key.endsWith("Mib")) return formatBytesExact(count * 2 ** 20);
+  return key.endsWith("Mibps") ? `${formatBytesExact(count * 2 ** 20)}/s` : value;
 }
 
 /** One or two units, rounded down: `850ms`, `42s`, `5m10s`, `3h`, `12d4h`, `19 years`. */

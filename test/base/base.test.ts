@@ -1,3 +1,4 @@
+import { formatCount } from "../../src/base/text/plural.ts";
 import grpc from "@grpc/grpc-js";
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
@@ -106,8 +107,9 @@ t.test("sizes and durations", async (t) => {
   for (const bytes of [0, 1, 1023, 1024, 1025, 2 ** 30, 2 ** 30 + 1, 3 * 2 ** 40]) {
     if (bytes > 0) t.same(parseBytes(formatBytesExact(bytes)), { ok: true, value: bytes }, `${bytes} is not rounded`);
   }
-  t.equal(formatBytes(1_610_612_736), "1.50GiB");
-  t.equal(formatMib(1536), "1536MiB");
+  t.equal(formatBytes(1_610_612_736), "1.5 GiB");
+  t.same([512, 1024, 1025].map(formatMib), ["512 MiB", "1 GiB", "1.0 GiB"]);
+  t.same([formatCount(1, "node"), formatCount(0, "VM"), formatCount(12_000, "policy", "policies")], ["1 node", "0 VMs", "12,000 policies"]);
   const durations: [string, number | null][] = [
     ["500ms", 500],
     ["30s", 30_000],

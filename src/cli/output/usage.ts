@@ -20,20 +20,12 @@ export function formatPercent(usage: Usage__Output | null | undefined): string {
   return usage === null || usage === undefined ? "-" : `${Math.round(usage.cpuPercent)}%`;
 }
 
-/** Short enough for a column: `96MiB`, `1.3GiB`. */
-export function formatShortSize(bytes: number): string {
-  const exact = formatBytes(bytes);
-  const [, count = "", unit = ""] = /^([\d.]+)(\D+)$/.exec(exact) ?? [];
-  const short = Number(count) >= 10 ? Math.round(Number(count)) : Math.round(Number(count) * 10) / 10;
-  return `${short}${unit}`;
-}
-
 /** In words; empty if it is not known. */
 export function formatUsage(usage: Usage__Output | null | undefined): string {
   if (usage === null || usage === undefined) return "";
   const { memoryBytes, diskReadRate, diskWriteRate, netRxRate, netTxRate } = usage;
   return (
-    `CPUs ${formatPercent(usage)} busy, ${formatShortSize(memoryBytes)} of memory, disks read ${formatShortSize(diskReadRate)}/s and write ` +
-    `${formatShortSize(diskWriteRate)}/s, network in ${formatShortSize(netRxRate)}/s and out ${formatShortSize(netTxRate)}/s`
+    `CPUs ${formatPercent(usage)} busy, ${formatBytes(memoryBytes)} of memory, disks read ${formatBytes(diskReadRate)}/s and write ` +
+    `${formatBytes(diskWriteRate)}/s, network in ${formatBytes(netRxRate)}/s and out ${formatBytes(netTxRate)}/s`
   );
 }

@@ -8,10 +8,11 @@ import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TableDigest } from "../../model/cluster/digest.ts";
 import type { Store } from "../store.ts";
-import { clusterLevel } from "../../state/feature-levels.ts";
+import { clusterLevel, LEVEL_5 } from "../../state/feature-levels.ts";
 import type { State } from "../../state/state.ts";
 import type { RowsSnapshot } from "../../state/table.ts";
-import { type TableName, tablesAtLevel } from "../../state/tables.ts";
+import { type TableName, TABLES, tablesAtLevel } from "../../state/tables.ts";
+import { blankWording } from "../../state/wording.ts";
 
 /** Longest time that the main thread is held at once, ms. */
 const SLICE_MS = 4;
@@ -25,7 +26,9 @@ export interface TableSnapshot extends RowsSnapshot<unknown> {
 }
 
 export function snapshotTables(state: State): TableSnapshot[] {
-  return tablesAtLevel(clusterLevel(state)).map((table) => ({ table, ...state.table(table).snapshot() }));
+  return tablesAtLevel(clusterLevel(state))
+    .filter((table) => TABLES[table].mayDiffer !== true)
+    .map((table) => ({ table, ...state.table(table).snapshot() }));
 }
 
 /** Answers `digest.ask` for this replica. A newer question ends the work for an older one. */
@@ -42,6 +45,8 @@ export class DigestReporter {
   /** @param state exactly as it is at `index`. */
   report(state: State, index: number): void {
     this.stop();
+    // Level-4 nodes hash the wording too, so their digests would always differ from ours.
+    if (clusterLevel(state) < LEVEL_5) return;
     const { store, clock, log } = this.#effects;
     const { signal } = (this.#work = new AbortController());
     const frozen = snapshotTables(state);
@@ -97,7 +102,7 @@ function toHex(lanes: Uint32Array): string {
   return [...lanes].map((lane) => lane.toString(16).padStart(8, "0")).join("");
 }
 
-/** Serializes equal rows identically: JSON-like, with sorted keys, no undefined fields, and a distinct form for byte arrays. */
+/** Serializes equal rows identically: JSON-like, with sorted keys, no undefined fields, no wording, and a distinct form for byte arrays. */
 function canonicalJson(value: unknown): string {
   if (typeof value === "string") return JSON.stringify(value);
   if (typeof value !== "object" || value === null) return JSON.stringify(value) ?? "null";
@@ -106,7 +111,7 @@ function canonicalJson(value: unknown): string {
   let text = "{";
   for (const name of sortedKeys(value)) {
     const field = (value as Record<string, unknown>)[name];
-    if (field !== undefined) text += `"${name}":${canonicalJson(field)},`;
+    if (field !== undefined) text += `"${name}":${canonicalJson(blankWording(name, field))},`;
   }
   return `${text}}`;
 }

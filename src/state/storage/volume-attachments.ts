@@ -1,7 +1,7 @@
 /** Binds the disks of a VM to volumes. A volume's row names at most one VM, and only the functions here give it one (docs/design/025-volumes.md). */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
-import { formatBytes } from "../../base/units.ts";
+import { formatBytesExact } from "../../base/units.ts";
 import { legacyVmId, legacyVolumeId, vmFileName } from "../../model/storage/volume-names.ts";
 import {
   inheritVolumeIds,
@@ -56,7 +56,7 @@ function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined,
   if (disk.format !== volume.format) throw invalid(`${field}.format`, `expected ${volume.format ?? ""}, the format of ${name}`);
   if (!isOwnDisk(disk) || disk.source !== (current?.source ?? null)) throw invalid(`${field}.source`, `cannot be changed for ${name}`);
   if (disk.sizeBytes !== null && disk.sizeBytes !== current?.sizeBytes && disk.sizeBytes < (volume.sizeBytes ?? 0))
-    throw invalid(`${field}.size`, `expected ${formatBytes(volume.sizeBytes ?? 0)} or more: a disk can only grow`);
+    throw invalid(`${field}.size`, `expected ${formatBytesExact(volume.sizeBytes ?? 0)} or more: a disk can only grow`);
 }
 
 function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): Vm {

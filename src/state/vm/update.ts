@@ -1,7 +1,7 @@
 /** Users change what a VM is. What a running VM cannot take at once waits in its row until its claim ends (`redefined` in transitions.ts). */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
-import { formatBytes } from "../../base/units.ts";
+import { formatBytesExact } from "../../base/units.ts";
 import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
 import { checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
@@ -113,7 +113,7 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     if (after.sizeBytes === before.sizeBytes) return [];
     const minBytes = before.sizeBytes ?? volume?.sizeBytes ?? 0;
     if (after.sizeBytes !== null && after.sizeBytes >= minBytes) return [];
-    return [{ field: `${field}.size`, message: `expected ${formatBytes(minBytes)} or more: a disk can only grow` }];
+    return [{ field: `${field}.size`, message: `expected ${formatBytesExact(minBytes)} or more: a disk can only grow` }];
   });
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
 }

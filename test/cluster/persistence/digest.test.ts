@@ -43,6 +43,16 @@ t.test("order of rows and of names in them does not matter, anything else does",
   t.equal(changed[0]?.ranges[0]?.hash, before.find(({ table }) => table === "vms")?.ranges[0]?.hash);
 });
 
+t.test("replicas that word a reason differently agree, but not if only one has a reason", async (t) => {
+  const withReason = (reason: string | null) => {
+    const log = setUp();
+    log.state.write({ table: "vms", key: "b1", row: { ...log.vm("b1"), reason } });
+    return digest(log.state).then((tables) => tables.find(({ table }) => table === "vms"));
+  };
+  t.same(await withReason("could not start"), await withReason("failed to start"));
+  t.notSame(await withReason("could not start"), await withReason(null));
+});
+
 t.test("bytes are hashed as what they are, wherever they lie", async (t) => {
   const of = async (value: unknown): Promise<string | undefined> => {
     const state = new State();

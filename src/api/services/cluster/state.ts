@@ -1,4 +1,5 @@
 /** The replicated state as a whole: compares the replicas, makes backups, and shows what a replica has. */
+import { checkFeatureLevel, LEVEL_5 } from "../../../state/feature-levels.ts";
 import { VERSION } from "../../../base/version.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { encodeStateBackup } from "../../../cluster/persistence/state-backup.ts";
@@ -24,6 +25,8 @@ export const stateMethods: Pick<
 > = {
   async VerifyCluster(request, context) {
     const untilMs = context.nowMs() + timeLeftMs(context) - REPLY_MARGIN_MS;
+    const tooEarly = checkFeatureLevel(context.store.view(), LEVEL_5, "comparing replicas");
+    if (tooEarly !== null) throw tooEarly;
     const { index = 0 } = await propose(context, { type: "digest.ask", why: "verify" }, request.requestId);
     const found = await waitForChange(context.store, { untilMs, nowMs: context.nowMs, signal: context.signal }, (view) => {
       const now = getDigestVerdict(view);

@@ -1,4 +1,5 @@
 /** roost top: what nodes and VMs use now, the busiest first. */
+import { formatBytes } from "../../../base/units.ts";
 import { invalid } from "../../../base/errors.ts";
 import { sleep } from "../../../base/async/sleep.ts";
 import type { ListUsageResponse__Output, NodeUsage__Output, Usage__Output, VmUsage__Output } from "../../../gen/roost/v1/usage.ts";
@@ -7,7 +8,7 @@ import { type Io, colorize } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { type Column, formatColumns, isHumanFormat } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
-import { formatPercent, formatShortSize } from "../../output/usage.ts";
+import { formatPercent } from "../../output/usage.ts";
 
 const REFRESH_MS = 5_000;
 
@@ -23,15 +24,15 @@ const SORTS: Record<string, (row: UsageRow) => number> = {
 
 const rateColumn = (header: string, field: keyof Usage__Output): Column<UsageRow> => ({
   header,
-  cell: ({ usage }) => (usage === null ? "-" : `${formatShortSize(usage[field])}/s`),
+  cell: ({ usage }) => (usage === null ? "-" : `${formatBytes(usage[field])}/s`),
   right: true,
 });
 
 const COLUMNS: Column<UsageRow & { memoryTotalBytes: number }>[] = [
   { header: "CPU", cell: ({ usage }) => formatPercent(usage), right: true },
   { header: "CPUS", cell: ({ cpus }) => String(cpus), right: true },
-  { header: "MEMORY", cell: ({ usage }) => (usage === null ? "-" : formatShortSize(usage.memoryBytes)), right: true },
-  { header: "OF", cell: ({ memoryTotalBytes }) => formatShortSize(memoryTotalBytes), right: true },
+  { header: "MEMORY", cell: ({ usage }) => (usage === null ? "-" : formatBytes(usage.memoryBytes)), right: true },
+  { header: "OF", cell: ({ memoryTotalBytes }) => formatBytes(memoryTotalBytes), right: true },
   rateColumn("READ", "diskReadRate"),
   rateColumn("WRITE", "diskWriteRate"),
   rateColumn("NET IN", "netRxRate"),

@@ -11,7 +11,7 @@ import { formatTime } from "../../output/time.ts";
 import { type Column, printLine } from "../../output/format.ts";
 import { type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
-import { formatPercent, formatShortSize, fetchUsage, formatUsage } from "../../output/usage.ts";
+import { formatPercent, fetchUsage, formatUsage } from "../../output/usage.ts";
 import { addVmTasks } from "../task.ts";
 import { addAdopt, printUnmanaged } from "./adopt.ts";
 import { addConsoleCommands, addVncCommand } from "./console.ts";
@@ -46,7 +46,7 @@ function columns(io: Io): Column<VmWithUsage>[] {
     { header: "CPUS", cell: (vm) => String(vm.definition?.cpus ?? 0), right: true },
     { header: "MEMORY", cell: (vm) => formatMib(vm.definition?.memoryMib ?? 0), right: true },
     { header: "CPU USED", cell: ({ usage }) => formatPercent(usage), right: true, wide: true },
-    { header: "MEMORY USED", cell: ({ usage }) => (usage ? formatShortSize(usage.memoryBytes) : "-"), right: true, wide: true },
+    { header: "MEMORY USED", cell: ({ usage }) => (usage ? formatBytes(usage.memoryBytes) : "-"), right: true, wide: true },
     { header: "HA", cell: (vm) => (isHaProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
     { header: "GENERATION", cell: (vm) => formatGeneration(vm.generation), right: true, wide: true },
     { header: "ID", cell: (vm) => vm.id, wide: true },
