@@ -193,6 +193,7 @@ export const comments: Readonly<Record<string, string>> = {
   "CreateVmRequest.force": "With `node`: take it although a preference of a policy, or of zones, is for others.",
   "CreateVmRequest.hold": "Keep from the scheduler.",
   "CreateVmRequest.node": "Only this node will do.",
+  "CreateVmRequest.password": "A login password for the guests, in plain text. Only its hash is stored, as `context.password` of each definition.",
   "CreateVmRequest.stopped": "Leave it stopped.",
   "CreateVmResponse.skippedChecks": "In a dry run: what could not be found out.",
   "CreateVmResponse.tasks": "For each VM the task that starts it; empty for one that is held or stays off.",

@@ -6,6 +6,7 @@ import type { ContextDefinition } from "./vm.ts";
 
 const MAX_KEYS = 64;
 const MAX_FILES = 32;
+const MAX_PASSWORD_LENGTH = 256;
 const MAX_RERUNS = 1_000_000;
 
 /** As in authorized_keys(5), without options: the kind, the key, and perhaps a comment. */
@@ -25,6 +26,15 @@ export function redactContext({ password, userData, files, ...others }: ContextD
     ...(userData === undefined ? {} : { userData: REDACTED }),
     ...(files === undefined ? {} : { files: Object.fromEntries(Object.keys(files).map((path) => [path, REDACTED])) }),
   };
+}
+
+export function validateGuestPassword(password: string): Violation[] {
+  const isValid = password !== "" && password.length <= MAX_PASSWORD_LENGTH && isPrintable(password);
+  return isValid ? [] : [{ field: "password", message: `expected 1 to ${MAX_PASSWORD_LENGTH} characters on one line` }];
+}
+
+export function withPasswordHash(definition: ReceivedDefinition, hash: string): ReceivedDefinition {
+  return { ...definition, context: { ...(definition.context ?? EMPTY), password: hash } };
 }
 
 export function validateSshKeys(keys: readonly string[]): Violation[] {

@@ -40,6 +40,7 @@ function create(cluster: TestCluster, names: string[], changes: Partial<Create> 
     hold: false,
     stopped: false,
     dryRun: false,
+    password: "",
     force: false,
     requestId: "",
     ...changes,

@@ -19,7 +19,7 @@ async function withVm(definition: DefinitionInput = {}): Promise<TestCluster> {
   await cluster.store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, by);
   const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
   await cluster.store.propose({ type: "network.create", network: lan }, by);
-  const request = { node: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };
+  const request = { node: "", hold: false, stopped: false, dryRun: false, force: false, password: "", requestId: "" };
   await vmService.CreateVm({ ...request, definitions: [asReceived({ ...MINIMAL, ...definition })] }, cluster.as());
   return cluster;
 }

@@ -1,5 +1,7 @@
 /** What `vm create` refuses or warns of because of the VMs and nodes that are there. */
 import t from "tap";
+import { sha512Crypt } from "../../../src/base/crypto/sha512-crypt.ts";
+import { createClient } from "../../../src/base/rpc/client.ts";
 import { cliHost, type CliResult } from "../../support/api/cli.ts";
 
 t.test("two VMs never get one MAC address on one network unseen; a bridge that no node has is told", async (t) => {
@@ -34,4 +36,20 @@ t.test("the list has a warning's first words, and the VM's own page all of them"
   await cli.run(["vm", "create", "-f", "-", "--stopped"]);
   t.match((await cli.run(["vm", "list"])).out, /  not protected\n$/);
   t.match((await cli.run(["vm", "show", "a"])).out, /Warning: not protected: pool fast is local to a node, so/);
+});
+
+function isHashOf(password: string, hash = ""): boolean {
+  return sha512Crypt(password, hash.split("$")[2]) === hash;
+}
+
+t.test("the API hashes a plain-text password, and stores only the hash", async (t) => {
+  const cli = await cliHost(1);
+  const client = createClient({ endpoints: [cli.socket] });
+  t.teardown(() => (client.close(), cli.close()));
+  const create = (password: string): Promise<unknown> =>
+    client.call("VmService", "CreateVm", { definitions: [{ name: "a", cpus: 1, memoryMib: 64 }], password }, { timeoutMs: 15_000 });
+  await t.rejects(create("two\nlines"), /^password: expected 1 to 256 characters/);
+  await create("hunter2");
+  const [vm] = cli.cluster.store.view().vms.values();
+  t.ok(isHashOf("hunter2", vm?.definition.context?.password));
 });

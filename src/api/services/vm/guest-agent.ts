@@ -2,11 +2,10 @@
 import { findDriver } from "../../../hypervisor/drivers.ts";
 import type { Guest } from "../../../agent/guest-agents/guest.ts";
 import { invalid, precondition, RoostError } from "../../../base/errors.ts";
-import { isPrintable } from "../../../base/text/sanitize.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { QUIESCE_MS, quiescedUntilMs } from "../../../model/vm/guest-agent.ts";
-import { validateSshKeys } from "../../../model/vm/cloud-init.ts";
+import { validateGuestPassword, validateSshKeys } from "../../../model/vm/cloud-init.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { getVdcName } from "../../../model/access/vdc.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
@@ -19,14 +18,13 @@ import { findVm } from "../../lookup.ts";
 
 /** Of Linux or Windows. The guest gives `USER:PASSWORD` to chpasswd, where a colon or a new line would begin something else. */
 const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
-const MAX_PASSWORD_LENGTH = 256;
 
 export const guestService: ServiceMethods<"GuestService", CallContext> = {
   async SetGuestPassword({ vm: name, user, password }, context) {
     const place = await locateGuest(context, name);
     requireAccount(place.vm, user);
-    if (password === "" || password.length > MAX_PASSWORD_LENGTH || !isPrintable(password))
-      throw invalid("password", `expected 1 to ${MAX_PASSWORD_LENGTH} characters in one line`);
+    const violations = validateGuestPassword(password);
+    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const done = callGuest(context, place, {
       local: (guest) => guest.setPassword(user, password),
       remote: (client, vm, limits) => client.call("GuestService", "SetGuestPassword", { vm, user, password }, limits),

@@ -1,6 +1,8 @@
 /** Virtual machines. Definitions are checked completely before anything is proposed. */
 import { invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { sha512Crypt } from "../../../base/crypto/sha512-crypt.ts";
+import { validateGuestPassword, withPasswordHash } from "../../../model/vm/cloud-init.ts";
 import { validateDefinition } from "../../../model/vm/validate.ts";
 import { createViewValidator } from "../../../model/vm/validate-in-cluster.ts";
 import type { Node } from "../../../model/node/node.ts";
@@ -38,9 +40,17 @@ import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts
 /** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
 export const MAX_BATCH = 500;
 
+function applyPassword({ definitions, password }: CreateVmRequest__Output): CreateVmRequest__Output["definitions"] {
+  if (password === "") return definitions;
+  const violations = validateGuestPassword(password);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  const hash = sha512Crypt(password);
+  return definitions.map((definition) => withPasswordHash(definition, hash));
+}
+
 /** Validates all definitions. Each violation names its field, prefixed with `definitions[i].` if there are several. */
 function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
-  const { definitions } = request;
+  const definitions = applyPassword(request);
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
   if (definitions.length > MAX_BATCH)
     throw invalid("definitions", `expected at most ${MAX_BATCH} definitions at once, not ${definitions.length}`);

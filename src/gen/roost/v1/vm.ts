@@ -301,6 +301,8 @@ export interface CreateVmRequest__Output {
   requestId: string;
   /** With `node`: take it although a preference of a policy, or of zones, is for others. */
   force: boolean;
+  /** A login password for the guests, in plain text. Only its hash is stored, as `context.password` of each definition. */
+  password: string;
 }
 export type CreateVmRequest = Sent<CreateVmRequest__Output>;
 
