@@ -92,7 +92,7 @@ function withoutSession(exchange: Exchange): Exchange {
 async function call<T>(calls: ApiDispatcher, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<T> {
   const path = `/roost.v1.UserService/${name}`;
   const method = calls.methods.get(path);
-  if (method?.kind !== "unary") throw new Error(`there is no ${path}`);
+  if (method?.kind !== "unary") throw new Error(`unknown method ${path}`);
   const info = toCallInfo(exchange, path);
   try {
     return (await method.call(method.decode(Buffer.from(encodeRequest(getMethodTypes(path).request, fields, "body"))), info)) as T;

@@ -67,7 +67,7 @@ t.test("a browser shows a ticket once, then both sides talk", async (t) => {
   await first.until("root\n");
   first.socket.send("é".repeat(100_000));
   await first.until("é".repeat(100_000));
-  t.match(await browser(address(ticket), { cookie, origin }).closed, { code: 4000, reason: /used already/ });
+  t.match(await browser(address(ticket), { cookie, origin }).closed, { code: 4000, reason: /already used/ });
   first.socket.close(1000);
   t.match(await first.closed, { code: 1000 });
   t.equal((await browser(address(await ticketFor(cookie)), { cookie, origin: "https://evil.example" }).closed).code, 1006);

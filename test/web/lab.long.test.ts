@@ -82,7 +82,7 @@ await t.test("the link of `roost ui --print` logs in, once", async (t) => {
   await sees("3 nodes and no VM yet.");
   t.same(await flaws("empty"), []);
   const other = await newTab(browser, origin);
-  t.match(await (await other.page.goto(link))?.text(), /used already/);
+  t.match(await (await other.page.goto(link))?.text(), /already used/);
   await other.page.close();
 });
 

@@ -92,7 +92,7 @@ t.test("a link of `roost ui` opens the overview, once", async (t) => {
   await page.waitForSelector("text=reports waits");
   const used = await web.link();
   t.equal((await page.goto(used))?.url(), `${web.origin}/`);
-  t.match(await (await page.goto(used))?.text(), /used already/);
+  t.match(await (await page.goto(used))?.text(), /already used/);
 });
 
 t.test("a VM that somebody else creates appears by itself, and a waiting one says what would help", async (t) => {

@@ -29,15 +29,15 @@ t.test("a link logs a browser in once", async (t) => {
   const entered = await call("GET", pathname);
   t.match(entered, { status: 303, headers: { location: "/" } });
   t.match(entered.headers["set-cookie"]?.[0], /^__Host-roost=.*; Path=\/; Secure; HttpOnly; SameSite=Strict$/);
-  t.match(await call("GET", pathname), { status: 401, body: { detail: /used already/ } });
+  t.match(await call("GET", pathname), { status: 401, body: { detail: /already used/ } });
   t.match(await call("GET", "/login/guess", { accept: "text/html" }), {
     status: 401,
-    body: /^You may not do this\n\nthis link was used already/,
+    body: /^You may not do this\n\nthis link was already used/,
   });
   const cookie = entered.headers["set-cookie"]![0]!.split(";")[0]!;
   t.match(await call("GET", "/v1/caller", { cookie }), { status: 200, body: { name: "root@n1", grants: { role: "admin" } } });
   t.match((await call("DELETE", "/v1/session", { cookie })).headers["set-cookie"]?.[0], /^__Host-roost=; Max-Age=0/);
-  t.match(await call("GET", "/v1/caller", { cookie }), { status: 401, body: { detail: /session has ended/ } }, "a copy of the cookie");
+  t.match(await call("GET", "/v1/caller", { cookie }), { status: 401, body: { detail: /session has expired/ } }, "a copy of the cookie");
   t.match(await call("DELETE", "/v1/session", { cookie }), { status: 200 }, "logging out twice is no error");
 
   // As long as there is no user, everybody with a certificate is an admin, and so is his browser.
@@ -151,9 +151,9 @@ t.test("a viewer is told which right is missing, and it is in the audit log", as
   const cookie = await login({ kind: "user", name: "vic", grants: { role: "viewer" }, endsMs: Infinity });
   t.match(await call("DELETE", "/v1/pools/a", { cookie }), {
     status: 403,
-    body: { detail: /DeletePool needs admin in the cluster; vic has viewer/ },
+    body: { detail: /DeletePool requires the admin role in the cluster; vic has viewer/ },
   });
-  t.match((await cluster.server.localAudit.read()).at(-1), { actor: "user:vic", action: "DeletePool", refused: /needs admin/ });
+  t.match((await cluster.server.localAudit.read()).at(-1), { actor: "user:vic", action: "DeletePool", refused: /requires the admin role/ });
 });
 
 t.test("HTTP/2 gets the same", async (t) => {

@@ -75,18 +75,21 @@ export interface AuthContext {
 
 function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCertificate, view: View, { nowMs }: AuthContext): Identity {
   const subject = parseCommonName(name);
-  if (subject === null) throw denied("the certificate names neither a user nor a node of this cluster");
+  if (subject === null) throw denied("the certificate does not belong to a user or node of this cluster");
   if (subject.kind === "node") return subject;
   // TLS looks at the end only when a connection begins, and a connection can stay for ever.
-  if (endsMs <= nowMs) throw denied(`this certificate of ${subject.name} has ended`, "roost context issue makes another");
+  if (endsMs <= nowMs) throw denied(`the certificate of ${subject.name} has expired`, "issue a new one with `roost context issue`");
   const made = parseCertificateUnit(unit);
   if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
   if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
   const user = findUserByName(view, subject.name);
   if (user === undefined)
-    throw denied(`the cluster has no user ${subject.name}`, `an admin makes one: roost user create ${subject.name} --role ROLE`);
+    throw denied(
+      `user ${subject.name} does not exist in this cluster`,
+      `ask an admin to run \`roost user create ${subject.name} --role ROLE\``,
+    );
   if (made.revision < user.credentialsSince || user.revokedSerials?.includes(serial) === true)
-    throw denied(`this certificate of ${user.name} was revoked`, `an admin issues another: roost context issue --user ${user.name}`);
+    throw denied(`the certificate of ${user.name} was revoked`, `ask an admin to run \`roost context issue --user ${user.name}\``);
   return { kind: "user", name: user.name, grants: user.grants, endsMs };
 }
 
@@ -103,7 +106,7 @@ function parseCertificateUnit(unit: string): { revision: number; nodeId: string 
 function remoteRootIdentity(view: View, nodeId: string, endsMs: number): UserIdentity {
   const node = view.nodes.get(nodeId);
   if (node === undefined || node.state === "removed" || node.role !== "voter")
-    throw denied(`this certificate or session is of root on ${node?.name ?? nodeId}, which does not vote any more`);
+    throw denied(`this certificate or session belongs to root on ${node?.name ?? nodeId}, which is no longer a voter`);
   return { ...localRootIdentity(view, nodeId), endsMs };
 }
 
@@ -124,8 +127,8 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
   const answering = view.nodes.get(nodeId);
   if (answering?.role !== "voter") {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${answering?.name ?? nodeId} does not vote, and takes no tokens`, elsewhere: true },
-      "show a token only to nodes that vote: whoever owns another node could keep it",
+      { kind: "precondition", reason: `node ${answering?.name ?? nodeId} is not a voter and does not accept tokens`, elsewhere: true },
+      "send tokens only to voters; other nodes are not trusted with them",
     );
   }
   if (isSessionToken(text)) return authenticateSession(text, view, at);
@@ -136,7 +139,7 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
   const token = user !== undefined && isActive(user) ? user.tokens.find((one) => one.secretHash === hash) : undefined;
   // The same answer for tokens that never existed, were revoked, or have ended.
   if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)
-    throw denied("this token is not known to the cluster, was revoked, or has ended", "roost user token create makes another");
+    throw denied("the token is unknown, revoked or expired", "create a new one with `roost user token create`");
   const { name, expiresAtMs, only } = token;
   return {
     kind: "user",
@@ -153,7 +156,7 @@ export const RECENT_LOGIN_MS = 15 * 60_000;
 
 function authenticateSession(text: string, view: View, { nowMs, vault }: AuthContext): UserIdentity {
   const session = decodeSession(text, sessionKey(vault, view));
-  const over = (): RoostError => denied("this session has ended", "roost login begins another");
+  const over = (): RoostError => denied("your session has expired", "log in again with `roost login`");
   if (session === null || session.endsMs <= nowMs) throw over();
   const { of, endsMs } = session;
   const sessionId = identifySession(session);

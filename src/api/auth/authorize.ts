@@ -27,19 +27,19 @@ export function authorize(identity: Identity, path: string, view: View): void {
     case "node":
       return authorizeNode(identity.nodeId, path, view);
     case "anonymous":
-      throw denied(`${path} needs a certificate of this cluster, or a token`, STRONG_AUTH_HINT);
+      throw denied(`${path} requires a token or a certificate issued by this cluster`, STRONG_AUTH_HINT);
   }
 }
 
-const STRONG_AUTH_HINT = "use the socket on the node as root, or a context made by `roost context issue`";
+const STRONG_AUTH_HINT = "run the command as root on a node, or use a context from `roost context issue`";
 
 function authorizeNode(nodeId: string, path: string, view: View): void {
   const node = view.nodes.get(nodeId);
-  if (node?.state === "removed") throw denied(`node ${nodeId} was removed from the cluster`, "join it again with a new token");
+  if (node?.state === "removed") throw denied(`node ${nodeId} was removed from the cluster`, "rejoin it with a new join token");
   const who = NODE_PATHS.has(path) ? "all" : findMethodRule(path)?.nodes;
   if (who === "all" || (who === "voters" && node?.role === "voter")) return;
-  if (who === "voters") throw denied(`node ${node?.name ?? nodeId} does not vote, and may not call ${path}`, STRONG_AUTH_HINT);
-  throw denied(`a node's certificate may not call ${path}: this needs a user's`, STRONG_AUTH_HINT);
+  if (who === "voters") throw denied(`node ${node?.name ?? nodeId} is not a voter and is not allowed to call ${path}`, STRONG_AUTH_HINT);
+  throw denied(`${path} requires a user certificate, not a node certificate`, STRONG_AUTH_HINT);
 }
 
 /** Stored tokens may list a method under the name that it had at feature level 4. */
@@ -61,16 +61,16 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   const { only, grants, token } = identity;
   if (right === "self" && token !== undefined) {
     throw denied(
-      `${method} is not done with a token, and this is token ${token} of ${identity.name}`,
-      "use a context with a certificate, or the socket on a node as root",
+      `${method} cannot be called with an API token (token ${token} of ${identity.name})`,
+      "use a context with a certificate, or run the command as root on a node",
     );
   }
   if (rule.proof !== undefined) requireStrongAuth(identity, method, rule.proof);
   if (right === "user" || right === "self") return;
   if (only !== undefined && right !== "viewer" && !only.includes(method) && !only.includes(FORMER_NAMES[method] ?? method)) {
     throw denied(
-      `token ${token} of ${identity.name} may call ${only.join(", ")}, and not ${method}`,
-      "`roost user token create` with another --only makes one that may",
+      `token ${token} of ${identity.name} is not allowed to call ${method}, only ${only.join(", ")}`,
+      "create a token that allows it with `roost user token create --only`",
     );
   }
   if (hasRole(grants, right, null)) return;
@@ -83,12 +83,12 @@ export function requireStrongAuth({ session, name }: UserIdentity, what: string,
   if (session === undefined || (proof === "recent" && session === "recent")) return;
   if (proof === "certificate")
     throw denied(
-      `${what} needs a certificate or the socket on a node, and this is a session of ${name}`,
-      "run the command in a terminal on a node that votes, as root",
+      `${what} requires a certificate or root on a node, but ${name} is using a login session`,
+      "run the command as root on a voter",
     );
   throw denied(
-    `${what} needs a login that is at most ${formatDuration(RECENT_LOGIN_MS)} old, so that a stolen session is not enough`,
-    "log in again and repeat it; or run the command on a node as root",
+    `for security, ${what} requires a login within the last ${formatDuration(RECENT_LOGIN_MS)}`,
+    "log in again and retry, or run the command as root on a node",
   );
 }
 
@@ -109,26 +109,26 @@ export function requireRole(identity: Identity, view: View, needed: { right: Rol
 
 /** The refusal. It says which right is missing, and who can give it. */
 function permissionError(identity: Identity, view: View, { right, scope, what }: { right: Role; scope: Scope; what: string }): RoostError {
-  if (identity.kind !== "user") return denied(`${what} needs a user who is ${right}`);
+  if (identity.kind !== "user") return denied(`${what} requires a user with the ${right} role`);
   const { name, token, grants } = identity;
   const place = formatScope(scope);
   const user = findUserByName(view, name);
   if (token !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
     return denied(
-      `${what} needs ${right} in ${place}; token ${token} of ${name} gives ${formatGrants(grants)}`,
-      `${name} has that right: a token made with it, or without --role and --vdc, has it too`,
+      `${what} requires the ${right} role in ${place}; token ${token} of ${name} grants ${formatGrants(grants)}`,
+      `${name} has that role: create a token that includes it, or one without \`--role\` and \`--vdc\``,
     );
   }
   const who = formatList(listAdmins(view.users.values(), scope));
   const flags = scope === null ? `--role ${right}` : `--vdc ${scope}=${right}`;
   return denied(
-    `${what} needs ${right} in ${place}; ${name} has ${formatGrants(grants)}`,
-    `${who === "" ? "root on a node that votes" : who} can give it: roost user set ${name} ${flags}`,
+    `${what} requires the ${right} role in ${place}; ${name} has ${formatGrants(grants)}`,
+    `ask ${who === "" ? "root on a voter" : who} to run \`roost user set ${name} ${flags}\``,
   );
 }
 
 /** Control characters would stay in the state forever, and could spoof the output on other users' terminals. */
 export function requirePlainText(request: unknown): void {
   const field = findInvisibleChars(request);
-  if (field !== null) throw invalid(field, "expected text without control characters and without marks that change the direction of text");
+  if (field !== null) throw invalid(field, "must not contain control characters or bidirectional formatting characters");
 }

@@ -40,5 +40,8 @@ export function redeemTicket({ nowMs }: Effects, actor: string, text: string): C
   const ticket = tickets.get(text);
   tickets.delete(text);
   if (ticket !== undefined && ticket.actor === actor && ticket.endsMs > nowMs()) return ticket.target;
-  throw denied("this ticket was used already, is older than 30 s, or is another user's", "ask the same node for another one");
+  throw denied(
+    "the console ticket was already used, is more than 30s old, or belongs to another user",
+    "request a new ticket from the same node",
+  );
 }

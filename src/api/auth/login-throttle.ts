@@ -24,7 +24,7 @@ export class LoginThrottle {
   check({ name, network }: Attempt, nowMs: number): void {
     const waitMs = Math.max(this.#byName.waitMs(`${name} ${network}`, nowMs), this.#byNetwork.waitMs(network, nowMs));
     if (waitMs > 0)
-      throw new RoostError({ kind: "exhausted", reason: "too many wrong passwords" }, `try again in ${formatDuration(waitMs)}`);
+      throw new RoostError({ kind: "exhausted", reason: "too many failed login attempts" }, `try again in ${formatDuration(waitMs)}`);
   }
 
   record({ name, network }: Attempt, succeeded: boolean, nowMs: number): void {

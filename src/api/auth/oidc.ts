@@ -61,7 +61,7 @@ export async function exchangeCode(
       idTokenExpected: true,
     });
     const claims = tokens.claims();
-    if (claims === undefined) throw new Error("there is no ID token");
+    if (claims === undefined) throw new Error("the response contains no ID token");
     // Some providers return groups only here.
     const isRequested = configuration.serverMetadata().userinfo_endpoint !== undefined;
     const more = isRequested ? await client.fetchUserInfo(configuration, tokens.access_token, claims.sub) : {};
@@ -93,7 +93,7 @@ export function isLoopbackUrl({ hostname }: URL): boolean {
 
 async function callProvider<T>(provider: Provider, ask: () => Promise<T>): Promise<T> {
   if (activeCalls >= MAX_CONCURRENT)
-    throw new RoostError({ kind: "exhausted", reason: "too many people are logging in" }, "try again in a moment");
+    throw new RoostError({ kind: "exhausted", reason: "too many logins in progress" }, "try again in a moment");
   // Many companies have a CA of their own for the provider's certificate. The host knows it, Node does not.
   if (!trustsHost) setDefaultCACertificates([...getCACertificates("default"), ...getCACertificates("system")]);
   trustsHost = true;
@@ -105,7 +105,7 @@ async function callProvider<T>(provider: Provider, ask: () => Promise<T>): Promi
     const reason = [message, description, cause instanceof Error ? cause.message : undefined].filter(
       (text) => text !== undefined && text !== "",
     );
-    throw new RoostError({ kind: "denied", reason: `the login at ${provider.issuer} failed: ${reason.join(": ")}` }, undefined, {
+    throw new RoostError({ kind: "denied", reason: `login at ${provider.issuer} failed: ${reason.join(": ")}` }, undefined, {
       cause: thrown,
     });
   } finally {

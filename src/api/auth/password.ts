@@ -25,7 +25,7 @@ async function deriveHash(password: string, salt: Buffer, { memory, passes, para
 /** Does work that computes a hash, after that of all callers before. */
 export async function enqueueHashing<T>(work: () => Promise<T>): Promise<T> {
   if (queued >= MAX_QUEUED)
-    throw new RoostError({ kind: "exhausted", reason: "too many passwords are being checked" }, "try again in a moment");
+    throw new RoostError({ kind: "exhausted", reason: "too many password checks in progress" }, "try again in a moment");
   queued += 1;
   try {
     return await queue.run(work);

@@ -11,7 +11,7 @@ import { hasUsers, formatCertificateUnit, type UserIdentity } from "./authentica
 
 export function requireUserCaller({ identity }: CallContext): UserIdentity {
   if (identity.kind === "user") return identity;
-  throw denied("only users do this");
+  throw denied("only users can do this");
 }
 
 /** Finds a user by name or id. With an empty `text` it is the caller himself. */
@@ -20,7 +20,7 @@ export function findUser(view: View, text: string, caller: UserIdentity): User {
   const user = view.users.get(view.userIdByName.get(wanted) ?? wanted);
   if (user !== undefined && isActive(user)) return user;
   const names = [...view.users.values()].filter((one) => isActive(one) && canAdminister(caller, one)).map(({ name }) => name);
-  const hint = text === "" ? "say which user is meant" : "roost user list shows them";
+  const hint = text === "" ? "specify a user" : "list users with `roost user list`";
   throw notFound("user", wanted, `${hint}${didYouMean(wanted, names)}`);
 }
 
@@ -45,8 +45,8 @@ export function computeExpiryMs(context: CallContext, requestedMs: number, usual
   if (requestedMs === 0) return Math.min(nowMs + usualMs, endsMs);
   if (nowMs + requestedMs <= endsMs) return nowMs + requestedMs;
   throw denied(
-    `what ${name} has shown ends in ${formatDuration(endsMs - nowMs)}, and nothing that this user issues lasts longer`,
-    "ask for less time, or an admin whose own context lasts longer",
+    `the credential of ${name} expires in ${formatDuration(endsMs - nowMs)} and cannot issue one that lasts longer`,
+    "request a shorter lifetime, or ask an admin with a longer-lived context",
   );
 }
 
@@ -62,8 +62,8 @@ export function isShortLived(context: CallContext): boolean {
 export function requireLongLived(context: CallContext, what: string): void {
   if (!isShortLived(context)) return;
   throw denied(
-    `${what} gives access without an end, and what ${requireUserCaller(context).name} has shown ends within a day`,
-    "ask an admin whose context lasts longer, or run the command on a node as root",
+    `${what} grants access indefinitely, but the credential of ${requireUserCaller(context).name} expires within a day`,
+    "ask an admin with a longer-lived context, or run the command as root on a node",
   );
 }
 
@@ -72,11 +72,11 @@ export function certificateSubject(context: CallContext, view: View, text: strin
   const caller = requireUserCaller(context);
   if (text === "" && isRoot(caller.name)) {
     // With it one can upgrade nodes, which a session must not do (src/api/methods.ts).
-    requireStrongAuth(caller, `a certificate of ${caller.name}`, "certificate");
+    requireStrongAuth(caller, `issuing a certificate for ${caller.name}`, "certificate");
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw new RoostError({
         kind: "precondition",
-        reason: "root on a node that does not vote speaks for that node only",
+        reason: "root on a non-voting node can act only for that node",
         elsewhere: true,
       });
     return { kind: "user", name: caller.name, unit: formatCertificateUnit({ nodeId: context.nodeId }) };

@@ -233,7 +233,7 @@ function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, defini
   const before = view.vms.get(vmId)?.definition.name ?? definition.name;
   if (before === definition.name) return;
   if ([...view.firewalls.values()].some(({ vms }) => vms.includes(before) || vms.includes(definition.name)))
-    requireRole(identity, view, { right: "operator", scope: null, what: "a rename from or to a name that a firewall has" });
+    requireRole(identity, view, { right: "operator", scope: null, what: "renaming a VM to or from a name that a firewall refers to" });
 }
 
 /** What VMs would get by the command. */
@@ -282,9 +282,9 @@ function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinitio
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
   for (const { network, bridge, script } of nics) {
     if (script !== undefined)
-      requireRole(identity, view, { right: "operator", scope: null, what: "a NIC's script, which runs on the hosts," });
+      requireRole(identity, view, { right: "operator", scope: null, what: "setting a NIC script (which runs on the hosts)" });
     if (network !== undefined && findNetworkByName(view, network)?.lan === undefined) continue;
-    const what = network === undefined ? `a NIC on ${bridge}, a bridge of the hosts,` : `a NIC on ${network}, a LAN of the hosts,`;
+    const what = network === undefined ? `attaching a NIC to host bridge ${bridge}` : `attaching a NIC to LAN network ${network}`;
     requireRole(identity, view, { right: "operator", scope: null, what });
   }
 }
@@ -303,7 +303,7 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
     const isStray = volumes.every(({ inPlace }) => inPlace === true) && isReservedFileName(reference.slice(reference.lastIndexOf("/") + 1));
     const owners = [...volumes.filter((volume) => !isPublicImage(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
     for (const scope of isStray && owners.length === 0 ? [null] : owners)
-      requireRole(identity, view, { right: "operator", scope, what: `a disk from ${reference}` });
+      requireRole(identity, view, { right: "operator", scope, what: `creating a disk from ${reference}` });
   }
   for (const disk of disks) {
     // The applier checks that the volume is in the VM's vdc. Attaching a shared one would take it away from all other tenants.
@@ -315,7 +315,7 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
     // The first bytes of an image say its format. A guest could make them a qcow2 header that names any file of the host.
     const scopes =
       volumes.length === 0 ? [null] : volumes.map((volume) => (isPublicImage(volume) || volume.image !== undefined ? null : volume.vdc));
-    const what = `writing to ${disk.source} itself (clone: false without readonly: true)`;
+    const what = `writing directly to ${disk.source} (clone: false without readonly: true)`;
     for (const scope of scopes) requireRole(identity, view, { right: "operator", scope, what });
   }
 }

@@ -57,7 +57,7 @@ t.test("a login at the identity provider", async (t) => {
   const stranger = client({});
   const begin = { redirectUri: DONE };
   t.match(await faultOf(stranger.call("UserService", "BeginProviderLogin", begin, LIMITS)), {
-    reason: "the cluster has no identity provider",
+    reason: "no identity provider is configured",
   });
   const rules = [
     { claim: "groups", value: "web", role: "operator", vdc: "web" },
@@ -93,7 +93,7 @@ t.test("a login at the identity provider", async (t) => {
     "nobody knows whether she could still log in after her session",
   );
   t.match(await faultOf(alice.call("UserService", "UpdateUser", { user: "olga", grants: { role: "admin" } }, LIMITS)), {
-    reason: /follow from claims/,
+    reason: /managed by the identity provider/,
   });
   t.match(await faultOf(alice.call("UserService", "SetPassword", { user: "olga", password: "correct horse battery" }, LIMITS)), {
     kind: "precondition",
@@ -102,7 +102,7 @@ t.test("a login at the identity provider", async (t) => {
   provider.people.set("mallory", { preferred_username: "alice", groups: ["staff"] });
   t.match(await faultOf(login("mallory")), { kind: "denied", reason: /another user alice/ });
   provider.people.set("guest", { preferred_username: "guest", groups: [] });
-  t.match(await faultOf(login("guest")), { kind: "denied", reason: /none of the claims of guest gives a role/ });
+  t.match(await faultOf(login("guest")), { kind: "denied", reason: /no rule grants guest a role/ });
   const { url } = await stranger.call("UserService", "BeginProviderLogin", begin, LIMITS);
   const { ticket } = await stranger.call("UserService", "BeginProviderLogin", begin, LIMITS);
   const answer = await provider.browse(url, "olga");
@@ -113,7 +113,7 @@ t.test("a login at the identity provider", async (t) => {
   );
   t.match(await faultOf(stranger.call("UserService", "FinishProviderLogin", { ticket: `${ticket}x`, callbackUrl: answer }, LIMITS)), {
     kind: "denied",
-    reason: /begun elsewhere/,
+    reason: /started elsewhere/,
   });
 
   await alice.call("ResourceService", "DeleteVdc", { name: "web" }, LIMITS);
@@ -124,5 +124,5 @@ t.test("a login at the identity provider", async (t) => {
   );
 
   await alice.call("UserService", "DeleteUser", { user: "olga" }, LIMITS);
-  t.match(await faultOf(olga.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied", reason: "this session has ended" });
+  t.match(await faultOf(olga.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied", reason: "your session has expired" });
 });

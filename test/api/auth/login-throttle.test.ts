@@ -9,7 +9,7 @@ t.test("failed logins under ever new names are slowed down", (t) => {
     throttle.record({ name: `user${i}`, network }, false, 0);
     throttle.record({ name: "mallory", network }, true, 0);
   }
-  t.throws(() => throttle.check({ name: "new", network }, 999), /too many wrong passwords/, "successes in between do not help");
+  t.throws(() => throttle.check({ name: "new", network }, 999), /too many failed login attempts/, "successes in between do not help");
   t.doesNotThrow(() => throttle.check({ name: "new", network }, 1_000));
   t.doesNotThrow(() => throttle.check({ name: "new", network: "192.0.2.2" }, 0), "other networks are not affected");
   t.end();

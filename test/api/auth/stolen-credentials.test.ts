@@ -25,7 +25,7 @@ tap.test("a certificate ends also on a connection that stays open", async (t) =>
   const alice = await certified("alice", root, HOUR_MS);
   t.equal(await list(alice), null);
   cluster.server.nowMs = () => Date.now() + 2 * HOUR_MS;
-  t.match(await list(alice), { kind: "denied", reason: /has ended/ });
+  t.match(await list(alice), { kind: "denied", reason: /has expired/ });
 });
 
 tap.test("a link that was made before a revocation begins no session after it", async (t) => {

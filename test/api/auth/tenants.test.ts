@@ -44,7 +44,7 @@ tap.test("he takes no name out of a firewall by giving it to his VM for a moment
   await stopped(olga, vm("db1", "web"));
   const rename = (by: RpcClient, from: string, to: string): Promise<unknown> =>
     catchError(by.call("VmService", "UpdateVm", { vm: from, definition: vm(to, "web") }, LIMITS));
-  t.match(await rename(olga, "db1", "web1"), { kind: "denied", reason: /a name that a firewall has/ });
+  t.match(await rename(olga, "db1", "web1"), { kind: "denied", reason: /a name that a firewall refers to/ });
   t.ok(listParsedRules(cluster.store.view(), { name: "db1", labels: {} }), "db1 is made later, or comes back from the trash");
   t.equal(await rename(root, "db1", "web1"), null);
   await stopped(olga, vm("web2", "web"));
@@ -75,7 +75,7 @@ tap.test("he does not name an image before another tenant makes it, and his gues
   const own = { id: "i", pool: "p", file: "image-own", image: "own", vdc: "web", nodeId: null, vmId: null, format: "raw" } as const;
   cluster.store.state.volumes.write("i", { ...own, sizeBytes: 512, state: "ready", source: "", createdAtMs: 0, revision: 1 });
   // The first bytes of an image say its format. A guest could make them the header of a qcow2 file that names a file of the host.
-  t.match(await use({ image: "own", clone: false, format: "raw" }), { kind: "denied", reason: /^writing to p\/image-own/ });
+  t.match(await use({ image: "own", clone: false, format: "raw" }), { kind: "denied", reason: /^writing directly to p\/image-own/ });
   t.equal(await use({ image: "own", clone: false, format: "raw", readonly: true }), null);
 });
 

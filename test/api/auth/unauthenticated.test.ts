@@ -79,7 +79,7 @@ tap.test("a made-up token lets nobody in, whatever request it names, and leaves 
     for (const tokenId of [id, "made-up"])
       t.match(await joinAs(doors, { tokenId, tokenSecret: "guess" }, requestId), {
         code: grpc.status.PERMISSION_DENIED,
-        details: /not known/,
+        details: /unknown, revoked or expired/,
       });
   t.equal(store.state.index, before);
   t.equal(store.state.nodes.size, 1);
@@ -123,7 +123,7 @@ tap.test("no request is from the future", async (t) => {
 tap.test("text that hides something is refused, and a long name told by its beginning", async (t) => {
   const alice = await (await started(t)).as("alice");
   const escape = "/srv/\u001B[2Ja";
-  const hidden = { kind: "invalid", violations: [{ field: "path", message: /without control characters/ }] };
+  const hidden = { kind: "invalid", violations: [{ field: "path", message: /must not contain control characters/ }] };
   for (const path of [escape, "/srv/a\u202Egpj", "/srv/a\u009B2J"])
     t.match(await faultOf(alice.call("ResourceService", "CreatePool", { name: "a", path }, LIMITS)), hidden);
   const forged = "/srv/a\n2026-12-23 01:00:00Z  node.state  n1  removed";

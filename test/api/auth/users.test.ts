@@ -19,19 +19,22 @@ tap.test("until there is a user everybody with a certificate is an admin; then h
   const [alice, bob] = [await certified("alice"), await certified("bob")];
   t.match(await alice.call("UserService", "GetCaller", {}, LIMITS), { name: "alice", grants: { role: "admin" }, hasUsers: false });
   await bob.call("ClusterService", "CreateToken", {}, LIMITS);
-  t.match(await catchError(create(alice, "bob", "admin")), { kind: "precondition", hint: /yourself first: roost user create alice/ });
+  t.match(await catchError(create(alice, "bob", "admin")), {
+    kind: "precondition",
+    hint: /your own user first with `roost user create alice/,
+  });
   await create(root, "alice", "admin");
   t.match(await catchError(bob.call("VmService", "ListVms", {}, LIMITS)), {
     kind: "denied",
-    reason: "the cluster has no user bob",
+    reason: "user bob does not exist in this cluster",
     hint: /roost user create bob/,
   });
   await create(alice, "bob", "viewer");
   await bob.call("VmService", "ListVms", {}, LIMITS);
   t.match(await catchError(createVm(bob, "a")), {
     kind: "denied",
-    reason: "CreateVm needs operator in the cluster; bob has viewer",
-    hint: "alice can give it: roost user set bob --role operator",
+    reason: "CreateVm requires the operator role in the cluster; bob has viewer",
+    hint: "ask alice to run `roost user set bob --role operator`",
   });
 });
 
@@ -40,21 +43,21 @@ tap.test("nobody issues more than he has, nor for longer", async (t) => {
   await create(root, "alice", "admin");
   await create(root, "bob", "operator");
   const alice = await certified("alice", root, 8 * HOUR_MS);
-  const refused = { kind: "denied", reason: /alice has shown ends in (8h|7h59m).* and nothing that this user issues lasts longer/ };
+  const refused = { kind: "denied", reason: /credential of alice expires in (8h|7h59m).* and cannot issue one that lasts longer/ };
   t.match(await catchError(certified("alice", alice, 5 * 365 * 24 * HOUR_MS)), refused);
   t.match(await catchError(certified("bob", alice, 9 * HOUR_MS)), refused);
   t.match(await catchError(alice.call("UserService", "CreateUserToken", { name: "ci", ttlMs: 9 * HOUR_MS }, LIMITS)), refused);
   const usual = await (await certified("alice", alice)).call("UserService", "GetCaller", {}, LIMITS);
   t.ok(usual.expiresAtMs <= Date.now() + 8 * HOUR_MS, "without a wish it ends with the one that it was issued with");
   const bob = await certified("bob");
-  t.match(await catchError(certified("alice", bob)), { kind: "denied", reason: /issuing a certificate for alice needs admin/ });
+  t.match(await catchError(certified("alice", bob)), { kind: "denied", reason: /issuing a certificate for alice requires the admin role/ });
   t.match(await catchError(createApiToken(bob, { user: "", role: "admin" })), {
     kind: "invalid",
     violations: [{ message: /bob has operator/ }],
   });
   const byToken = await withToken({ user: "alice" });
-  t.match(await catchError(certified("alice", byToken)), { kind: "denied", reason: /IssueCertificate is not done with a token/ });
-  t.match(await catchError(createApiToken(byToken, { user: "alice" })), { kind: "denied", reason: /not done with a token/ });
+  t.match(await catchError(certified("alice", byToken)), { kind: "denied", reason: /IssueCertificate cannot be called with an API token/ });
+  t.match(await catchError(createApiToken(byToken, { user: "alice" })), { kind: "denied", reason: /cannot be called with an API token/ });
   t.match(await catchError(create(bob, "eve", "viewer")), { kind: "denied" });
   t.match(await catchError(bob.call("UserService", "UpdateUser", { user: "bob", grants: { role: "admin" } }, LIMITS)), { kind: "denied" });
 });
@@ -83,7 +86,7 @@ tap.test("a session that somebody finds open or steals gives no access that outl
   };
   const program = { sha256: "0".repeat(64) };
   const ofRoot = await followed(root);
-  const onlyCertified = { kind: "denied", reason: /needs a certificate or the socket on a node, and this is a session of root@n1/ };
+  const onlyCertified = { kind: "denied", reason: /requires a certificate or root on a node, but root@n1 is using a login session/ };
   t.match(await catchError(ofRoot.call("NodeService", "SendProgram", { ...program, size: 1 }, LIMITS)), onlyCertified);
   t.match(await catchError(ofRoot.call("NodeService", "UpgradeNode", program, LIMITS)), onlyCertified);
   t.match(await catchError(certified("", ofRoot)), onlyCertified, "nor a certificate, which would be enough for it");
@@ -108,7 +111,7 @@ tap.test("a session that somebody finds open or steals gives no access that outl
     by.call("VolumeService", "ImportVolume", { name: "default/keys", path: "/etc/roost/keys/node" }, LIMITS),
   ];
   const refusals = async (by: RpcClient): Promise<number> =>
-    (await Promise.all(weighty(by).map(catchError))).filter((fault) => fault?.kind === "denied" && /needs a login/.test(fault.reason))
+    (await Promise.all(weighty(by).map(catchError))).filter((fault) => fault?.kind === "denied" && /requires a login/.test(fault.reason))
       .length;
   t.equal(await refusals(await loggedIn(0)), 0, "a new one is enough");
   const session = await loggedIn(HOUR_MS);
@@ -159,18 +162,18 @@ tap.test("a job's token: may restart the VMs of one vdc, and sees no others", as
   t.match(await catchError(job.call("VmService", "RestartVm", { vm: "db1" }, LIMITS)), { kind: "not-found" });
   t.match(await catchError(job.call("VmService", "DeleteVm", { vm: "web1" }, LIMITS)), {
     kind: "denied",
-    reason: /may call RestartVm, and not DeleteVm/,
+    reason: /not allowed to call DeleteVm, only RestartVm/,
   });
   t.match(await catchError(client({ token: "roost_made-up" }).call("VmService", "ListVms", {}, LIMITS)), {
     kind: "denied",
-    reason: /not known/,
+    reason: /unknown, revoked or expired/,
   });
   // An agent of before its promotion to voter, or one that lost it, is shown no token.
   const n1 = cluster.store.state.nodes.get(cluster.nodeIds[0]!)!;
   cluster.store.state.write({ table: "nodes", key: n1.id, row: { ...n1, role: "follower" } });
   t.match(await catchError(job.call("VmService", "ListVms", {}, LIMITS)), {
     kind: "precondition",
-    reason: /takes no tokens/,
+    reason: /does not accept tokens/,
     elsewhere: true,
   });
 });
@@ -193,7 +196,10 @@ tap.test("whoever leaves is out at once, with all that he had", async (t) => {
   const again = await certified("bob");
   await again.call("VmService", "ListVms", {}, LIMITS);
   await root.call("UserService", "DeleteUser", { user: "bob" }, LIMITS);
-  t.match(await catchError(again.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied", reason: "the cluster has no user bob" });
+  t.match(await catchError(again.call("VmService", "ListVms", {}, LIMITS)), {
+    kind: "denied",
+    reason: "user bob does not exist in this cluster",
+  });
   await create(root, "bob", "viewer");
   t.match(await catchError(again.call("VmService", "ListVms", {}, LIMITS)), { kind: "denied", reason: /revoked/ }, "another Bob");
 });
@@ -211,12 +217,12 @@ tap.test("what a vdc's people see and change is their vdc's", async (t) => {
   await olga.call("VmService", "DeleteVm", { vm: "web2", now: true }, LIMITS);
   const refused = {
     kind: "denied",
-    reason: /needs operator in vdc db; olga has viewer in vdc db, operator in vdc web/,
-    hint: /alice can give it: .*--vdc db=operator/,
+    reason: /requires the operator role in vdc db; olga has viewer in vdc db, operator in vdc web/,
+    hint: /ask alice to run .*--vdc db=operator/,
   };
   t.match(await catchError(createVm(olga, "db2", "db")), refused);
   t.match(await catchError(olga.call("VmService", "DeleteVm", { vm: "db1" }, LIMITS)), refused);
-  t.match(await catchError(createVm(olga, "free")), { kind: "denied", reason: /operator in vdc default/ });
+  t.match(await catchError(createVm(olga, "free")), { kind: "denied", reason: /operator role in vdc default/ });
   t.match(await catchError(olga.call("NodeService", "ListNodes", {}, LIMITS)), { kind: "denied" });
   t.match(await catchError(olga.call("ClusterService", "UpdateSetting", { key: "ha.claimMs", value: "1" }, LIMITS)), { kind: "denied" });
   const vera = await certified("vera");
@@ -282,13 +288,13 @@ tap.test("no disk is made of another vdc's data", async (t) => {
     const definition = { ...vm("web1", "web"), disks: disk(source, clone) };
     return catchError(olga.call("VmService", "CreateVm", { definitions: [definition], hold: true }, LIMITS));
   };
-  const refused = { kind: "denied", reason: /^a disk from p\/vol-.* needs operator in vdc hidden/ };
+  const refused = { kind: "denied", reason: /^creating a disk from p\/vol-.* requires the operator role in vdc hidden/ };
   const { file } = [...cluster.store.state.volumes.values()].find(({ vmId }) => vmId === id)!;
   t.match(await from(`p/${file}`), refused);
   t.match(await from(`p/${file}`, false), refused);
   t.match(
     await from("p/vm-00000000-gone-vda.qcow2"),
-    { kind: "denied", reason: /needs operator in the cluster/ },
+    { kind: "denied", reason: /requires the operator role in the cluster/ },
     "what a VM has left behind",
   );
   t.equal(await from("p/debian.qcow2"), null, "images are for all");
@@ -307,7 +313,7 @@ tap.test("whoever works in one vdc only does not write to the images that are fo
     const definition = { ...vm(name, "web"), disks: [{ pool: "p", source: "p/debian.qcow2", format: "qcow2", clone: false, ...disk }] };
     return await catchError((await certified(by)).call("VmService", "CreateVm", { definitions: [definition], hold: true }, LIMITS));
   };
-  const refused = { kind: "denied", reason: /^writing to p\/debian.qcow2 .*needs operator in the cluster/ };
+  const refused = { kind: "denied", reason: /^writing directly to p\/debian.qcow2 .*requires the operator role in the cluster/ };
   t.match(await use("web1", "olga", {}), refused, "a file without a row");
   t.equal(await use("web2", "olga", { readonly: true }), null);
   t.match(await use("web3", "olga", {}), refused, "also when a VM of the vdc reads it");
@@ -335,7 +341,7 @@ tap.test("an image of a tenant's disk is the tenant's, until somebody of the who
     (await by.call("ImageService", "ListImages", {}, LIMITS)).images.map(({ name }) => name);
 
   t.match(await capture(db!, "stolen"), { kind: "not-found", what: "vm" });
-  t.match(await capture(web!, "shop", true), { kind: "denied", reason: /needs operator in the cluster/ });
+  t.match(await capture(web!, "shop", true), { kind: "denied", reason: /requires the operator role in the cluster/ });
   t.equal(await capture(web!, "shop"), null);
   t.same([await seen(web!), await seen(db!)], [["shop"], []]);
   t.match(await catchError(db!.call("ImageService", "DeleteImage", { image: "shop" }, LIMITS)), { kind: "not-found" });
@@ -363,8 +369,8 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   t.equal(await on(root, "hidden1", "hidden", { mac }), null);
   const refused = {
     kind: "denied",
-    reason: /^a NIC on br0, a bridge of the hosts, needs operator in the cluster/,
-    hint: /alice can give it: roost user set .* --role operator/,
+    reason: /^attaching a NIC to host bridge br0 requires the operator role in the cluster/,
+    hint: /ask alice to run `roost user set .* --role operator/,
   };
   for (const name of ["olga", "vera"]) {
     const by = await certified(name);
@@ -376,10 +382,10 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   const office = { name: "office", hostBridge: "br0", subnet: "192.168.1.0/24", first: "192.168.1.100", size: 9 };
   await root.call("ResourceService", "CreateNetwork", office, LIMITS);
   const onLan = olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ network: "office" }] }] }, LIMITS);
-  t.match(await catchError(onLan), { kind: "denied", reason: /^a NIC on office, a LAN of the hosts/ });
+  t.match(await catchError(onLan), { kind: "denied", reason: /^attaching a NIC to LAN network office/ });
   const withScript = (by: RpcClient, script: string): Promise<unknown> =>
     catchError(by.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ script }] }] }, LIMITS));
-  t.match(await withScript(olga, "shape"), { kind: "denied", reason: /^a NIC's script/ });
+  t.match(await withScript(olga, "shape"), { kind: "denied", reason: /^setting a NIC script/ });
   t.match(await withScript(root, "/bin/sh"), { kind: "invalid" }, "nobody names a path");
   await createVm(olga, "web2", "web");
   t.equal(await on(root, "web3", "web", { stopped: true }), null);
@@ -395,7 +401,7 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
 
   const prioritize = async (by: RpcClient, priority: number): Promise<unknown> =>
     await catchError(by.call("VmService", "UpdateVm", { vm: "web2", definition: { ...vm("web2", "web"), ha: { priority } } }, LIMITS));
-  const denied = { kind: "denied", reason: /raising ha.priority needs operator in the cluster/ };
+  const denied = { kind: "denied", reason: /raising ha.priority requires the operator role in the cluster/ };
   const urgent = { ...vm("urgent", "web"), ha: { priority: 1_000 } };
   t.match(await catchError(olga.call("VmService", "CreateVm", { definitions: [urgent] }, LIMITS)), denied);
   t.equal(await prioritize(root, 10), null);
@@ -459,8 +465,11 @@ tap.test("the admin of a vdc gives roles in it, and takes nobody over", async (t
   await create(root, "vdc-admin", "", { web: "admin" });
   const admin = await certified("vdc-admin");
   await create(admin, "olga", "", { web: "operator" });
-  t.match(await catchError(create(admin, "eve", "", { db: "viewer" })), { kind: "denied", reason: /in vdc db needs admin in vdc db/ });
-  t.match(await catchError(create(admin, "eve", "viewer")), { kind: "denied", reason: /needs admin in the cluster/ });
+  t.match(await catchError(create(admin, "eve", "", { db: "viewer" })), {
+    kind: "denied",
+    reason: /in vdc db requires the admin role in vdc db/,
+  });
+  t.match(await catchError(create(admin, "eve", "viewer")), { kind: "denied", reason: /requires the admin role in the cluster/ });
   t.match(await catchError(create(admin, "eve", "")), { kind: "denied" });
   await certified("olga", admin);
   await admin.call("UserService", "UpdateUser", { user: "alice", grants: { vdcs: { web: "viewer" } } }, LIMITS);
@@ -492,19 +501,19 @@ tap.test("a login by password writes nothing, and its session ends at once when 
   cluster.store.read = () => Promise.resolve(cluster.store.view());
   t.equal(cluster.store.state.index, before);
   t.match(await alice.call("UserService", "GetCaller", {}, LIMITS), { name: "alice", token: "" });
-  t.match(await catchError(login("correct horse battery staple")), { kind: "denied", reason: "wrong name or password" });
-  t.match(await catchError(login(PASSWORD, "bob")), { kind: "denied", reason: "wrong name or password" });
+  t.match(await catchError(login("correct horse battery staple")), { kind: "denied", reason: "incorrect user name or password" });
+  t.match(await catchError(login(PASSWORD, "bob")), { kind: "denied", reason: "incorrect user name or password" });
   const made = await alice.call("UserService", "CreateUserToken", { name: "ci" }, LIMITS);
   t.ok((made.info?.expiresAtMs ?? 0) > Date.now() + 89 * 24 * HOUR_MS, "whoever knows the password may issue for longer than a session");
 
-  const ended = { kind: "denied", reason: "this session has ended" };
+  const ended = { kind: "denied", reason: "your session has expired" };
   const listed = (by: RpcClient): Promise<unknown> => catchError(by.call("VmService", "ListVms", {}, LIMITS));
   const { session } = await stranger.call("UserService", "Login", { user: "alice", password: PASSWORD }, LIMITS);
   const [, userId = "", revision = ""] = session.split(".");
   const longer = session.replace(`.${revision}.`, `.${Number(revision) + 1000}.`);
   t.match(await listed(client({ token: longer })), ended, "a session that was changed");
   t.ok(userId.length === 36 && (await listed(client({ token: session }))) === null);
-  t.match(await catchError(setPassword(alice, `${PASSWORD} 2`, "wrong")), { kind: "denied", reason: "the old password is wrong" });
+  t.match(await catchError(setPassword(alice, `${PASSWORD} 2`, "wrong")), { kind: "denied", reason: "the current password is incorrect" });
   await setPassword(alice, `${PASSWORD} 2`, PASSWORD);
   t.match(await listed(alice), ended, "as the password has changed");
   const [here, there] = [await login(`${PASSWORD} 2`), await login(`${PASSWORD} 2`)];

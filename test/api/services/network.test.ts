@@ -129,7 +129,7 @@ t.test("a certificate of another CA is no certificate, however its owner insists
     const client = createClient({ endpoints: [address], tls: { ca: cluster.ca.certificatePem, cert: foreign.cert, key: foreign.key } });
     t.match(
       await faultOf(client.call("VmService", "ListVms", {}, LIMITS)),
-      { kind: "denied", reason: /needs a certificate/ },
+      { kind: "denied", reason: /requires a token or a certificate/ },
       subject.kind,
     );
     client.close();
@@ -239,7 +239,7 @@ t.test("a node speaks as that node only", async (t) => {
   await client.call("NodeService", "ListNodes", {}, LIMITS);
   t.match(await faultOf(client.call("ClusterService", "CreateToken", {}, LIMITS)), {
     kind: "denied",
-    reason: /node's certificate may not call/,
+    reason: /requires a user certificate/,
   });
   t.match(await faultOf(client.call("VmService", "CreateVm", {}, LIMITS)), { kind: "denied" });
   t.match(await faultOf(client.call("NodeService", "StopAgent", {}, LIMITS)), { kind: "denied" });

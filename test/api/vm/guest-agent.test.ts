@@ -48,7 +48,7 @@ const as = (name: string, grants: Grants = { role: "operator" }): CallContext =>
 t.test("a password is for operators of the VM's vdc, is checked, and is kept nowhere", async (t) => {
   const set = async (who: CallContext, user: string, password: string): Promise<unknown> =>
     await guestService.SetGuestPassword({ vm: "web", user, password }, who);
-  await t.rejects(set(as("eve", { role: "viewer", vdcs: { shop: "operator" } }), "root", "x"), /needs operator/);
+  await t.rejects(set(as("eve", { role: "viewer", vdcs: { shop: "operator" } }), "root", "x"), /requires the operator role/);
   await t.rejects(set(as("eve", { vdcs: { shop: "operator" } }), "root", "x"), /no vm/i);
   await t.rejects(set(as("ann"), "ann", "x\nroot:y"), /in one line/);
   await t.rejects(set(as("ann"), "root:y", "x"), /name of an account/);

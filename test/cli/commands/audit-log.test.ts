@@ -17,7 +17,7 @@ t.test("changes, issued certificates and refusals in one list", async (t) => {
     action: "DeleteVm",
     subject: "",
     done: "",
-    refused: "DeleteVm needs operator in the cluster; eve has viewer",
+    refused: "DeleteVm requires the operator role in the cluster; eve has viewer",
   });
   const lists = await transcript(host, ["audit log", "audit log --user eve -o json", "audit log --since tomorrow", "audit log --limit 0"]);
   // A certificate's serial number is random.

@@ -52,7 +52,7 @@ t.test("a login makes a context, which is in use from then on", async (t) => {
   t.ok(isOpened);
   t.match(await host.run(["user", "show"], elsewhere), { out: /May: +web=operator/ });
   t.match(await host.run(["logout"], elsewhere), { code: 0 });
-  t.match(await host.run(["vm", "list"], elsewhere), { code: 7, err: /this session has ended\nhint: roost login/ });
+  t.match(await host.run(["vm", "list"], elsewhere), { code: 7, err: /your session has expired\nhint: log in again with `roost login`/ });
 });
 
 t.test("a context from before the CA was replaced is told from a cluster that is down", async (t) => {

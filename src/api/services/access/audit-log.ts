@@ -54,7 +54,7 @@ export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, 
     // A stale read: what happened must be found out without a quorum, too.
     const view = context.store.view();
     if (view.nodes.get(context.nodeId)?.role !== "voter")
-      throw voterRequiredError(view, context.nodeId, "the other nodes do not tell it what they have noted");
+      throw voterRequiredError(view, context.nodeId, "it cannot read the audit logs of other nodes");
     const changes = [...view.audit.values()].filter((entry) => matchesFilter(entry, wanted));
     const entries: EntryMessage[] = changes.map(({ done, refused, ...entry }) => ({
       ...entry,

@@ -29,7 +29,7 @@ const MAX_RULES = 500;
 
 function requireProvider(context: CallContext, view: View): { provider: Provider; secret: string | undefined } {
   const provider = view.provider.get("self");
-  if (provider === undefined) throw precondition("the cluster has no identity provider", "roost user provider set");
+  if (provider === undefined) throw precondition("no identity provider is configured", "configure one with `roost user provider set`");
   const { secret: text } = provider;
   return { provider, secret: text === undefined ? undefined : context.vault.open(view, { place: PROVIDER_SECRET, text }) };
 }
@@ -56,9 +56,10 @@ function isSecureUrl(url: URL | null): url is URL {
 function parseProvider({ issuer, clientId, scope, nameClaim, rules }: Provider__Output): Provider {
   const violations: Violation[] = [];
   if (!isSecureUrl(parseUrl(issuer))) violations.push({ field: "issuer", message: `expected an https URL, not ${JSON.stringify(issuer)}` });
-  if (clientId === "") violations.push({ field: "client_id", message: "expected the id that the provider knows this cluster by" });
+  if (clientId === "")
+    violations.push({ field: "client_id", message: "expected the client ID registered for this cluster at the provider" });
   if (rules.length === 0 || rules.length > MAX_RULES)
-    violations.push({ field: "rules", message: `expected 1 to ${MAX_RULES} rules, because only they give roles` });
+    violations.push({ field: "rules", message: `expected 1 to ${MAX_RULES} rules; users get their roles only from rules` });
   rules.forEach(({ claim, value, role, vdc }, i) => {
     if (claim === "" || value === "") violations.push({ field: `rules[${i}]`, message: "expected a claim and its value" });
     if (!ROLES.some((one) => one === role))
@@ -82,17 +83,18 @@ function mapClaims(
 ): { name: string; subject: string; grants: Grants } {
   const [name = ""] = getClaimValues(claims, nameClaim);
   if (!isUserName(name)) {
-    const reason = name === "" ? `gives you no ${nameClaim}` : `calls you ${JSON.stringify(name)}, which cannot be the name of a user`;
-    throw denied(`${issuer} ${reason}`, "an admin can choose another claim: roost user provider set --name-claim");
+    const reason =
+      name === "" ? `did not return the ${nameClaim} claim` : `returned ${JSON.stringify(name)}, which is not a valid user name`;
+    throw denied(`${issuer} ${reason}`, "ask an admin to choose another claim with `roost user provider set --name-claim`");
   }
   if (nameClaim === "email" && !isEmailVerified(claims))
     throw denied(
       `${issuer} has not verified the email address ${name}`,
-      "verify it at the identity provider, which must then send the claim email_verified",
+      "verify it at the identity provider, and make sure the provider sends the email_verified claim",
     );
   const grants = grantsFromClaims(claims, rules);
   if (formatGrants(grants) === formatGrants({}))
-    throw denied(`none of the claims of ${name} gives a role in this cluster`, "`roost user provider show` on a node shows which do");
+    throw denied(`no rule grants ${name} a role in this cluster`, "ask an admin to check the rules with `roost user provider show`");
   return { name, subject: `${issuer} ${claims.sub}`, grants };
 }
 
@@ -100,14 +102,14 @@ function mapClaims(
 async function upsertLoginUser(context: CallContext, view: View, { name, subject, grants }: ReturnType<typeof mapClaims>): Promise<User> {
   const known = [...view.users.values()].find((user) => isActive(user) && user.subject === subject);
   if (known !== undefined && formatGrants(known.grants) === formatGrants(grants)) return known;
-  if (!hasUsers(view)) throw precondition("the cluster has no admin yet", "roost user create NAME --role admin");
+  if (!hasUsers(view)) throw precondition("the cluster has no admin yet", "create one with `roost user create NAME --role admin`");
   if (known === undefined && findUserByName(view, name) !== undefined)
-    throw denied(`the cluster has another user ${name}, who does not log in at the identity provider`);
+    throw denied(`a different user named ${name} already exists and is not linked to this identity`);
   // The caller has proven who he is, though not by a certificate.
   const proven: CallContext = { ...context, identity: { kind: "user", name, grants, endsMs: context.nowMs() } };
   const { ids } = await propose(proven, { type: "provider.enter", id: context.newId(), name, subject, grants }, "");
   const user = context.store.view().users.get(ids?.[0] ?? "");
-  if (user === undefined) throw new RoostError({ kind: "conflict", reason: `user ${name} was deleted meanwhile` });
+  if (user === undefined) throw new RoostError({ kind: "conflict", reason: `user ${name} was deleted during the login` });
   return user;
 }
 
@@ -121,7 +123,7 @@ export const providerMethods: Pick<
   },
 
   async BeginProviderLogin({ redirectUri }, context) {
-    if (!isSecureUrl(parseUrl(redirectUri))) throw invalid("redirect_uri", "expected an https URL, or http on this machine");
+    if (!isSecureUrl(parseUrl(redirectUri))) throw invalid("redirect_uri", "expected an https URL, or an http URL on localhost");
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
     const { provider, secret } = requireProvider(context, view);
@@ -132,10 +134,10 @@ export const providerMethods: Pick<
   async FinishProviderLogin({ ticket, callbackUrl }, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     const url = parseUrl(callbackUrl);
-    if (url === null) throw invalid("callback_url", "expected the URL that the browser was sent back to");
+    if (url === null) throw invalid("callback_url", "expected the URL that the browser was redirected to");
     requireVoter(context, view);
     const checks = verifySigned(ticket, context.nowMs(), sessionKey(context.vault, view)) as OidcChecks | null;
-    if (checks === null) throw denied("this login took too long, or was begun elsewhere", "begin again");
+    if (checks === null) throw denied("the login timed out or was started elsewhere", "start the login again");
     const { provider, secret } = requireProvider(context, view);
     const user = await upsertLoginUser(context, view, mapClaims(provider, await exchangeCode(provider, secret, url, checks)));
     return newSession(context, context.store.view(), { name: user.name, of: { userId: user.id } });
@@ -151,7 +153,7 @@ export const providerMethods: Pick<
     // Otherwise a token's holder could log in as an admin through a provider of their own.
     rejectApiToken(context.identity, "set the identity provider");
     requireLongLived(context, "an identity provider");
-    if (given === null) throw invalid("provider", "expected the provider");
+    if (given === null) throw invalid("provider", "is required");
     const requested = parseProvider(given);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const before = view.provider.get("self");

@@ -58,13 +58,13 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
   },
 
   async UseLoginLink({ code }, context) {
-    if (code === "") throw invalid("code", "expected the code of a link");
+    if (code === "") throw invalid("code", "expected the code from a login link");
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
     const link = links.get(code);
     links.delete(code);
     if (link === undefined || link.endsMs <= context.nowMs())
-      throw denied("this link was used already, or is older than a minute", "roost ui makes another");
+      throw denied("this login link was already used or is more than a minute old", "get a new link with `roost ui`");
     return newSession(context, view, { ...link, endsMs: link.sessionEndsMs });
   },
 };

@@ -22,7 +22,7 @@ const throttle = new LoginThrottle();
 
 export function requireVoter(context: CallContext, view: View): void {
   if (view.nodes.get(context.nodeId)?.role === "voter") return;
-  throw new RoostError({ kind: "precondition", reason: "this node does not vote, and lets nobody log in", elsewhere: true });
+  throw new RoostError({ kind: "precondition", reason: "this node is not a voter and does not accept logins", elsewhere: true });
 }
 
 function getPasswordHash(context: CallContext, view: View, user: User | undefined): string | undefined {
@@ -63,14 +63,14 @@ export function newSession(
 
 export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
   async Login({ user: name, password }, context) {
-    if (name === "" || password === "") throw invalid("password", "expected a name and a password");
+    if (name === "" || password === "") throw invalid("password", "expected a user name and a password");
     // Also without a quorum, when people want to look at what is left.
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
     const user = findUserByName(view, name);
     if (!(await checkPassword(context, view, { name, password })) || user === undefined) {
-      context.log.warn("wrong name or password", { from: context.from });
-      throw denied("wrong name or password");
+      context.log.warn("incorrect user name or password", { from: context.from });
+      throw denied("incorrect user name or password");
     }
     return newSession(context, view, { name, of: { userId: user.id } });
   },
@@ -79,7 +79,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     const { sessionId: id, endsMs } = requireUserCaller(context);
     if (id === undefined)
       throw precondition(
-        "this call was made with a certificate or an API token, so there is no session to end",
+        "this call used a certificate or an API token, so it has no session to end",
         "to revoke a token, run `roost user token revoke NAME`",
       );
     await propose(context, { type: "session.end", id, endsMs }, "");
@@ -108,15 +108,15 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
       user.passwordHash !== undefined &&
       !(await checkPassword(context, view, { name: user.name, password: oldPassword }))
     )
-      throw denied("the old password is wrong", "an admin, or root on a node, can set another");
-    if (user.subject !== undefined) throw precondition(`user ${user.name} logs in at the identity provider, and has no password here`);
+      throw denied("the current password is incorrect", "ask an admin to reset it, or reset it as root on a node");
+    if (user.subject !== undefined) throw precondition(`user ${user.name} logs in through the identity provider and has no local password`);
     if (password !== "" && (user.name !== caller.name || user.passwordHash === undefined)) {
       requireLongLived(context, "a password");
       // Otherwise everybody could outlast the certificate that he was given.
       if (user.name === caller.name && !hasRole(caller.grants, "admin", null))
         throw denied(
-          `the first password of ${user.name} is set by an admin, because a password has no end`,
-          `an admin types: roost user password ${user.name}; then you can change it`,
+          `only an admin can set the first password of ${user.name}, because passwords do not expire`,
+          `ask an admin to run \`roost user password ${user.name}\`; you can change it afterwards`,
         );
     }
     const seal = (text: string): string => sealSecret(view.cluster, { place: passwordSecretPath(user.id), text });

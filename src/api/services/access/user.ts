@@ -50,7 +50,7 @@ function parseGrants(given: Grants__Output | null, withNone: boolean): GrantChan
   if (role !== "") check("grants.role", role);
   for (const [vdc, its] of Object.entries(vdcs)) {
     if (!isValidName(vdc))
-      violations.push({ field: "grants.vdcs", message: `expected ${NAME_RULE} as a vdc's name, not ${JSON.stringify(vdc)}` });
+      violations.push({ field: "grants.vdcs", message: `expected a vdc name (${NAME_RULE}), not ${JSON.stringify(vdc)}` });
     check(`grants.vdcs[${vdc}]`, its);
   }
   if (Object.keys(vdcs).length > USER_LIMITS.vdcs)
@@ -68,8 +68,8 @@ function requireCanGrant(context: CallContext, view: View, changes: GrantChanges
 function requireNoLockout(caller: UserIdentity, view: View, name: string): void {
   if (hasUsers(view) || isRoot(caller.name) || name === caller.name) return;
   throw precondition(
-    `with the first user only users get in, and you are ${caller.name}, who is none yet`,
-    `make yourself first: roost user create ${caller.name} --role admin`,
+    `this would lock you out: once the first user exists, only users have access, and ${caller.name} is not a user yet`,
+    `create your own user first with \`roost user create ${caller.name} --role admin\``,
   );
 }
 
@@ -143,16 +143,16 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
   async GetUser(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, request.user, requireUserCaller(context));
-    requireSelfOrAdmin(context, view, user, `looking at user ${user.name}`);
+    requireSelfOrAdmin(context, view, user, `viewing user ${user.name}`);
     return { user: toUser(user) };
   },
 
   async CreateUser({ name, description, grants, requestId }, context) {
-    if (!isUserName(name)) throw invalid("name", `expected ${USER_NAME_RULE}; root@… is for root on a node`);
+    if (!isUserName(name)) throw invalid("name", `expected ${USER_NAME_RULE}; root@… is reserved for root on a node`);
     const changes = parseGrants(grants, false);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (listAffectedScopes(changes).length === 0)
-      requireRole(context.identity, view, { right: "admin", scope: null, what: "making a user without a role" });
+      requireRole(context.identity, view, { right: "admin", scope: null, what: "creating a user without a role" });
     requireCanGrant(context, view, changes, name);
     requireNoLockout(requireUserCaller(context), view, name);
     const id = context.newId();
@@ -174,11 +174,11 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     requireCanGrant(context, view, changes, user.name);
     if (user.subject !== undefined && listAffectedScopes(changes).length > 0) {
       throw precondition(
-        `the roles of ${user.name} follow from claims of the identity provider`,
-        "change them there, or the rules: roost user provider show",
+        `the roles of ${user.name} are managed by the identity provider`,
+        "change the user's claims at the provider, or change the rules shown by `roost user provider show`",
       );
     }
-    if (description !== undefined) requireSelfOrAdmin(context, view, user, `describing user ${user.name}`);
+    if (description !== undefined) requireSelfOrAdmin(context, view, user, `changing the description of user ${user.name}`);
     const command = {
       type: "user.update",
       userId: user.id,
@@ -193,12 +193,12 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     if (serial !== "" && !/^[0-9a-f]{24,32}$/i.test(serial.replaceAll(":", "")))
       throw invalid(
         "serial",
-        "expected the 32 hexadecimal digits of a certificate's serial number",
-        "roost audit log shows it where the certificate was issued",
+        "expected a certificate serial number (32 hexadecimal digits)",
+        "find it with `roost audit log`, in the entry that issued the certificate",
       );
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, text, requireUserCaller(context));
-    requireSelfOrAdmin(context, view, user, `revoking what ${user.name} has`);
+    requireSelfOrAdmin(context, view, user, `revoking the credentials of ${user.name}`);
     const userId = user.id;
     await propose(
       context,
@@ -221,22 +221,22 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
   async CreateUserToken({ user: text, name, grants, allowedMethods, ttlMs, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, text, requireUserCaller(context));
-    requireSelfOrAdmin(context, view, user, `making a token of ${user.name}`);
+    requireSelfOrAdmin(context, view, user, `creating a token for ${user.name}`);
     if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
     const requested = applyGrantChanges({}, parseGrants(grants, false));
     const more = findExceededScope(requested, user.grants);
     if (more !== undefined) {
       throw invalid(
         "grants",
-        `a token may never do more than its user, and ${user.name} has ${formatGrants(user.grants)}`,
-        "without roles it may do all that its user may",
+        `a token cannot have more permissions than its user; ${user.name} has ${formatGrants(user.grants)}`,
+        "omit the roles to give the token the same permissions as its user",
       );
     }
     const unknown = allowedMethods.find((method) => !MUTATING_METHODS.includes(method));
     if (unknown !== undefined)
       throw invalid(
         "only",
-        `expected methods that change something, such as RestartVm, not ${JSON.stringify(unknown)}${didYouMean(unknown, MUTATING_METHODS)}`,
+        `expected methods that make changes, such as RestartVm, not ${JSON.stringify(unknown)}${didYouMean(unknown, MUTATING_METHODS)}`,
       );
     if (ttlMs !== 0 && (ttlMs < MIN_TOKEN_MS || ttlMs > MAX_TOKEN_MS))
       throw invalid("ttl_ms", `expected ${formatDuration(MIN_TOKEN_MS)} to ${formatDuration(MAX_TOKEN_MS)}`);
@@ -256,8 +256,8 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     const info = latestUser(context, user.id)?.tokens?.find((one) => one.name === name) ?? null;
     if (after.users.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {
       throw new RoostError(
-        { kind: "conflict", reason: `this request made token ${name} already, and a token's text is shown only once` },
-        `roost user token revoke ${name} --user ${user.name}, then create another`,
+        { kind: "conflict", reason: `this request already created token ${name}, and its secret is shown only once` },
+        `revoke it with \`roost user token revoke ${name} --user ${user.name}\`, then create a new one`,
       );
     }
     return {
