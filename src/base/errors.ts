@@ -1,3 +1,5 @@
+import { formatDurationExact } from "./units.ts";
+
 /** The kind alone determines the gRPC status and whether an error is retryable, so callers never parse messages. */
 export type ErrorInfo =
   | { kind: "invalid"; violations: Violation[] }
@@ -52,13 +54,13 @@ export function describeError(info: ErrorInfo): string {
     case "invalid":
       return info.violations.map((v) => (v.field === "" ? v.message : `${v.field}: ${v.message}`)).join("; ");
     case "not-found":
-      return `no ${info.what} is named ${JSON.stringify(info.name)}`;
+      return `${formatObject(info)} not found`;
     case "exists":
-      return `${/^[aeio]/.test(info.what) ? "an" : "a"} ${info.what} named ${JSON.stringify(info.name)} exists already`;
+      return `${formatObject(info)} already exists`;
     case "precondition":
-      return info.legal === undefined ? info.reason : `${info.reason}; legal now: ${info.legal.join(", ") || "nothing"}`;
+      return info.legal === undefined ? info.reason : `${info.reason} (allowed actions: ${info.legal.join(", ") || "none"})`;
     case "timeout":
-      return `${info.what} took longer than ${info.afterMs} ms${info.setting === undefined ? "" : ` (setting ${info.setting})`}`;
+      return `${info.what} timed out after ${formatDurationExact(Math.round(info.afterMs))}${info.setting === undefined ? "" : ` (setting ${info.setting})`}`;
     case "unsupported":
       return `${info.what} is not supported`;
     case "expired":
@@ -72,6 +74,16 @@ export function describeError(info: ErrorInfo): string {
     case "internal":
       return info.reason;
   }
+}
+
+/** An object kind as it is written in a sentence. */
+export function formatNoun(kind: string): string {
+  return kind.replace(/\bvm\b/, "VM");
+}
+
+/** Puts the name right after the noun: `VM "web1"`, `volume "a.img" in pool fast`. */
+function formatObject({ what, name }: { what: string; name: string }): string {
+  return formatNoun(what).replace(/(?= (?:of |in |on |\()|$)/, () => ` ${JSON.stringify(name)}`);
 }
 
 /** The error for one wrong field. */

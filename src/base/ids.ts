@@ -1,6 +1,6 @@
 /** Ids are UUIDs. They are made outside the replicated state and carried in commands. People may write a unique prefix of an id. */
 import { randomBytes, randomUUID } from "node:crypto";
-import { RoostError } from "./errors.ts";
+import { formatNoun, RoostError } from "./errors.ts";
 
 /** A new random UUID (RFC 9562, version 4), lower case. */
 export function newId(): string {
@@ -29,7 +29,7 @@ export function rejectShortPrefix(what: string, text: string, { id, name }: { id
   if (text === name || text === id || text.length >= MIN_DESTRUCTIVE_PREFIX) return;
   throw new RoostError(
     { kind: "not-found", what, name: text },
-    `this is the beginning of the id of ${what} ${name}; for this command write its name, or at least ${MIN_DESTRUCTIVE_PREFIX} characters of its id`,
+    `this is a prefix of the ID of ${formatNoun(what)} ${name}; use its name, or at least ${MIN_DESTRUCTIVE_PREFIX} characters of its ID`,
   );
 }
 

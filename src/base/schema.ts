@@ -100,12 +100,12 @@ export function either<const S extends readonly SchemaNode[]>(...of: S): Schema<
   return { kind: "either", of };
 }
 
-/** Null if the value fits the form. Otherwise the place that does not fit, and what was expected there: `.disks[0].pool: expected a text`. */
+/** Null if the value fits the form. Otherwise the place that does not fit, and what was expected there: `.disks[0].pool: expected a string`. */
 export function validateSchema(form: SchemaNode, value: unknown): string | null {
   switch (form.kind) {
     case "text":
       // A lone half of a surrogate pair would come back from a database key as another character.
-      return typeof value === "string" && value.isWellFormed() ? null : ": expected a text";
+      return typeof value === "string" && value.isWellFormed() ? null : ": expected a string";
     case "number":
       return Number.isFinite(value) ? null : ": expected a number";
     case "whole":
@@ -162,7 +162,7 @@ function validateFields(value: Record<string, unknown>, fields: readonly (readon
     // Read only the object's own fields, not inherited ones.
     const violation = name.isWellFormed()
       ? validateSchema(form, Object.hasOwn(value, name) ? value[name] : undefined)
-      : ": expected another name";
+      : ": expected a valid Unicode key";
     if (violation !== null) return `.${name}${violation}`;
   }
   return null;

@@ -83,19 +83,19 @@ export function decodeValue(bytes: Uint8Array): unknown {
   const textLength = readJsonLength(bytes);
   const begin = 1 + LENGTH_BYTES;
   let at = begin + textLength;
-  if (at > bytes.length) throw new Error(`a text of ${textLength} bytes in ${bytes.length}`);
+  if (at > bytes.length) throw new Error(`JSON length ${textLength} exceeds the ${bytes.length} bytes of input`);
   const root = JSON.parse(decoder.decode(bytes.subarray(begin, at))) as unknown;
-  if (!Array.isArray(root) || root.length < 2) throw new Error("no value with places");
+  if (!Array.isArray(root) || root.length < 2) throw new Error("expected a value followed by attachments");
   for (let i = 1; i < root.length; i++) {
     const place = root[i] as unknown;
     const length: unknown = Array.isArray(place) ? place.at(-1) : null;
-    if (!Array.isArray(place) || !Number.isSafeInteger(length) || (length as number) < 0) throw new Error(`place ${i} is none`);
+    if (!Array.isArray(place) || !Number.isSafeInteger(length) || (length as number) < 0) throw new Error(`attachment ${i} is malformed`);
     const end = at + (length as number);
-    if (end > bytes.length) throw new Error(`place ${i} ends at ${end} of ${bytes.length} bytes`);
+    if (end > bytes.length) throw new Error(`attachment ${i} ends at byte ${end} of ${bytes.length}`);
     attach(root, place as AttachmentPath, copyBytes(bytes, at, end));
     at = end;
   }
-  if (at !== bytes.length) throw new Error(`${bytes.length - at} bytes belong to no place`);
+  if (at !== bytes.length) throw new Error(`${bytes.length - at} trailing bytes belong to no attachment`);
   return root[0] as unknown;
 }
 
@@ -148,12 +148,12 @@ function attach(root: unknown[], place: AttachmentPath, array: Uint8Array): void
   let step: string | number = 0;
   for (let i = 0; i < place.length; i++) {
     if (typeof holder !== "object" || holder === null || holder instanceof Uint8Array || !Object.hasOwn(holder, step))
-      throw new Error(`nothing is at ${JSON.stringify(place)}`);
+      throw new Error(`attachment path ${JSON.stringify(place)} does not exist`);
     if (i === place.length - 1) break;
     holder = (holder as Record<string | number, unknown>)[step];
     step = place[i] as string | number;
   }
-  if ((holder as Record<string | number, unknown>)[step] !== null) throw new Error(`something else is at ${JSON.stringify(place)}`);
+  if ((holder as Record<string | number, unknown>)[step] !== null) throw new Error(`attachment path ${JSON.stringify(place)} is already occupied`);
   (holder as Record<string | number, unknown>)[step] = array;
 }
 

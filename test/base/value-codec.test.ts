@@ -134,7 +134,7 @@ t.test("anything else is refused", (t) => {
   ];
   for (const [what, bytes] of bad) t.throws(() => decodeValue(bytes), what);
   for (const way of ['"__proto__"', '"__proto__","__proto__"', '"constructor","prototype"'])
-    t.throws(() => decodeValue(made(`[{"a":null},[${way},2]]`, [5, 6])), { message: /nothing is at/ }, `a prototype: ${way}`);
+    t.throws(() => decodeValue(made(`[{"a":null},[${way},2]]`, [5, 6])), { message: /path .* does not exist/ }, `a prototype: ${way}`);
   t.end();
 });
 

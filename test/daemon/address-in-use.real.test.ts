@@ -32,7 +32,7 @@ t.test("an address that is taken", async (t) => {
   other = await listenAt(first.api);
   t.equal(await first.runUntilExit(), 4, "a node that was one ends, and does not go on half alive");
   const detached = await first.roost("up", ...first.place);
-  t.match(detached.err, /the agent ended with exit code 4: cannot listen on .*EADDRINUSE/);
+  t.match(detached.err, /the agent exited with code 4: cannot listen on .*EADDRINUSE/);
   other.close();
   await first.up();
 });

@@ -125,7 +125,7 @@ t.test("upgrades of three hosts", async (t) => {
   const ends = await broken("91.0.0", "sleep 2; echo error: out of order >&2; exit 1");
   await t.rejects(h1.type(`roost upgrade --all ${ends}`), { message: /has ended: out of order; the earlier program .* runs again/ });
   const hangs = await broken("92.0.0", 'trap "" TERM; exec sleep 3600');
-  await t.rejects(h1.type(`roost upgrade --all ${hangs}`), { message: /took longer than .* the earlier program .* runs again/ });
+  await t.rejects(h1.type(`roost upgrade --all ${hangs}`), { message: /timed out after .* the earlier program .* runs again/ });
   t.equal(await upgraded(), "h1", "each node has the program that it had");
 
   await h1.type(`roost upgrade --all ${next}`);

@@ -91,7 +91,7 @@ t.test(
     const backup = join(hosts.root, "backup");
     await n3.must("state", "backup", backup);
     t.equal((await stat(backup)).mode & 0o777, 0o600, "it holds the CA's key");
-    t.match((await n3.roost("state", "backup", backup)).err, /exists already/);
+    t.match((await n3.roost("state", "backup", backup)).err, /already exists/);
 
     await t.test("while there is a quorum it is refused", async (t) => {
       await n3.kill();

@@ -41,7 +41,7 @@ t.test("one request carries the whole file; after a cut only the rest is sent, a
   t.match(await call("PATCH", path, at(offset), IMAGE.subarray(offset)), { status: 204, headers: { ...whole, "roost-task": /^t/ } });
   t.ok(hasImage("debian-13") && (await node.arrived()).equals(IMAGE));
   t.match(await call("HEAD", path, tus), { status: 200, headers: whole }, "for a client that has missed the last answer");
-  t.match(await create({ image: "debian-13" }), { status: 409, body: { detail: /exists already/ } });
+  t.match(await create({ image: "debian-13" }), { status: 409, body: { detail: /already exists/ } });
 });
 
 t.test("an upload that broke after its last byte becomes an image when the client asks how far it is", async (t) => {

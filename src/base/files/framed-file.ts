@@ -67,27 +67,27 @@ export class FrameReader {
     if (!this.#begun) {
       if (this.#rest.length < this.#magic.length) return payloads;
       const head = this.#take(this.#magic.length, true);
-      if (!head.equals(this.#magic)) throw this.#corruptionError(0, "its beginning is wrong");
+      if (!head.equals(this.#magic)) throw this.#corruptionError(0, "invalid header");
       this.#begun = true;
     }
     while (!this.#ending && this.#rest.length >= HEADER_BYTES) {
       const length = this.#rest.readUInt32BE(0);
-      if (length > MAX_FRAME_BYTES) throw this.#corruptionError(this.#offset, `a part has the impossible length of ${length} bytes`);
+      if (length > MAX_FRAME_BYTES) throw this.#corruptionError(this.#offset, `invalid frame length ${length}`);
       if (this.#rest.length < HEADER_BYTES + length) break;
       const at = this.#offset;
       const frame = this.#take(HEADER_BYTES + length, true);
       const payload = frame.subarray(HEADER_BYTES);
       this.#crc = crc32(payload, this.#crc);
-      if (frame.readUInt32BE(4) !== this.#crc) throw this.#corruptionError(at, `the checksum of the ${length} bytes there is wrong`);
+      if (frame.readUInt32BE(4) !== this.#crc) throw this.#corruptionError(at, `checksum mismatch in a frame of ${length} bytes`);
       if (length === 0) this.#ending = true;
       else payloads.push(payload);
     }
     if (this.#ending && !this.#ended && this.#rest.length >= HASH_BYTES) {
       const at = this.#offset;
-      if (!this.#take(HASH_BYTES, false).equals(this.#hash.digest())) throw this.#corruptionError(at, "the hash of the whole is wrong");
+      if (!this.#take(HASH_BYTES, false).equals(this.#hash.digest())) throw this.#corruptionError(at, "file hash mismatch");
       this.#ended = true;
     }
-    if (this.#ended && this.#rest.length > 0) throw this.#corruptionError(this.#offset, "there are bytes after its end");
+    if (this.#ended && this.#rest.length > 0) throw this.#corruptionError(this.#offset, "unexpected trailing data");
     return payloads;
   }
 
@@ -97,8 +97,8 @@ export class FrameReader {
    */
   finish(): void {
     const isShort = !this.#begun && !this.#magic.subarray(0, this.#rest.length).equals(this.#rest);
-    if (isShort) throw this.#corruptionError(0, "its beginning is wrong");
-    if (!this.#ended) throw this.#corruptionError(this.#offset + this.#rest.length, "it is cut off");
+    if (isShort) throw this.#corruptionError(0, "invalid header");
+    if (!this.#ended) throw this.#corruptionError(this.#offset + this.#rest.length, "unexpected end of file");
   }
 
   #take(length: number, counted: boolean): Buffer {
@@ -110,7 +110,7 @@ export class FrameReader {
   }
 
   #corruptionError(offset: number, why: string): RoostError {
-    return new RoostError({ kind: "damaged", what: `${this.#what}, at byte ${offset}: ${why}; it` }, "use another copy of it");
+    return new RoostError({ kind: "damaged", what: `${this.#what} (${why} at byte ${offset})` }, "use another copy of the file");
   }
 }
 

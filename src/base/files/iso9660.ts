@@ -124,7 +124,7 @@ function buildDirectory(tree: Tree, depth: number, entries: readonly Buffer[], t
     dirRecord("\x01", dirExtent(tree, Math.max(0, depth - 1)), time, true),
     ...entries,
   ]);
-  if (dir.length > SECTOR_BYTES) throw new RangeError(`an image of ${entries.length} files is not supported`);
+  if (dir.length > SECTOR_BYTES) throw new RangeError(`an ISO image with ${entries.length} files is not supported`);
   return dir;
 }
 

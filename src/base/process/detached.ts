@@ -16,8 +16,8 @@ export function startDetached(
   const child = spawn(program, args, { detached: true, stdio: ["ignore", log, log], cwd: "/", env });
   closeSync(log);
   let ended: string | null = null;
-  child.once("exit", (code, signal) => (ended ??= `ended with ${signal ?? `exit code ${code}`}`));
-  child.once("error", (error) => (ended = `cannot be run: ${error.message}`));
+  child.once("exit", (code, signal) => (ended ??= signal === null ? `exited with code ${code}` : `was killed by ${signal}`));
+  child.once("error", (error) => (ended = `failed to start: ${error.message}`));
   child.unref();
   return { pid: child.pid, exitReason: () => ended };
 }

@@ -5,6 +5,7 @@
 import { spawn } from "node:child_process";
 import type { Stats } from "node:fs";
 import { RoostError } from "../errors.ts";
+import { formatBytes } from "../units.ts";
 
 export interface RunOptions {
   /** What it is run for, for errors: `copying an image`. Default: the program's name. */
@@ -106,7 +107,7 @@ export function runProgram(program: string, args: readonly string[], options: Ru
     let size = 0;
     child.stdout!.on("data", (chunk: Buffer) => {
       size += chunk.length;
-      if (size > maxBytes) return stop(failure({ kind: "unavailable", reason: `${what} printed more than ${maxBytes} bytes` }));
+      if (size > maxBytes) return stop(failure({ kind: "unavailable", reason: `${what} produced more than ${formatBytes(maxBytes)} of output` }));
       out.push(chunk);
       options.onOutput?.(chunk.toString("utf8"));
     });
@@ -118,7 +119,7 @@ export function runProgram(program: string, args: readonly string[], options: Ru
       settle(() => {
         if (ending !== null) return reject(ending);
         if (code !== null && okExitCodes.includes(code)) return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr });
-        const end = code === null ? `was ended by ${String(by)}` : `ended with exit code ${code}`;
+        const end = code === null ? `was killed by ${String(by)}` : `exited with code ${code}`;
         const words = lastOutputLine(maskSecrets(stderr, secrets));
         const reason = `${what} ${end}${words === "" ? "" : `: ${words}`}`;
         reject(failure({ kind: "unavailable", reason }, code ?? by));
@@ -152,11 +153,11 @@ export function lastOutputLine(text: string): string {
 
 function spawnError(program: string, { what, package: packageName }: RunOptions, error: NodeJS.ErrnoException): ProgramError {
   const isMissing = error.code === "ENOENT" && !program.includes("/");
-  const forWhat = what === undefined ? "" : `${what} needs `;
+  const forWhat = what === undefined ? "" : `${what} requires `;
   const reason = isMissing
     ? `${forWhat}${program}${what === undefined ? " is" : ", which is"} not installed on this node`
-    : `${what ?? programName(program)} cannot be run: ${error.message}`;
-  const hint = isMissing && packageName !== undefined ? `install it: apt-get install ${packageName}` : undefined;
+    : `${what ?? programName(program)} failed to start: ${error.message}`;
+  const hint = isMissing && packageName !== undefined ? `install it with \`apt-get install ${packageName}\`` : undefined;
   return new ProgramError({ kind: "unavailable", reason }, { exit: null, stderr: "" }, hint, { cause: error });
 }
 
@@ -164,7 +165,7 @@ function spawnError(program: string, { what, package: packageName }: RunOptions,
 function abortError(signal: AbortSignal, what: string): Error {
   const reason: unknown = signal.reason;
   if (reason instanceof Error && reason.name !== "AbortError") return reason;
-  return new ProgramError({ kind: "unavailable", reason: `${what} was stopped` }, { exit: null, stderr: "" });
+  return new ProgramError({ kind: "unavailable", reason: `${what} was aborted` }, { exit: null, stderr: "" });
 }
 
 function programName(program: string): string {
@@ -177,6 +178,6 @@ function maskSecrets(text: string, secrets: readonly string[]): string {
 
 /** Why a file that the host's owner has provided is not run, for people; null: it may be. */
 export function checkTrustedFile({ mode, uid }: Stats): string | null {
-  if ((mode & 0o022) !== 0) return "other users may write to it, so it is not run (chmod go-w)";
-  return uid === 0 || uid === process.getuid?.() ? null : `belongs to user ${uid}: not run`;
+  if ((mode & 0o022) !== 0) return "not run because it is writable by other users; fix that with `chmod go-w`";
+  return uid === 0 || uid === process.getuid?.() ? null : `not run because it is owned by user ${uid}`;
 }

@@ -45,5 +45,5 @@ const SHELL = "/bin/sh";
  */
 export function exitNow(code: number): never {
   execve!(SHELL, [SHELL, "-c", `exit ${code}`], {});
-  throw new Error("the process has ended");
+  throw new Error("the process has exited");
 }

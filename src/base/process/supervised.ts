@@ -90,9 +90,9 @@ export class SupervisedProcess {
         resolve();
       };
       child.once("error", (error) =>
-        end("code" in error && error.code === "ENOENT" ? `cannot be run: ${program} is not installed` : `cannot be run: ${error.message}`),
+        end("code" in error && error.code === "ENOENT" ? `failed to start: ${program} is not installed` : `failed to start: ${error.message}`),
       );
-      child.once("exit", (code, signal) => end(code === null ? `was ended by ${String(signal)}` : `ended with exit code ${code}`));
+      child.once("exit", (code, signal) => end(code === null ? `was killed by ${String(signal)}` : `exited with code ${code}`));
     });
     if (child.pid === undefined) return;
     await mkdir(dirname(pidPath), { recursive: true, mode: 0o700 });
@@ -105,9 +105,9 @@ export class SupervisedProcess {
     const againMs = this.#restartDelayMs;
     this.#restartDelayMs = Math.min(RESTART_DELAY_MS.most, againMs * 2);
     this.#problem = `${this.#options.what} ${how}${words === "" ? "" : `: ${words}`}`;
-    log.warn("a program ended, and is started again", { reason: this.#problem, afterMs: againMs });
+    log.warn("child process exited; restarting it", { reason: this.#problem, afterMs: againMs });
     this.#cancel = clock.after(againMs, () => {
-      this.#start().catch((thrown: unknown) => log.warn("a program's process could not be noted", { reason: String(thrown) }));
+      this.#start().catch((thrown: unknown) => log.warn("failed to record the child process", { reason: String(thrown) }));
     });
   }
 }

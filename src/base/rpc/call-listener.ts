@@ -188,7 +188,7 @@ export class CallListener {
       const refusal = this.options.admit(call, headers);
       if (refusal !== null) return sendError(stream, refusal);
       const route = this.#routes.get(call.path);
-      if (route === undefined) return sendError(stream, { code: CODE.unimplemented, details: `there is no method ${call.path}` });
+      if (route === undefined) return sendError(stream, { code: CODE.unimplemented, details: `unknown method ${call.path}` });
       if (!call.quota.hold(stream, route.quotaBytes)) return sendError(stream, QUOTA_EXCEEDED);
       stream.once("close", () => call.cancel());
       route.handle(stream, call, headers);

@@ -14,7 +14,7 @@ export const CALLER_QUOTA = {
 } as const;
 
 export const QUOTA_EXCEEDED_MESSAGE =
-  "this caller has too many connections, calls or unread answers at this node: end some, and call again";
+  "this client has too many open connections, calls or unread responses on this node; close some and retry";
 
 export function quotaExceededError(): RoostError {
   return new RoostError({ kind: "exhausted", reason: QUOTA_EXCEEDED_MESSAGE });

@@ -78,7 +78,7 @@ function openChannel(endpoint: string, options: ClientOptions, refused: (why: st
     "grpc.use_local_subchannel_pool": 1,
   };
   if (isSocketPath(endpoint)) return new grpc.Client(`unix:${endpoint}`, grpc.credentials.createInsecure(), channelOptions);
-  if (options.tls === undefined) throw new RoostError({ kind: "denied", reason: `${endpoint} needs the cluster's CA certificate` });
+  if (options.tls === undefined) throw new RoostError({ kind: "denied", reason: `connecting to ${endpoint} requires the cluster's CA certificate` });
   const { ca, cert, key } = options.tls;
   const credentials = grpc.credentials.createSsl(
     Buffer.from(ca),
@@ -98,7 +98,7 @@ function openChannel(endpoint: string, options: ClientOptions, refused: (why: st
 function checkServerNode(nodes: readonly string[] | undefined, { subject }: PeerCertificate): Error | undefined {
   return nodes === undefined || nodes.some((id) => subject.CN === `node:${id}`)
     ? undefined
-    : new Error(`the node that answers there, ${String(subject.CN)}, is not a known node of the cluster`);
+    : new Error(`the server identifies as ${String(subject.CN)}, which is not a known node of this cluster`);
 }
 
 /** What is sent with each call. */
@@ -109,7 +109,7 @@ function buildMetadata({ token }: ClientOptions): grpc.Metadata {
 }
 
 export function createClient(options: ClientOptions): RpcClient {
-  if (options.endpoints.length === 0) throw new RoostError({ kind: "unavailable", reason: "no endpoint to call" });
+  if (options.endpoints.length === 0) throw new RoostError({ kind: "unavailable", reason: "no endpoint is configured" });
   const clients = new Map<string, grpc.Client>();
   /** Endpoint → why the server that answers there is not accepted. */
   const refusals = new Map<string, string>();
@@ -242,7 +242,7 @@ export function createClient(options: ClientOptions): RpcClient {
 }
 
 /** Hint for the error that nothing answers on this host's socket. */
-export const NO_AGENT_HINT = "is the roost agent of this machine running (roost up)? is --socket or ROOST_SOCKET right?";
+export const NO_AGENT_HINT = "start the agent on this host with `roost up`, or check `--socket` and ROOST_SOCKET";
 
 function waitForReady(client: grpc.Client, endpoint: string, untilMs: number, refusal: () => string | undefined): Promise<void> {
   return new Promise((resolve, reject) => {
@@ -255,7 +255,7 @@ function waitForReady(client: grpc.Client, endpoint: string, untilMs: number, re
       if (state === grpc.connectivityState.READY) return resolve();
       if (state === grpc.connectivityState.TRANSIENT_FAILURE) return fail(refusal() ?? "cannot connect");
       if (state === grpc.connectivityState.SHUTDOWN) return fail("the client is closed");
-      channel.watchConnectivityState(state, untilMs, (error?: Error) => (error === undefined ? step() : fail("no connection in time")));
+      channel.watchConnectivityState(state, untilMs, (error?: Error) => (error === undefined ? step() : fail("connection timed out")));
     };
     step();
   });

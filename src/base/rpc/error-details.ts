@@ -64,7 +64,7 @@ export function toDetail(info: ErrorInfo, hint?: string): ErrorDetail {
 function detailMessage(info: ErrorInfo): string {
   if (info.kind === "precondition") return info.reason;
   // The faults themselves are in `violations`. Trailers are too small to repeat them.
-  return info.kind === "invalid" && info.violations.length > 1 ? `${info.violations.length} faults` : describeError(info);
+  return info.kind === "invalid" && info.violations.length > 1 ? `${info.violations.length} validation errors` : describeError(info);
 }
 
 function fromDetail(detail: ErrorDetail__Output): RoostError {
@@ -153,7 +153,7 @@ export function fromServiceError(error: grpc.ServiceError, context: { endpoint: 
     case grpc.status.PERMISSION_DENIED:
       return new RoostError({ kind: "denied", reason: error.details }, undefined, options);
     case grpc.status.UNIMPLEMENTED:
-      return new RoostError({ kind: "unsupported", what: error.details }, "the node may run an older version of roost", options);
+      return new RoostError({ kind: "unsupported", what: error.details }, "the node may be running an older version of roost", options);
     case grpc.status.RESOURCE_EXHAUSTED:
       return new RoostError({ kind: "exhausted", reason: error.details }, undefined, options);
     default:

@@ -3,6 +3,7 @@ import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
 import type { Writable } from "node:stream";
 import { UNAUTHENTICATED } from "./connection-limits.ts";
 import { CALLER_QUOTA, type CallerQuota, QUOTA_EXCEEDED_MESSAGE, CallerQuotas, quotaExceededError } from "./caller-memory-quota.ts";
+import { formatBytes } from "../units.ts";
 
 /** What the client's certificate says, once TLS has verified it. */
 export interface ClientCertificate {
@@ -162,14 +163,14 @@ export class MessageReader {
       if (bytes[0] !== 0)
         return {
           code: CODE.unimplemented,
-          details: "compressed messages are not accepted",
+          details: "compressed messages are not supported",
           trailers: { "grpc-accept-encoding": "identity" },
         };
       const length = bytes.readUInt32BE(1);
       if (length > this.#maxBytes)
         return {
           code: CODE.resourceExhausted,
-          details: `a message of ${length} bytes is too large: at most ${this.#maxBytes} are accepted`,
+          details: `the message is too large (${formatBytes(length)}; the limit is ${formatBytes(this.#maxBytes)})`,
         };
       this.#neededBytes = HEADER_BYTES + length;
       if (this.#bytes < this.#neededBytes) break;

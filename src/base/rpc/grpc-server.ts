@@ -21,6 +21,7 @@ import {
 } from "./grpc-call.ts";
 import { type LargeRequest, RequestMemory } from "./request-memory.ts";
 import { CALLER_QUOTA } from "./caller-memory-quota.ts";
+import { formatBytes } from "../units.ts";
 
 export type Method = { decode(bytes: Buffer): unknown; encode(value: unknown): Buffer } & (
   | { kind: "unary"; call(request: unknown, info: CallInfo): Promise<unknown> }
@@ -56,7 +57,7 @@ const MAX_DEADLINE_MS = 2 ** 30;
 
 const TOO_MANY_LARGE: Status = {
   code: CODE.resourceExhausted,
-  details: "too many large requests are under way: send fewer at the same time, and this one again when others have been answered",
+  details: "too many large requests are in progress; retry when some have finished",
 };
 
 /** `createSsl` can only require a client certificate or not ask for one, but joining nodes and token users have none. */
@@ -132,7 +133,7 @@ export class GrpcServer extends CallListener {
       const messages = reader.push(chunk);
       if (!Array.isArray(messages)) return open.fail(messages);
       count += messages.length;
-      if (count > (reader.empty ? 1 : 0)) return open.fail({ code: CODE.unimplemented, details: `${call.path} takes one request` });
+      if (count > (reader.empty ? 1 : 0)) return open.fail({ code: CODE.unimplemented, details: `${call.path} accepts only one request message` });
       if (messages[0] !== undefined) return pass(frameMessage(messages[0]));
       if (late === undefined) {
         const incomplete = { code: CODE.deadlineExceeded, details: "the request is incomplete" };
@@ -255,14 +256,14 @@ function decode(method: Method, bytes: Buffer): unknown {
   try {
     return method.decode(bytes);
   } catch (thrown) {
-    throw thrown instanceof RoostError ? thrown : invalid("", `the request is no message of this call: ${asRoostError(thrown).message}`);
+    throw thrown instanceof RoostError ? thrown : invalid("", `cannot decode the request: ${asRoostError(thrown).message}`);
   }
 }
 
 function encode(method: Method, value: unknown): Buffer {
   const message = method.encode(value);
   if (message.length <= MAX_RESPONSE_BYTES) return message;
-  throw new RoostError({ kind: "exhausted", reason: `the response of ${message.length} bytes is too large` }, "request it in pages");
+  throw new RoostError({ kind: "exhausted", reason: `the response is too large (${formatBytes(message.length)})` }, "request it in pages");
 }
 
 function toGrpcStatus({ code, details, trailers = {} }: Status): Partial<grpc.StatusObject> {

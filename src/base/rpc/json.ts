@@ -44,10 +44,10 @@ export function parseFieldMask(type: protobuf.Type, paths: string): FieldMask {
 }
 
 function addMaskPath(mask: FieldMask, type: unknown, [name = "", ...rest]: readonly string[], path: string): void {
-  if (!(type instanceof protobuf.Type)) throw invalid(FIELDS_PARAM, `${formatValue(path)}: there is no such field`);
+  if (!(type instanceof protobuf.Type)) throw invalid(FIELDS_PARAM, `unknown field ${formatValue(path)}`);
   const field = findField(type, camelCase(name));
   if (field === undefined)
-    throw invalid(FIELDS_PARAM, `${formatValue(path)}: there is no such field${didYouMean(name, Object.keys(type.fields))}`);
+    throw invalid(FIELDS_PARAM, `unknown field ${formatValue(path)}${didYouMean(name, Object.keys(type.fields))}`);
   const inner = mask.get(field) ?? new Map<protobuf.Field, FieldMask | null>();
   if (rest.length > 0) addMaskPath(inner, field.resolvedType, rest, path);
   mask.set(field, rest.length === 0 || mask.get(field) === null ? null : inner);
@@ -110,7 +110,7 @@ function readMessage(type: protobuf.Type, value: unknown, reading: ReadContext):
     const inner = { ...reading, place: `${reading.place}${key}` };
     // Programs that have read proto/ write memory_mib, which is as right (https://protobuf.dev/programming-guides/json/).
     const field = findField(type, key) ?? findField(type, camelCase(key));
-    if (field === undefined) addViolation(inner, `there is no such field${didYouMean(key, Object.keys(type.fields))}`);
+    if (field === undefined) addViolation(inner, `unknown field${didYouMean(key, Object.keys(type.fields))}`);
     else if (one !== null) read[field.name] = readField(field, one, inner);
   }
   return read;
@@ -137,12 +137,12 @@ function readField(field: protobuf.Field, value: unknown, reading: ReadContext):
 function readValue({ type, resolvedType }: protobuf.Field, value: unknown, reading: ReadContext): unknown {
   if (resolvedType instanceof protobuf.Type) return readMessage(resolvedType, value, { ...reading, place: `${reading.place}.` });
   if (resolvedType instanceof protobuf.Enum) return readEnum(resolvedType, value, reading);
-  if (type === "string") return typeof value === "string" ? value : addViolation(reading, `expected a text, not ${formatValue(value)}`);
+  if (type === "string") return typeof value === "string" ? value : addViolation(reading, `expected a string, not ${formatValue(value)}`);
   if (type === "bytes") {
     // They came as they are.
     if (value instanceof Uint8Array) return value;
     const isBase64 = typeof value === "string" && /^[A-Za-z0-9+/]*={0,2}$/.test(value);
-    return isBase64 ? Buffer.from(value, "base64") : addViolation(reading, `expected bytes in base64, not ${formatValue(value)}`);
+    return isBase64 ? Buffer.from(value, "base64") : addViolation(reading, `expected base64-encoded bytes, not ${formatValue(value)}`);
   }
   const given = reading.from === "query" && typeof value === "string" && value !== "" ? tryParseJson(value) : value;
   if (type === "bool")
@@ -202,7 +202,7 @@ export function parseBody(bytes: Buffer): Record<string, unknown> {
     const value: unknown = JSON.parse(text);
     if (isObject(value)) return value;
   } catch (thrown) {
-    throw invalid("", `the body is no JSON: ${(thrown as Error).message}`);
+    throw invalid("", `the request body is not valid JSON: ${(thrown as Error).message}`);
   }
-  throw invalid("", "expected a JSON object as the body");
+  throw invalid("", "the request body must be a JSON object");
 }

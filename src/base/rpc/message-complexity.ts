@@ -10,8 +10,8 @@ const MAX_DEPTH = 32;
 function tooManyPartsError(): RoostError {
   return invalid(
     "",
-    `expected a request of at most ${MAX_PARTS} parts, at most ${MAX_DEPTH} within each other`,
-    "send fewer things at once",
+    `the request is too complex (the limit is ${MAX_PARTS} fields, nested ${MAX_DEPTH} levels deep)`,
+    "split it into smaller requests",
   );
 }
 

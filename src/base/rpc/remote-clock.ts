@@ -14,14 +14,14 @@ export function readRemoteClock(address: string, limits: { timeoutMs: number; si
       reject(new RoostError({ kind: "unavailable", reason: `${address}: ${reason}` }));
       session.destroy();
     };
-    over.addEventListener("abort", () => fail("does not say what time it is"), { once: true });
+    over.addEventListener("abort", () => fail("did not report its time"), { once: true });
     session.on("error", (error: Error) => fail(error.message));
     const stream = session.request({ ":method": "POST", ":path": "/", "content-type": "application/grpc", te: "trailers" });
     stream.on("error", (error) => fail(error.message));
     stream.on("response", ({ date }) => {
       const ms = Date.parse(date ?? "");
       if (Number.isFinite(ms)) resolve(ms + 500);
-      else reject(invalid("date", `${address} says no time`));
+      else reject(invalid("date", `${address} did not report a valid time`));
       session.destroy();
     });
     stream.end();

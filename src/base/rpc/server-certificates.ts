@@ -4,6 +4,7 @@ import { connect as connectTls, type DetailedPeerCertificate } from "node:tls";
 import { certificateNodeId } from "./peer-certificate.ts";
 import { parseAddress } from "../host-port.ts";
 import { SERVER_NAME } from "./rpc.ts";
+import { formatDuration } from "../units.ts";
 
 /** Returns the server's DER chain, leaf first, without sending data. Verifies only that the server holds the leaf's key. */
 export function fetchServerChain(address: string, timeoutMs: number): Promise<Uint8Array[]> {
@@ -14,7 +15,7 @@ export function fetchServerChain(address: string, timeoutMs: number): Promise<Ui
       socket.destroy();
       reject(error);
     };
-    socket.setTimeout(timeoutMs, () => fail(new Error(`no answer within ${timeoutMs} ms`)));
+    socket.setTimeout(timeoutMs, () => fail(new Error(`no response within ${formatDuration(timeoutMs)}`)));
     socket.once("error", fail);
     socket.once("secureConnect", () => {
       const shown: Uint8Array[] = [];

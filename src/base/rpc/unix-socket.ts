@@ -64,8 +64,8 @@ export function listenError(address: string, error: Error & { code?: string }): 
   return precondition(
     `cannot listen on ${address}: ${error.message}`,
     error.code === "EADDRNOTAVAIL"
-      ? "this host does not have that address (see: ip address); if the node has a new one: roost node readdress NODE=ADDRESS"
-      : "stop the program that listens there (see: ss -ltnp), or give a new node another address with --listen",
+      ? "this host does not have that address (check `ip address`); if the node's address changed, run `roost node readdress NODE=ADDRESS`"
+      : "stop the process that is using the port (find it with `ss -ltnp`), or give a new node a different address with `--listen`",
   );
 }
 
@@ -75,12 +75,12 @@ export function listenError(address: string, error: Error & { code?: string }): 
  */
 export async function listenUnix(listener: Server, path: string): Promise<() => Promise<void>> {
   if (await isListening(path)) {
-    throw precondition(`another roost agent uses ${path}`, "stop it first (roost down), or use another --data folder");
+    throw precondition(`another roost agent is already using ${path}`, "stop it with `roost down`, or choose another directory with `--data`");
   }
   const dir = await mkdtemp(join(dirname(path), ".socket-"));
   const born = join(dir, "s");
   await once(listener.listen(born), "listening").catch((error: Error) => {
-    throw precondition(`cannot listen on ${path}: ${error.message}`, "a socket's path may have at most 107 bytes");
+    throw precondition(`cannot listen on ${path}: ${error.message}`, "a socket path can be at most 107 bytes long");
   });
   await chmod(born, 0o600);
   await rename(born, path);

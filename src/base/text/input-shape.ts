@@ -23,8 +23,8 @@ export const text: FieldCodec = {
     // YAML reads `name: 42` as a number, but people mean the text. A number that
     // would be printed differently arrives here as text already (base/text/yaml.ts).
     if (typeof value === "number" || typeof value === "boolean") return String(value);
-    const empty = value === null ? '; "" is an empty one' : "";
-    violations.push({ field, message: `expected a text, not ${describeType(value)}${empty}` });
+    const empty = value === null ? '; use "" for an empty string' : "";
+    violations.push({ field, message: `expected a string, not ${describeType(value)}${empty}` });
     return undefined;
   },
   write: (value) => (value === "" ? undefined : value),
@@ -83,7 +83,7 @@ export const stringList: FieldCodec = {
   read(value, field, violations) {
     if (typeof value === "string" || typeof value === "number") return [String(value)];
     if (Array.isArray(value)) return value.map((entry, i) => text.read(entry, `${field}[${i}]`, violations) ?? "");
-    violations.push({ field, message: `expected a list of texts, not ${describeType(value)}` });
+    violations.push({ field, message: `expected a list of strings, not ${describeType(value)}` });
     return undefined;
   },
   write: (value) => ((value as unknown[]).length === 0 ? undefined : value),
@@ -131,13 +131,13 @@ export function readObject(value: unknown, fields: Fields, field: string, violat
     const at = field === "" ? written : `${field}.${written}`;
     const found = findField(fields, written);
     if (found === null) {
-      violations.push({ field: at, message: `unknown key${didYouMean(written, keys)}; known: ${keys.join(", ")}` });
+      violations.push({ field: at, message: `unknown key${didYouMean(written, keys)}; valid keys: ${keys.join(", ")}` });
       continue;
     }
     // An empty value in YAML is null. It means the same as a missing key.
     if (entry === null || entry === undefined) continue;
     if (Object.hasOwn(out, found.name)) {
-      violations.push({ field: at, message: `${found.key} is given twice, in two spellings` });
+      violations.push({ field: at, message: `${found.key} is specified twice, with different spellings` });
       continue;
     }
     const result = found.form.read(entry, at, violations);

@@ -124,7 +124,7 @@ t.test("a time limit names its setting; a cancel ends what hangs", async (t) => 
   await settle(20_001);
   t.match(task(0), {
     state: "failed",
-    error: { code: "timeout", message: "configure-device took longer than 20000 ms (setting vm.operationTimeoutMs)" },
+    error: { code: "timeout", message: "configure-device timed out after 20s (setting vm.operationTimeoutMs)" },
   });
 
   device.faults.push("never");

@@ -19,6 +19,6 @@ t.test("only programs of the folder run, with the facts of the NIC", async (t) =
   await up("tell");
   t.equal(await readFile(join(base, "in/told"), "utf8"), `web vnet7 br0 ${nic.mac}\n`);
   for (const name of ["../outside", "missing", "tell; id"]) await t.rejects(up(name), /there is no such file/, name);
-  await t.rejects(up("open"), /other users may write to it/);
+  await t.rejects(up("open"), /writable by other users/);
   await t.rejects(up("fails"), /no switch/);
 });

@@ -38,8 +38,8 @@ t.test("what goes wrong is told, and the rest counts", async (t) => {
     'a: line 3 is not KEY=VALUE: "9X=1"',
     "a: line 4: the value of LONG is longer than 255 characters",
     "b: line 1: GOOD was printed by a already",
-    "c ended with exit code 3: no driver",
-    "d was ended by SIGKILL",
+    "c exited with code 3: no driver",
+    "d was killed by SIGKILL",
   ]);
 });
 
@@ -47,18 +47,18 @@ t.test("limits of time and size end a probe with all it started", async (t) => {
   const folder = await folderOf(t, { big: "while :; do echo AAAAAAAAAAAAAAAAAAAAAAAAAAAAAA; done", slow: "sleep 1000 & echo X=1; wait" });
   const { values, problems } = await runProbes(folder, { timeoutMs: 300, bytes: 4_096 });
   t.same(values, {});
-  t.same(problems, ["big printed more than 4096 bytes", "slow took longer than 300 ms"]);
+  t.same(problems, ["big produced more than 4 KiB of output", "slow timed out after 300ms"]);
 });
 
 t.test("only executables that nobody else may write; no folder is no probes", async (t) => {
   const loose = await folderOf(t, { open: "echo X=1" }, 0o777);
-  t.same(await runProbes(loose), { values: {}, problems: ["open: other users may write to it, so it is not run (chmod go-w)"] });
+  t.same(await runProbes(loose), { values: {}, problems: ["open: not run because it is writable by other users; fix that with `chmod go-w`"] });
   t.same(await runProbes(await folderOf(t, { notes: "echo X=1" }, 0o644)), { values: {}, problems: [] });
   t.same(await runProbes("/nowhere/at/all"), { values: {}, problems: [] });
   const broken = await folderOf(t, {});
   await writeFile(join(broken, "x"), "#!/no/such/shell\n");
   await chmod(join(broken, "x"), 0o755);
-  t.match((await runProbes(broken)).problems, [/^x cannot be run: /]);
+  t.match((await runProbes(broken)).problems, [/^x failed to start: /]);
 });
 
 t.test("each change is told", async (t) => {

@@ -117,7 +117,7 @@ t.test("rubbish is its sender's fault, also of one without a certificate, and no
   const failed = await new Promise<grpc.ServiceError | null>((resolve) => {
     client.makeUnaryRequest("/roost.v1.ClusterService/Join", raw, raw, Buffer.alloc(5, 0xff), resolve);
   });
-  t.match(failed, { code: grpc.status.INVALID_ARGUMENT, details: /the request is no message of this call/ });
+  t.match(failed, { code: grpc.status.INVALID_ARGUMENT, details: /cannot decode the request/ });
   t.same(logged, []);
 });
 

@@ -75,7 +75,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
     hardware: "<domain/>",
     definition: { name: "old", disks: [{ source: "p/sub/old.qcow2", clone: false }], nics: [{ mac: "52:54:00:00:00:07" }] },
   });
-  t.match(await messageOf(adopt()), /a vm named "old" exists already/);
+  t.match(await messageOf(adopt()), /VM "old" already exists/);
   const definition = asReceived({ ...store.view().vms.get(ID)!.definition, firmware: "uefi" });
   const change = vmService.UpdateVm({ vm: "old", definition, revision: 0, dryRun: false, force: false, requestId: "" }, cluster.as());
   t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be given to an adopted VM/);

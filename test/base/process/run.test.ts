@@ -35,20 +35,20 @@ t.test("a program gets its own folder and environment, not the agent's", async (
 
 t.test("errors say the program, how it ended, and its last words", async (t) => {
   const failed = await failureOf(sh("echo one >&2; echo two >&2; exit 3"));
-  t.match(failed, { message: "sh ended with exit code 3: two", exit: 3, stderr: "one\ntwo\n", fault: { kind: "unavailable" } });
-  t.match(await failureOf(sh("kill -9 $$", { what: "copying" })), { message: "copying was ended by SIGKILL", exit: "SIGKILL" });
+  t.match(failed, { message: "sh exited with code 3: two", exit: 3, stderr: "one\ntwo\n", fault: { kind: "unavailable" } });
+  t.match(await failureOf(sh("kill -9 $$", { what: "copying" })), { message: "copying was killed by SIGKILL", exit: "SIGKILL" });
   t.match(await sh("echo out; exit 3", { okExitCodes: [0, 3] }), { code: 3, stdout: "out\n" }, "an exit code can be an answer");
   const told = await failureOf(sh("echo wrong password hunter2 >&2; exit 1", { secrets: ["hunter2", ""] }));
-  t.match(told, { message: "sh ended with exit code 1: wrong password ***", stderr: "wrong password ***\n" });
+  t.match(told, { message: "sh exited with code 1: wrong password ***", stderr: "wrong password ***\n" });
 });
 
 t.test("one that is not there is named, with its package", async (t) => {
   const missing = await failureOf(runProgram("roost-no-such-tool", [], { timeoutMs, what: "copying", package: "qemu-utils" }));
   t.match(missing, {
     message: "copying needs roost-no-such-tool, which is not installed on this node",
-    hint: "install it: apt-get install qemu-utils",
+    hint: "install it with `apt-get install qemu-utils`",
   });
-  t.match(await failureOf(runProgram("/etc/passwd", [], { timeoutMs })), { message: /^passwd cannot be run: .*\/etc\/passwd EACCES/ });
+  t.match(await failureOf(runProgram("/etc/passwd", [], { timeoutMs })), { message: /^passwd failed to start: .*\/etc\/passwd EACCES/ });
 });
 
 t.test("at its limit a program ends with all that it started", async (t) => {
@@ -57,7 +57,7 @@ t.test("at its limit a program ends with all that it started", async (t) => {
   t.match(late.fault, { kind: "timeout", what: "sh", afterMs: 300 });
   await waitForProcessExit(Number(readFileSync(inner, "utf8")));
   t.match(await failureOf(sh("while :; do echo AAAAAAAAAAAAAAAA; done", { maxBytes: 4_096 })), {
-    message: "sh printed more than 4096 bytes",
+    message: "sh produced more than 4 KiB of output",
   });
 });
 

@@ -37,7 +37,7 @@ t.test("one that ends is started again, later each time, and says why it ended",
   const { program, delays, pass } = watch(t, `echo x >> ${folder}/starts; echo address in use >&2; exit 2`, folder);
   await program.start();
   await until(() => program.problem !== null);
-  t.equal(program.problem, "the test's program ended with exit code 2: address in use");
+  t.equal(program.problem, "the test's program exited with code 2: address in use");
   for (const times of [2, 3, 4]) {
     pass();
     await until(() => delays.length === times);

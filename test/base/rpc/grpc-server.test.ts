@@ -200,7 +200,7 @@ t.test("refusals carry their status, words and trailers", async (t) => {
   t.match(await unary(client, "/x/None", Buffer.alloc(0)), { code: grpc.status.UNIMPLEMENTED });
   t.match(await unary(client, "/x/Echo", Buffer.alloc(MAX_REQUEST_BYTES + 1)), {
     code: grpc.status.RESOURCE_EXHAUSTED,
-    details: /is too large: at most/,
+    details: /is too large .*the limit is/,
   });
 });
 

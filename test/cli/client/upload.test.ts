@@ -32,7 +32,7 @@ t.test("a file of this machine, over a connection that breaks", async (t) => {
   t.same(host.node.offsets, [0, 2 ** 20, 2 ** 20, 2 ** 21], "the same piece again, which the node has already");
   t.ok((await host.node.arrived()).equals(IMAGE));
   t.match(await host.run(["image", "show", "debian"]), { out: new RegExp(`an upload[^]*${SHA256}`) });
-  t.match(await host.run(["image", "import", "debian", path], {}, { openToSend }), { code: 4, err: /exists already/ });
+  t.match(await host.run(["image", "import", "debian", path], {}, { openToSend }), { code: 4, err: /already exists/ });
   t.equal(host.node.offsets.length, 4, "nothing was sent for a name that is taken");
 });
 

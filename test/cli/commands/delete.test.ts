@@ -44,7 +44,7 @@ t.test("one misspelt name, and nothing is touched", async (t) => {
   for (const verb of verbs)
     t.match(
       await cli.run(["vm", ...verb.split(" "), "web", "nope", "db"]),
-      { code: 3, out: "", err: /nope: no vm is named "nope"\nnothing was done\n$/ },
+      { code: 3, out: "", err: /nope: VM "nope" not found\nnothing was done\n$/ },
       verb,
     );
   for (const words of ["node disable n2 n9", "node set n2 n9 --zone x", "pool delete images none", "task cancel t1 t99"])
@@ -91,7 +91,7 @@ t.test("the VM that was shown is the one that is deleted, whatever is called so 
       return "y";
     },
   });
-  t.match(ran, { code: 3, err: new RegExp(`no vm is named "${id}"`) });
+  t.match(ran, { code: 3, err: new RegExp(`VM "${id}" not found`) });
   t.ok(store.view().vmIdByName.has("web"), "the new one is there");
 });
 
@@ -132,7 +132,7 @@ t.test("what is there is shown, what is missing is told", async (t) => {
     const [a, b] = names;
     const gone = noun === "task" ? "t99" : "gone";
     const json = await cli.run([noun, verb, a, gone, b, "-o", "json"]);
-    t.match(json, { code: 3, err: /^error: (?:gone|t99): no .* is named "/ }, `${noun} ${verb}`);
+    t.match(json, { code: 3, err: /^error: (?:gone|t99): .* ".*" not found/ }, `${noun} ${verb}`);
     t.equal((JSON.parse(json.out) as unknown[]).length, 2, `${noun} ${verb}`);
     const text = await cli.run([noun, verb, a, gone, b]);
     t.match(text, { code: 3, out: new RegExp(`${a}[^]*${b}`) }, `${noun} ${verb}`);

@@ -24,7 +24,7 @@ t.test("each reader gets what the one before has not acknowledged, or hears what
   t.match((await run("events --subscription billing")).err, /roost subscription list/);
   await run("subscription create billing");
   t.match((await run("subscription list")).out, /billing +root@ +current/);
-  t.match((await run("subscription create billing")).err, /exists already/);
+  t.match((await run("subscription create billing")).err, /already exists/);
   await happens("a");
   await happens("b");
   const audited = store.state.audit.size;

@@ -43,7 +43,7 @@ t.test("where a number or a boolean is expected, other spellings are refused wit
     memoryMib: 512,
     disks: [{ clone: true, readonly: false }],
   });
-  t.same(await faultsOf("labels:\n  a: ~\n"), ['2 labels.a: expected a text, not nothing; "" is an empty one']);
+  t.same(await faultsOf("labels:\n  a: ~\n"), ['2 labels.a: expected a string, not nothing; use "" for an empty string']);
 });
 
 t.test("roost help vm-file shows a definition that is valid, and names every key", async (t) => {

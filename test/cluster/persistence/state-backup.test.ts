@@ -74,8 +74,8 @@ t.test("a flipped bit, a cut, a missing piece, something behind: refused, with t
     if (!/^damaged: backup .*damaged, at byte \d+: .* is damaged$/.test(said)) t.fail(`bit flipped at ${at}: ${said}`);
   }
   for (const length of [0, 5, 100, bytes.length >> 1, bytes.length - 1]) t.match(await refusal(bytes.subarray(0, length)), /cut off/);
-  t.match(await refusal(Buffer.from("hello\n")), /at byte 0: its beginning is wrong/, "shorter than its first line, and something else");
-  t.match(await refusal(Buffer.concat([bytes, Buffer.from("x")])), /after its end/);
+  t.match(await refusal(Buffer.from("hello\n")), /invalid header at byte 0/, "shorter than its first line, and something else");
+  t.match(await refusal(Buffer.concat([bytes, Buffer.from("x")])), /unexpected trailing data/);
   const first = STATE_BACKUP_MAGIC.length + 1;
   const length = 8 + bytes.readUInt32BE(first);
   t.match(await refusal(Buffer.concat([bytes.subarray(0, first), bytes.subarray(first + length)])), /checksum/, "the head is gone");

@@ -71,5 +71,5 @@ t.test("a TPM opens what it has sealed, also after many power cuts; another one 
     t.equal(await tpm.open(sealed), "secret");
   }
   await powerCut("two");
-  await t.rejects(tpm.open(sealed), /the host's TPM ended with exit code 1/);
+  await t.rejects(tpm.open(sealed), /the host's TPM exited with code 1/);
 });

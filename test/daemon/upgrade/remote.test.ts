@@ -29,7 +29,7 @@ t.test("parts go on where the file ends, whatever was sent twice", async (t) => 
   t.equal(await send(0, 4), 4);
   t.equal(await send(0, 4), 4, "a part that came twice is not added");
   t.equal(await send(6, 4), 4, "and none that leaves a gap");
-  await t.rejects(plan(sha256, UNSIGNED), { message: /no program is named/ }, "half a program is none");
+  await t.rejects(plan(sha256, UNSIGNED), { message: /"\w+" not found/ }, "half a program is none");
   t.equal(await send(4, 6), 10);
   t.equal(await send(0, 4), 10, "it has all of it");
 

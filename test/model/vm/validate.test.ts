@@ -164,7 +164,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   ["name with a dash at its end", { name: "web-" }, [/^name:/]],
   ["name of 64 letters", { name: "a".repeat(64) }, [/^name:/]],
   ["name that is an id", { name: "5b1f6c9e-0000-4000-8000-000000000001" }, [/^name:/]],
-  ["name that is a list", { name: ["web"] }, [/^name: expected a text, not a list/, /^name:/]],
+  ["name that is a list", { name: ["web"] }, [/^name: expected a string, not a list/, /^name:/]],
   ["no cpus", { cpus: undefined }, [/^cpus: expected a number of CPUs from 1 to 512$/]],
   ["cpus 0", { cpus: 0 }, [/^cpus:/]],
   ["cpus 513", { cpus: 513 }, [/^cpus: .*not 513/]],

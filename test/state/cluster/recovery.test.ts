@@ -191,7 +191,7 @@ t.test("a restore on a new node, or as one of before; never into a generation th
   t.throws(() => rebuild(fresh.state, { generation: 1, keepNodeId: "n1", node: null, off: [], why: "" }, by), /generation 1 already/);
   t.throws(
     () => rebuild(fresh.state, { generation: 2, keepNodeId: "n9", node: node("n9", "n2"), off: [], why: "" }, by),
-    /"n2" exists already/,
+    /"n2" already exists/,
   );
   t.throws(() => rebuild(fresh.state, { generation: 2 ** 17, keepNodeId: "n1", node: null, off: [], why: "" }, by), /at most 131071/);
   t.equal(fresh.state.cluster?.generation, 1, "refused is unchanged");

@@ -453,16 +453,16 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
   t.match(error.fault, { kind: "invalid" });
   const told = error.fault.kind === "invalid" ? error.fault.violations.map((v) => `${v.field}: ${v.message}`) : [];
   t.same(told, [
-    `boot.kernel: no file in pool "p" (${folder}) is named "none"`,
+    `boot.kernel: file "none" in pool "p" (${folder}) not found`,
     `boot.initrd: ".roost-pool" is no name of a file in a pool`,
-    `disks[1].source: no file in pool "p" (${folder}) is named "none.raw"`,
-    `disks[2].source: no pool (nopool/x.raw) is named "nopool"`,
+    `disks[1].source: file "none.raw" in pool "p" (${folder}) not found`,
+    `disks[2].source: pool "nopool" (nopool/x.raw) not found`,
     `disks[3].source: "../../etc/passwd" is no name of a file in a pool`,
     `disks[4].size: an empty disk needs a size`,
     `disks[5].source: disk.vmdk is vmdk, which cannot be used as a disk`,
     `disks[6].source: base.raw is raw, not qcow2`,
     `disks[7].size: a disk with clone: false keeps the size of its source, 4096 bytes`,
-    `disks[8].source: no pool (the disk's pool) is named "nopool"`,
+    `disks[8].source: pool "nopool" (the disk's pool) not found`,
   ]);
   t.match(error.hint, new RegExp(`copy it to ${join(folder, "none")}; .*there are: p, q`));
   t.same(await ours(folder), []);
