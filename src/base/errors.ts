@@ -62,11 +62,11 @@ export function describeError(info: ErrorInfo): string {
     case "timeout":
       return `${info.what} timed out after ${formatDurationExact(Math.round(info.afterMs))}${info.setting === undefined ? "" : ` (setting ${info.setting})`}`;
     case "unsupported":
-      return `${info.what} is not supported`;
+      return formatClause(info.what, "is not supported");
     case "expired":
-      return `${info.what} has expired`;
+      return formatClause(info.what, "has expired");
     case "damaged":
-      return `${info.what} is damaged`;
+      return formatClause(info.what, "is damaged");
     case "exhausted":
     case "unavailable":
     case "conflict":
@@ -84,6 +84,11 @@ export function formatNoun(kind: string): string {
 /** Puts the name right after the noun: `VM "web1"`, `volume "a.img" in pool fast`. */
 function formatObject({ what, name }: { what: string; name: string }): string {
   return formatNoun(what).replace(/(?= (?:of |in |on |\()|$)/, () => ` ${JSON.stringify(name)}`);
+}
+
+/** Keeps a remark in parentheses at the end: `backup b1 is damaged (invalid header at byte 0)`. */
+function formatClause(subject: string, predicate: string): string {
+  return subject.replace(/(?= \([^()]*\)$|$)/, ` ${predicate}`);
 }
 
 /** The error for one wrong field. */

@@ -153,7 +153,8 @@ function attach(root: unknown[], place: AttachmentPath, array: Uint8Array): void
     holder = (holder as Record<string | number, unknown>)[step];
     step = place[i] as string | number;
   }
-  if ((holder as Record<string | number, unknown>)[step] !== null) throw new Error(`attachment path ${JSON.stringify(place)} is already occupied`);
+  if ((holder as Record<string | number, unknown>)[step] !== null)
+    throw new Error(`attachment path ${JSON.stringify(place)} is already occupied`);
   (holder as Record<string | number, unknown>)[step] = array;
 }
 

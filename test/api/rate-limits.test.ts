@@ -39,7 +39,10 @@ tap.test("a user who holds too many calls is refused until he ends them, and nob
       ),
     ),
   );
-  t.match(await catchError(alice.call("VmService", "ListVms", {}, LIMITS)), { kind: "exhausted", reason: /too many open connections, calls/ });
+  t.match(await catchError(alice.call("VmService", "ListVms", {}, LIMITS)), {
+    kind: "exhausted",
+    reason: /too many open connections, calls/,
+  });
   t.equal(await catchError(bob.call("VmService", "ListVms", {}, LIMITS)), null);
   session.destroy();
   while ((await catchError(alice.call("VmService", "ListVms", {}, LIMITS))) !== null);

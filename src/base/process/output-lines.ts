@@ -17,7 +17,11 @@ export async function* streamLines(program: string, args: readonly string[], sig
   const ended = new Promise<string | null>((resolve) => {
     child.once("error", (error) => resolve(error.message));
     child.once("close", (code, by) =>
-      resolve(code === 0 || signal.aborted ? null : lastOutputLine(output) || (by === null ? `it exited with code ${code}` : `it was killed by ${by}`)),
+      resolve(
+        code === 0 || signal.aborted
+          ? null
+          : lastOutputLine(output) || (by === null ? `it exited with code ${code}` : `it was killed by ${by}`),
+      ),
     );
   });
   const end = (): void => killProcessGroup(child.pid, "SIGTERM");

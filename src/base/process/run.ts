@@ -107,7 +107,8 @@ export function runProgram(program: string, args: readonly string[], options: Ru
     let size = 0;
     child.stdout!.on("data", (chunk: Buffer) => {
       size += chunk.length;
-      if (size > maxBytes) return stop(failure({ kind: "unavailable", reason: `${what} produced more than ${formatBytes(maxBytes)} of output` }));
+      if (size > maxBytes)
+        return stop(failure({ kind: "unavailable", reason: `${what} produced more than ${formatBytes(maxBytes)} of output` }));
       out.push(chunk);
       options.onOutput?.(chunk.toString("utf8"));
     });

@@ -90,7 +90,9 @@ export class SupervisedProcess {
         resolve();
       };
       child.once("error", (error) =>
-        end("code" in error && error.code === "ENOENT" ? `failed to start: ${program} is not installed` : `failed to start: ${error.message}`),
+        end(
+          "code" in error && error.code === "ENOENT" ? `failed to start: ${program} is not installed` : `failed to start: ${error.message}`,
+        ),
       );
       child.once("exit", (code, signal) => end(code === null ? `was killed by ${String(signal)}` : `exited with code ${code}`));
     });

@@ -78,7 +78,8 @@ function openChannel(endpoint: string, options: ClientOptions, refused: (why: st
     "grpc.use_local_subchannel_pool": 1,
   };
   if (isSocketPath(endpoint)) return new grpc.Client(`unix:${endpoint}`, grpc.credentials.createInsecure(), channelOptions);
-  if (options.tls === undefined) throw new RoostError({ kind: "denied", reason: `connecting to ${endpoint} requires the cluster's CA certificate` });
+  if (options.tls === undefined)
+    throw new RoostError({ kind: "denied", reason: `connecting to ${endpoint} requires the cluster's CA certificate` });
   const { ca, cert, key } = options.tls;
   const credentials = grpc.credentials.createSsl(
     Buffer.from(ca),

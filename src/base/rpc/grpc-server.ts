@@ -133,7 +133,8 @@ export class GrpcServer extends CallListener {
       const messages = reader.push(chunk);
       if (!Array.isArray(messages)) return open.fail(messages);
       count += messages.length;
-      if (count > (reader.empty ? 1 : 0)) return open.fail({ code: CODE.unimplemented, details: `${call.path} accepts only one request message` });
+      if (count > (reader.empty ? 1 : 0))
+        return open.fail({ code: CODE.unimplemented, details: `${call.path} accepts only one request message` });
       if (messages[0] !== undefined) return pass(frameMessage(messages[0]));
       if (late === undefined) {
         const incomplete = { code: CODE.deadlineExceeded, details: "the request is incomplete" };

@@ -46,8 +46,7 @@ export function parseFieldMask(type: protobuf.Type, paths: string): FieldMask {
 function addMaskPath(mask: FieldMask, type: unknown, [name = "", ...rest]: readonly string[], path: string): void {
   if (!(type instanceof protobuf.Type)) throw invalid(FIELDS_PARAM, `unknown field ${formatValue(path)}`);
   const field = findField(type, camelCase(name));
-  if (field === undefined)
-    throw invalid(FIELDS_PARAM, `unknown field ${formatValue(path)}${didYouMean(name, Object.keys(type.fields))}`);
+  if (field === undefined) throw invalid(FIELDS_PARAM, `unknown field ${formatValue(path)}${didYouMean(name, Object.keys(type.fields))}`);
   const inner = mask.get(field) ?? new Map<protobuf.Field, FieldMask | null>();
   if (rest.length > 0) addMaskPath(inner, field.resolvedType, rest, path);
   mask.set(field, rest.length === 0 || mask.get(field) === null ? null : inner);

@@ -75,7 +75,10 @@ export function listenError(address: string, error: Error & { code?: string }): 
  */
 export async function listenUnix(listener: Server, path: string): Promise<() => Promise<void>> {
   if (await isListening(path)) {
-    throw precondition(`another roost agent is already using ${path}`, "stop it with `roost down`, or choose another directory with `--data`");
+    throw precondition(
+      `another roost agent is already using ${path}`,
+      "stop it with `roost down`, or choose another directory with `--data`",
+    );
   }
   const dir = await mkdtemp(join(dirname(path), ".socket-"));
   const born = join(dir, "s");

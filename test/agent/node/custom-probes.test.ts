@@ -52,7 +52,10 @@ t.test("limits of time and size end a probe with all it started", async (t) => {
 
 t.test("only executables that nobody else may write; no folder is no probes", async (t) => {
   const loose = await folderOf(t, { open: "echo X=1" }, 0o777);
-  t.same(await runProbes(loose), { values: {}, problems: ["open: not run because it is writable by other users; fix that with `chmod go-w`"] });
+  t.same(await runProbes(loose), {
+    values: {},
+    problems: ["open: not run because it is writable by other users; fix that with `chmod go-w`"],
+  });
   t.same(await runProbes(await folderOf(t, { notes: "echo X=1" }, 0o644)), { values: {}, problems: [] });
   t.same(await runProbes("/nowhere/at/all"), { values: {}, problems: [] });
   const broken = await folderOf(t, {});

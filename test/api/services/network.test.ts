@@ -157,7 +157,7 @@ t.test("a silent endpoint is not waited for where another answers", async (t) =>
   const alone = createClient({ endpoints: [nowhere, "127.0.0.1:1"], ...patient });
   t.teardown(() => alone.close());
   const fault = await faultOf(alone.call("ClusterService", "GetCluster", {}, { timeoutMs: 1_000 }));
-  t.match(fault, { kind: "unavailable", reason: /no connection in time; 127\.0\.0\.1:1: cannot connect/ }, "each says why");
+  t.match(fault, { kind: "unavailable", reason: /connection timed out; 127\.0\.0\.1:1: cannot connect/ }, "each says why");
 });
 
 t.test("what a removed node cannot do any more, the next endpoint does", async (t) => {

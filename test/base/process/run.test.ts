@@ -45,7 +45,7 @@ t.test("errors say the program, how it ended, and its last words", async (t) => 
 t.test("one that is not there is named, with its package", async (t) => {
   const missing = await failureOf(runProgram("roost-no-such-tool", [], { timeoutMs, what: "copying", package: "qemu-utils" }));
   t.match(missing, {
-    message: "copying needs roost-no-such-tool, which is not installed on this node",
+    message: "copying requires roost-no-such-tool, which is not installed on this node",
     hint: "install it with `apt-get install qemu-utils`",
   });
   t.match(await failureOf(runProgram("/etc/passwd", [], { timeoutMs })), { message: /^passwd failed to start: .*\/etc\/passwd EACCES/ });
@@ -68,9 +68,9 @@ t.test("whoever stops it is told why, and it may clean up", async (t) => {
     const run = runProgram("sh", ["-c", "echo up; sleep 1000"], { signal: stop.signal, onOutput });
     return await run.catch((error: unknown) => error);
   };
-  t.match(asRoostError(await stopped()).fault, { kind: "unavailable", reason: "sh was stopped" });
+  t.match(asRoostError(await stopped()).fault, { kind: "unavailable", reason: "sh was aborted" });
   t.match(await stopped(new Error("the node is removed")), { message: "the node is removed" });
-  t.match(await failureOf(sh("touch /never", { signal: AbortSignal.abort() } as RunOptions)), { message: "sh was stopped" });
+  t.match(await failureOf(sh("touch /never", { signal: AbortSignal.abort() } as RunOptions)), { message: "sh was aborted" });
 
   const mark = join(t.testdir(), "cleaned");
   const stop = new AbortController();

@@ -58,7 +58,9 @@ t.test("a removed node answers no more once the others were asked", async (t) =>
   t.not(read?.nodeId, n3);
   const alone = createClient({ endpoints: endpoints.slice(0, 1), tls, nodes: now.nodes! });
   t.teardown(() => alone.close());
-  await t.rejects(alone.call("ClusterService", "GetCluster", {}, { timeoutMs: 20_000 }), { message: /is not a known node of the cluster/ });
+  await t.rejects(alone.call("ClusterService", "GetCluster", {}, { timeoutMs: 20_000 }), {
+    message: /is not a known node of this cluster/,
+  });
 });
 
 t.test("a context that is used gets a certificate of the new CA by itself", async (t) => {

@@ -71,9 +71,10 @@ t.test("a flipped bit, a cut, a missing piece, something behind: refused, with t
     const flipped = Buffer.from(bytes);
     flipped[at] = (flipped[at] ?? 0) ^ (1 << random.below(8));
     const said = await refusal(flipped);
-    if (!/^damaged: backup .*damaged, at byte \d+: .* is damaged$/.test(said)) t.fail(`bit flipped at ${at}: ${said}`);
+    if (!/^damaged: backup .*damaged is damaged \(.* at byte \d+\)$/.test(said)) t.fail(`bit flipped at ${at}: ${said}`);
   }
-  for (const length of [0, 5, 100, bytes.length >> 1, bytes.length - 1]) t.match(await refusal(bytes.subarray(0, length)), /cut off/);
+  for (const length of [0, 5, 100, bytes.length >> 1, bytes.length - 1])
+    t.match(await refusal(bytes.subarray(0, length)), /unexpected end of file/);
   t.match(await refusal(Buffer.from("hello\n")), /invalid header at byte 0/, "shorter than its first line, and something else");
   t.match(await refusal(Buffer.concat([bytes, Buffer.from("x")])), /unexpected trailing data/);
   const first = STATE_BACKUP_MAGIC.length + 1;

@@ -62,10 +62,7 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   await writeFile(broken, `#!/bin/sh\n[ "$1" = version ] && exec ${BINARY} version -o json\necho "error: out of order" >&2\nexit 1\n`);
   await chmod(broken, 0o755);
   const refused = await n1.roost("upgrade", broken);
-  t.match(
-    refused.err,
-    /n1 did not get ready with roost .*: the agent exited with code 1: out of order; the earlier program .* runs again/,
-  );
+  t.match(refused.err, /n1 did not get ready with roost .*: the agent exited with code 1: out of order; the earlier program .* runs again/);
   t.ok((await readFile(installed)).equals(await readFile(third)));
   t.equal((await n1.roost("token", "list")).code, 0, "and works");
 
