@@ -80,7 +80,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const networks = await startNetworks(context, replica, consensus.removed);
   const agent = await openAgent(context, { replica, keeper, hypervisor, serialLogs, networks, bootId: bootClock.bootId });
   const { ready } = agent.agent;
-  const usage = startUsageMeter(context, replica, hypervisor.driver);
+  const usage = await startUsageMeter(context, replica, hypervisor.driver);
   const guests = startGuests(context, replica, hypervisor.driver);
   const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, usage, guests });
   agent.start();

@@ -1,10 +1,11 @@
-/** Samples node and VM usage every few seconds and keeps a day of it in memory. Readers query the node; Raft is not involved. */
+/** Samples node and VM usage every few seconds and keeps a day of history. Readers query the node; Raft is not involved. */
 import { type Clock, runEvery } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Driver, DomainStats } from "../../hypervisor/driver.ts";
 import { type Rates, computeRates, type Reading, USAGE_RETENTION_MS, type UsagePoint, UsageSeries } from "../../model/health/usage.ts";
+import type { UsageHistoryFile } from "./history-file.ts";
 import type { HostCounters } from "./host.ts";
 
 const STATS_TIMEOUT_MS = 4_000;
@@ -12,8 +13,14 @@ const STATS_TIMEOUT_MS = 4_000;
 const STALE_INTERVALS = 2.4;
 /** VMs that do not run here any more and whose past is kept nevertheless. 14 KB each. */
 const MAX_INACTIVE_SERIES = 1_000;
+/** The node's own series is saved under this key, and those of VMs under their ids. */
+const NODE_KEY = "node";
+/** A crash loses the samples since the last save. Saves become rarer as the file grows, to keep writes near 5 KB per second. */
+const SAVE_PERIOD = { minMs: 60_000, perSeriesMs: 3_000, maxMs: 15 * 60_000 };
 
 export interface UsageMeterDeps {
+  /** Absent: the history is only in memory. */
+  file?: UsageHistoryFile;
   /** null: a witness, which has no VMs. */
   driver: Pick<Driver, "login"> | null;
   readHost: () => Promise<HostCounters>;
@@ -42,10 +49,11 @@ export class UsageMeter implements UsageSource {
   readonly #deps: UsageMeterDeps;
   #node: UsageSample<HostCounters & Reading> | null = null;
   #vms = new Map<string, UsageSample<DomainStats & Reading>>();
-  readonly #nodeSeries = new UsageSeries();
+  #nodeSeries = new UsageSeries();
   /** By the VM's id. */
   readonly #series = new Map<string, UsageSeries>();
   #cancel = (): void => {};
+  #cancelSaving = (): void => {};
   #measuring = false;
   #isFailing = false;
 
@@ -53,13 +61,27 @@ export class UsageMeter implements UsageSource {
     this.#deps = deps;
   }
 
-  start(): void {
+  async start(): Promise<void> {
+    const { file, clock, intervalMs } = this.#deps;
+    for (const [key, series] of (await file?.load()) ?? []) {
+      if (key === NODE_KEY) this.#nodeSeries = series;
+      else this.#series.set(key, series);
+    }
     void this.measure();
-    this.#cancel = runEvery(this.#deps.clock, { rhythmMs: 0, periodMs: this.#deps.intervalMs }, () => void this.measure());
+    this.#cancel = runEvery(clock, { rhythmMs: 0, periodMs: intervalMs }, () => void this.measure());
+    const { minMs, perSeriesMs, maxMs } = SAVE_PERIOD;
+    const periodMs = (): number => Math.min(maxMs, Math.max(minMs, perSeriesMs * this.#series.size));
+    this.#cancelSaving = runEvery(clock, { rhythmMs: 0, periodMs }, () => void this.#save());
   }
 
-  stop(): void {
+  async stop(): Promise<void> {
     this.#cancel();
+    this.#cancelSaving();
+    await this.#save();
+  }
+
+  async #save(): Promise<void> {
+    await this.#deps.file?.save(new Map([[NODE_KEY, this.#nodeSeries], ...this.#series]));
   }
 
   node(): UsageSample<HostCounters & Reading> | null {

@@ -3,10 +3,10 @@ import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 
 /** Writes a file that only its owner can read. Resolves when it is on the disk under its name. */
-export async function writeDurably(path: string, text: string): Promise<void> {
+export async function writeDurably(path: string, content: string | Uint8Array): Promise<void> {
   // A file left by an earlier attempt may be readable by others, and would stay so.
   await rm(`${path}.new`, { force: true });
-  await writeFile(`${path}.new`, text, { flag: "wx", mode: 0o600, flush: true });
+  await writeFile(`${path}.new`, content, { flag: "wx", mode: 0o600, flush: true });
   await rename(`${path}.new`, path);
   await syncDir(dirname(path));
 }

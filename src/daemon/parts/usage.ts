@@ -1,4 +1,6 @@
 /** Measures what this host and its VMs use. */
+import { join } from "node:path";
+import { UsageHistoryFile } from "../../agent/usage/history-file.ts";
 import { readHostCounters } from "../../agent/usage/host.ts";
 import { UsageMeter, type UsageSource } from "../../agent/usage/meter.ts";
 import type { Store } from "../../cluster/store.ts";
@@ -6,15 +8,16 @@ import type { Driver } from "../../hypervisor/driver.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import type { PartContext } from "./context.ts";
 
-export function startUsageMeter({ identity, stopping, clock, log }: PartContext, store: Pick<Store, "view">, driver: Driver): UsageSource {
+export async function startUsageMeter({ config, identity, stopping, clock, log }: PartContext, store: Pick<Store, "view">, driver: Driver): Promise<UsageSource> {
   const meter = new UsageMeter({
+    file: new UsageHistoryFile(join(config.data, "usage-history"), log.child("usage")),
     driver: identity.witness === true ? null : driver,
     readHost: () => readHostCounters(),
     intervalMs: () => resolveSettings(store.view().cluster)["usage.everyMs"],
     clock,
     log: log.child("usage"),
   });
+  await meter.start();
   stopping.onStop(() => meter.stop());
-  meter.start();
   return meter;
 }

@@ -62,6 +62,12 @@ const RESOLUTIONS = [
 
 export const USAGE_RETENTION_MS = 300_000 * 288;
 
+/** An encoded ring is its newest step and that step's sample count as doubles, then its values as floats. */
+const RING_HEADER_BYTES = 16;
+const ringBytes = (count: number): number => RING_HEADER_BYTES + count * FIELDS.length * Float32Array.BYTES_PER_ELEMENT;
+/** The size of an encoded series: the time of its last sample as a double, then its rings. */
+export const SERIES_BYTES = RESOLUTIONS.reduce((sum, { count }) => sum + ringBytes(count), 8);
+
 /** Averages over steps of equal length, the last `count` of them. A step without a value stays empty. */
 class Ring {
   readonly stepMs: number;
@@ -108,6 +114,18 @@ class Ring {
     return points;
   }
 
+  encodeInto(view: DataView, offset: number): void {
+    view.setFloat64(offset, this.#last);
+    view.setFloat64(offset + 8, this.#added);
+    this.#values.forEach((value, i) => view.setFloat32(offset + RING_HEADER_BYTES + 4 * i, value));
+  }
+
+  decodeFrom(view: DataView, offset: number): void {
+    this.#last = view.getFloat64(offset);
+    this.#added = view.getFloat64(offset + 8);
+    for (let i = 0; i < this.#values.length; i++) this.#values[i] = view.getFloat32(offset + RING_HEADER_BYTES + 4 * i);
+  }
+
   #at(step: number): number {
     return (step % this.count) * FIELDS.length;
   }
@@ -121,6 +139,30 @@ export class UsageSeries {
   /** When the last value was added, wall clock, ms. */
   get lastMs(): number {
     return this.#lastMs;
+  }
+
+  /** @throws RangeError if there are fewer than `SERIES_BYTES` bytes */
+  static decode(bytes: Uint8Array): UsageSeries {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+    const series = new UsageSeries();
+    series.#lastMs = view.getFloat64(0);
+    series.#forEachRing((ring, offset) => ring.decodeFrom(view, offset));
+    return series;
+  }
+
+  encode(): Uint8Array {
+    const view = new DataView(new ArrayBuffer(SERIES_BYTES));
+    view.setFloat64(0, this.#lastMs);
+    this.#forEachRing((ring, offset) => ring.encodeInto(view, offset));
+    return new Uint8Array(view.buffer);
+  }
+
+  #forEachRing(visit: (ring: Ring, offset: number) => void): void {
+    let offset = 8;
+    for (const ring of this.#rings) {
+      visit(ring, offset);
+      offset += ringBytes(ring.count);
+    }
   }
 
   add(atMs: number, rates: Rates): void {

@@ -1,5 +1,8 @@
 /** What a node measures of itself and of its VMs. */
+import { readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import t from "tap";
+import { UsageHistoryFile } from "../../../src/agent/usage/history-file.ts";
 import { type HostCounters, readHostCounters } from "../../../src/agent/usage/host.ts";
 import { UsageMeter } from "../../../src/agent/usage/meter.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -78,14 +81,14 @@ t.test("the cluster says how often to measure", async (t) => {
       await new Promise((resolve) => setImmediate(resolve));
     }
   };
-  meter.start();
+  await meter.start();
   await pass(0);
   await pass(10);
   t.equal(measured, 11);
   everyMs = 10_000;
   await pass(21);
   t.equal(measured, 14, "after the next one it holds");
-  meter.stop();
+  await meter.stop();
 });
 
 t.test("a hypervisor that does not answer hides nothing of the node", async (t) => {
@@ -146,4 +149,45 @@ t.test("only real disks and network cards of the host count", async (t) => {
     netRxBytes: 100,
     netTxBytes: 200,
   });
+});
+
+t.test("the history survives a restart and a crash, and a damaged file is ignored", async (t) => {
+  const path = join(t.testdir(), "usage-history");
+  const clock = new ManualClock();
+  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger });
+  const session = await driver.login();
+  await session.define(spec);
+  await session.start(spec, { paused: false });
+  const create = (file = new UsageHistoryFile(path, silentLogger)): UsageMeter =>
+    new UsageMeter({ file, driver, readHost: async () => host, intervalMs: () => 3_600_000, clock, log: silentLogger });
+  const history = (meter: UsageMeter): unknown[][] =>
+    [null, VM].flatMap((id) => [60_000, 3_600_000, 86_400_000].map((windowMs) => meter.since(id, clock.wallMs() - windowMs)));
+
+  const first = create();
+  for (let i = 0; i < 4; i++) {
+    clock.advance(5_000);
+    await first.measure();
+  }
+  t.ok(history(first).every((points) => points.length > 0));
+  await first.stop();
+
+  const file = new UsageHistoryFile(path, silentLogger);
+  const saves = t.capture(file, "save", async () => {});
+  const second = create(file);
+  await second.start();
+  t.same(history(second), history(first));
+  clock.advance(60_000);
+  t.equal(saves().length, 1, "it is saved without a clean stop, too");
+  await second.stop();
+
+  const good = await readFile(path);
+  const flipped = Buffer.from(good).fill(7, 500, 501);
+  for (const bytes of [flipped, good.subarray(0, 9_000), Buffer.alloc(0)]) {
+    await writeFile(path, bytes);
+    const meter = create();
+    await meter.start();
+    t.same(history(meter).flat(), []);
+    await meter.stop();
+  }
+  await t.resolves(create(new UsageHistoryFile(join(path, "not-a-directory"), silentLogger)).stop());
 });
