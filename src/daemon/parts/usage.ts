@@ -8,7 +8,11 @@ import type { Driver } from "../../hypervisor/driver.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import type { PartContext } from "./context.ts";
 
-export async function startUsageMeter({ config, identity, stopping, clock, log }: PartContext, store: Pick<Store, "view">, driver: Driver): Promise<UsageSource> {
+export async function startUsageMeter(
+  { config, identity, stopping, clock, log }: PartContext,
+  store: Pick<Store, "view">,
+  driver: Driver,
+): Promise<UsageSource> {
   const meter = new UsageMeter({
     file: new UsageHistoryFile(join(config.data, "usage-history"), log.child("usage")),
     driver: identity.witness === true ? null : driver,
