@@ -28,12 +28,12 @@ export function watchForLeader(deps: NoLeaderDeps): () => void {
   const { nodeId, store, clock } = deps;
   const sinceMs = clock.monotonicMs();
   let alert: Alert | null = null;
-  /** Names of the receivers that know of it. */
+  /** Receivers that have been notified of `alert`. */
   let notified = new Set<string>();
   const look = async (): Promise<void> => {
     const view = store.view();
     const { term, silentMs } = store.leadership();
-    // Infinity: none since this agent's start.
+    // silentMs is Infinity if there has been no leader since the agent started.
     const silentForMs = Math.min(silentMs, clock.monotonicMs() - sinceMs);
     const isOff = view.cluster?.shutdown !== undefined;
     if (silentForMs >= NO_LEADER_MS && view.nodes.get(nodeId)?.role === "voter" && !isOff) {
@@ -59,21 +59,21 @@ export function watchForLeader(deps: NoLeaderDeps): () => void {
 function noLeaderAlert(view: View, { nodeId, term, beganAtMs }: { nodeId: string; term: number; beganAtMs: number }): Alert {
   const name = view.nodes.get(nodeId)?.name ?? nodeId;
   return {
-    // The same on each node, so that programs can tell that it is one alert.
+    // Identical on all nodes, so that receivers can deduplicate.
     id: `${view.cluster?.id ?? ""}.no-leader.${term}`,
     code: "no-leader",
     severity: "error",
     where: "cluster",
-    subject: "its quorum",
-    what: `is lost: ${name} has heard no leader for a minute. Nothing can be changed, and VMs under HA stop`,
-    do: "start the other nodes that vote; roost cluster show --stale says which are silent",
+    subject: "quorum",
+    what: `${name} has not heard from a leader for a minute, so the cluster is read-only and HA-protected VMs stop`,
+    do: "start the other voters; `roost cluster show --stale` lists the unreachable ones",
     beganAtMs,
     told: {},
     revision: 0,
   };
 }
 
-/** True if there is nothing left to do. */
+/** Returns true if the notification was delivered. */
 async function notify(
   { vault, send, clock, log }: NoLeaderDeps,
   view: View,
@@ -84,10 +84,10 @@ async function notify(
   if (view.cluster === null || pausedUntilMs > clock.wallMs()) return false;
   try {
     const secret = text === undefined ? null : vault.open(view, { place: receiverSecretPath(name), text });
-    await send(receiver, secret, buildNotification(view.cluster, name, notifications));
+    await send(receiver, secret, buildNotification(view, name, notifications));
     return true;
   } catch (thrown) {
-    log.warn("an alert could not be sent", { receiver: name, reason: asRoostError(thrown).message });
+    log.warn("failed to send an alert", { receiver: name, reason: asRoostError(thrown).message });
     return false;
   }
 }

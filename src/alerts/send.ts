@@ -1,4 +1,4 @@
-/** Sends alerts by webhook and by mail. */
+/** Sends alerts by webhook and email. */
 import { RoostError } from "../base/errors.ts";
 import type { Delivery, Receiver } from "../model/health/alert.ts";
 import type { AlertNotification } from "./message.ts";
@@ -21,17 +21,17 @@ async function callWebhook(url: string, message: AlertNotification): Promise<voi
       method: "POST",
       headers: { "content-type": "application/json", "idempotency-key": message.id },
       body: JSON.stringify({ ...message, text: `${message.title}\n${message.text}` }),
-      // It could lead to somewhere that nobody meant to be told.
+      // A redirect could leak alerts to a host that the admin never configured.
       redirect: "error",
       signal: AbortSignal.timeout(TIMEOUT_MS),
     });
   } catch (thrown) {
-    // Neither the address nor a part of it may get into logs and state.
-    throw new RoostError({ kind: "unavailable", reason: `${host} does not answer: ${describeCause(thrown)}` });
+    // The URL often contains a token, so only its host may reach logs and state.
+    throw new RoostError({ kind: "unavailable", reason: `${host} is not responding: ${describeCause(thrown)}` });
   }
   await response.body?.cancel();
   if (!response.ok)
-    throw new RoostError({ kind: "unavailable", reason: `${host} answered ${response.status} ${response.statusText}`.trim() });
+    throw new RoostError({ kind: "unavailable", reason: `${host} responded with ${response.status} ${response.statusText}`.trim() });
 }
 
 function describeCause(thrown: unknown): string {
@@ -40,7 +40,7 @@ function describeCause(thrown: unknown): string {
   return typeof cause?.code === "string"
     ? cause.code
     : thrown.name === "TimeoutError"
-      ? `nothing within ${TIMEOUT_MS / 1_000} s`
+      ? `timed out after ${TIMEOUT_MS / 1_000}s`
       : thrown.name;
 }
 
@@ -51,7 +51,7 @@ async function sendMail(
 ): Promise<void> {
   const url = new URL(server);
   const isTls = url.protocol === "smtps:";
-  // Few agents ever need it, and it takes some MB.
+  // Loaded lazily: it takes several MB, and only the leader sends email.
   const { createTransport } = await import("nodemailer");
   const transport = createTransport({
     host: url.hostname.replace(/^\[|\]$/g, ""),
@@ -59,7 +59,7 @@ async function sendMail(
     secure: isTls,
     // A password never crosses the network in clear text.
     requireTLS: !isTls && password !== null,
-    // Without a password TLS is used if the server has it. A server like that often has a certificate of its own making.
+    // Without a password, TLS is opportunistic: local relays often have self-signed certificates.
     tls: { rejectUnauthorized: isTls || password !== null },
     ...(password === null ? {} : { auth: { user: decodeURIComponent(url.username), pass: password } }),
     connectionTimeout: TIMEOUT_MS,
@@ -69,7 +69,7 @@ async function sendMail(
     disableUrlAccess: true,
   });
   try {
-    // With the same id most mail programs show a message once, even if it was sent twice.
+    // Most mail clients hide duplicates that have the same Message-ID.
     const messageId = `<${message.id}@${from.split("@")[1] ?? "roost"}>`;
     await transport.sendMail({
       from,

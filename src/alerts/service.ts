@@ -20,20 +20,20 @@ import { buildNotification } from "./message.ts";
 import type { SendNotification } from "./send.ts";
 
 const CHECK_INTERVAL_MS = 15_000;
-/** A problem is an alert, or is over, when so many looks in a row say so. */
+/** Consecutive checks needed to raise or resolve an alert. */
 const DEBOUNCE_CHECKS = 2;
-/** How often all nodes are asked what is there, as `roost doctor` does. */
+/** How often all nodes are inspected, as by `roost doctor`. */
 const INSPECT_MS = 300_000;
 const REINSPECT_MS = 30_000;
-/** After a failure the pause doubles from one look up to this. */
+/** Upper limit of the exponential backoff after a failed delivery. */
 const RETRY_MAX_MS = 600_000;
 
 export interface AlertDeps {
   store: Store;
   vault: Vault;
-  /** What the state alone shows. */
+  /** Problems that are visible in the replicated state. */
   listProblems: (view: View) => Problem[];
-  /** What shows only if all nodes are asked. Takes seconds. */
+  /** Problems that only an inspection of the nodes reveals. Takes seconds. */
   inspect: () => Promise<Problem[]>;
   send: SendNotification;
   newId: () => string;
@@ -44,9 +44,9 @@ export interface AlertDeps {
 export function alertsService(deps: AlertDeps): LeaderService {
   const { store, vault, listProblems, inspect, send, newId, clock, log } = deps;
   let ownTerm = -1;
-  /** How many looks in a row have found the problem, by its key; negative: have not found it. */
+  /** By problem key: consecutive checks that found it (positive) or did not (negative). */
   let looks = new Map<string, number>();
-  /** null: this leader has not asked the nodes yet, so it does not know whether an alert is over. */
+  /** Null until this leader's first inspection. No alert can be resolved before that. */
   let inspected: Problem[] | null = null;
   let inspectAtMs = 0;
   const retries = new Map<string, { atMs: number; pauseMs: number }>();
@@ -57,12 +57,12 @@ export function alertsService(deps: AlertDeps): LeaderService {
       (found) => {
         if (term === ownTerm) inspected = found;
       },
-      (thrown: unknown) => log.debug("could not ask the nodes for problems; trying again later", { reason: asRoostError(thrown).message }),
+      (thrown: unknown) => log.debug("failed to inspect the nodes; will retry", { reason: asRoostError(thrown).message }),
     );
   };
 
   const change = async (view: View, term: number): Promise<void> => {
-    // What the state shows now is newer than the nodes' answers.
+    // The state is newer than the last inspection, so it wins.
     const problems = new Map([...(inspected ?? []), ...listProblems(view)].map((problem) => [problemKey(problem), problem]));
     const open = new Map(listOpenAlerts(view).map((alert) => [problemKey(alert), alert]));
     const before = looks;
@@ -93,13 +93,13 @@ export function alertsService(deps: AlertDeps): LeaderService {
     try {
       const secret =
         receiver.secret === undefined ? null : vault.open(view, { place: receiverSecretPath(receiver.name), text: receiver.secret });
-      await send(receiver, secret, buildNotification(view.cluster, receiver.name, notifications));
+      await send(receiver, secret, buildNotification(view, receiver.name, notifications));
       retries.delete(receiver.name);
     } catch (thrown) {
       problem = asRoostError(thrown).message;
       const pauseMs = Math.min(RETRY_MAX_MS, (retry?.pauseMs ?? CHECK_INTERVAL_MS / 2) * 2);
       retries.set(receiver.name, { atMs: clock.monotonicMs() + pauseMs, pauseMs });
-      log.warn("an alert could not be sent; trying again", { receiver: receiver.name, reason: problem });
+      log.warn("failed to send an alert; will retry", { receiver: receiver.name, reason: problem });
     }
     if (problem === null || problem !== receiver.problem)
       await store.propose({ type: "alert.sent", receiver: receiver.name, alertIds, problem }, { actor: "leader", term });
@@ -116,10 +116,10 @@ export function alertsService(deps: AlertDeps): LeaderService {
         ownTerm = term;
         looks = new Map();
         inspected = null;
-        // By then a node that died with the last leader is known to be silent.
+        // By then, a node that failed together with the old leader is marked unreachable.
         inspectAtMs = clock.monotonicMs() + CHECK_INTERVAL_MS;
       }
-      // While an alert is open that only the nodes can confirm, ask them sooner, so that it is resolved soon after the fix.
+      // Inspect more often while an alert is open, so that it resolves soon after the fix.
       const isOpen = inspected !== null && inspected.length > 0 && listOpenAlerts(view).length > 0;
       if (clock.monotonicMs() >= inspectAtMs - (isOpen ? INSPECT_MS - REINSPECT_MS : 0)) startInspection(term);
       await change(view, term);

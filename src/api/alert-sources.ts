@@ -1,10 +1,12 @@
 /** Alerts are the findings of `roost doctor`, `roost cluster show` and `roost ha show`. Some need only the state; others poll nodes. */
+import { formatList } from "../base/text/format-list.ts";
 import { certificateFindings } from "../cluster/certificates/renewal.ts";
 import { secretsFindings } from "../cluster/secrets/service.ts";
 import type { Finding } from "../gen/roost/v1/doctor.ts";
 import { type Problem, problemKey } from "../model/health/alert.ts";
 import { stateBackupProblems } from "../model/cluster/state-backup.ts";
 import { findingSubject, diagnose } from "../model/health/doctor.ts";
+import type { Node } from "../model/node/node.ts";
 import { describeShortfall, getToleranceGoal } from "../model/placement/tolerance.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
@@ -13,26 +15,19 @@ import type { CallContext } from "./context.ts";
 import { doctorService, failedFindings, guardianFindings } from "./services/cluster/doctor.ts";
 import { getQuorumStatus } from "./services/ha/ha.ts";
 import { listAlarms } from "./services/cluster/state.ts";
+import { nodeName } from "./messages/convert.ts";
 import { describeNodeWait, describeVmWait } from "./messages/wait-reasons.ts";
 
-/** A recovery that has not found a place, or a node's report, after this time needs somebody. */
+/** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
 /** About two minutes of attempts. An NFS server keeps the locks of a failed node for 90 s. */
 const MAX_BLOCKED_STARTS = 25;
 
 /** @param nowMs wall clock */
 export function listProblems(view: View, nowMs: number, leftOut: number | null): Problem[] {
-  const error = { severity: "error" as const };
   return [
     ...quorumProblems(view),
-    ...listAlarms(view, leftOut).map(({ about, text }): Problem => ({
-      ...error,
-      code: "alarm",
-      where: "cluster",
-      subject: about,
-      what: text,
-      do: "roost cluster show",
-    })),
+    ...listAlarms(view, leftOut),
     ...unreachableProblems(view, nowMs),
     ...recoveryProblems(view, nowMs),
     ...diagnose(view, []),
@@ -51,11 +46,20 @@ export async function inspectProblems(context: CallContext): Promise<Problem[]> 
   const known = new Set(listProblems(view, context.nowMs(), null).map(problemKey));
   const found = (findings ?? []).map(fromFinding).filter((finding) => !known.has(problemKey(finding)));
   const unseen = (unreachableNodes ?? []).flatMap(({ node = "", reason }): Problem[] => {
-    const what = `answers, but could not be asked what is there: ${reason}`;
+    const what = `the node is up, but inspecting it failed: ${reason}`;
     const isKnown = known.has(problemKey({ code: "node", where: node ?? "", subject: `node ${node}` }));
     return isKnown
       ? []
-      : [{ code: "unasked", severity: "warning", where: node ?? "", ...findingSubject("node", node ?? ""), what, do: "roost doctor" }];
+      : [
+          {
+            code: "unasked",
+            severity: "warning",
+            where: node ?? "",
+            ...findingSubject("node", node ?? ""),
+            what,
+            do: "run `roost doctor` for details",
+          },
+        ];
   });
   return [...found, ...unseen, ...capacityProblems(view)];
 }
@@ -63,15 +67,15 @@ export async function inspectProblems(context: CallContext): Promise<Problem[]> 
 function quorumProblems(view: View): Problem[] {
   const { voters, silent, mayFail } = getQuorumStatus(view);
   if (silent === 0 || mayFail > 0) return [];
-  const what = `of ${voters} nodes that vote, ${silent} ${silent === 1 ? "is" : "are"} silent; if another one fails, nothing can be changed, and VMs under HA stop`;
+  const what = `${silent} of ${voters} voters ${silent === 1 ? "is" : "are"} unreachable; if one more fails, the cluster becomes read-only and HA-protected VMs stop`;
   return [
     {
       code: "quorum",
       severity: "error",
       where: "cluster",
-      subject: "its quorum",
+      subject: "quorum",
       what,
-      do: "start the silent nodes again: roost node list",
+      do: "start the unreachable nodes; `roost node list` shows which they are",
     },
   ];
 }
@@ -79,38 +83,76 @@ function quorumProblems(view: View): Problem[] {
 function unreachableProblems(view: View, nowMs: number): Problem[] {
   return [...view.nodes.values()].flatMap((node): Problem[] => {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
-    const what = `is ${node.state}: ${node.state === "fenced" ? node.stateWhy : describeNodeWait(view, node, nowMs)}`;
-    const todo = `look at the machine; roost ha show says what happens to its VMs`;
+    const what = node.state === "fenced" ? describeFailover(view, node) : describeNodeWait(view, node, nowMs);
+    const todo = `check the power and network of the host; it rejoins automatically when it is back; \`roost ha show\` lists what happened to its VMs`;
     return [{ code: "node", severity: "error", where: node.name, ...findingSubject("node", node.name), what, do: todo }];
   });
+}
+
+function describeFailover(view: View, node: Node): string {
+  const moved = [...view.vms.values()].filter(
+    ({ failover }) => failover?.fromNodeId === node.id && failover.proofMs >= node.stateSinceMs && failover.runningMs !== null,
+  );
+  const cause = node.silence === undefined ? node.stateWhy : "it stopped responding";
+  if (moved.length === 0) return cause;
+  const names = formatList(moved.map(({ definition }) => definition.name).toSorted());
+  const targets = formatList([...new Set(moved.map(({ failover }) => nodeName(view, failover?.toNodeId ?? null)))].toSorted());
+  return `${cause}, and its ${moved.length === 1 ? "VM" : "VMs"} ${names} restarted on ${targets}`;
 }
 
 export function recoveryProblems(view: View, nowMs: number): Problem[] {
   return [...view.vms.values()].flatMap((vm): Problem[] => {
     const { name } = vm.definition;
-    // Every attempt changes the VM's state, so the time in its state says nothing here.
+    // Every attempt resets the time in state, so count attempts instead.
     if ((vm.heldTries ?? 0) >= MAX_BLOCKED_STARTS && vm.desired.power === "on") {
       const reason = vm.history.findLast(({ state }) => state === "recovering" || state === "pending")?.why ?? "";
-      const what = `cannot start, because another node may still write to its disks: ${reason}`;
-      return [{ code: "recovery", severity: "error", where: "cluster", ...findingSubject("vm", name), what, do: `roost vm tasks ${name}` }];
+      const what = `another node may still be writing to its disks: ${reason}`;
+      return [
+        {
+          code: "recovery",
+          severity: "error",
+          where: "cluster",
+          ...findingSubject("vm", name),
+          what,
+          do: `see the attempts with \`roost vm tasks ${name}\``,
+        },
+      ];
     }
     if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < RECOVERY_OVERDUE_MS) return [];
-    const what = `is ${vm.state} and waits for ${describeVmWait(view, vm, nowMs)}`;
-    return [{ code: "recovery", severity: "error", where: "cluster", ...findingSubject("vm", name), what, do: `roost explain ${name}` }];
+    const what = `it is waiting for ${describeVmWait(view, vm, nowMs)}`;
+    return [
+      {
+        code: "recovery",
+        severity: "error",
+        where: "cluster",
+        ...findingSubject("vm", name),
+        what,
+        do: `see why with \`roost explain ${name}\``,
+      },
+    ];
   });
 }
 
-/** If `ha.tolerate` asks for it, VMs must find room after a failure. */
+/** Reports a failure that `ha.tolerate` covers but the remaining nodes could not absorb. */
 function capacityProblems(view: View): Problem[] {
   const goal = getToleranceGoal(getSettings(view));
   if (goal.nodes === 0 && !goal.zones) return [];
   const [impossible] = checkTolerance(view, goal, { first: true }).impossible;
   if (impossible === undefined) return [];
-  const what = `is too small for the failures that ha.tolerate names: ${describeShortfall(view, impossible)}`;
-  return [{ code: "room", severity: "error", where: "cluster", subject: "its room", what, do: "roost ha show" }];
+  const what = describeShortfall(view, impossible);
+  return [
+    {
+      code: "room",
+      severity: "error",
+      where: "cluster",
+      subject: "failover capacity",
+      what,
+      do: "add a node, stop some VMs, or lower `ha.tolerate`; `roost ha show` has the details",
+    },
+  ];
 }
 
-/** Alerts are stored with the keys of the model. */
+/** Converts from the API's field names to those stored in the state. */
 function fromFinding({ code, severity, location, subject, message, hint, object }: Finding): Problem {
   return { code, severity, where: location, subject, what: message, do: hint, ...(object ? { about: object } : {}) } as Problem;
 }

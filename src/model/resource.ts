@@ -5,6 +5,7 @@
  * Three shapes describe one resource: the `Message` is its public form in proto/, the `Spec` is what a command carries through the Raft log,
  * and the `Row` is the stored spec plus the status that the cluster maintains.
  */
+import { capitalize } from "../base/text/case.ts";
 import type { Violation } from "../base/errors.ts";
 import type { Schema } from "../base/schema.ts";
 import type { Role } from "./access/rbac.ts";
@@ -134,10 +135,6 @@ export function apiNames({ name, plural }: KindName): { type: string; typePlural
 
 export function camelCase(text: string): string {
   return text.replaceAll(/[-_]([a-z])/g, (_match, letter: string) => letter.toUpperCase());
-}
-
-export function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 export function resourceKey({ id, owner, name }: ResourceSpec): string {

@@ -1,4 +1,4 @@
-/** The answer to a command, and the events that it makes. */
+/** The outcome of a command, and the events that it emits. */
 import type { ErrorInfo } from "../base/errors.ts";
 
 export type Outcome = { ok: true; result: CommandResult } | { ok: false; fault: ErrorInfo; hint?: string };
@@ -34,11 +34,23 @@ export interface Event {
   objectId?: string;
   /** For a VM, volume or task: its vdc. Absent: it concerns the whole cluster. */
   vdc?: string;
+  /** For `node.state` and `vm.state`, from level 5 on. */
+  transition?: Transition;
 }
 
-export type EventKind =
-  /** Of the declared resource kinds, among others. */
-  | `${string}.${"created" | "changed" | "deleted"}`
+export interface Transition {
+  from: string;
+  to: string;
+}
+
+/** The message of an event that has a transition. */
+export function formatTransition({ from, to }: Transition, why: string): string {
+  return `${from} → ${to}: ${why}`;
+}
+
+export type EventKind = `${string}.${"created" | "changed" | "deleted"}` | SpecificEventKind;
+
+export type SpecificEventKind =
   | "cluster.setting"
   | "cluster.power"
   | "cluster.level"

@@ -9,12 +9,13 @@ import type { Node } from "../model/node/node.ts";
 import { queueKey } from "../model/task/conflicts.ts";
 import { FINISHED_STATES, type Task } from "../model/task/task.ts";
 import type { Cluster, JoinToken } from "../model/cluster/cluster.ts";
+import { LEVEL_5 } from "../model/cluster/feature-level.ts";
 import type { Envelope } from "./commands.ts";
-import type { Event, EventKind } from "./outcome.ts";
+import { type Event, type EventKind, formatTransition } from "./outcome.ts";
 import type { RowChange, State } from "./state.ts";
 import type { Rows, TableName } from "./tables.ts";
 
-/** Characters of an event's message. It may quote what a node has said, and all replicas keep thousands of events. */
+/** Messages may quote a node's output, and every replica stores thousands of events. */
 const MAX_MESSAGE_LENGTH = 2_000;
 
 export class Transaction {
@@ -27,7 +28,7 @@ export class Transaction {
   /** The certificate of the applied plan. It is stored in the history, together with the changes. */
   certificate: Certificate | null = null;
   readonly #writes = new Map<string, RowChange>();
-  /** Ids of the tasks that this command made, by object. Most commands make none. */
+  /** Ids of the tasks that this command created, by queue. Null for most commands. */
   #createdTasks: Map<string, string[]> | null = null;
 
   constructor(state: State, envelope: Envelope, position: { index: number; term: number }) {
@@ -97,7 +98,7 @@ export class Transaction {
     return this.get("cluster", "self");
   }
 
-  /** True if all nodes can apply what the level brought. Before that, an applier must do what older programs do. */
+  /** True if all nodes support the level. Until then, an applier must behave as older versions do. */
   hasLevel(level: number): boolean {
     return this.requireCluster().level >= level;
   }
@@ -105,7 +106,7 @@ export class Transaction {
   /** The cluster's row. Commands that need it are refused before `cluster.init`. */
   requireCluster(): Cluster {
     const cluster = this.cluster();
-    if (cluster === undefined) throw new RoostError({ kind: "precondition", reason: "this cluster has not been initialised" });
+    if (cluster === undefined) throw new RoostError({ kind: "precondition", reason: "the cluster is not initialized" });
     return cluster;
   }
 
@@ -135,13 +136,13 @@ export class Transaction {
     this.put("vms", vm.id, row);
   }
 
-  /** Sets another state of the VM, with its history. A change that the table does not allow is a bug in the applier. */
+  /** Returns the VM in a new state, and records the transition. A transition that the life cycle forbids is a bug in the applier. */
   transitionVm(vm: Vm, to: VmState, why: string, reason: string | null = null): Vm {
     if (vm.state === to) return { ...vm, reason };
     assert(canTransition(vm.state, to), `vm ${vm.id}: no transition from ${vm.state} to ${to} (${why})`);
     const { nodeId, generation } = vm.claim ?? { nodeId: null, generation: vm.generation };
     const entry = { state: to, atMs: this.atMs, nodeId, generation, why };
-    this.emit("vm.state", vm.id, vm.definition.name, `${vm.state} → ${to}: ${why}`, vm.claim?.nodeId ?? "");
+    this.emitTransition("vm.state", { id: vm.id, name: vm.definition.name, state: vm.state }, to, why, vm.claim?.nodeId);
     const { diskTrouble: _, ...row } = vm;
     return { ...row, state: to, stateSinceMs: this.atMs, reason, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) };
   }
@@ -167,6 +168,18 @@ export class Transaction {
       ...(objectId === undefined ? {} : { objectId }),
       ...(vdc === undefined ? {} : { vdc }),
     });
+  }
+
+  emitTransition(
+    kind: "node.state" | "vm.state",
+    subject: { id: string; name: string; state: string },
+    to: string,
+    why: string,
+    nodeId = "",
+  ): void {
+    const transition = { from: subject.state, to };
+    this.emit(kind, subject.id, subject.name, formatTransition(transition, why), nodeId);
+    if (this.hasLevel(LEVEL_5)) this.events.at(-1)!.transition = transition;
   }
 
   /** Also finds rows that this command has deleted. */

@@ -6,6 +6,7 @@ import t from "tap";
 import { buildNotification } from "../../src/alerts/message.ts";
 import { sendNotification } from "../../src/alerts/send.ts";
 import type { Alert } from "../../src/model/health/alert.ts";
+import { CommandLog } from "../state/log.ts";
 import { testCluster } from "../support/api/cluster.ts";
 
 const alert: Alert = {
@@ -14,13 +15,15 @@ const alert: Alert = {
   severity: "error",
   where: "n1",
   subject: "pool images",
+  about: { kind: "pool", name: "images" },
   what: "is full — ganz voll",
   do: "free space",
   beganAtMs: 1_000,
   told: {},
   revision: 1,
 };
-const message = buildNotification({ name: "lab" }, "ops", { began: [alert], lasting: [], ended: [] });
+const { state } = CommandLog.withNodes(1);
+const message = buildNotification(state, "ops", { began: [alert], lasting: [], ended: [] });
 
 async function mailServer(t: Tap, options: SMTPServerOptions): Promise<{ port: number; mails: string[] }> {
   const mails: string[] = [];
@@ -51,7 +54,7 @@ t.test("a mail says all in its subject and its text", async (t) => {
   const [text = ""] = mails;
   t.match(text, /^To: ann@example\.org, joe@example\.org\r?$/m);
   t.match(text, /^Message-ID: <a1\.began@example\.org>\r?$/m, "the same if it is sent again");
-  t.match(text, /since 1970-01-01T00:00:01.000Z; to do: free space/);
+  t.match(text, /Since: 1970-01-01T00:00:01.000Z\s+Fix: free space/);
   await t.rejects(
     sendNotification({ by: mail }, "secret", message),
     /mail server 127\.0\.0\.1:\d+: .*STARTTLS/i,
@@ -112,7 +115,7 @@ t.test("a webhook gets the alerts as data, and its address is in no error", asyn
 });
 
 t.test("a further alert makes another message, so that nobody drops it as a repeat", (t) => {
-  const idOf = (...began: Alert[]): string => buildNotification({ name: "lab" }, "ops", { began, lasting: [], ended: [] }).id;
+  const idOf = (...began: Alert[]): string => buildNotification(state, "ops", { began, lasting: [], ended: [] }).id;
   const other = { ...alert, id: "a2" };
   t.equal(idOf(alert, other), idOf(alert, other));
   t.equal(new Set([idOf(alert), idOf(alert, other), idOf(alert, { ...alert, id: "a3" })]).size, 3);

@@ -17,14 +17,8 @@ import type { SettingKey, Settings, VdcSettings } from "../../model/settings.ts"
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type HaDefinition, type HistoryEntry, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
-import type { Event } from "../../state/outcome.ts";
 import type { Identity } from "../auth/authenticate.ts";
-import type {
-  Event as EventMessage,
-  Failover as FailoverMessage,
-  Setting as SettingMessage,
-  Token as TokenMessage,
-} from "../../gen/roost/v1/cluster.ts";
+import type { Failover as FailoverMessage, Setting as SettingMessage, Token as TokenMessage } from "../../gen/roost/v1/cluster.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
 
@@ -239,12 +233,6 @@ export function toLimit(view: View, key: string): SettingMessage | null {
     description: `For ${known.kind}: ${platform.description ?? ""}`,
     ignoredReason: ignored,
   };
-}
-
-export function toEvent(view: View, event: Event): EventMessage {
-  const actor = resolveNodeNames(view, event.actor);
-  const message = resolveNodeNames(view, event.message);
-  return { ...event, actor, message, objectId: event.objectId ?? "" };
 }
 
 export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMessage | null {

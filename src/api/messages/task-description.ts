@@ -1,4 +1,5 @@
 /** Describes a task for people: what happened, what it is waiting for, and what to do (docs/explanation/tasks.md). Pure. */
+import { capitalize } from "../../base/text/case.ts";
 import { parseImageName } from "../../model/storage/image-catalog.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { formatDuration } from "../../base/units.ts";
@@ -260,10 +261,6 @@ function describeLeftovers(view: View, task: Task): string {
 
 function isUndoing(job: Job): boolean {
   return job.state === "undo-waiting" || job.state === "undo-sent";
-}
-
-function capitalize(text: string): string {
-  return text.slice(0, 1).toUpperCase() + text.slice(1);
 }
 
 /** What somebody types, or waits for, to have the same done again. */

@@ -1,7 +1,4 @@
-/**
- * Alerts. An alert is a finding that lasts: what `doctor`, `cluster show` and `ha show` say. The leader keeps them as rows, sends them to
- * receivers, and notes there what it has sent. So a new leader goes on where the last one stopped.
- */
+/** An alert is a finding that persists. Alerts and their deliveries are replicated, so a new leader continues where the old one stopped. */
 import { objectSchema, list, object, oneOf, optional, tagged, text, wholeNumber } from "../../base/schema.ts";
 import type { Violation } from "../../base/errors.ts";
 import { type Finding, findingKey } from "./doctor.ts";
@@ -9,7 +6,7 @@ import { isValidName, NAME_RULE } from "../vm/validate.ts";
 
 export type Severity = Finding["severity"];
 
-/** A finding as it is kept. Other findings may get other codes later. */
+/** A finding as stored. The code is open-ended, because newer versions may add codes. */
 export interface Problem extends Omit<Finding, "code"> {
   code: string;
 }
@@ -27,40 +24,40 @@ export const problemSchema = objectSchema<Problem>({
 export interface Alert extends Problem {
   id: string;
   beganAtMs: number;
-  /** Absent: it lasts. */
+  /** Absent while the alert is firing. */
   endedAtMs?: number;
-  /** What each receiver was told, by the receiver's name. */
+  /** Deliveries, by receiver name. */
   told: Record<string, NotificationRecord>;
   revision: number;
 }
 
 export interface NotificationRecord {
-  /** When it was told last that the problem is there. */
+  /** Time of the last notification. */
   atMs: number;
-  /** It was told that the problem has ended. */
+  /** The receiver was notified that the alert is resolved. */
   end?: true;
 }
 
 export interface Receiver {
   name: string;
   by: Delivery;
-  /** The webhook's whole address, which often contains a token, or the password at the mail server. Sealed. Absent: the mail server needs none. */
+  /** The encrypted webhook URL (which often contains a token) or SMTP password. Absent if the mail server needs none. */
   secret?: string;
   /** `error`: warnings are not sent. */
   least: Severity;
-  /** After this time an alert that lasts is sent again; 0: never. */
+  /** Interval between reminders of a firing alert; 0 for none. */
   repeatMs: number;
   /** Nothing is sent before this time, wall clock, ms. Absent: no pause. */
   pausedUntilMs?: number;
-  /** Why the last try to send failed; absent: it did not. */
+  /** Why the last delivery failed, if it did. */
   problem?: string;
   revision: number;
 }
 
 export type Delivery =
-  /** `host` is for people. */
+  /** `host` is for display only. */
   | { kind: "webhook"; host: string }
-  /** `server`: `smtp://user@host:port`, or `smtps:` for TLS from the beginning. */
+  /** `server` is `smtp://user@host:port`, or `smtps:` for implicit TLS. */
   | { kind: "mail"; server: string; from: string; to: string[] };
 
 export const deliverySchema = tagged<Delivery, "kind">("kind", {
@@ -79,26 +76,26 @@ export const receiverSchema = objectSchema<Omit<Receiver, "revision" | "problem"
 
 export const ALERT_LIMITS = {
   recipients: 50,
-  /** Alerts that last. If more problems are found, the least important ones wait. */
+  /** Firing alerts. Beyond this, errors take priority over warnings. */
   open: 500,
-  /** Alerts that have ended. The oldest are dropped first. */
+  /** Resolved alerts. The oldest are pruned first. */
   ended: 200,
   repeatMinMs: 60_000,
   repeatMaxMs: 30 * 86_400_000,
 } as const;
 
-/** What is wrong with a receiver and can be seen without trying it. */
+/** Validates a receiver without contacting it. */
 export function validateReceiver({ name, by, repeatMs }: Pick<Receiver, "name" | "by" | "repeatMs">): Violation[] {
   const errors: Violation[] = [];
   if (!isValidName(name)) errors.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (repeatMs !== 0 && (repeatMs < ALERT_LIMITS.repeatMinMs || repeatMs > ALERT_LIMITS.repeatMaxMs))
-    errors.push({ field: "repeat_ms", message: "expected 0 for never, or 1 minute to 30 days" });
+    errors.push({ field: "repeat_ms", message: "expected 1 minute to 30 days, or 0 for no reminders" });
   if (by.kind === "webhook") return errors;
   if (by.to.length === 0 || by.to.length > ALERT_LIMITS.recipients)
-    errors.push({ field: "to", message: `expected 1 to ${ALERT_LIMITS.recipients} mail addresses` });
+    errors.push({ field: "to", message: `expected 1 to ${ALERT_LIMITS.recipients} email addresses` });
   for (const [i, address] of by.to.entries())
-    if (!isEmailAddress(address)) errors.push({ field: `to[${i}]`, message: `expected a mail address, not ${JSON.stringify(address)}` });
-  if (!isEmailAddress(by.from)) errors.push({ field: "from", message: `expected a mail address, not ${JSON.stringify(by.from)}` });
+    if (!isEmailAddress(address)) errors.push({ field: `to[${i}]`, message: `expected an email address, not ${JSON.stringify(address)}` });
+  if (!isEmailAddress(by.from)) errors.push({ field: "from", message: `expected an email address, not ${JSON.stringify(by.from)}` });
   return errors;
 }
 
@@ -111,10 +108,10 @@ export function problemKey(problem: Pick<Problem, "code" | "where" | "subject">)
   return findingKey(problem as Finding);
 }
 
-/** What a receiver has to be told now. */
+/** The notifications that are due for one receiver. */
 export interface PendingNotifications {
   began: Alert[];
-  /** They last, and it is time to say so again. */
+  /** Still firing, and due for a reminder. */
   lasting: Alert[];
   ended: Alert[];
 }
@@ -125,7 +122,7 @@ export function getPendingNotifications(receiver: Receiver, alerts: Iterable<Ale
   for (const alert of alerts) {
     const notified = Object.hasOwn(alert.told, receiver.name) ? alert.told[receiver.name] : undefined;
     if (alert.endedAtMs !== undefined) {
-      // Who was never told of it need not hear that it is over.
+      // A receiver that never saw the alert does not need its resolution.
       if (notified !== undefined && notified.end !== true) pending.ended.push(alert);
     } else if (receiver.least === "error" && alert.severity === "warning") continue;
     else if (notified === undefined) pending.began.push(alert);

@@ -6,14 +6,14 @@ export interface NodeClock {
   node: string;
   /** How far the node's clock is ahead of the clock of the node that asked, ms. */
   aheadMs: number;
-  /** By how much `aheadMs` may be wrong, ms. */
+  /** Uncertainty of `aheadMs`, ms. */
   boundMs: number;
 }
 
 const SKEW_WARNING_MS = 2_000;
 const SKEW_CRITICAL_MS = 60_000;
 
-/** How far most clocks are ahead of the asker's, ms: the median of all clocks, the asker's own among them. */
+/** The median offset of all clocks, including the local one, ms. */
 export function medianOffsetMs(clocks: readonly NodeClock[]): number {
   const sorted = clocks.map(({ aheadMs }) => aheadMs).toSorted((a, b) => a - b);
   return sorted[Math.floor((sorted.length - 1) / 2)] ?? 0;
@@ -26,18 +26,17 @@ export function clockFindings(clocks: readonly NodeClock[]): Finding[] {
     const size = Math.abs(offMs);
     if (size <= SKEW_WARNING_MS + boundMs) return [];
     const unit = size >= 3_600_000 ? 60_000 : 1_000;
-    // With only two clocks nobody knows which one is right.
-    const others =
-      clocks.length > 2 ? "those of most nodes" : `that of ${clocks.find((other) => other.node !== node)?.node ?? "the other node"}`;
+    // With two clocks there is no way to tell which is right.
+    const others = clocks.length > 2 ? "the other nodes" : (clocks.find((other) => other.node !== node)?.node ?? "the other node");
     return [
       {
         code: "clock",
         severity: size >= SKEW_CRITICAL_MS ? "error" : "warning",
         where: node,
-        subject: "its clock",
+        subject: "clock",
         about: { kind: "node", name: node },
-        what: `is ${formatDuration(Math.round(size / unit) * unit)} ${offMs > 0 ? "ahead of" : "behind"} ${others}`,
-        do: `set it by NTP there (chrony or systemd-timesyncd; \`timedatectl\` shows it): certificates and tokens depend on it`,
+        what: `it is ${formatDuration(Math.round(size / unit) * unit)} ${offMs > 0 ? "ahead of" : "behind"} ${others}, and certificates and tokens depend on it`,
+        do: `enable NTP on ${node} (chrony or systemd-timesyncd); check it with \`timedatectl\``,
       },
     ];
   });

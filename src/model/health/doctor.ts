@@ -1,4 +1,5 @@
 /** Pure checks that compare what nodes have with what the state expects. Used by `roost doctor` and the fault matrix. */
+import { formatCount } from "../../base/text/plural.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytes } from "../../base/units.ts";
 import { validateFenceOptions } from "../ha/fence-options.ts";
@@ -21,7 +22,7 @@ import { listDefinitions, type Vm } from "../vm/vm.ts";
 export interface Inspection {
   nodeId: string;
   domains: { vmId: string; generation: number; name: string; state: string }[];
-  /** Why the hypervisor could not be asked; empty if it could. */
+  /** Why the hypervisor could not be queried; empty on success. */
   hypervisorProblem: string;
   /** VMs that are registered with the keeper. */
   registrations: { vmId: string; generation: number; phase: string }[];
@@ -30,7 +31,7 @@ export interface Inspection {
   volumes: { poolId: string; name: string; allocatedBytes: number }[];
   missingPools: PoolStatus[];
   detachedDisks?: (DetachedDisk & { vmId: string })[];
-  /** Open sessions with the hypervisor, without the one of this inspection. */
+  /** Open hypervisor sessions, excluding this inspection's own. */
   sessions: number;
 }
 
@@ -71,15 +72,17 @@ export interface Finding {
   severity: "error" | "warning";
   where: string;
   subject: string;
+  /** The reason, shown under the title (./titles.ts). */
   what: string;
+  /** How to fix it: steps separated by semicolons, with commands in backticks. */
   do: string;
-  /** For programs. Absent: the cluster as a whole, or several things. */
+  /** The object concerned. Absent if it is the whole cluster, or several objects. */
   about?: FindingSubject;
 }
 
 export interface FindingSubject {
   kind: "vm" | "node" | "pool" | "network" | "task";
-  /** Of a task: its id. */
+  /** For a task, its id. */
   name: string;
 }
 
@@ -90,11 +93,11 @@ export function findingSubject(kind: FindingSubject["kind"], name: string): Subj
 }
 
 const UNREACHABLE_STATES: ReadonlySet<string> = new Set(["unreachable", "fenced", "removed"]);
-/** In these states a VM has its disks, unless somebody removed them. */
+/** States in which a VM's disk files must exist. */
 const STATES_WITH_DISKS: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused", "shutdown", "stopped"]);
 const STATES_WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused"]);
 
-/** The findings in the order in which an operator should look at them: first node by node, then what concerns the whole cluster. */
+/** Returns findings in the order an operator should address them: per node first, then cluster-wide. */
 export function diagnose(view: View, inspections: readonly Inspection[]): Finding[] {
   const nodes = inspections.flatMap((inspection) => nodeFindings(view, inspection));
   return [
@@ -125,28 +128,28 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
     const disks = detached.filter(({ vmId }) => vmId === vm.id);
     if (disks.length > 0) add("detached-disk", describeDetached(disks), describeRescue(name, disks));
     if (isStoppedBySignal(vm)) {
-      const powerOff = disks.length > 0 ? "" : `; or power it off: roost vm force-shutdown ${name}`;
+      const powerOff = disks.length > 0 ? "" : `; or power it off with \`roost vm force-shutdown ${name}\``;
       add(
         "vm-sigstop",
-        "is not running: its QEMU process was stopped by SIGSTOP",
-        `on its node: pkill -CONT -f 'uuid ${vm.id}'${powerOff}`,
+        "its QEMU process was stopped by SIGSTOP",
+        `resume it on its node with \`pkill -CONT -f 'uuid ${vm.id}'\`${powerOff}`,
       );
     }
   }
   return found;
 }
 
-/** Says how much space of the pool the trash holds at most, and with which command to empty it. An empty text if it holds nothing. */
+/** Suggests emptying the trash if that would free space in the pool; otherwise returns "". */
 function describeTrashUsage(view: View, { name, shared }: Pool, nodeId: string): string {
   const isHere = (volume: Volume): boolean => {
     const trashed = volume.pool === name ? view.trash.get(volume.vmId ?? "") : undefined;
     return trashed !== undefined && (shared || trashed.vm.homeNodeId === nodeId);
   };
   const sizeBytes = [...view.volumes.values()].filter(isHere).reduce((sum, volume) => sum + (volume.sizeBytes ?? 0), 0);
-  return sizeBytes === 0 ? "" : `roost trash empty frees up to ${formatBytes(sizeBytes)} there; or `;
+  return sizeBytes === 0 ? "" : `free up to ${formatBytes(sizeBytes)} with \`roost trash empty\`; or `;
 }
 
-/** Pools that run full, and guests that a disk has stopped. */
+/** Pools that are filling up, and VMs paused by an I/O error. */
 function poolSpaceFindings(view: View): Finding[] {
   const found: Finding[] = [];
   for (const pool of view.pools.values()) {
@@ -159,8 +162,8 @@ function poolSpaceFindings(view: View): Finding[] {
         severity: spaceLevel === "full" ? "error" : "warning",
         where: pool.shared ? "cluster" : node.name,
         ...findingSubject("pool", pool.name),
-        what: `is ${formatPoolSpace(status)}${spaceLevel === "full" ? ": nothing new is made there, and guests that write are stopped when it is full" : ""}`,
-        do: `${describeTrashUsage(view, pool, node.id)}free space, delete VMs that you do not need, or make its file system larger`,
+        what: `it is ${formatPoolSpace(status)}${spaceLevel === "full" ? "; new volumes are rejected, and VMs will pause when a write fails" : ""}`,
+        do: `${describeTrashUsage(view, pool, node.id)}delete unused VMs and images, or grow the file system`,
       });
       // All nodes see the same shared pool, so report it once.
       if (pool.shared) break;
@@ -168,21 +171,21 @@ function poolSpaceFindings(view: View): Finding[] {
   }
   for (const vm of view.vms.values()) {
     if (vm.diskTrouble === undefined) continue;
-    const help = vm.diskTrouble.cause === "no-space" ? "free space there" : "look at the storage and into the node's dmesg";
-    const next = resumeAtMs(vm) === null ? `then: roost vm unpause ${vm.definition.name}` : "the guest goes on by itself then";
+    const help = vm.diskTrouble.cause === "no-space" ? "free up space in the pool" : "check the storage and the node's kernel log";
+    const next = resumeAtMs(vm) === null ? `then run \`roost vm unpause ${vm.definition.name}\`` : "the VM then resumes automatically";
     found.push({
       code: "disk-trouble",
       severity: "error",
       where: view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster",
       ...findingSubject("vm", vm.definition.name),
-      what: `is paused: ${vm.reason ?? "a disk failed"}`,
+      what: vm.reason ?? "a disk failed",
       do: `${help}; ${next}`,
     });
   }
   return found;
 }
 
-/** VMs that receive each other's frames, because their NICs have the same MAC address. On different bridges the frames may never meet. */
+/** NICs with the same MAC address. On different bridges this is only a warning, because their frames may never meet. */
 function macFindings(view: View): Finding[] {
   const vms = [...view.vms.values()].filter((vm) => vm.state !== "deleted").map((vm) => vm.definition);
   return [...groupNicsByMac(vms)].flatMap(([mac, nicRefs]): Finding[] => {
@@ -195,14 +198,14 @@ function macFindings(view: View): Finding[] {
         severity: bridges.length < nicRefs.length ? "error" : "warning",
         where: `bridge ${bridges.join(", ")}`,
         ...findingSubject("vm", first.vm),
-        what: `has the MAC address ${mac}, and so has ${others.map(({ vm }) => vm).join(", ")}: if they are in the same network, neither can be reached reliably`,
-        do: "create all but one of them again from `roost vm export`, without mac",
+        what: `${mac} is also used by ${others.map(({ vm }) => vm).join(", ")}; on the same network, these VMs cannot be reached reliably`,
+        do: "recreate all but one of them from the output of `roost vm export`, without the `mac` field",
       },
     ];
   });
 }
 
-/** A key that is equal for the same finding of two inspections. */
+/** Identifies a finding across inspections. */
 export function findingKey({ code, where, subject }: Finding): string {
   return `${code} ${where} ${subject}`;
 }
@@ -217,29 +220,29 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   };
   const notReady = view.nodes.get(nodeId)?.info?.notReady;
   if (notReady !== undefined) {
-    const meanwhile = notReady.blind ? "; its VMs go on meanwhile, and force-shutdown and delete work" : "";
+    const meanwhile = notReady.blind ? "; its VMs keep running in the meantime, and can still be powered off or deleted" : "";
     add(
       "hypervisor",
       "error",
       "hypervisor",
-      `${notReady.why}; nothing is placed there`,
-      `repair this on ${where} (journalctl -u libvirtd)${meanwhile}`,
+      `${notReady.why}; no VMs are placed on this node`,
+      `check \`journalctl -u libvirtd\` on ${where}${meanwhile}`,
     );
   } else if (inspection.hypervisorProblem !== "")
     add(
       "hypervisor",
       "error",
       "hypervisor",
-      `does not answer: ${inspection.hypervisorProblem}`,
-      `repair this on ${where}; until then jobs there fail or wait`,
+      inspection.hypervisorProblem,
+      `check \`journalctl -u libvirtd\` on ${where}; until it is fixed, jobs on this node wait or fail`,
     );
   if (inspection.keeperProblem !== "")
     add(
       "keeper",
       "error",
       "keeper",
-      `does not answer: ${inspection.keeperProblem}`,
-      `look at the agent's log on ${where}; it starts another by itself`,
+      inspection.keeperProblem,
+      `the agent restarts the keeper automatically; if this persists, check \`roost log\` on ${where}`,
     );
   for (const pool of inspection.missingPools) {
     const name = view.pools.get(pool.poolId)?.name ?? pool.poolId;
@@ -247,8 +250,8 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       "pool",
       "error",
       findingSubject("pool", name),
-      `is not there: ${pool.problem}`,
-      `repair this on ${where}; or, if nobody needs the pool: roost pool delete ${name}`,
+      pool.problem,
+      `restore access to the pool on ${where}; or, if it is no longer needed, run \`roost pool delete ${name}\``,
     );
   }
   const here = new Set<string>();
@@ -258,16 +261,16 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
     if (vm?.claim?.nodeId === nodeId && vm.claim.generation === generation) continue;
     const whose =
       vm === undefined
-        ? "no VM"
+        ? "does not belong to any VM"
         : vm.claim === null
-          ? "a VM that no node holds"
-          : `a VM that ${view.nodes.get(vm.claim.nodeId)?.name ?? vm.claim.nodeId} holds`;
+          ? "belongs to a VM that is not assigned to any node"
+          : `belongs to a VM that is assigned to ${view.nodes.get(vm.claim.nodeId)?.name ?? vm.claim.nodeId}`;
     add(
       "orphan-domain",
       "error",
       `domain ${name}`,
-      `is ${state} and belongs to ${whose}`,
-      `the agent of ${where} ends it by itself within seconds; if it stays, look at its log`,
+      `it is ${state}, but ${whose}`,
+      `the agent destroys it within seconds; if this persists, check \`roost log\` on ${where}`,
     );
   }
   if (inspection.hypervisorProblem === "") {
@@ -278,8 +281,8 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
         "lost-domain",
         "error",
         findingSubject("vm", vm.definition.name),
-        `should be ${vm.state}, but it has no domain there`,
-        `the agent of ${where} reports it within seconds; if it stays, look at its log`,
+        `it should be ${vm.state}, but the hypervisor has no domain for it`,
+        `the agent detects this within seconds; if it persists, check \`roost log\` on ${where}`,
       );
     }
   }
@@ -290,8 +293,8 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       "orphan-registration",
       "error",
       `vm ${vm?.definition.name ?? vmId}`,
-      `is ${phase} in the keeper, but has no claim`,
-      `the agent of ${where} takes it back by itself; if it stays, look at its log`,
+      `the keeper lists it as ${phase}, but the node has no claim on it`,
+      `the agent removes the registration automatically; if this persists, check \`roost log\` on ${where}`,
     );
   }
   const busy = (view.tasksByNode.get(nodeId)?.size ?? 0) > 0;
@@ -300,13 +303,13 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       "sessions",
       "warning",
       "sessions",
-      `${inspection.sessions} open with the hypervisor, although no job is under way`,
-      `they should close by themselves; a restart of the agent of ${where} closes them, and VMs keep running`,
+      `${formatCount(inspection.sessions, "session is", "sessions are")} open although no job is running`,
+      `if this persists, restart the agent on ${where}; its VMs keep running`,
     );
   return found;
 }
 
-/** Shared pools whose file system, or whose way of being mounted, limits what HA can do. */
+/** Shared pools whose file system or mount options limit HA. */
 function mountFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap((pool) =>
     poolMountFindings(view, pool).map(({ nodes, ...finding }) => ({
@@ -318,19 +321,19 @@ function mountFindings(view: View): Finding[] {
   );
 }
 
-/** Pools that were made before nodes said which directories may be pools, in directories that a node does not allow. */
+/** Pools that predate the check for allowed directories and would fail it. */
 function poolPathFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap(({ id, name }) =>
     [...view.nodes.values()].flatMap((node): Finding[] => {
       const outside = node.state === "removed" ? undefined : node.info?.pools.find(({ poolId }) => poolId === id)?.outside;
       if (outside === undefined) return [];
-      const what = `still works, because it was created before this was checked: ${outside.why}`;
+      const what = `${outside.why}; the pool still works because it predates this check`;
       return [{ code: "pool-folder", severity: "warning", where: node.name, ...findingSubject("pool", name), what, do: outside.todo }];
     }),
   );
 }
 
-/** Power devices with options that their agents do not get, because they could run programs: from before this was checked. */
+/** Fence devices that predate the option allow list and have options outside it. */
 function fencingFindings(view: View): Finding[] {
   return [...view.fencing.values()].flatMap(({ nodeId, devices }) =>
     devices.flatMap((device): Finding[] => {
@@ -338,8 +341,8 @@ function fencingFindings(view: View): Finding[] {
       const refused = validateFenceOptions({ ...device, secrets: names }).map(({ field }) => field.replace("options.", ""));
       if (refused.length === 0) return [];
       const node = view.nodes.get(nodeId)?.name ?? nodeId;
-      const what = `${device.agent} no longer gets ${refused.join(", ")}: only options that are known to be harmless are allowed`;
-      const todo = `add the device again without it: roost node fencing set ${node} --device ${device.name} …; then: roost node fencing test ${node}`;
+      const what = `${refused.join(", ")} ${refused.length === 1 ? "is" : "are"} not passed to ${device.agent}, because only options known to be safe are allowed`;
+      const todo = `set the device again without these options: \`roost node fencing set ${node} --device ${device.name} …\`; then run \`roost node fencing test ${node}\``;
       return [
         {
           code: "fence-options",
@@ -355,20 +358,20 @@ function fencingFindings(view: View): Finding[] {
   );
 }
 
-/** Nodes whose port for browsers and REST is taken. */
+/** Nodes that cannot bind the port of the web UI and REST API. */
 function webFindings(view: View): Finding[] {
   return [...view.nodes.values()].flatMap((node): Finding[] => {
     const problem = isResponsive(node) ? node.info?.problems?.find((text) => text.startsWith(WEB_DOWN_PREFIX)) : undefined;
     if (problem === undefined) return [];
     const [what = "", ...todo] = problem.replace(/^it /, "").split("; ");
-    const then = "the agent takes the port as soon as it is free";
+    const then = "the agent starts listening as soon as the port is free";
     return [
       { code: "web", severity: "warning", where: node.name, ...findingSubject("node", node.name), what, do: [...todo, then].join("; ") },
     ];
   });
 }
 
-/** Networks that a node could not make as they should be. */
+/** Networks that a node failed to set up. */
 function networkFindings(view: View): Finding[] {
   const hasBridge = (info: Node["info"], bridge: string): boolean => info?.bridges.includes(bridge) === true;
   // A LAN need not reach all nodes.
@@ -386,7 +389,7 @@ function networkFindings(view: View): Finding[] {
           where,
           ...findingSubject("network", network.name),
           what,
-          do: todo.join("; ") || `roost doctor --host, typed on ${where}, says what is missing there`,
+          do: todo.join("; ") || `run \`roost doctor --host\` on ${where} to see what is missing`,
         },
       ];
     }),
@@ -395,7 +398,7 @@ function networkFindings(view: View): Finding[] {
 
 function volumeFindings(view: View, inspections: readonly Inspection[]): Finding[] {
   const found: Finding[] = [];
-  /** Key: `pool name`, with the node in front if the pool is the node's own. */
+  /** Keyed by `POOL NAME`, prefixed with the node for local pools. */
   const there = new Map<string, { poolId: string; nodeId: string; name: string }>();
   const listed = new Set<string>();
   for (const { nodeId, volumes, missingPools } of inspections) {
@@ -423,8 +426,8 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       where: poolText(poolId, nodeId),
       subject: `volume ${name}`,
       about: { kind: "pool", name: view.pools.get(poolId)?.name ?? poolId },
-      what: "belongs to no VM",
-      do: "check whether somebody still needs its contents, then delete the file",
+      what: `the file is in ${poolText(poolId, nodeId)}, but does not belong to any VM`,
+      do: "make sure that its data is no longer needed, then delete the file",
     });
   }
   for (const vm of view.vms.values()) {
@@ -444,11 +447,11 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
         severity: "error",
         where: poolText(poolId, nodeId),
         ...findingSubject("vm", vm.definition.name),
-        what: `its volume ${name} does not exist any more`,
+        what: `volume ${name} no longer exists in ${poolText(poolId, nodeId)}`,
         do:
           vm.claim === null
-            ? "restore the file from a backup; a start does not make a new one, because the VM's data would be lost"
-            : "do not stop or migrate the VM: QEMU may hold the only current copy. When its node answers, run roost doctor again",
+            ? "restore the file from a backup; to protect the VM's data, roost does not replace it with an empty disk"
+            : "do not stop or migrate the VM, because QEMU may hold the only current copy; run `roost doctor` again when its node is responding",
       });
     }
   }
@@ -489,12 +492,12 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
   const where = node?.name ?? "cluster";
   const subject = `task ${task.id} (${task.action} of ${task.object.name})`;
   const about: FindingSubject = { kind: "task", name: task.id };
-  const show = `roost task show ${task.id}`;
+  const show = `see \`roost task show ${task.id}\``;
   const isUndo = job.state === "undo-waiting" || job.state === "undo-sent";
   const open = isUndo || job.state === "sent" || (job.state === "waiting" && job.error !== null);
   if (!open) return [];
   if (node !== undefined && UNREACHABLE_STATES.has(node.state) && job.state !== "waiting") {
-    const what = `${isUndo ? "the undo of " : ""}${job.name} waits for ${node.name}, which is ${node.state}`;
+    const what = `${isUndo ? "the rollback of " : ""}job ${job.name} is waiting for ${node.name}, which is ${node.state}`;
     return [
       {
         code: "job-waits",
@@ -503,12 +506,12 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
         subject,
         about,
         what,
-        do: `start ${node.name} again, or fence it if it is off: ${show}`,
+        do: `bring ${node.name} back online, or fence it if it is powered off; ${show}`,
       },
     ];
   }
   if (job.error === null || (!isUndo && job.attempt < FAILURE_THRESHOLD)) return [];
-  const what = `${isUndo ? "the undo of " : ""}${job.name} keeps failing (attempt ${job.attempt}): ${job.error.message}`;
+  const what = `${isUndo ? "the rollback of " : ""}job ${job.name} failed on attempt ${job.attempt}: ${job.error.message}`;
   return [
     {
       code: isUndo ? "undo-fails" : "retry-fails",
@@ -517,7 +520,7 @@ function jobFindings(view: View, task: Task, job: Job): Finding[] {
       subject,
       about,
       what,
-      do: `${job.error.hint === "" ? "remove the cause" : job.error.hint}; it is tried again by itself: ${show}`,
+      do: `${job.error.hint === "" ? "fix the cause" : job.error.hint}; the job is retried automatically; ${show}`,
     },
   ];
 }

@@ -5,10 +5,10 @@ import { listRequiredPools } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
 
-/** The page has a form for each (src/ui/forms/remedy.ts). */
+/** The web UI has a form for each (src/ui/forms/remedy.ts). */
 export type RemedyCommand =
   | `vm ${"start" | "shutdown" | "unpause" | "migrate" | "move-disks" | "set" | "replace-disk"}`
-  | `node ${"fence" | "remove" | "enable" | "undrain" | "set"}`
+  | `node ${"fence" | "enable" | "undrain" | "set"}`
   | `pool ${"create" | "delete"}`
   | "task cancel"
   | "trash empty"
@@ -16,7 +16,7 @@ export type RemedyCommand =
   | "settings set"
   | "token create";
 
-/** The words of a `roost` command. */
+/** A `roost` command, split into its parts. */
 export interface Remedy {
   command: RemedyCommand;
   arguments: string[];
@@ -27,10 +27,10 @@ export function remedy(command: RemedyCommand, words: string[], options: Record<
   return { command, arguments: words, options };
 }
 
-/** For more VMs than these, a remedy for each would be a list and no advice. */
+/** Beyond this, per-VM remedies are too many to be useful. */
 const MAX_PER_VM_REMEDIES = 3;
 
-/** The gentlest comes first. */
+/** The least disruptive remedy comes first. */
 export function listRemedies(view: View, { code, where, about }: Problem): Remedy[] {
   const name = about?.name ?? "";
   const vm = about?.kind === "vm" ? view.vms.get(view.vmIdByName.get(name) ?? "") : undefined;
@@ -50,7 +50,7 @@ export function listRemedies(view: View, { code, where, about }: Problem): Remed
     case "job-waits":
       return node?.state === "unreachable" ? [remedy("node fence", [node.name])] : [];
     case "hypervisor":
-      // Its VMs are ended there, and start elsewhere.
+      // Fencing kills its VMs, so that they can restart elsewhere.
       return node?.info?.notReady?.blind === true && hasVms(view, node) ? [remedy("node fence", [node.name])] : [];
     case "retry-fails":
       return about?.kind === "task" ? [remedy("task cancel", [name])] : [];
@@ -71,17 +71,17 @@ function hasVms(view: View, node: Node): boolean {
   return (view.claimsByNode.get(node.id)?.size ?? 0) > 0;
 }
 
-/** As long as VMs wait for it, a fence frees them. */
+/** Fencing releases the VMs that are waiting for the node. Removal is never suggested, because most failed nodes come back. */
 function unreachableRemedies(view: View, node: Node | undefined): Remedy[] {
   if (node === undefined || (node.state !== "unreachable" && node.state !== "fenced")) return [];
-  return [hasVms(view, node) ? remedy("node fence", [node.name]) : remedy("node remove", [node.name])];
+  return hasVms(view, node) ? [remedy("node fence", [node.name])] : [];
 }
 
 function isPoolInUse(view: View, pool: string): boolean {
   return [...view.vms.values()].some((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(pool)));
 }
 
-/** Only the VMs whose disks take room there. @param node undefined: the pool is shared */
+/** Empties only the VMs that use space in this pool. @param node undefined for a shared pool */
 function trashRemedies(view: View, pool: string, node: Node | undefined): Remedy[] {
   const ids = [...view.trash.values()]
     .filter(({ vm }) => vm.definition.disks.some((disk) => disk.pool === pool) && (node === undefined || vm.homeNodeId === node.id))

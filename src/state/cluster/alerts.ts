@@ -1,7 +1,7 @@
-/** Alerts, and who receives them. */
+/** Appliers for alerts and their deliveries. */
 import { RoostError } from "../../base/errors.ts";
 import { type Alert, ALERT_LIMITS, type Receiver } from "../../model/health/alert.ts";
-import { LEVEL_5 } from "../../model/cluster/feature-level.ts";
+import { formatProblemTitle } from "../../model/health/titles.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -11,11 +11,11 @@ export function change(tx: Transaction, { begin, end }: Command<"alert.change">)
     const alert = tx.get("alerts", id);
     if (alert === undefined || alert.endedAtMs !== undefined) continue;
     put(tx, { ...alert, endedAtMs: tx.atMs });
-    tx.emit("alert.ended", id, alert.subject, `${alert.where}: ${alert.subject}: ${alert.code} is over`);
+    tx.emit("alert.ended", id, alert.subject, formatProblemTitle(tx.state, alert));
   }
   for (const { id, problem } of begin) {
     put(tx, { ...problem, id, beganAtMs: tx.atMs, told: {}, revision: 0 });
-    tx.emit("alert.began", id, problem.subject, `${problem.where}: ${problem.subject}: ${problem.what}`);
+    tx.emit("alert.began", id, problem.subject, `${formatProblemTitle(tx.state, problem)}: ${problem.what}`);
   }
   const ended = tx.rows("alerts", ({ endedAtMs }) => endedAtMs !== undefined);
   const tooMany = ended.toSorted((a, b) => a.endedAtMs! - b.endedAtMs! || (a.id < b.id ? -1 : 1)).slice(0, -ALERT_LIMITS.ended);
@@ -27,7 +27,7 @@ export function markSent(tx: Transaction, { receiver: name, alertIds, problem }:
   const receiver = requireReceiver(tx, name);
   if ((receiver.problem ?? null) !== problem) {
     const { problem: _, ...rest } = receiver;
-    // Its revision stays, because nobody has changed its secret.
+    // The revision stays the same, because the receiver's configuration has not changed.
     tx.put("receivers", name, { ...rest, ...(problem === null ? {} : { problem }) });
   }
   if (problem !== null) return { ids: [] };
@@ -43,7 +43,7 @@ export function markSent(tx: Transaction, { receiver: name, alertIds, problem }:
 export function pause(tx: Transaction, { name, untilMs }: Command<"receiver.pause">): CommandResult {
   const { pausedUntilMs: _, ...receiver } = requireReceiver(tx, name);
   tx.put("receivers", name, { ...receiver, ...(untilMs === null ? {} : { pausedUntilMs: untilMs }) });
-  tx.emit("receiver.changed", name, name, untilMs === null ? "gets alerts again" : "gets no alerts for a while");
+  tx.emit("receiver.changed", name, name, untilMs === null ? "notifications resumed" : "notifications paused");
   return { ids: [name] };
 }
 
@@ -57,9 +57,8 @@ export function forgetReceiver(tx: Transaction, { name }: Receiver): void {
 
 function requireReceiver(tx: Transaction, name: string): Receiver {
   const receiver = tx.get("receivers", name);
-  // Level 4 stored this hint, although the command has since been renamed.
-  const hint = tx.hasLevel(LEVEL_5) ? "roost receiver list shows them" : "roost alert receivers shows them";
-  if (receiver === undefined) throw new RoostError({ kind: "not-found", what: "receiver", name }, hint);
+  if (receiver === undefined)
+    throw new RoostError({ kind: "not-found", what: "receiver", name }, "list receivers with `roost receiver list`");
   return receiver;
 }
 

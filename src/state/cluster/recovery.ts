@@ -47,7 +47,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
       continue;
     }
     const reason = `left out by ${why}, generation ${generation}`;
-    if (node.state !== "unreachable") tx.emit("node.state", node.id, node.name, `${node.state} → unreachable: ${reason}`, node.id);
+    if (node.state !== "unreachable") tx.emitTransition("node.state", node, "unreachable", reason, node.id);
     // Its keeper may know a claim set of the earlier generation. The first acknowledgement here replaces it (never-twice.md, rule 8).
     const ours = { claimRevision: tx.index, leftOut: generation, parkedMs: 0 };
     tx.putNode({ ...node, ...ours, state: "unreachable", stateSinceMs: tx.atMs, stateWhy: reason, role: "none" });

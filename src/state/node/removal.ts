@@ -149,7 +149,7 @@ export function finishRemoval(tx: Transaction, command: Command<"node.removed">)
   requireAccountedFor(node);
   const why = `removed by ${node.removing.actor}`;
   tx.putNode({ ...node, state: "removed", stateSinceMs: tx.atMs, stateWhy: why, role: "none", claimRevision: tx.index });
-  tx.emit("node.state", node.id, node.name, `${node.state} → removed: ${why}`);
+  tx.emitTransition("node.state", node, "removed", why);
   forgetNode(tx, node.id);
   if (tx.get("fencing", node.id) !== undefined) tx.put("fencing", node.id, null);
   reassignCleanup(tx);

@@ -1,5 +1,6 @@
-/** Changes of a node that several commands make: another state, and the end of its claims. */
+/** Node transitions shared by several commands. */
 import { RoostError } from "../../base/errors.ts";
+import { formatDurationExact } from "../../base/units.ts";
 import type { Node, NodeState, NotReadyReason } from "../../model/node/node.ts";
 import type { Proof } from "../../model/ha/proof.ts";
 import type { Transaction } from "../transaction.ts";
@@ -8,7 +9,7 @@ import { releaseVm, markVmUnknown, reassignCleanup } from "../vm/transitions.ts"
 
 export function transitionNode(tx: Transaction, node: Node, to: NodeState, why: string): Node {
   if (node.state === to) return { ...node, stateWhy: why };
-  tx.emit("node.state", node.id, node.name, `${node.state} → ${to}: ${why}`);
+  tx.emitTransition("node.state", node, to, why);
   return { ...node, state: to, stateSinceMs: tx.atMs, stateWhy: why };
 }
 
@@ -20,10 +21,9 @@ export function endClaims(
   times: { lastHeartbeatMs: number; leaderChanged: boolean; suspectMs: number },
   covers: (claim: { deadline: boolean }) => boolean,
 ): void {
-  if (proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is of node ${proof.nodeId}` });
-  const why = proof.kind === "expiry" ? `expired: ${proof.sinceAckMs} ms since the last acknowledgement` : `fenced by ${proof.kind}`;
+  if (proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is for node ${proof.nodeId}` });
   const { leftOut: _, ...known } = node;
-  tx.putNode({ ...transitionNode(tx, known, "fenced", why), claimRevision: tx.index });
+  tx.putNode({ ...transitionNode(tx, known, "fenced", describeProof(proof)), claimRevision: tx.index });
   for (const vm of tx.listNodeVms(node.id)) {
     if (vm.claim?.nodeId === node.id && covers(vm.claim)) tx.putVm(releaseVm(tx, vm, { to: "recover", proof, ...times }));
     if (vm.migration?.claim.nodeId === node.id && covers(vm.migration.claim)) tx.putVm(endIncoming(tx, vm, proof));
@@ -31,26 +31,39 @@ export function endClaims(
   reassignCleanup(tx);
 }
 
-/** What a node is when it answers. */
+function describeProof(proof: Proof): string {
+  switch (proof.kind) {
+    case "expiry":
+      return `no heartbeat for ${formatDurationExact(Math.round(proof.sinceAckMs))}, so its HA-protected VMs are certain to have stopped`;
+    case "fence":
+      return `powered off by fence device ${proof.device}`;
+    case "operator":
+      return `${proof.user} confirmed that it is powered off`;
+    case "release":
+      return "it released its VMs";
+  }
+}
+
+/** The state of a node while it is responding. */
 export function reachableState(node: Node): NodeState {
   if (node.drain !== undefined) return node.drain.done ? "maintenance" : "draining";
   if (node.disabled === true || node.lapsed !== undefined) return "disabled";
   return getNotReadyReason(node) === null ? "ready" : "not-ready";
 }
 
-/** Why no VM can be started there. */
+/** Why the node cannot start VMs, or null if it can. */
 export function getNotReadyReason({ info }: Node): NotReadyReason | null {
   return info?.notReady ?? null;
 }
 
-/** The hypervisor's daemon on that node does not answer. It is not known what its VMs do, but their processes exist. */
+/** The node's hypervisor daemon is not responding, so its VMs' states are unknown, although their processes exist. */
 export function markVmsUnknown(tx: Transaction, node: Node): void {
   const notReady = getNotReadyReason(node);
   if (notReady?.blind !== true) return;
-  const why = `${notReady.why} on ${node.name}; its process is there`;
+  const why = `${notReady.why} on ${node.name}, but the VM's process still exists`;
   for (const vm of tx.listNodeVms(node.id)) {
     if (vm.claim?.nodeId !== node.id || vm.state === "boot") continue;
-    // The VM is unknown since its node was silent. Now there is another reason.
+    // The VM became unknown while its node was unreachable; only the reason changes.
     tx.putVm(vm.state === "unknown" ? { ...vm, reason: why } : markVmUnknown(tx, vm, why));
   }
 }
@@ -59,6 +72,6 @@ export function markVmsUnknown(tx: Transaction, node: Node): void {
 export function requireOwnNode(tx: Transaction, nodeId: string): Node {
   const node = tx.requireNode(nodeId);
   if (tx.envelope.origin !== nodeId)
-    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot speak for node ${nodeId}` });
+    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report on behalf of node ${nodeId}` });
   return node;
 }

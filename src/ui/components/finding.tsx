@@ -1,4 +1,4 @@
-/** Something that is wrong, what to do, buttons that do it, and a link to what it is about. */
+/** A finding or alert: its title, its reason, and buttons that fix it. */
 import type { ReadonlySignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { useRef } from "preact/hooks";
@@ -7,7 +7,7 @@ import type { ObjectRef__Output } from "../../gen/roost/v1/common.ts";
 import type { DiagnoseResponse__Output, Finding__Output } from "../../gen/roost/v1/doctor.ts";
 import { read } from "../client/api.ts";
 import { type QueryResult, PERIODIC, useLoader } from "../client/store.ts";
-import { StatusBadge } from "./basics.tsx";
+import { Prose, StatusBadge } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
 
 /** Pools and networks have no page of their own. */
@@ -21,26 +21,41 @@ export function findingKey({ code, location, subject }: Finding__Output): string
 }
 
 export function FindingLine({ finding, children }: { finding: Finding__Output; children?: ComponentChildren }): JSX.Element {
-  const { severity, location, subject, message, object, remedies } = finding;
+  const { severity, title, message, hint, object, remedies } = finding;
+  const buttons = remedies.map((remedy, i) => <RemedyButton key={i} remedy={remedy} />);
+  const link = object !== null && (
+    <a key="open" class="btn" href={subjectPath(object)}>
+      <span class="clip">Open {object.name}</span>
+    </a>
+  );
   return (
     <li>
-      <StatusBadge shape={severity === "error" ? "bad" : "wait"}>
-        {[subject.includes(location) ? "" : location, subject, message].filter(Boolean).join(": ")}
-      </StatusBadge>
-      <span class="soft">{finding.hint}</span>
+      <StatusBadge shape={severity === "error" ? "bad" : "wait"}>{title}</StatusBadge>
+      <span class="soft">
+        <Prose text={message} />
+      </span>
       <span class="acts">
-        {remedies.map((remedy, i) => (
-          <RemedyButton key={i} remedy={remedy} />
-        ))}
-        {object !== null && (
-          <a class="btn" href={subjectPath(object)}>
-            <span class="clip">Open {object.name}</span>
-          </a>
-        )}
+        {/* Fencing a node is disruptive, so looking at it comes first. */}
+        {object?.kind === "node" ? [link, ...buttons] : [...buttons, link]}
         {children}
       </span>
+      <details class="fix" hidden={hint === ""}>
+        <summary>How to fix this</summary>
+        <ul>
+          {splitSteps(hint).map((step) => (
+            <li key={step}>
+              <Prose text={step} />
+            </li>
+          ))}
+        </ul>
+      </details>
     </li>
   );
+}
+
+/** Splits at the semicolons that are not inside a command. */
+function splitSteps(hint: string): string[] {
+  return hint.split(/; (?=(?:[^`]*`[^`]*`)*[^`]*$)/);
 }
 
 /** Runs the doctor after relevant events. While it finds problems it also runs every few seconds, because a fix on a host causes no event. */
@@ -57,7 +72,7 @@ export function useDoctor(isWanted: boolean): ReadonlySignal<QueryResult<Diagnos
   });
 }
 
-/** The alerts that last, and what the doctor finds beside them, which becomes an alert if it lasts. Errors come first. */
+/** Merges firing alerts with findings that are too recent to be alerts. Errors come first. */
 export function mergeProblems(
   alerts: readonly Alert__Output[] | undefined,
   diagnosis: DiagnoseResponse__Output | null,

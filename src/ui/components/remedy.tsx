@@ -1,4 +1,4 @@
-/** A button for a remedy that the API names. It opens the form that does it, with its plan. */
+/** A button that opens the form for a remedy suggested by the API. */
 import type { JSX } from "preact";
 import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { RemedyCommand } from "../../model/health/remedy.ts";
@@ -8,27 +8,26 @@ import { FormButton } from "./form/button.tsx";
 const LABELS: Readonly<Record<RemedyCommand, string>> = {
   "vm start": "Start %",
   "vm shutdown": "Stop %",
-  "vm unpause": "Let % continue",
-  "vm migrate": "Move %",
+  "vm unpause": "Resume %",
+  "vm migrate": "Migrate %",
   "vm move-disks": "Move the disks of %",
-  "vm set": "Change %",
-  "vm replace-disk": "Give up the disk of %",
+  "vm set": "Edit %",
+  "vm replace-disk": "Replace the disk of %",
   "node fence": "Fence %",
-  "node remove": "Remove %",
-  "node enable": "Let % take new VMs",
-  "node undrain": "Use % again",
-  "node set": "Label %",
-  "pool create": "Make a shared pool",
+  "node enable": "Enable %",
+  "node undrain": "End maintenance on %",
+  "node set": "Edit the labels of %",
+  "pool create": "Create shared pool",
   "pool delete": "Delete pool %",
-  "task cancel": "Cancel and undo %",
-  "trash empty": "Empty the trash there",
-  "policy disable": "Turn off %",
+  "task cancel": "Cancel task %",
+  "trash empty": "Empty trash",
+  "policy disable": "Disable policy %",
   "settings set": "Change %",
-  "token create": "Add a node",
+  "token create": "Add node",
 };
 
 export function RemedyButton({ remedy }: { remedy: Remedy__Output | null }): JSX.Element | null {
-  // A newer node may name one that this page does not know.
+  // A newer node may suggest a remedy that this version does not know.
   if (remedy === null || !Object.hasOwn(LABELS, remedy.command)) return null;
   const text = LABELS[remedy.command as RemedyCommand].split("%").join(remedy.arguments[0]);
   return (

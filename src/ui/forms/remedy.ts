@@ -8,14 +8,14 @@ import { read, ApiError } from "../client/api.ts";
 import type { Node, Vm } from "../client/store.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
 import { type Form, formatPairs } from "./form.ts";
-import { addNode, changeNode, enableNode, fenceNode, removeNode, undrainNode } from "./node.ts";
+import { addNode, changeNode, enableNode, fenceNode, undrainNode } from "./node.ts";
 import { setPolicyEnabled } from "./policy.ts";
 import { createResource, deleteResource } from "./resource.ts";
 import { emptyTrash, migrateVm, startVm, stopVm, unpauseVm } from "./vm-lifecycle.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 
 function required<Thing>(thing: Thing | null | undefined): Thing {
-  if (thing === null || thing === undefined) throw new ApiError(404, "What it is about is not there any more.", {});
+  if (thing === null || thing === undefined) throw new ApiError(404, "This object no longer exists.", {});
   return thing;
 }
 
@@ -42,7 +42,6 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "vm set": vmOpener(changeVm),
   "vm replace-disk": vmOpener(replaceDisk),
   "node fence": nodeOpener(fenceNode),
-  "node remove": nodeOpener(removeNode),
   "node enable": enableNode,
   "node undrain": undrainNode,
   // Of two labels with one key, the last counts.

@@ -1,4 +1,4 @@
-/** What is wrong, what was, and who is told of it. */
+/** Firing and resolved alerts, and their receivers. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ListAlertsResponse__Output, Receiver__Output } from "../../gen/roost/v1/alert.ts";
@@ -14,13 +14,13 @@ import { ResourceSection } from "./resources.tsx";
 export function Alerts(): JSX.Element {
   const { value, error } = useQuery<ListAlertsResponse__Output>("/alerts?all=true", ["alert"]).value;
   const diagnosis = useDoctor(true).value.value;
-  const over = value?.alerts.filter(({ endedAtMs }) => endedAtMs !== 0);
+  const resolved = value?.alerts.filter(({ endedAtMs }) => endedAtMs !== 0);
   const problems = mergeProblems(value?.alerts, diagnosis);
   const all = problems.length;
   return (
     <>
       <h1 aria-live="polite">
-        {value === null ? "Alerts" : all === 0 ? "There is no alert." : `${pluralize(all, "thing needs", "things need")} a hand.`}
+        {value === null ? "Alerts" : all === 0 ? "No alerts are firing." : `${pluralize(all, "problem needs", "problems need")} attention.`}
       </h1>
       <ul class="list" hidden={all === 0}>
         {problems.map((one) => (
@@ -35,18 +35,17 @@ export function Alerts(): JSX.Element {
         ))}
       </ul>
       <Receivers />
-      <section class="stack" hidden={over?.length === 0}>
-        <h2>Over</h2>
+      <section class="stack" hidden={resolved?.length === 0}>
+        <h2>Resolved</h2>
         <Table
-          rows={over}
+          rows={resolved}
           error={error}
           rowKey={({ id }) => id}
-          searchTerms={({ location, subject, message }) => [location, subject, message]}
+          searchTerms={({ title, message }) => [title, message]}
           columns={[
-            ["Began", ({ startedAtMs }) => <Timestamp ms={startedAtMs} />],
-            ["Where", ({ location }) => location, "lo"],
-            ["What", ({ subject, message }) => `${subject}: ${message}`, "text"],
-            ["Lasted", ({ startedAtMs, endedAtMs }) => formatAge(endedAtMs - startedAtMs), "n"],
+            ["Started", ({ startedAtMs }) => <Timestamp ms={startedAtMs} />],
+            ["Alert", ({ title }) => title, "text"],
+            ["Duration", ({ startedAtMs, endedAtMs }) => formatAge(endedAtMs - startedAtMs), "n"],
           ]}
         />
       </section>
@@ -58,14 +57,14 @@ function Receivers(): JSX.Element {
   const { submit, refused } = useSubmit();
   const status = useSignal("");
   const test = async (name: string): Promise<void> => {
-    status.value = `Sending a test message to ${name}.`;
-    const isAccepted = await submit(`${name} did not get the test message.`, "POST", `/receivers/${name}/test`, {});
-    status.value = isAccepted ? `${name} has accepted the test message.` : "";
+    status.value = `Sending a test notification to ${name}.`;
+    const isAccepted = await submit(`The test notification to ${name} failed.`, "POST", `/receivers/${name}/test`, {});
+    status.value = isAccepted ? `${name} accepted the test notification.` : "";
   };
   const actions = ({ name, pausedUntilMs }: Receiver__Output): JSX.Element => (
     <>
       <Action role="admin" onClick={() => void test(name)}>
-        Test
+        Send test
       </Action>
       {pausedUntilMs > Date.now() ? (
         <Action role="admin" onClick={() => void submit(`${name} is still paused.`, "POST", `/receivers/${name}/pause`, {})}>

@@ -2,15 +2,8 @@
 import type { ComponentChildren, JSX } from "preact";
 import { fetchAllPages } from "../../base/pagination.ts";
 import { listFields } from "../../model/resource-fields.ts";
-import {
-  apiNames,
-  capitalize,
-  kindNoun,
-  kindPluralNoun,
-  resourceKey,
-  type ResourceKind,
-  type ResourceMessage,
-} from "../../model/resource.ts";
+import { capitalize } from "../../base/text/case.ts";
+import { apiNames, kindNoun, kindPluralNoun, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { read } from "../client/api.ts";
 import { FormButton, DeleteButton } from "../components/form/button.tsx";

@@ -1,11 +1,10 @@
-/** Alerts, and who receives them. Secrets of receivers are in no answer. */
+/** Alerts and their receivers. No response contains a receiver's secret. */
 import { testNotification } from "../../../alerts/message.ts";
 import { invalid, notFound } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { Alert as AlertMessage } from "../../../gen/roost/v1/alert.ts";
 import type { Alert, Receiver } from "../../../model/health/alert.ts";
 import { receiverSecretPath } from "../../../model/cluster/keyring.ts";
-import { listRemedies } from "../../../model/health/remedy.ts";
 import { RECEIVER } from "../../../model/resources/receiver.ts";
 import type { View } from "../../../model/view.ts";
 import { type CallContext, propose, readState } from "../../context.ts";
@@ -33,7 +32,7 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
   },
 
   async PauseReceiver({ name, pauseMs, requestId }, context) {
-    if (pauseMs < 0 || pauseMs > MAX_PAUSE_MS) throw invalid("pause_ms", "expected up to a year");
+    if (pauseMs < 0 || pauseMs > MAX_PAUSE_MS) throw invalid("pause_ms", "must be at most 1 year");
     const untilMs = pauseMs === 0 ? null : context.nowMs() + pauseMs;
     await propose(context, { type: "receiver.pause", name, untilMs }, requestId);
     return { receiver: RECEIVER.toMessage(requireReceiver(context.store.view(), name), context.store.view()) };
@@ -42,18 +41,18 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
 
 function requireReceiver(view: View, name: string): Receiver {
   const receiver = view.receivers.get(name);
-  if (receiver === undefined) throw notFound("receiver", name, "roost receiver list shows them");
+  if (receiver === undefined) throw notFound("receiver", name, "list receivers with `roost receiver list`");
   return receiver;
 }
 
 function toAlert(view: View, alert: Alert): AlertMessage {
   const { id, beganAtMs, endedAtMs = 0, told } = alert;
   return {
-    ...toFinding(alert),
+    ...toFinding(view, alert),
     id,
     startedAtMs: beganAtMs,
     endedAtMs,
     notified: Object.keys(told).toSorted(),
-    remedies: endedAtMs === 0 ? listRemedies(view, alert) : [],
+    ...(endedAtMs === 0 ? {} : { remedies: [] }),
   };
 }

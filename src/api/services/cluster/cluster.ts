@@ -3,6 +3,7 @@ import { denied, invalid, notFound, precondition, RoostError, unavailable, type 
 import { parseAddress } from "../../../base/host-port.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { expiresAtMs, fingerprint, fingerprints, issueCertificate, USER_TTL_MS } from "../../../cluster/certificates/ca.ts";
+import { formatProblemTitle } from "../../../model/health/titles.ts";
 import { certificateFindings } from "../../../cluster/certificates/renewal.ts";
 import { secretsFindings } from "../../../cluster/secrets/service.ts";
 import { subjectAltNames, nodeCertificateTtlMs, signNodeCertificate, handleSigningRequest } from "../../../cluster/certificates/signing.ts";
@@ -47,7 +48,8 @@ import { actorName } from "../../auth/authenticate.ts";
 import { certificateSubject, computeExpiryMs } from "../../auth/user-admin.ts";
 import { type CallContext, findCachedResult, propose, readState, timeLeftMs } from "../../context.ts";
 import { rejectApiToken, requireStrongAuth } from "../../auth/authorize.ts";
-import { nodeName, toEvent, toFailover, toLimit, toSetting, toToken } from "../../messages/convert.ts";
+import { nodeName, toFailover, toLimit, toSetting, toToken } from "../../messages/convert.ts";
+import { toEvent } from "../../messages/events.ts";
 import { isEventVisible } from "../../auth/vdc-scope.ts";
 import { watchEvents } from "../../watch.ts";
 import { secretsMethods, toCaChange } from "./secrets.ts";
@@ -176,11 +178,10 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       level: clusterLevel(view),
       outdatedNodes: listOutdatedNodes(view),
       alarms: [
-        ...listAlarms(view, context.hooks.excludedInGeneration()).map(({ text }) => text),
-        ...[...certificateFindings(view, context.nowMs()), ...secretsFindings(view)].map(
-          ({ where, subject, what, do: todo }) => `${where}: ${subject} ${what}: ${todo}`,
-        ),
-      ],
+        ...listAlarms(view, context.hooks.excludedInGeneration()),
+        ...certificateFindings(view, context.nowMs()),
+        ...secretsFindings(view),
+      ].map((alarm) => `${formatProblemTitle(view, alarm)}: ${alarm.what}; ${alarm.do}`),
       caExpiresAtMs: expiresAtMs(cluster.caCertificate),
       // The API shows certificates of the former CA until that is over.
       caFingerprint: fingerprint(cluster.formerCa ?? cluster.caCertificate),

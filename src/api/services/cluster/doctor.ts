@@ -1,4 +1,4 @@
-/** Doctor: asks every node what it has, compares this with the state, and says what is wrong. */
+/** `roost doctor`: inspects every node and compares the result with the replicated state. */
 import { asRoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { formatList } from "../../../base/text/format-list.ts";
@@ -12,12 +12,13 @@ import { clockFindings, medianOffsetMs, type NodeClock } from "../../../model/he
 import { diagnose, type Finding, findingKey, findingSubject, type Inspection } from "../../../model/health/doctor.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { listRemedies } from "../../../model/health/remedy.ts";
+import { formatProblemTitle } from "../../../model/health/titles.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
 import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { type CallContext, readState } from "../../context.ts";
 
-/** Time between two looks. Work that was under way in the first look is finished in the second; otherwise it is a finding. */
+/** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
 const MAX_ROUNDS = 3;
 const NODE_TIMEOUT_MS = 7_000;
@@ -27,12 +28,14 @@ interface ClusterInspection {
   view: View;
   inspections: Inspection[];
   unasked: { node: string; why: string }[];
-  /** The answering node's among them. */
+  /** Includes this node's clock. */
   clocks: NodeClock[];
 }
 
-export function toFinding({ code, severity, where, subject, what, do: hint, about }: Problem): FindingMessage {
-  return { code, severity, location: where, subject, message: what, hint, object: about };
+export function toFinding(view: View, problem: Problem): FindingMessage {
+  const { code, severity, where, subject, what, do: hint, about } = problem;
+  const title = formatProblemTitle(view, problem);
+  return { code, severity, location: where, subject, title, message: what, hint, object: about, remedies: listRemedies(view, problem) };
 }
 
 export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
@@ -50,7 +53,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       ...commandFindings(context.store.eventsSince(0)),
     ];
     let findings = findingsOf(look);
-    // Only what both looks show is wrong, because nodes and state are not read at the same moment.
+    // Nodes and state are not read atomically, so report only what consecutive inspections agree on.
     for (let i = 1; i < MAX_ROUNDS && findings.length > 0; i++) {
       await sleep(RECHECK_MS, context.signal);
       if (context.signal.aborted) break;
@@ -58,7 +61,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       const before = new Set(findings.map(findingKey));
       findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
     }
-    // The state alone says it, so one look is enough.
+    // These come from the state alone and need no confirmation.
     findings.push(...unprotectedFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
@@ -66,15 +69,15 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     const wrong = new Set(findings.filter(({ code }) => code === "clock").map(({ where }) => where));
     const unreachableNodes = look.unasked.map(({ node, why }) =>
       wrong.has(node) || wrong.has(name(context.nodeId))
-        ? { node, reason: "nodes with different clocks do not accept each other's certificates" }
+        ? { node, reason: "the clocks differ too much for the nodes to accept each other's certificates" }
         : { node, reason: why },
     );
     const checkedNodes = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
-      findings: findings.map((finding) => ({ ...toFinding(finding), remedies: listRemedies(look.view, finding) })),
+      findings: findings.map((finding) => toFinding(look.view, finding)),
       checkedNodes,
       unreachableNodes,
-      // A node that was not asked may still have the problem.
+      // A node that could not be inspected may still have the problem.
       resolvedAlerts: unreachableNodes.length > 0 ? [] : findResolvedAlerts(look.view, findings, checkedNodes),
       revision: look.view.index,
     };
@@ -92,12 +95,12 @@ function findResolvedAlerts(view: View, findings: readonly Finding[], checkedNod
     .map(({ id }) => id);
 }
 
-/** One finding for each node and type of command, as long as the event is kept. */
+/** One finding per node and command type, until the event is pruned. */
 function commandFindings(events: readonly Event[]): Finding[] {
   const found = new Map<string, Finding>();
   for (const { kind, subjectName, message, revision } of events) {
     if (kind !== "command.failed") continue;
-    const todo = `report it, with the error that the agents' logs have for index ${revision}; if ${subjectName} is not to be trusted, remove it`;
+    const todo = `report this as a bug, with the error that the agents logged for index ${revision}; if ${subjectName} may be compromised, remove it`;
     found.set(message, {
       code: "command",
       severity: "error",
@@ -131,11 +134,11 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
   clocks.sort((a, b) => (a.node < b.node ? -1 : 1));
   inspections.sort((a, b) => order(a.nodeId) - order(b.nodeId));
   unasked.sort((a, b) => (a.node < b.node ? -1 : 1));
-  // The nodes looked after the state was read, so read it again.
+  // The inspections are newer than the view, so read it again.
   return { view: context.store.view(), inspections, unasked, clocks };
 }
 
-/** Empty if it does not say. */
+/** Empty if the node does not respond. */
 async function readNodeClock(context: CallContext, node: Node): Promise<NodeClock[]> {
   if (node.id === context.nodeId) return [{ node: node.name, aheadMs: 0, boundMs: 0 }];
   const startedMs = context.nowMs();
@@ -146,7 +149,7 @@ async function readNodeClock(context: CallContext, node: Node): Promise<NodeCloc
   return reportedMs === null ? [] : [{ node: node.name, aheadMs: reportedMs - startedMs - tookMs / 2, boundMs: tookMs / 2 + 500 }];
 }
 
-/** VMs of silent nodes. The doctor cannot ask these nodes, so it takes the VMs from the state. */
+/** VMs on unreachable nodes, which cannot be inspected. */
 export function downFindings(view: View): Finding[] {
   return [...view.nodes.values()].flatMap((node): Finding[] => {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
@@ -154,9 +157,9 @@ export function downFindings(view: View): Finding[] {
       .filter(({ claim, homeNodeId, desired }) => desired.power === "on" && (claim?.nodeId ?? homeNodeId) === node.id)
       .map(({ definition }) => definition.name);
     if (names.length === 0) return [];
-    const [subject, verb] = names.length === 1 ? ["vm", "is"] : ["VMs", "are"];
-    const what = `${verb} down or cut off with the node, which is ${node.state}`;
-    const todo = `start ${node.name} again; roost vm list says which of them wait for it`;
+    const subject = names.length === 1 ? "vm" : "VMs";
+    const what = `node ${node.name} is ${node.state}`;
+    const todo = `bring ${node.name} back online; \`roost vm list\` shows which VMs are waiting for it`;
     return [
       {
         code: "node-down",
@@ -171,20 +174,20 @@ export function downFindings(view: View): Finding[] {
   });
 }
 
-/** If HA could use another node, a node without a guardian keeps its VMs when it dies. */
+/** Nodes whose VMs cannot fail over automatically, because nothing proves that they have stopped. */
 export function guardianFindings(view: View): Finding[] {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && node.witness !== true);
   if (nodes.length < 2) return [];
   return nodes.flatMap((node): Finding[] => {
     const found = checkGuarded(view, node);
     if (found === null || found.todo === "") return [];
-    const what = `are not recovered by themselves if it dies: ${found.why}`;
+    const what = found.why;
     return [
       {
         code: "no-guardian",
         severity: "warning",
         where: node.name,
-        subject: "its VMs",
+        subject: "guardian",
         about: { kind: "node", name: node.name },
         what,
         do: found.todo,
@@ -193,41 +196,43 @@ export function guardianFindings(view: View): Finding[] {
   });
 }
 
-/** VMs that should run and are not tried again. `diagnose` leaves them out: to give up is what the fault matrix expects after some faults. */
+/** VMs that roost has given up starting. Not part of `diagnose`, because the fault matrix expects this after some faults. */
 export function failedFindings(view: View): Finding[] {
   return [...view.vms.values()].flatMap((vm): Finding[] => {
     if (vm.state !== "failed") return [];
     const { name } = vm.definition;
-    const todo = `roost vm tasks ${name} shows the attempts; when you have removed the cause: roost vm start ${name}`;
+    const todo = `see the attempts with \`roost vm tasks ${name}\`; fix the cause, then run \`roost vm start ${name}\``;
     return [
       {
         code: "vm-failed",
         severity: "error",
         where: "cluster",
         ...findingSubject("vm", name),
-        what: `is off: ${vm.reason ?? "it failed"}`,
+        what: vm.reason ?? "the cause is unknown",
         do: todo,
       },
     ];
   });
 }
 
-/** VMs that are off for as long as their node is, because their disks are only there. One finding for all: what helps is the same. */
+/** VMs that cannot fail over because their disks are local. One finding covers all, since the fix is the same. */
 export function unprotectedFindings(view: View): Finding[] {
   const hosts = [...view.nodes.values()].filter(({ state, witness }) => state !== "removed" && state !== "joining" && witness !== true);
   // On a single host nothing would help.
   if (hosts.length < 2) return [];
   const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
   if (names.length === 0) return [];
-  const first = [...view.pools.values()].some(({ shared }) => shared) ? "" : "make a shared pool (roost pool create --shared); then ";
+  const first = [...view.pools.values()].some(({ shared }) => shared)
+    ? ""
+    : "create a shared pool with `roost pool create NAME --shared`; ";
   return [
     {
       code: "not-protected",
       severity: "warning",
       where: "cluster",
       subject: formatList(names.toSorted()),
-      what: `not protected: ${names.length === 1 ? "it has disks" : "they have disks"} on one node only, and cannot run elsewhere when that node fails`,
-      do: `${first}shut each down, and move its disks to a shared pool: roost vm move-disks VM --pool POOL; if you accept the risk: roost vm set VM --ha off`,
+      what: `${names.length === 1 ? "its" : "their"} disks are in a local pool, so ${names.length === 1 ? "it" : "they"} cannot restart elsewhere after a node failure`,
+      do: `${first}stop each VM and move its disks with \`roost vm move-disks VM --pool POOL\`; or accept the risk with \`roost vm set VM --ha off\``,
     },
   ];
 }

@@ -8,6 +8,7 @@ import { formatList } from "../../../base/text/format-list.ts";
 import { type DigestVerdict, getDigestVerdict } from "../../../model/cluster/digest.ts";
 import { checkElectionTiming, checkWatchdogTiming } from "../../../model/ha/timing.ts";
 import { isResponsive, listExcludedNodes } from "../../../model/node/node.ts";
+import type { Problem } from "../../../model/health/alert.ts";
 import type { View } from "../../../model/view.ts";
 import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../../../state/feature-levels.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
@@ -98,37 +99,36 @@ function toVerifyResponse(view: View, { asked, tables, agreeing, differing, miss
   };
 }
 
-export interface Alarm {
-  /** The same as long as it is the same alarm. */
-  about: string;
-  text: string;
-}
-
-/** What an operator must know about the state as a whole, in words. */
-export function listAlarms(view: View, leftOut: number | null): Alarm[] {
-  const alarms: Alarm[] = [];
+/** Problems with the cluster state as a whole. Their subject is their title. */
+export function listAlarms(view: View, leftOut: number | null): Problem[] {
+  const alarms: Problem[] = [];
+  const add = (subject: string, what: string, todo: string): void =>
+    void alarms.push({ code: "alarm", severity: "error", where: "cluster", subject, what, do: todo });
   const name = (id: string): string => view.nodes.get(id)?.name ?? id;
   if (leftOut !== null)
-    alarms.push({
-      about: "this node",
-      text: `this node was left out when the cluster was recovered (generation ${leftOut}): roost cluster rejoin`,
-    });
+    add(
+      "This node is not part of the recovered cluster",
+      `it was left out of the recovery (generation ${leftOut})`,
+      "run `roost cluster rejoin` on it",
+    );
   const unknown = listExcludedNodes(view).map((node) => node.name);
   if (unknown.length > 0)
-    alarms.push({
-      about: "nodes that were left out",
-      text: `it is not known what runs on ${formatList(unknown)}, so no VM is placed until each of them has rejoined or is confirmed off (roost node fence)`,
-    });
+    add(
+      "VM placement is suspended",
+      `it is unknown which VMs are running on ${formatList(unknown)}`,
+      "rejoin each of these nodes, or confirm that it is powered off with `roost node fence`",
+    );
   const compared = getDigestVerdict(view);
   for (const { nodeId, table, otherId } of compared?.differing ?? [])
-    alarms.push({
-      about: `the state on ${name(nodeId)}, table ${table}`,
-      text: `${name(nodeId)} differs from ${name(otherId)} in table ${table} at revision ${compared?.asked.revision ?? 0}: remove it and join it again`,
-    });
+    add(
+      `Table ${table} has diverged on ${name(nodeId)}`,
+      `it differs from ${name(otherId)} at revision ${compared?.asked.revision ?? 0}`,
+      `remove ${name(nodeId)} from the cluster and join it again`,
+    );
   const elections = view.cluster === null ? null : checkElectionTiming(view, view.cluster.settings);
-  if (elections !== null) alarms.push({ about: "elections", text: `${elections.reason}; ${elections.todo}` });
+  if (elections !== null) add("Leader elections are too slow for HA", elections.reason, elections.todo);
   const watchdogs = view.cluster === null ? null : checkWatchdogTiming(view, view.cluster.settings);
-  if (watchdogs !== null) alarms.push({ about: "watchdogs", text: `${watchdogs.reason}; ${watchdogs.todo}` });
+  if (watchdogs !== null) add("A watchdog timeout is too long for HA", watchdogs.reason, watchdogs.todo);
   return alarms;
 }
 

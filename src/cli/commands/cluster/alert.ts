@@ -13,11 +13,10 @@ function alertColumns(io: Io): Column<Alert__Output>[] {
     { header: "SINCE", cell: ({ startedAtMs }) => formatTime(startedAtMs) },
     { header: "UNTIL", cell: ({ endedAtMs }) => (endedAtMs === 0 ? "-" : formatTime(endedAtMs)) },
     { header: "SEVERITY", cell: ({ severity }) => colorize(io, severity === "error" ? "red" : "yellow", severity) },
-    { header: "WHERE", cell: ({ location }) => location },
-    { header: "SUBJECT", cell: ({ subject }) => subject },
-    { header: "WHAT", cell: ({ message }) => message },
-    { header: "TO DO", cell: (alert) => alert.hint, wide: true },
-    { header: "TOLD", cell: ({ notified }) => notified.join(",") },
+    { header: "ALERT", cell: ({ title }) => title },
+    { header: "REASON", cell: ({ message }) => message },
+    { header: "FIX", cell: ({ hint }) => hint, wide: true },
+    { header: "NOTIFIED", cell: ({ notified }) => notified.join(",") },
   ];
 }
 

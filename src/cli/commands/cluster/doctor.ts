@@ -1,6 +1,7 @@
 /** roost doctor: asks every node what it has, and says what is wrong or missing, and what to do. */
 import type { Finding__Output } from "../../../gen/roost/v1/doctor.ts";
 import { asRoostError } from "../../../base/errors.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { RoostCommand } from "../../command.ts";
 import { resolveTarget } from "../../client/context.ts";
 import { EXIT, Exit } from "../../exit.ts";
@@ -32,9 +33,10 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
           await session.print(session.json("DiagnoseResponse")(answer));
         } else {
           for (const finding of findings) io.out(formatFinding(io, finding));
-          for (const { node, reason } of unreachableNodes) io.err(`${colorize(io, "yellow", "not asked:", "err")} ${node}: ${reason}\n`);
-          const count = findings.length === 0 ? "nothing found" : `${findings.length} found`;
-          io.out(`${count} on ${checkedNodes.length === 0 ? "no node" : checkedNodes.join(", ")}\n`);
+          for (const { node, reason } of unreachableNodes)
+            io.err(`${colorize(io, "yellow", "could not inspect", "err")} ${node}: ${reason}\n`);
+          io.out(`${formatFound(findings.length)}; checked ${checkedNodes.length === 0 ? "no nodes" : checkedNodes.join(", ")}
+`);
         }
         if (findings.length > 0 || unreachableNodes.length > 0) throw new Exit(EXIT.failed);
       }).catch(async (thrown: unknown) => {
@@ -58,17 +60,22 @@ async function checkHost(io: Io, handlers: Handlers, data: string | undefined, c
   if (format === "json" || format === "yaml")
     await printValue(io, format, { findings: findings.map(({ what, do: hint, ...rest }) => ({ ...rest, message: what, hint })) });
   else {
-    for (const { severity, code, what, do: todo } of findings)
-      io.out(`${severityLabel(io, severity)} ${code}: ${what}
-  ${todo}
-`);
-    io.out(findings.length === 0 ? "no problems found on this host\n" : `${findings.length} found on this host\n`);
+    for (const { severity, code, what, do: todo } of findings) io.out(`${severityLabel(io, severity)} ${code}: ${what}\n  Fix: ${todo}\n`);
+    io.out(`${formatFound(findings.length)} on this host\n`);
   }
   if (findings.length > 0) throw new Exit(EXIT.failed);
 }
 
 function formatFinding(io: Io, finding: Finding__Output): string {
-  return `${severityLabel(io, finding.severity)} ${finding.location}: ${finding.subject}: ${finding.message}\n  ${finding.code}; ${finding.hint}\n`;
+  const { severity, title, code, message, hint } = finding;
+  return `${severityLabel(io, severity)} ${title} ${colorize(io, "dim", `[${code}]`)}
+  Reason: ${message}
+  Fix: ${hint}
+`;
+}
+
+function formatFound(count: number): string {
+  return `${count === 0 ? "No problems" : formatCount(count, "problem")} found`;
 }
 
 function severityLabel(io: Io, severity: string): string {

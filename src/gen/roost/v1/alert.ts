@@ -29,6 +29,8 @@ export interface Alert__Output {
   /** As in `Finding`. An alert that is over has no remedies. */
   object: ObjectRef__Output | null;
   remedies: Remedy__Output[];
+  /** As in `Finding`. */
+  title: string;
 }
 export type Alert = Sent<Alert__Output>;
 

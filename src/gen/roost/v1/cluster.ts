@@ -473,6 +473,14 @@ export interface Event__Output {
   position: number;
   /** Of a task's event: the object that the task is on; empty for others. */
   objectId: string;
+  /** A one-line summary, such as "Node n2 was fenced". */
+  title: string;
+  /** The part of `message` that the title does not already say. May be empty. */
+  reason: string;
+  /** One of: info, warning, error. */
+  severity: "info" | "warning" | "error";
+  /** For `node.state` and `vm.state`: the new state. */
+  state: string;
 }
 export type Event = Sent<Event__Output>;
 

@@ -56,7 +56,7 @@ export type ObjectRef = Sent<ObjectRef__Output>;
 
 /** One thing that helps, as the words of a `roost` command. Nothing does it by itself: some remedies destroy data, or need somebody who has seen the machine. What only a person can choose is left out, such as the name of a new pool. */
 export interface Remedy__Output {
-  /** vm start, vm shutdown, vm unpause, vm migrate, vm move-disks, vm set, vm replace-disk, node fence, node remove, node enable, node undrain, node set, task cancel, pool create, pool delete, trash empty, policy disable, settings set, token create. */
+  /** vm start, vm shutdown, vm unpause, vm migrate, vm move-disks, vm set, vm replace-disk, node fence, node enable, node undrain, node set, task cancel, pool create, pool delete, trash empty, policy disable, settings set, token create. */
   command: string;
   /** The words after it: names of what it is done with, or a setting and its value. */
   arguments: string[];

@@ -36,6 +36,8 @@ export interface Finding__Output {
   object: ObjectRef__Output | null;
   /** The part of `hint` that roost can do now. Each is another way out. */
   remedies: Remedy__Output[];
+  /** A one-line summary, such as "Node n2 was fenced". `message` gives the reason. */
+  title: string;
 }
 export type Finding = Sent<Finding__Output>;
 

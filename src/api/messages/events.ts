@@ -1,0 +1,134 @@
+/** Converts stored events to API messages, adding the title, reason and severity that clients display. */
+import { capitalize } from "../../base/text/case.ts";
+import type { Event as EventMessage } from "../../gen/roost/v1/cluster.ts";
+import type { NodeState } from "../../model/node/node.ts";
+import type { View } from "../../model/view.ts";
+import type { VmState } from "../../model/vm/vm.ts";
+import { type Event, formatTransition, type SpecificEventKind } from "../../state/outcome.ts";
+import { resolveNodeNames } from "./convert.ts";
+
+/** In the title, `%` stands for the subject's name and `#` for its id. */
+type Presentation = string | readonly [title: string, severity: "warning" | "error"];
+
+const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
+  "alert.began": ["Alert raised", "warning"],
+  "alert.ended": "Alert resolved",
+  "cluster.backup": "Cluster state backup",
+  "cluster.ca": "CA rotation",
+  "cluster.diverged": ["The replica on % has diverged", "error"],
+  "cluster.level": "Feature level raised",
+  "cluster.power": "Cluster power state changed",
+  "cluster.recovered": ["The cluster was recovered", "warning"],
+  "cluster.secrets": "Encryption keys changed",
+  "cluster.setting": "Settings changed",
+  "command.failed": ["A command from % could not be applied", "error"],
+  "failover.planned": "Failover of VM % was scheduled",
+  "failover.proof": "VM % is confirmed stopped",
+  "failover.running": "VM % is running again",
+  "failover.started": "VM % is restarting",
+  "fence.began": ["Fencing node %", "warning"],
+  "fence.cancelled": "Fencing of node % was cancelled",
+  "fence.failed": ["Fencing of node % failed", "error"],
+  "fence.off": "Node % was powered off",
+  "fence.try": "Powering off node %",
+  "job.done": "A step of task # finished",
+  "job.failed": ["A step of task # failed", "error"],
+  "job.sent": "A step of task # started",
+  "job.skipped": "A step of task # was skipped",
+  "job.undo-sent": "Rolling back a step of task #",
+  "job.undone": "A step of task # was rolled back",
+  "job.unknown": ["A step of task # has an unknown result", "error"],
+  "job.waiting": "A step of task # is waiting",
+  "network.forward": "Port forwards of network % changed",
+  "node.certificate": "Node % has a new certificate",
+  "node.drain": "Drain of node %",
+  "node.edited": "Node % was updated",
+  "node.role": "Node % changed its role",
+  "node.state": "Node % changed state",
+  "pool.taken-over": "Pool % was taken over",
+  "task.cancelled": "Task # was cancelled",
+  "task.done": "Task # finished",
+  "task.failed": ["Task # failed", "error"],
+  "task.rolling-back": ["Task # is rolling back", "warning"],
+  "task.started": "Task # started",
+  "task.unknown": ["Task # has an unknown result", "error"],
+  "token.revoked": "Join token % was revoked",
+  "user.revoked": "Credentials of user % were revoked",
+  "user.token": "API tokens of user % changed",
+  "vm.desired": "Action requested for VM %",
+  "vm.device-released": "VM % released a device",
+  "vm.disk": "Disks of VM % changed",
+  "vm.frozen": ["VM % was frozen", "warning"],
+  "vm.guest": "Guest agent of VM %",
+  "vm.migration": "Migration of VM %",
+  "vm.pending": ["VM % cannot be placed", "warning"],
+  "vm.placed": "VM % was placed",
+  "vm.rehomed": "VM % was assigned to another node",
+  "vm.state": "VM % changed state",
+};
+
+const BY_NODE_STATE: Readonly<Record<NodeState, Presentation>> = {
+  joining: "Node % is joining",
+  ready: "Node % is ready",
+  "not-ready": ["Node % is not ready", "warning"],
+  disabled: "Node % was disabled",
+  draining: "Node % is draining",
+  maintenance: "Node % is in maintenance",
+  unreachable: ["Node % is unreachable", "error"],
+  fenced: ["Node % was fenced", "error"],
+  removed: "Node % was removed",
+};
+
+const BY_VM_STATE: Readonly<Record<VmState, Presentation>> = {
+  pending: "VM % is pending",
+  prolog: "Preparing the disks of VM %",
+  boot: "VM % is starting",
+  running: "VM % is running",
+  paused: "VM % was paused",
+  suspended: "VM % was suspended",
+  shutdown: "VM % is shutting down",
+  epilog: "Deleting the disks of VM %",
+  stopped: "VM % stopped",
+  migrating: "VM % is migrating",
+  recovering: ["VM % is recovering", "warning"],
+  failed: ["VM % failed", "error"],
+  unknown: ["The state of VM % is unknown", "error"],
+  deleted: "VM % was deleted",
+};
+
+/** Subjects whose kind is not simply their noun and name. */
+const SUBJECTS: Readonly<Record<string, string>> = {
+  vm: "VM %",
+  task: "Task #",
+  token: "Join token %",
+  fencing: "Fencing of node %",
+  provider: "Identity provider %",
+};
+
+function getPresentation({ kind, transition }: Event): Presentation {
+  if (transition !== undefined && kind === "node.state") return BY_NODE_STATE[transition.to as NodeState];
+  if (transition !== undefined && kind === "vm.state") return BY_VM_STATE[transition.to as VmState];
+  if (Object.hasOwn(BY_KIND, kind)) return BY_KIND[kind as SpecificEventKind];
+  const [noun = "", change] = kind.split(".");
+  return `${SUBJECTS[noun] ?? `${capitalize(noun.replaceAll("-", " "))} %`} was ${change === "changed" ? "updated" : change}`;
+}
+
+export function toEvent(view: View, event: Event): EventMessage {
+  const { transition, ...stored } = event;
+  const presentation = getPresentation(event);
+  const [template, severity] = typeof presentation === "string" ? ([presentation, "info"] as const) : presentation;
+  const title = template.replace(/[%#]/, (mark) => (mark === "%" ? event.subjectName : event.subjectId));
+  const message = resolveNodeNames(view, event.message);
+  const reason = transition === undefined ? message : message.slice(formatTransition(transition, "").length);
+  return {
+    ...stored,
+    actor: resolveNodeNames(view, event.actor),
+    objectId: event.objectId ?? "",
+    message,
+    title,
+    // Such as "deleted" under "VM web was deleted".
+    reason: title.endsWith(` ${reason}`) ? "" : reason,
+    severity,
+    state: transition?.to ?? "",
+  };
+}

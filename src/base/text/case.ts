@@ -1,0 +1,5 @@
+/** Letter case of words. */
+
+export function capitalize(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}

@@ -1,0 +1,61 @@
+/** One-line titles for findings and alerts. They are derived from the code and subject, so stored alerts always get the current wording. */
+import type { View } from "../view.ts";
+import type { Problem } from "./alert.ts";
+import type { FindingCode } from "./doctor.ts";
+
+/** Problems that only the alert service reports. */
+type AlertCode = "alarm" | "backup" | "no-leader" | "node" | "quorum" | "recovery" | "room" | "unasked";
+
+interface TitleValues extends Problem {
+  /** The name of the object concerned. */
+  name: string;
+  isFenced: boolean;
+}
+
+const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => string>> = {
+  alarm: ({ subject }) => subject,
+  backup: () => "The cluster state backup is overdue",
+  certificate: ({ where }) => (where === "cluster" ? "The cluster CA needs to be rotated" : `The certificate of ${where} needs attention`),
+  clock: ({ where }) => `The clock on ${where} is wrong`,
+  command: ({ where }) => `A command from ${where} could not be applied`,
+  "detached-disk": ({ name }) => `VM ${name} is at risk of losing data`,
+  "disk-trouble": ({ name }) => `VM ${name} was paused by a disk error`,
+  "fence-options": ({ subject, where }) => `The ${subject} of ${where} has unsupported options`,
+  hypervisor: ({ where }) => `The hypervisor on ${where} is not working`,
+  "job-waits": ({ subject }) => `Blocked ${subject}`,
+  keeper: ({ where }) => `The keeper on ${where} is not responding`,
+  "lost-domain": ({ name, where }) => `VM ${name} is missing on ${where}`,
+  "lost-volume": ({ name }) => `A disk of VM ${name} is missing`,
+  network: ({ name, where }) => `Network ${name} is not working on ${where}`,
+  "no-guardian": ({ where }) => `VMs on ${where} cannot fail over automatically`,
+  "no-leader": () => "The cluster has lost quorum",
+  node: ({ where, isFenced }) => `Node ${where} ${isFenced ? "was fenced" : "is unreachable"}`,
+  "node-down": ({ subject }) => (subject.startsWith("vm ") ? `VM ${subject.slice(3)} is unavailable` : `${subject} are unavailable`),
+  "not-protected": ({ subject }) => `Not HA-protected: ${subject}`,
+  "orphan-domain": ({ subject, where }) => `Orphaned ${subject} on ${where}`,
+  "orphan-registration": ({ subject, where }) => `Stale keeper registration for ${subject.replace("vm", "VM")} on ${where}`,
+  "orphan-volume": ({ subject }) => `Orphaned ${subject}`,
+  pool: ({ name, where }) => `Pool ${name} is unavailable on ${where}`,
+  "pool-folder": ({ name, where }) => `Pool ${name} is outside the allowed directories on ${where}`,
+  "pool-mount": ({ name, where }) => `The mount of pool ${name} on ${where} limits HA`,
+  "pool-room": ({ name, where }) => `Pool ${name} is running out of space${where === "cluster" ? "" : ` on ${where}`}`,
+  quorum: () => "Quorum is at risk",
+  recovery: ({ name }) => `The failover of VM ${name} is stuck`,
+  "retry-fails": ({ subject }) => `Repeated failures in ${subject}`,
+  room: () => "Not enough capacity for failover",
+  "same-mac": ({ name }) => `VM ${name} has a duplicate MAC address`,
+  secrets: () => "The cluster's secrets cannot be decrypted",
+  sessions: ({ where }) => `Leaked hypervisor sessions on ${where}`,
+  unasked: ({ where }) => `Node ${where} could not be inspected`,
+  "undo-fails": ({ subject }) => `Rollback is failing in ${subject}`,
+  "vm-failed": ({ name }) => `VM ${name} failed`,
+  "vm-sigstop": ({ name }) => `VM ${name} is frozen`,
+  web: ({ where }) => `The web UI is down on ${where}`,
+};
+
+/** A sentence without a final period, such as "Node n2 was fenced". An unknown code, from a newer node, falls back to the subject. */
+export function formatProblemTitle(view: Pick<View, "nodes" | "nodeIdByName">, problem: Problem): string {
+  if (!Object.hasOwn(TITLES, problem.code)) return `${problem.subject} (${problem.where})`;
+  const isFenced = view.nodes.get(view.nodeIdByName.get(problem.where) ?? "")?.state === "fenced";
+  return TITLES[problem.code as keyof typeof TITLES]({ ...problem, name: problem.about?.name ?? problem.subject, isFenced });
+}
