@@ -26,9 +26,7 @@ export interface TableSnapshot extends RowsSnapshot<unknown> {
 }
 
 export function snapshotTables(state: State): TableSnapshot[] {
-  return tablesAtLevel(clusterLevel(state))
-    .filter((table) => TABLES[table].mayDiffer !== true)
-    .map((table) => ({ table, ...state.table(table).snapshot() }));
+  return tablesAtLevel(clusterLevel(state)).map((table) => ({ table, ...state.table(table).snapshot() }));
 }
 
 /** Answers `digest.ask` for this replica. A newer question ends the work for an older one. */
@@ -68,6 +66,7 @@ export async function computeDigests(frozen: readonly TableSnapshot[], clock: Cl
   const digests: TableDigest[] = [];
   let sliceMs = clock.monotonicMs();
   for (const { table, keys, row } of frozen) {
+    if (TABLES[table].mayDiffer === true) continue;
     const sums = new Map<string, { rows: number; lanes: Uint32Array }>();
     for (const [i, key] of keys.entries()) {
       const first = key.slice(0, 1);
