@@ -4,7 +4,7 @@
  */
 import type { Violation } from "../errors.ts";
 import { didYouMean } from "./suggest.ts";
-import { formatBytesExact, formatMib, type ParsedQuantity, parseBytes, parseMib } from "../units.ts";
+import { formatBytesExact, type ParsedQuantity, parseBytes, parseMib } from "../units.ts";
 
 /** How people write one kind of value. */
 export interface FieldCodec {
@@ -63,7 +63,7 @@ function size(parse: (text: string) => ParsedQuantity, format: (size: number) =>
   };
 }
 
-export const mib = size(parseMib, formatMib);
+export const mib = size(parseMib, (count) => formatBytesExact(count * 2 ** 20));
 export const bytes = size(parseBytes, formatBytesExact);
 
 /** Texts by name, such as labels. */
