@@ -27,6 +27,12 @@ export function webPort(apiPort: number): number {
   return apiPort + 2;
 }
 
+/** The URL of a node's web UI, without a trailing slash. */
+export function webOrigin(apiAddress: string): string {
+  const { host, port } = splitListen(apiAddress);
+  return `https://${joinHostPort(host, webPort(port))}`;
+}
+
 /** Makes `host:port`, with brackets around an IPv6 address. */
 export function joinHostPort(host: string, port: number): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;

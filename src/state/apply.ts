@@ -25,6 +25,7 @@ import * as task from "./tasks/tasks.ts";
 import * as token from "./cluster/join-tokens.ts";
 import * as trash from "./vm/trash.ts";
 import * as provider from "./access/identity-provider.ts";
+import * as twoFactor from "./access/two-factor.ts";
 import * as user from "./access/users.ts";
 import * as disks from "./vm/disks.ts";
 import * as migration from "./vm/migration.ts";
@@ -144,6 +145,10 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "session.end": user.endSession,
   "user.end-sessions": user.endSessions,
   "user.set-password": user.setPassword,
+  "user.enable-totp": twoFactor.enable,
+  "user.disable-totp": twoFactor.disable,
+  "user.use-totp": twoFactor.useCode,
+  "user.use-recovery-code": twoFactor.useRecoveryCode,
   "user.revoke": user.revoke,
   "user.revoke-certificate": user.revokeCertificate,
   "user.delete": user.remove,

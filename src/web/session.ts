@@ -29,7 +29,7 @@ function readCookie(header: string | undefined, name: string): string | null {
 
 export const SESSION_PATH = `${API_PREFIX}/session`;
 
-/** `POST` logs in by name and password, `DELETE` ends the session. */
+/** `POST` logs in with a password or a handover ticket. `DELETE` ends the session. */
 export async function handleSession(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   const { request, response } = exchange;
   if (request.method === "DELETE") {
@@ -39,8 +39,14 @@ export async function handleSession(calls: ApiDispatcher, exchange: Exchange): P
     return sendJson(exchange, 200, {});
   }
   if (request.method !== "POST") throw new MethodNotAllowedError(request.method, SESSION_PATH, "POST, DELETE");
-  const expiresAtMs = await startSession(calls, exchange, "Login", parseBody(await readBody(exchange)));
-  sendJson(exchange, 200, { expiresAtMs });
+  const body = parseBody(await readBody(exchange));
+  const isHandover = "ticket" in body;
+  if (isHandover && exchange.isKnown) {
+    // Anyone can send a link with a ticket of their own, so it must not replace a valid session. It is still used up.
+    await call(calls, withoutSession(exchange), "UseHandoverTicket", body);
+    return sendJson(exchange, 200, {});
+  }
+  sendJson(exchange, 200, { expiresAtMs: await startSession(calls, exchange, isHandover ? "UseHandoverTicket" : "Login", body) });
 }
 
 export const LOGIN_PREFIX = "/login/";

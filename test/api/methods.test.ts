@@ -85,6 +85,7 @@ t.test("each method has a rule, and is open to those whom it names", async (t) =
       "/roost.v1.UserService/BeginProviderLogin",
       "/roost.v1.UserService/FinishProviderLogin",
       "/roost.v1.UserService/UseLoginLink",
+      "/roost.v1.UserService/UseHandoverTicket",
     ],
     "who joins shows a token, who logs in a password, whose certificate has ended shows that it has its key; strangers can do nothing else",
   );

@@ -7,7 +7,7 @@ import type { Vault } from "../../cluster/secrets/vault.ts";
 import type { Grants } from "../../model/access/rbac.ts";
 import { isActive, isRoot, rootUserName, tokenGrants, type User, findUserByName } from "../../model/access/user.ts";
 import type { View } from "../../model/view.ts";
-import { sessionStartMs, identifySession, isSessionToken, decodeSession, sessionKey } from "./session.ts";
+import { sessionStartMs, identifySession, isSessionToken, decodeSession, type Session, sessionKey } from "./session.ts";
 
 export type Identity = UserIdentity | { kind: "node"; nodeId: string } | { kind: "anonymous" };
 
@@ -131,7 +131,7 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
       "send tokens only to voters; other nodes are not trusted with them",
     );
   }
-  if (isSessionToken(text)) return authenticateSession(text, view, at);
+  if (isSessionToken(text)) return resumeSession(decodeSession(text, sessionKey(at.vault, view)), view, nowMs);
   const [, id = "", secret = ""] = TOKEN_PATTERN.exec(text) ?? [];
   const userId = id.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   const user: User | undefined = view.users.get(userId);
@@ -154,8 +154,8 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
 /** How long after a login its session may do what changes who has access (`proof` in src/api/methods.ts). */
 export const RECENT_LOGIN_MS = 15 * 60_000;
 
-function authenticateSession(text: string, view: View, { nowMs, vault }: AuthContext): UserIdentity {
-  const session = decodeSession(text, sessionKey(vault, view));
+/** Returns the user of a session whose signature was already verified. Throws `denied` if it is null, expired or revoked. */
+export function resumeSession(session: Session | null, view: View, nowMs: number): UserIdentity {
   const over = (): RoostError => denied("your session has expired", "log in again with `roost login`");
   if (session === null || session.endsMs <= nowMs) throw over();
   const { of, endsMs } = session;
@@ -165,7 +165,8 @@ function authenticateSession(text: string, view: View, { nowMs, vault }: AuthCon
   if ("rootOf" in of) return { ...remoteRootIdentity(view, of.rootOf, endsMs), ...shown };
   if ("name" in of && !hasUsers(view)) return { kind: "user", name: of.name, grants: { role: "admin" }, ...shown };
   const user = "name" in of ? findUserByName(view, of.name) : view.users.get(of.userId);
-  if (user === undefined || session.revision < Math.max(user.credentialsSince, user.sessionsSince ?? 0)) throw over();
+  if (user === undefined || session.revision < user.credentialsSince) throw over();
+  if (session.revision < (user.sessionsSince ?? 0) && sessionId !== user.keptSession) throw over();
   // With a link it would be enough to have his certificate for a moment.
   const hasPassword = "userId" in of && of.byLink !== true && user.passwordHash !== undefined;
   return { kind: "user", name: user.name, grants: user.grants, ...shown, ...(hasPassword ? { hasPassword } : {}) };

@@ -4,8 +4,10 @@ import { formatDuration } from "../../base/units.ts";
 
 /** Failures without a delay: for one user name from one network, and for all names from one network, which may be an office behind NAT. */
 export const FREE_FAILURES = { perName: 5, perNetwork: 20 } as const;
-const MAX_DELAY_MS = 5 * 60_000;
-const FORGET_AFTER_MS = 60 * 60_000;
+const HOUR_MS = 3_600_000;
+const PASSWORD_DELAYS = { maxDelayMs: 5 * 60_000, forgetAfterMs: HOUR_MS };
+/** A code has only six digits. These limits allow about 24 guesses a day on each voter. */
+const CODE_DELAYS = { maxDelayMs: HOUR_MS, forgetAfterMs: 24 * HOUR_MS };
 /** A network is forgiven one failure in this time, so that the occasional typos of many users never add up. */
 const FORGIVE_EVERY_MS = 10 * 60_000;
 /** Bounds the memory that unauthenticated callers can occupy. */
@@ -17,8 +19,8 @@ interface Attempt {
 }
 
 export class LoginThrottle {
-  readonly #byName = new Failures(FREE_FAILURES.perName, Infinity);
-  readonly #byNetwork = new Failures(FREE_FAILURES.perNetwork, FORGIVE_EVERY_MS);
+  readonly #byName = new Failures({ ...PASSWORD_DELAYS, free: FREE_FAILURES.perName, forgiveEveryMs: Infinity });
+  readonly #byNetwork = new Failures({ ...PASSWORD_DELAYS, free: FREE_FAILURES.perNetwork, forgiveEveryMs: FORGIVE_EVERY_MS });
 
   /** @throws RoostError `exhausted` if the caller must wait before the next attempt */
   check({ name, network }: Attempt, nowMs: number): void {
@@ -35,28 +37,57 @@ export class LoginThrottle {
   }
 }
 
+/** Counts incorrect one-time codes per user, from all networks together. Only callers who know the password get this far. */
+export class CodeThrottle {
+  readonly #byUser = new Failures({ ...CODE_DELAYS, free: FREE_FAILURES.perName, forgiveEveryMs: Infinity });
+
+  /** @throws RoostError `exhausted` if the caller must wait before the next attempt */
+  check(userId: string, nowMs: number): void {
+    const waitMs = this.#byUser.waitMs(userId, nowMs);
+    if (waitMs > 0)
+      throw new RoostError(
+        { kind: "exhausted", reason: "too many incorrect codes" },
+        `try again in ${formatDuration(waitMs)}, or use a recovery code`,
+      );
+  }
+
+  recordFailure(userId: string, nowMs: number): void {
+    this.#byUser.add(userId, nowMs);
+  }
+
+  clear(userId: string): void {
+    this.#byUser.clear(userId);
+  }
+}
+
+interface FailureLimits {
+  free: number;
+  maxDelayMs: number;
+  forgiveEveryMs: number;
+  forgetAfterMs: number;
+}
+
 class Failures {
   /** The most recent failure is last. */
   readonly #byKey = new Map<string, { count: number; lastMs: number }>();
-  readonly #free: number;
-  readonly #forgiveEveryMs: number;
+  readonly #limits: FailureLimits;
 
-  constructor(free: number, forgiveEveryMs: number) {
-    this.#free = free;
-    this.#forgiveEveryMs = forgiveEveryMs;
+  constructor(limits: FailureLimits) {
+    this.#limits = limits;
   }
 
   waitMs(key: string, nowMs: number): number {
     const { count = 0, lastMs = 0 } = this.#byKey.get(key) ?? {};
-    return count < this.#free ? 0 : lastMs + Math.min(MAX_DELAY_MS, 1_000 * 2 ** (count - this.#free)) - nowMs;
+    const { free, maxDelayMs } = this.#limits;
+    return count < free ? 0 : lastMs + Math.min(maxDelayMs, 1_000 * 2 ** (count - free)) - nowMs;
   }
 
   add(key: string, nowMs: number): void {
     const { count = 0, lastMs = nowMs } = this.#byKey.get(key) ?? {};
     this.#byKey.delete(key);
-    this.#byKey.set(key, { count: Math.max(0, count - Math.floor((nowMs - lastMs) / this.#forgiveEveryMs)) + 1, lastMs: nowMs });
+    this.#byKey.set(key, { count: Math.max(0, count - Math.floor((nowMs - lastMs) / this.#limits.forgiveEveryMs)) + 1, lastMs: nowMs });
     for (const [oldest, failure] of this.#byKey) {
-      if (this.#byKey.size <= MAX_KEYS && nowMs - failure.lastMs < FORGET_AFTER_MS) break;
+      if (this.#byKey.size <= MAX_KEYS && nowMs - failure.lastMs < this.#limits.forgetAfterMs) break;
       this.#byKey.delete(oldest);
     }
   }

@@ -63,7 +63,13 @@ function formatOwner(of: Session["of"]): string {
 
 /** Null unless a voter of this cluster has made it. Does not check whether the session is still valid. */
 export function decodeSession(token: string, key: Buffer): Session | null {
-  const parts = /^roost-session\.(root@|name@|link@|)([A-Za-z0-9_-]{1,344})\.(\d{1,16})\.(\d{1,16})$/.exec(verifiedPayload(token, key));
+  const payload = verifiedPayload(token, key);
+  return isSessionToken(payload) ? parseSessionId(payload.slice(PREFIX.length + 1)) : null;
+}
+
+/** The inverse of `identifySession`. */
+export function parseSessionId(id: string): Session | null {
+  const parts = /^(root@|name@|link@|)([A-Za-z0-9_-]{1,344})\.(\d{1,16})\.(\d{1,16})$/.exec(id);
   if (parts === null) return null;
   const [, kind = "", who = "", revision, endsMs] = parts;
   return { of: parseOwner(kind, who), revision: Number(revision), endsMs: Number(endsMs) };

@@ -1,5 +1,5 @@
 /** Users and their API tokens as the cluster keeps them. It keeps no secret of theirs, only hashes. */
-import { objectSchema, list, number, optional, text } from "../../base/schema.ts";
+import { objectSchema, list, number, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 import { type Grants, grantsSchema, hasRole, intersectGrants } from "./rbac.ts";
 
@@ -20,6 +20,10 @@ export interface User {
   passwordHash?: string;
   /** Sessions that began before this revision have ended. Absent: none was ended. */
   sessionsSince?: number;
+  /** The id of the one session that is exempt from `sessionsSince`, because it enabled two-factor authentication. */
+  keptSession?: string;
+  /** Absent: the password alone is enough to log in. */
+  totp?: Totp;
   createdAtMs: number;
   /** An actor, such as `user:alice`. */
   createdBy: string;
@@ -27,6 +31,18 @@ export interface User {
   deletedAtMs?: number;
   revision: number;
 }
+
+/** The second factor for password logins (docs/design/030-second-factor.md). */
+export interface Totp {
+  /** In base32, sealed. */
+  secret: string;
+  /** The time step of the last accepted code. Only later steps are accepted. */
+  lastStep: number;
+  /** SHA-256 in hex of each unused recovery code. */
+  recoveryHashes: string[];
+}
+
+export const totpSchema = objectSchema<Totp>({ secret: text, lastStep: wholeNumber, recoveryHashes: list(text) });
 
 export interface ApiToken {
   /** Of its user's own choice; no other token of his has it. */

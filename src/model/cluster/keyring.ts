@@ -75,14 +75,22 @@ export function passwordSecretPath(userId: string): string {
   return `user/${userId}/password`;
 }
 
+export function totpSecretPath(userId: string): string {
+  return `user/${userId}/totp`;
+}
+
 export function mapProviderSecrets<P extends Provider>(provider: P, replace: (secret: Secret) => string): P {
   const { secret } = provider;
   return secret === undefined ? provider : { ...provider, secret: replace({ place: PROVIDER_SECRET, text: secret }) };
 }
 
 export function mapUserSecrets(user: User, replace: (secret: Secret) => string): User {
-  const { id, passwordHash } = user;
-  return passwordHash === undefined ? user : { ...user, passwordHash: replace({ place: passwordSecretPath(id), text: passwordHash }) };
+  const { id, passwordHash, totp } = user;
+  return {
+    ...user,
+    ...(passwordHash === undefined ? {} : { passwordHash: replace({ place: passwordSecretPath(id), text: passwordHash }) }),
+    ...(totp === undefined ? {} : { totp: { ...totp, secret: replace({ place: totpSecretPath(id), text: totp.secret }) } }),
+  };
 }
 
 export function receiverSecretPath(name: string): string {

@@ -80,6 +80,8 @@ export function recordAudit(
   const isUserRequest = actor.startsWith("user:") || actor === "anonymous";
   // What benchmarks write, and how far a reader has come, is no change of the cluster.
   if (!isUserRequest || state.cluster === null || command.type === "bench.put" || command.type === "subscription.acknowledge") return [];
+  // The node that serves a login records it.
+  if (command.type === "user.use-totp") return [];
   const { outcome, events } = result;
   const names = [...new Set(events.map(({ subjectName }) => subjectName))];
   const row: AuditRow = {

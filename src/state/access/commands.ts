@@ -1,14 +1,15 @@
 /** Commands for users, the identity provider and vdcs. */
-import { nullable, number, optional, text } from "../../base/schema.ts";
+import { nullable, number, optional, text, wholeNumber } from "../../base/schema.ts";
 import { providerSchema } from "../../model/access/identity-provider.ts";
 import { grantChangesSchema, grantsSchema } from "../../model/access/rbac.ts";
-import { apiTokenSchema } from "../../model/access/user.ts";
+import { apiTokenSchema, totpSchema } from "../../model/access/user.ts";
 import { command } from "../define-command.ts";
 
 // Users, their roles and their API tokens. The node that proposes a command has checked who may ask for it (src/api/services/access/user.ts).
 
 export const USER_COMMANDS = {
-  "user.create": command({ id: text, name: text, description: text, grants: grantsSchema }),
+  /** `passwordHash` is sealed, and needs level 5. */
+  "user.create": command({ id: text, name: text, description: text, grants: grantsSchema, passwordHash: optional(text) }),
   /** What is absent stays as it is. */
   "user.update": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema) }),
   "user.end-sessions": command({ userId: text }),
@@ -16,6 +17,11 @@ export const USER_COMMANDS = {
   "session.end": command({ id: text, endsMs: number }, { level: 5 }),
   /** `hash`: of argon2id, sealed; null: he has no password any more. Sessions end. */
   "user.set-password": command({ userId: text, hash: nullable(text) }),
+  /** Ends all of the user's sessions except `keepSession`. `ifRevision` is that of the row against which the password was verified. */
+  "user.enable-totp": command({ userId: text, ifRevision: wholeNumber, totp: totpSchema, keepSession: nullable(text) }, { level: 5 }),
+  "user.disable-totp": command({ userId: text }, { level: 5 }),
+  "user.use-totp": command({ userId: text, step: wholeNumber }, { level: 5 }),
+  "user.use-recovery-code": command({ userId: text, hash: text }, { level: 5 }),
   /** From now on his present password, certificates, tokens and sessions are refused. */
   "user.revoke": command({ userId: text }),
   "user.revoke-certificate": command({ userId: text, serial: text }),

@@ -4,6 +4,7 @@ import { applyGrantChanges, formatGrants, hasRole } from "../../model/access/rba
 import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";
 import { requireVdcs } from "./vdcs.ts";
 import type { Command } from "../commands.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { removeUserSubscriptions } from "../cluster/subscriptions.ts";
@@ -12,7 +13,7 @@ import { requireSealedText } from "../cluster/secrets.ts";
 /** No certificate is valid for longer. So after this time nothing of a deleted user is left. */
 const REVOCATION_RETENTION_MS = 5 * 365 * 86_400_000;
 
-function requireUser(tx: Transaction, id: string): User {
+export function requireUser(tx: Transaction, id: string): User {
   const user = tx.get("users", id);
   if (user === undefined || !isActive(user)) throw new RoostError({ kind: "not-found", what: "user", name: user?.name ?? id });
   return user;
@@ -29,7 +30,9 @@ function requireAdmin(tx: Transaction, without: User, after: User | null): void 
   );
 }
 
-export function create(tx: Transaction, { id, name, description, grants }: Command<"user.create">): CommandResult {
+export function create(tx: Transaction, command: Command<"user.create">): CommandResult {
+  const { id, name, description, grants } = command;
+  const passwordHash = tx.hasLevel(LEVEL_5) ? command.passwordHash : undefined;
   tx.requireCluster();
   requireVdcs(tx, grants);
   const forgotten = tx.rows("users", ({ deletedAtMs = Infinity }) => deletedAtMs + REVOCATION_RETENTION_MS < tx.atMs);
@@ -46,6 +49,7 @@ export function create(tx: Transaction, { id, name, description, grants }: Comma
       `roost user create ${name} --role admin`,
     );
   }
+  if (passwordHash !== undefined) requireSealedText(tx, passwordHash);
   if (former !== undefined) tx.put("users", former.id, null);
   tx.put("users", id, {
     id,
@@ -53,6 +57,7 @@ export function create(tx: Transaction, { id, name, description, grants }: Comma
     ...(description === "" ? {} : { description }),
     grants,
     tokens: [],
+    ...(passwordHash === undefined ? {} : { passwordHash }),
     // Certificates that were made for this name before there were users stay valid.
     credentialsSince: former === undefined ? 0 : tx.index,
     createdAtMs: tx.atMs,
@@ -100,9 +105,13 @@ export function endSession(tx: Transaction, { id, endsMs }: Command<"session.end
   return {};
 }
 
+export function withSessionsEnded(tx: Transaction, { keptSession: _, ...user }: User): User {
+  return { ...user, sessionsSince: tx.index, revision: tx.index };
+}
+
 export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessions">): CommandResult {
   const user = requireUser(tx, userId);
-  tx.put("users", userId, { ...user, sessionsSince: tx.index, revision: tx.index });
+  tx.put("users", userId, withSessionsEnded(tx, user));
   tx.emit("user.changed", userId, user.name, "sessions ended");
   return { ids: [userId] };
 }
@@ -110,14 +119,13 @@ export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessi
 export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set-password">): CommandResult {
   const { passwordHash: _, ...user } = requireUser(tx, userId);
   if (hash !== null) requireSealedText(tx, hash);
-  const row = { ...user, ...(hash === null ? {} : { passwordHash: hash }), sessionsSince: tx.index, revision: tx.index };
-  tx.put("users", userId, row);
+  tx.put("users", userId, withSessionsEnded(tx, { ...user, ...(hash === null ? {} : { passwordHash: hash }) }));
   tx.emit("user.changed", userId, user.name, hash === null ? "password taken away; sessions ended" : "password set; sessions ended");
   return { ids: [userId] };
 }
 
 export function revoke(tx: Transaction, { userId }: Command<"user.revoke">): CommandResult {
-  const { passwordHash: _, revokedSerials: __, ...user } = requireUser(tx, userId);
+  const { passwordHash: _, revokedSerials: __, totp: ___, ...user } = requireUser(tx, userId);
   tx.put("users", userId, { ...user, tokens: [], credentialsSince: tx.index, revision: tx.index });
   tx.emit("user.revoked", userId, user.name, "password, certificates, tokens and sessions of before are refused");
   return { ids: [userId] };

@@ -36,7 +36,7 @@ export function seal(tx: Transaction, command: Command<"secrets.seal">): Command
     if (fencing.revision > command.revision) throw keyChangedError();
     tx.put("fencing", fencing.nodeId, { ...mapFencingSecrets(fencing, sealed), revision: tx.index });
   }
-  for (const user of tx.rows("users", ({ passwordHash }) => passwordHash !== undefined)) {
+  for (const user of tx.rows("users", ({ passwordHash, totp }) => passwordHash !== undefined || totp !== undefined)) {
     if (user.revision > command.revision) throw keyChangedError();
     tx.put("users", user.id, { ...mapUserSecrets(user, sealed), revision: tx.index });
   }

@@ -1,4 +1,5 @@
 /** `roost login` from a machine that knows nothing of the cluster: by password, and in a browser at an identity provider. */
+import { TOTP } from "otpauth";
 import t from "tap";
 import { startApi } from "../../../src/api/server.ts";
 import { newSecret } from "../../../src/base/ids.ts";
@@ -68,4 +69,51 @@ t.test("a context from before the CA was replaced is told from a cluster that is
   t.match(await host.run(list, { env: {} }), { code: 7, err: /is not from the CA that this context trusts\nhint: .*roost login/ });
   await api.close(0);
   t.match(await host.run(list, { env: {} }), { code: 5, err: /cannot connect/ });
+});
+
+t.test("two-factor authentication is enabled, asked for at login, and disabled", async (t) => {
+  const host = await cliHost(1, Date.now());
+  t.teardown(() => host.close());
+  const { cluster, files } = host;
+  const api = await serveWithVdc(t, cluster);
+  const password = "correct horse battery";
+  files.set("-", `${password}\n`);
+  await host.run(["user", "create", "ann", "--role", "admin"]);
+  await host.run(["user", "password", "ann"]);
+  const login = ["login", `127.0.0.1:${api.port}`, "--user", "ann", "--fingerprint", fingerprint(cluster.ca.certificatePem)];
+  const script = { env: {}, nowMs: () => Date.now() };
+  const terminal = (answer: () => string) => ({ ...script, askSecret: async () => password, ask: async () => answer() });
+  await host.run(login, script);
+  t.match(await host.run(["user", "totp", "enable"], script), { code: 2, err: /needs a terminal/ });
+
+  let shown = "";
+  const readApp = (): string => new TOTP({ secret: /[A-Z2-7]{32}/.exec(shown)![0] }).generate();
+  const enabled = await host.run(["user", "totp", "enable"], { ...terminal(readApp), err: (text) => void (shown += text) });
+  t.match(shown, "█", "a QR code");
+  const [first = "", second = "", third = ""] = enabled.out.split("\n");
+  t.match(await host.run(login, script), { code: 2, err: /--code: expected a code/ });
+  t.match(await host.run([...login, "--code", first], script), { code: 0 });
+  t.match(
+    await host.run(
+      login,
+      terminal(() => first),
+    ),
+    { code: 7 },
+  );
+  t.match(
+    await host.run(
+      login,
+      terminal(() => second),
+    ),
+    { code: 0 },
+  );
+  t.match(await host.run(["user", "show", "ann"], script), { out: /Two-factor: +enabled, 8 recovery codes left/ });
+  t.match(
+    await host.run(
+      ["user", "totp", "disable"],
+      terminal(() => third),
+    ),
+    { code: 0, out: /disabled/ },
+  );
+  t.match(await host.run(login, script), { code: 0 });
 });

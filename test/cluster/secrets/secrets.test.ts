@@ -1,11 +1,12 @@
 /** Who can read the secrets of the state, as voters come and go; nothing here needs a disk or a network. */
 import t from "tap";
+import type { Command } from "../../../src/state/commands.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
 import { newRecoveryKey, openRecovery } from "../../../src/cluster/secrets/recovery-key.ts";
 import { secretsFindings, secretsService } from "../../../src/cluster/secrets/service.ts";
 import { wrapClusterKey, buildResealCommand, sealDevice, sealSecret, Vault } from "../../../src/cluster/secrets/vault.ts";
-import { passwordSecretPath, PROVIDER_SECRET, receiverSecretPath } from "../../../src/model/cluster/keyring.ts";
+import { passwordSecretPath, totpSecretPath, PROVIDER_SECRET, receiverSecretPath } from "../../../src/model/cluster/keyring.ts";
 import type { FenceDevice } from "../../../src/model/ha/fencing.ts";
 import { applyMembership } from "../../../src/state/apply.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
@@ -150,6 +151,17 @@ t.test("password hashes, and the secrets of the identity provider and of receive
   const set = (hash: string) => ({ type: "user.set-password", userId: "ann", hash }) as const;
   t.match(log.refused(set("$argon2id$…")), { kind: "conflict" });
   log.ok(set(seal(passwordSecretPath("ann"), "$argon2id$…")));
+  log.ok({ type: "user.create", id: "bob", name: "bob", description: "", grants: {} });
+  const ifRevision = state.users.get("bob")!.revision;
+  const enable = (secret: string): Command => ({
+    type: "user.enable-totp",
+    userId: "bob",
+    ifRevision,
+    totp: { secret, lastStep: 0, recoveryHashes: [] },
+    keepSession: null,
+  });
+  t.match(log.refused(enable("TOTPSECRET")), { kind: "conflict" });
+  log.ok(enable(seal(totpSecretPath("bob"), "TOTPSECRET")));
   const provider = { issuer: "https://id.example.org", clientId: "roost", scope: "openid", nameClaim: "email", rules: [] };
   t.match(log.refused({ type: "provider.set", provider: { ...provider, secret: "hunter3" } }), { kind: "conflict" });
   log.ok({ type: "provider.set", provider: { ...provider, secret: seal(PROVIDER_SECRET, "hunter3") } });
@@ -163,6 +175,9 @@ t.test("password hashes, and the secrets of the identity provider and of receive
   await look();
   const open = (place: string, text = ""): string => vault("n1").open(state, { place, text });
   t.equal(open(passwordSecretPath("ann"), state.users.get("ann")?.passwordHash), "$argon2id$…");
+  const totp = { place: totpSecretPath("bob"), text: state.users.get("bob")?.totp?.secret ?? "" };
+  t.equal(vault("n1").open(state, totp), "TOTPSECRET");
+  t.throws(() => vault("n2").open(state, totp), "a follower cannot read it");
   t.equal(open(PROVIDER_SECRET, state.provider.get("self")?.secret), "hunter3");
   t.equal(open(receiverSecretPath("ops"), state.receivers.get("ops")?.secret), "https://x.org/hunter4");
 });

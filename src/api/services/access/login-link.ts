@@ -8,7 +8,7 @@ import { RECENT_LOGIN_MS } from "../../auth/authenticate.ts";
 import { type CallContext, readState } from "../../context.ts";
 import { type Session, sessionTtlMs } from "../../auth/session.ts";
 import { newSession, requireVoter } from "./login.ts";
-import { joinHostPort, splitListen, webPort } from "../../../base/host-port.ts";
+import { webOrigin } from "../../../base/host-port.ts";
 
 const LINK_TTL_MS = 60_000;
 const CODE_BYTES = 32;
@@ -53,8 +53,7 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
     links.set(code, link);
     const [oldest] = links.keys();
     if (links.size > MAX_LINKS && oldest !== undefined) links.delete(oldest);
-    const { host, port } = splitListen(view.nodes.get(context.nodeId)?.apiAddress ?? "");
-    return { url: `https://${joinHostPort(host, webPort(port))}/login/${code}`, expiresAtMs: endsMs };
+    return { url: `${webOrigin(view.nodes.get(context.nodeId)?.apiAddress ?? "")}/login/${code}`, expiresAtMs: endsMs };
   },
 
   async UseLoginLink({ code }, context) {

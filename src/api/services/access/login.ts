@@ -13,6 +13,7 @@ import { auditLogin } from "../../auth/audit-notes.ts";
 import { type CallContext, propose, readState } from "../../context.ts";
 import { LoginThrottle } from "../../auth/login-throttle.ts";
 import { hashPassword, enqueueHashing, verifyPassword } from "../../auth/password.ts";
+import { requireSecondFactor } from "../../auth/second-factor.ts";
 import { type Session, sessionKey, sessionTtlMs, encodeSession } from "../../auth/session.ts";
 
 const MIN_PASSWORD_LENGTH = 10;
@@ -31,7 +32,11 @@ function getPasswordHash(context: CallContext, view: View, user: User | undefine
 }
 
 /** True if it is the password of that user. Throws `exhausted` after too many guesses. */
-async function checkPassword(context: CallContext, view: View, { name, password }: { name: string; password: string }): Promise<boolean> {
+export async function checkPassword(
+  context: CallContext,
+  view: View,
+  { name, password }: { name: string; password: string },
+): Promise<boolean> {
   // Such guesses would cost no hash, and many of them would push the counts of real ones out.
   if (password.length > MAX_PASSWORD_LENGTH || name.length > MAX_PASSWORD_LENGTH) return false;
   const attempt = { name, network: addressNetwork(context.from) };
@@ -61,18 +66,31 @@ export function newSession(
   return { session: encodeSession({ of, revision, endsMs }, sessionKey(context.vault, view)), expiresAtMs: endsMs };
 }
 
+export function requireValidPassword(password: string): void {
+  if (password.length < MIN_PASSWORD_LENGTH || password.length > MAX_PASSWORD_LENGTH)
+    throw invalid("password", `expected ${MIN_PASSWORD_LENGTH} to ${MAX_PASSWORD_LENGTH} characters`);
+}
+
+/** Returns the password's hash, sealed for this user's row. */
+export async function sealPassword(view: View, userId: string, password: string): Promise<string> {
+  return sealSecret(view.cluster, { place: passwordSecretPath(userId), text: await enqueueHashing(() => hashPassword(password)) });
+}
+
 export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
-  async Login({ user: name, password }, context) {
+  async Login({ user: name, password, code }, context) {
     if (name === "" || password === "") throw invalid("password", "expected a user name and a password");
     // Also without a quorum, when people want to look at what is left.
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
     const user = findUserByName(view, name);
+    // The state advances while the hash is computed. A new password or second factor in that time must end this session too.
+    const revision = view.index;
     if (!(await checkPassword(context, view, { name, password })) || user === undefined) {
       context.log.warn("incorrect user name or password", { from: context.from });
       throw denied("incorrect user name or password");
     }
-    return newSession(context, view, { name, of: { userId: user.id } });
+    if (user.totp !== undefined) await requireSecondFactor(context, user, code);
+    return newSession(context, view, { name, of: { userId: user.id }, revision });
   },
 
   async EndSession(_request, context) {
@@ -98,8 +116,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     const caller = requireUserCaller(context);
     const user = findUser(view, text, caller);
     requireSelfOrAdmin(context, view, user, `setting the password of ${user.name}`);
-    if (password !== "" && (password.length < MIN_PASSWORD_LENGTH || password.length > MAX_PASSWORD_LENGTH))
-      throw invalid("password", `expected ${MIN_PASSWORD_LENGTH} to ${MAX_PASSWORD_LENGTH} characters`);
+    if (password !== "") requireValidPassword(password);
     if (user.name !== caller.name || user.passwordHash === undefined)
       requireStrongAuth(caller, `setting the password of ${user.name}`, "recent");
     // Somebody who finds an unlocked screen must not be able to take over the account.
@@ -119,8 +136,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
           `ask an admin to run \`roost user password ${user.name}\`; you can change it afterwards`,
         );
     }
-    const seal = (text: string): string => sealSecret(view.cluster, { place: passwordSecretPath(user.id), text });
-    const hash = password === "" ? null : seal(await enqueueHashing(() => hashPassword(password)));
+    const hash = password === "" ? null : await sealPassword(view, user.id, password);
     await propose(context, { type: "user.set-password", userId: user.id, hash }, "");
     return {};
   },

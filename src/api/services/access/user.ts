@@ -18,14 +18,24 @@ import {
 } from "../../../model/access/rbac.ts";
 import { isActive, isRoot, isUserName, tokenGrants, USER_LIMITS, USER_NAME_RULE, type User } from "../../../model/access/user.ts";
 import type { View } from "../../../model/view.ts";
-import { canAdminister, requireUserCaller, computeExpiryMs, findUser, requireSelfOrAdmin } from "../../auth/user-admin.ts";
-import { requireRole } from "../../auth/authorize.ts";
+import {
+  canAdminister,
+  requireUserCaller,
+  computeExpiryMs,
+  findUser,
+  requireLongLived,
+  requireSelfOrAdmin,
+} from "../../auth/user-admin.ts";
+import { requireRole, requireStrongAuth, rejectApiToken } from "../../auth/authorize.ts";
 import { findCachedResult, type CallContext, propose, readState } from "../../context.ts";
 import { listEndpoints } from "../../lookup.ts";
 import { actorName, hasUsers, hashTokenSecret, formatApiToken, type UserIdentity } from "../../auth/authenticate.ts";
 import { METHODS } from "../../methods.ts";
 import { loginLinkMethods } from "./login-link.ts";
-import { loginMethods } from "./login.ts";
+import { loginMethods, requireValidPassword, sealPassword } from "./login.ts";
+import { handoverMethods } from "./handover.ts";
+import { twoFactorMethods } from "./two-factor.ts";
+import { checkFeatureLevel, LEVEL_5 } from "../../../state/feature-levels.ts";
 import { providerMethods } from "./identity-provider.ts";
 import { normalizeSerial } from "../../../base/rpc/peer-certificate.ts";
 
@@ -101,6 +111,8 @@ function toUser(user: User): UserMessage {
     createdAtMs,
     createdBy,
     hasPassword: user.passwordHash !== undefined,
+    hasTotp: user.totp !== undefined,
+    recoveryCodesLeft: user.totp?.recoveryHashes.length ?? 0,
   };
 }
 
@@ -109,13 +121,32 @@ function latestUser(context: CallContext, id: string): UserMessage | null {
   return user === undefined ? null : toUser(user);
 }
 
+/** Applies the same rules as SetPassword does for another user. */
+async function sealInitialPassword(
+  context: CallContext,
+  view: View,
+  { id, name }: Pick<User, "id" | "name">,
+  password: string,
+): Promise<string> {
+  const what = `setting the password of ${name}`;
+  rejectApiToken(context.identity, "set a password");
+  requireStrongAuth(requireUserCaller(context), what, "recent");
+  requireLongLived(context, what);
+  requireValidPassword(password);
+  const tooOld = checkFeatureLevel(view, LEVEL_5, "creating a user with a password");
+  if (tooOld !== null) throw tooOld;
+  return await sealPassword(view, id, password);
+}
+
 export const userService: ServiceMethods<"UserService", CallContext> = {
   ...loginMethods,
   ...loginLinkMethods,
+  ...handoverMethods,
+  ...twoFactorMethods,
   ...providerMethods,
 
   async GetCaller(_request, context) {
-    const { name, grants, token = "", endsMs } = requireUserCaller(context);
+    const { name, grants, token = "", endsMs, session } = requireUserCaller(context);
     const { view } = await readState(context, "CONSISTENCY_STALE");
     return {
       name,
@@ -128,6 +159,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       nodeId: context.nodeId,
       caCertificate: view.cluster?.caCertificate ?? "",
       hasUsers: hasUsers(view),
+      needsRecentLogin: session === "old",
     };
   },
 
@@ -147,7 +179,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     return { user: toUser(user) };
   },
 
-  async CreateUser({ name, description, grants, requestId }, context) {
+  async CreateUser({ name, description, grants, password, requestId }, context) {
     if (!isUserName(name)) throw invalid("name", `expected ${USER_NAME_RULE}; root@… is reserved for root on a node`);
     const changes = parseGrants(grants, false);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -162,6 +194,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       name,
       description: parseDescription(description),
       grants: applyGrantChanges({}, changes),
+      ...(password === undefined ? {} : { passwordHash: await sealInitialPassword(context, view, { id, name }, password) }),
     } as const;
     const { ids } = await propose(context, command, requestId);
     return { user: latestUser(context, ids?.[0] ?? id) };

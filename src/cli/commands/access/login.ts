@@ -1,5 +1,5 @@
 /** roost login, logout: a session by name and password, kept as a context. */
-import { denied, invalid, unavailable } from "../../../base/errors.ts";
+import { asRoostError, denied, invalid, unavailable } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import { formatDuration } from "../../../base/units.ts";
@@ -75,15 +75,24 @@ interface LoginFlags extends GlobalOptions {
   user?: string;
   fingerprint?: string;
   browser?: boolean;
+  code?: string;
 }
 
 type LoginResult = Pick<LoginResponse__Output, "session" | "expiresAtMs">;
 
-async function loginWithPassword(io: Io, loginClient: RpcClient, { user: given }: LoginFlags): Promise<LoginResult> {
+async function loginWithPassword(io: Io, loginClient: RpcClient, { user: given, code = "" }: LoginFlags): Promise<LoginResult> {
   const user = given ?? (await io.ask?.("User: ")) ?? "";
   if (user === "") throw invalid("--user", "expected the name of a user");
   const password = await readPassword(io, `Password of ${user}: `);
-  return await loginClient.call("UserService", "Login", { user, password }, LIMITS);
+  try {
+    return await loginClient.call("UserService", "Login", { user, password, code }, LIMITS);
+  } catch (thrown) {
+    const { fault } = asRoostError(thrown);
+    if (fault.kind !== "invalid" || !fault.violations.some(({ field }) => field === "code")) throw thrown;
+  }
+  const typed = (await io.ask?.("Authentication code or recovery code: ")) ?? "";
+  if (typed === "") throw invalid("--code", `expected a code, because ${user} has two-factor authentication enabled`);
+  return await loginClient.call("UserService", "Login", { user, password, code: typed }, LIMITS);
 }
 
 /** If the browser runs on another machine, it cannot reach this one. Then the user copies the last address of the browser into the terminal. */
@@ -149,6 +158,7 @@ export function addLoginCommands(program: RoostCommand, io: Io): void {
     .command("login [address]")
     .description("log in by password or in a browser: at HOST:PORT of a node that votes, or at the cluster that is in use")
     .option("--user <name>", "who you are (asked for otherwise)")
+    .option("--code <code>", "Two-factor code or recovery code (default: prompt if needed)")
     .option("--browser", "log in at the identity provider, in place of a password")
     .option("--fingerprint <hex>", "of the cluster's CA, as `roost cluster show` prints it; without it you are asked")
     .action((address: string | undefined, _options: object, command: RoostCommand) =>

@@ -1,5 +1,6 @@
 /** roost user …: who may do what, and with which tokens. */
 import { invalid } from "../../../base/errors.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import { formatExpiry, parseDuration } from "../../../base/units.ts";
 import type { Grants__Output, User__Output, UserToken__Output } from "../../../gen/roost/v1/user.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -9,6 +10,7 @@ import { formatTime } from "../../output/time.ts";
 import { type Column, printValue } from "../../output/format.ts";
 import { addProviderCommands } from "./identity-provider.ts";
 import { addPasswordCommand } from "./login.ts";
+import { addTotpCommands } from "./two-factor.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 
@@ -70,6 +72,7 @@ function formatUser(user: User__Output, nowMs: number): string {
       ["User", user.name],
       ["ID", user.id],
       ["Description", user.description],
+      ["Two-factor", user.hasTotp ? `enabled, ${formatCount(user.recoveryCodesLeft, "recovery code")} left` : ""],
       ["May", formatGrants(user.grants) || "nothing: no role was given"],
       ["Made", `${formatTime(user.createdAtMs)} by ${user.createdBy}`],
     ]) +
@@ -188,6 +191,7 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
       });
     });
   addPasswordCommand(user, io);
+  addTotpCommands(user, io);
   addProviderCommands(user, io);
   addUserTokenCommands(user, io);
 }

@@ -21,6 +21,10 @@ export interface UserService {
   CreateLoginLink: Rpc<CreateLoginLinkRequest__Output, CreateLoginLinkResponse__Output>;
   /** The session of such a link. Needs no certificate. */
   UseLoginLink: Rpc<UseLoginLinkRequest__Output, UseLoginLinkResponse__Output>;
+  /** Returns a single-use ticket for each other voter, with which a browser continues its session there. Needs a session, but no quorum. */
+  CreateHandoverLinks: Rpc<CreateHandoverLinksRequest__Output, CreateHandoverLinksResponse__Output>;
+  /** Exchanges a handover ticket for the session that requested it. Needs no certificate. */
+  UseHandoverTicket: Rpc<UseHandoverTicketRequest__Output, UseHandoverTicketResponse__Output>;
   /** The identity provider (OpenID Connect) at which users may log in. Its roles follow from claims. */
   GetProvider: Rpc<GetProviderRequest__Output, GetProviderResponse__Output>;
   SetProvider: Rpc<SetProviderRequest__Output, SetProviderResponse__Output>;
@@ -31,6 +35,12 @@ export interface UserService {
   EndSessions: Rpc<EndSessionsRequest__Output, EndSessionsResponse__Output>;
   /** Ends his sessions, too. Has no request id: a repeat does the same. */
   SetPassword: Rpc<SetPasswordRequest__Output, SetPasswordResponse__Output>;
+  /** Generates a secret for an authenticator app. Nothing is stored until EnableTotp confirms it. */
+  CreateTotpSecret: Rpc<CreateTotpSecretRequest__Output, CreateTotpSecretResponse__Output>;
+  /** Requires a one-time code for the caller's password logins, and ends the caller's other sessions. */
+  EnableTotp: Rpc<EnableTotpRequest__Output, EnableTotpResponse__Output>;
+  /** Disables the caller's two-factor authentication, or lets an admin reset another user's. */
+  DisableTotp: Rpc<DisableTotpRequest__Output, DisableTotpResponse__Output>;
   /** Ends all certificates, tokens and sessions that the user has now, and his password. He stays a user, and may be given new ones. */
   RevokeUser: Rpc<RevokeUserRequest__Output, RevokeUserResponse__Output>;
   DeleteUser: Rpc<DeleteUserRequest__Output, DeleteUserResponse__Output>;
@@ -55,6 +65,9 @@ export interface User__Output {
   grants: Grants__Output | null;
   tokens: UserToken__Output[];
   hasPassword: boolean;
+  /** Password logins also need a one-time code. */
+  hasTotp: boolean;
+  recoveryCodesLeft: number;
   createdAtMs: number;
   createdBy: string;
 }
@@ -93,6 +106,8 @@ export interface GetCallerResponse__Output {
   caCertificate: string;
   /** False: the cluster has no users yet, and everybody with a certificate is an admin. */
   hasUsers: boolean;
+  /** The caller's session is too old for changes that grant access, such as setting another user's password. */
+  needsRecentLogin: boolean;
 }
 export type GetCallerResponse = Sent<GetCallerResponse__Output>;
 
@@ -130,6 +145,9 @@ export interface CreateUserRequest__Output {
   description: string;
   grants: Grants__Output | null;
   requestId: string;
+  /** The initial password. With a session, this needs a recent login. Absent: the user has none. */
+  password?: string | undefined;
+  _password?: "password" | undefined;
 }
 export type CreateUserRequest = Sent<CreateUserRequest__Output>;
 
@@ -168,6 +186,8 @@ export interface LoginRequest__Output {
   user: string;
   /** Required. */
   password: string;
+  /** A code from the user's authenticator app, or a recovery code. If one is needed and missing, the call fails with a violation for this field. */
+  code: string;
 }
 export type LoginRequest = Sent<LoginRequest__Output>;
 
@@ -197,6 +217,37 @@ export interface UseLoginLinkResponse__Output {
   expiresAtMs: number;
 }
 export type UseLoginLinkResponse = Sent<UseLoginLinkResponse__Output>;
+
+export type CreateHandoverLinksRequest__Output = Record<never, never>;
+export type CreateHandoverLinksRequest = Sent<CreateHandoverLinksRequest__Output>;
+
+export interface CreateHandoverLinksResponse__Output {
+  links: HandoverLink__Output[];
+  /** When the tickets expire. */
+  expiresAtMs: number;
+}
+export type CreateHandoverLinksResponse = Sent<CreateHandoverLinksResponse__Output>;
+
+export interface HandoverLink__Output {
+  /** The node's name. */
+  node: string;
+  /** The origin of its web UI, which reads the ticket from the fragment `#handover=TICKET`. */
+  url: string;
+  ticket: string;
+}
+export type HandoverLink = Sent<HandoverLink__Output>;
+
+export interface UseHandoverTicketRequest__Output {
+  /** Required. */
+  ticket: string;
+}
+export type UseHandoverTicketRequest = Sent<UseHandoverTicketRequest__Output>;
+
+export interface UseHandoverTicketResponse__Output {
+  session: string;
+  expiresAtMs: number;
+}
+export type UseHandoverTicketResponse = Sent<UseHandoverTicketResponse__Output>;
 
 export interface BeginProviderLoginRequest__Output {
   /** Required. Where the provider sends the browser back to: http://127.0.0.1:PORT/…, or an https address. */
@@ -305,6 +356,46 @@ export type SetPasswordRequest = Sent<SetPasswordRequest__Output>;
 
 export type SetPasswordResponse__Output = Record<never, never>;
 export type SetPasswordResponse = Sent<SetPasswordResponse__Output>;
+
+export type CreateTotpSecretRequest__Output = Record<never, never>;
+export type CreateTotpSecretRequest = Sent<CreateTotpSecretRequest__Output>;
+
+export interface CreateTotpSecretResponse__Output {
+  /** In base32, for typing into the app. */
+  secret: string;
+  /** The `otpauth://` URI, for a QR code. */
+  uri: string;
+}
+export type CreateTotpSecretResponse = Sent<CreateTotpSecretResponse__Output>;
+
+export interface EnableTotpRequest__Output {
+  /** Required. From CreateTotpSecret. */
+  secret: string;
+  /** Required. The code that the app currently shows for this secret. */
+  code: string;
+  /** Required. The caller's password. */
+  password: string;
+}
+export type EnableTotpRequest = Sent<EnableTotpRequest__Output>;
+
+export interface EnableTotpResponse__Output {
+  /** Each replaces a code from the app once. They are returned only here. */
+  recoveryCodes: string[];
+}
+export type EnableTotpResponse = Sent<EnableTotpResponse__Output>;
+
+export interface DisableTotpRequest__Output {
+  /** A name or an id. Empty: the caller. */
+  user: string;
+  /** Needed for the caller's own account. */
+  password: string;
+  /** A code from the app, or a recovery code. Needed for the caller's own account. */
+  code: string;
+}
+export type DisableTotpRequest = Sent<DisableTotpRequest__Output>;
+
+export type DisableTotpResponse__Output = Record<never, never>;
+export type DisableTotpResponse = Sent<DisableTotpResponse__Output>;
 
 export interface RevokeUserRequest__Output {
   user: string;

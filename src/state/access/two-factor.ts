@@ -1,0 +1,45 @@
+/** The second factor for password logins. The proposing voter verifies a code; these appliers make sure that it is used only once. */
+import { denied, RoostError } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { requireSealedText } from "../cluster/secrets.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { requireUser, withSessionsEnded } from "./users.ts";
+
+export function enable(tx: Transaction, { userId, ifRevision, totp, keepSession }: Command<"user.enable-totp">): CommandResult {
+  const user = requireUser(tx, userId);
+  if (user.revision !== ifRevision)
+    throw new RoostError({ kind: "conflict", reason: `user ${user.name} was changed at the same time` }, "try again");
+  requireSealedText(tx, totp.secret);
+  // This also invalidates the sessions that a partitioned voter, which has not seen this command, issues for the password alone.
+  tx.put("users", userId, { ...withSessionsEnded(tx, user), totp, ...(keepSession === null ? {} : { keptSession: keepSession }) });
+  tx.emit("user.changed", userId, user.name, "two-factor authentication enabled; other sessions ended");
+  return { ids: [userId] };
+}
+
+export function disable(tx: Transaction, { userId }: Command<"user.disable-totp">): CommandResult {
+  const { totp, ...user } = requireUser(tx, userId);
+  if (totp === undefined) return { ids: [userId] };
+  tx.put("users", userId, { ...user, revision: tx.index });
+  tx.emit("user.changed", userId, user.name, "two-factor authentication disabled");
+  return { ids: [userId] };
+}
+
+export function useCode(tx: Transaction, { userId, step }: Command<"user.use-totp">): CommandResult {
+  const user = requireUser(tx, userId);
+  const { totp } = user;
+  if (totp === undefined || step <= totp.lastStep) throw denied("the code was already used", "wait for the next code");
+  tx.put("users", userId, { ...user, totp: { ...totp, lastStep: step }, revision: tx.index });
+  return { ids: [userId] };
+}
+
+export function useRecoveryCode(tx: Transaction, { userId, hash }: Command<"user.use-recovery-code">): CommandResult {
+  const user = requireUser(tx, userId);
+  const { totp } = user;
+  if (totp?.recoveryHashes.includes(hash) !== true) throw denied("the recovery code was already used");
+  const recoveryHashes = totp.recoveryHashes.filter((other) => other !== hash);
+  tx.put("users", userId, { ...user, totp: { ...totp, recoveryHashes }, revision: tx.index });
+  tx.emit("user.changed", userId, user.name, `recovery code used; ${formatCount(recoveryHashes.length, "code")} left`);
+  return { ids: [userId] };
+}
