@@ -5,7 +5,7 @@
  *   node scripts/screenshots.ts FOLDER                  every page, 1440 px wide and light, 390 px wide and dark
  *   node scripts/screenshots.ts FOLDER /vms '/vms/db2?tab=where'   only these
  *   node scripts/screenshots.ts FOLDER --swap           wide and dark, narrow and light
- *   node scripts/screenshots.ts FOLDER --broken         another cluster: also --empty, --large, --alone (test/support/web/scenarios.ts)
+ *   node scripts/screenshots.ts FOLDER --broken         another cluster: also --empty, --large, --roomy, --alone (test/support/web/scenarios.ts)
  *   npm run pictures                                    those of the README
  */
 import "../test/support/real/private-network.ts";

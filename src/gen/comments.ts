@@ -594,6 +594,7 @@ export const comments: Readonly<Record<string, string>> = {
   "NodeService.UpgradeNode": "Begins an upgrade of the answering node to a program that was sent, or with dry_run only says what it would do. Refused if the program\nis not signed, is older than the running one, or does not fit the cluster. Only root on a node that votes may do this.",
   "NodeService.WatchLog": "What a node's agent and keeper have written to their logs, oldest line first. Followed, new lines come as they are written.",
   "NodeService.WatchNode": "The node and its fencing as they are, and again after each change of what is told here. Ends with the node's removal.",
+  "NodeUsage.uptimeMs": "Time since the host booted. 0 if the node does not report it.",
   "NodeVerdict.cpuScore": "The score's halves; absent where another rule scored.",
   "NodeVerdict.refusals": "All reasons against it in the order of the filter chain.",
   "NodeVerdict.score": "Lowest wins; absent if refused.",

@@ -1,4 +1,4 @@
-/** The web page of roost: shows the cluster, and changes it by the same API as everybody else. */
+/** Entry point of the web UI, an ordinary client of the REST API. */
 import { type JSX, render } from "preact";
 import { AppLayout } from "./layout/frame.tsx";
 import { Login } from "./layout/login.tsx";
@@ -11,7 +11,7 @@ function App(): JSX.Element {
   if (phase.value === "out") return <Login />;
   return (
     <main class="alone">
-      {problem.value === null ? <Skeleton /> : <ErrorMessage what="The page cannot begin yet." error={problem.value} />}
+      {problem.value === null ? <Skeleton /> : <ErrorMessage what="Could not load the web UI." error={problem.value} />}
     </main>
   );
 }

@@ -1,89 +1,116 @@
-/** Every page with its address. To add one, write a line here (docs/development/new-page.md). */
+/** The route table, which also drives the sidebar, tabs, search and shortcuts. See docs/development/new-page.md. */
 import { signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { EventList } from "./pages/events.tsx";
-import { Failovers } from "./pages/ha/failovers.tsx";
-import { NodePage } from "./pages/node/detail.tsx";
 import { NodeList } from "./pages/node/list.tsx";
 import { Overview } from "./pages/overview.tsx";
-import { ProofPage } from "./pages/ha/proof.tsx";
-import { TaskPage } from "./pages/task/detail.tsx";
-import { TaskList } from "./pages/task/list.tsx";
 import { VmPage } from "./pages/vm/detail.tsx";
 import { VmList } from "./pages/vm/list.tsx";
-import type * as Later from "./pages/lazy.ts";
+import type * as LazyPages from "./pages/lazy.ts";
 import { Skeleton } from "./components/basics.tsx";
 import { hasRole, hasRoleAnywhere, nodes, canViewCluster, vms } from "./client/store.ts";
 
+/** The sidebar's entries, by heading. */
+const SIDEBAR = {
+  "": ["Overview"],
+  Resources: ["VMs", "Nodes", "Storage", "Networks"],
+  Operations: ["High availability", "Policies", "Alerts", "Activity"],
+  Administration: ["Access", "Settings"],
+} as const;
+
 export interface Page {
-  /** `/vms/:name` is open for `/vms/web1`, and its view gets `web1`. */
+  /** `/vms/:name` matches `/vms/web1`, and its view receives `web1`. */
   path: string;
   view: (props: { name: string }) => JSX.Element | null;
-  /** Its link at the side. Pages without a name are reached from others. */
+  /** The sidebar entry that it belongs to. The named pages of an entry are its tabs. */
+  entry?: (typeof SIDEBAR)[keyof typeof SIDEBAR][number];
+  /** Its label in tabs and search results. */
   name?: string;
-  /** Of a page without a link and without a name in its address. */
+  /** The document title of a page without a name. */
   title?: string;
-  /** Of a page without a link: whose link is marked instead. Absent: that of the path above it. */
-  under?: string;
-  /** Links of one group stand together. */
-  group?: number;
-  /** Whether the user's roles show it. Absent: everybody sees it. */
+  /** Other words that find it in the search. */
+  keywords?: string;
+  /** Opens it when pressed after `g`. */
+  key?: string;
+  /** Whether the user's roles give access to it. Absent: everyone has access. */
   isVisible?: () => boolean;
-  /** What is shown beside the link. */
+  /** Shown next to its sidebar entry. */
   count?: () => number;
 }
 
-const lazyPages = signal<typeof Later | "failed" | null>(null);
+export type NamedPage = Page & { name: string };
 
-/** Called when the first page is there, and not when one of them is opened: the node may be away by then. */
+const lazyPages = signal<typeof LazyPages | "failed" | null>(null);
+
+/** Called right after the first render rather than on demand, because the serving node may be down by then. */
 export async function loadLazyPages(): Promise<void> {
   lazyPages.value = await import("./pages/lazy.ts").catch(() => "failed" as const);
 }
 
-function lazyView(name: keyof typeof Later): Page["view"] {
+function lazyView(name: keyof typeof LazyPages): Page["view"] {
   return (props) => {
     if (lazyPages.value === null) return <Skeleton />;
-    if (lazyPages.value === "failed") return <h1>This page did not arrive. Load it again.</h1>;
+    if (lazyPages.value === "failed") return <h1>This page failed to load. Reload to try again.</h1>;
     const View: Page["view"] = lazyPages.value[name];
     return <View {...props} />;
   };
 }
 
-export const PAGES: readonly Page[] = [
-  { path: "/", name: "Overview", group: 0, view: Overview },
-  { path: "/vms", name: "VMs", group: 0, view: VmList, count: () => vms.value.size },
-  { path: "/vms/:name", view: VmPage },
-  { path: "/create", title: "Create a VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm"), under: "/vms" },
-  { path: "/nodes", name: "Nodes", isVisible: canViewCluster, group: 0, view: NodeList, count: () => nodes.value.length },
-  { path: "/nodes/:name", isVisible: canViewCluster, view: NodePage },
-  { path: "/alerts", name: "Alerts", isVisible: canViewCluster, group: 1, view: lazyView("Alerts") },
-  { path: "/failovers", name: "Failover", isVisible: canViewCluster, group: 1, view: Failovers },
-  { path: "/failovers/:name", isVisible: canViewCluster, view: Failovers },
-  { path: "/proof", title: "The proof", isVisible: canViewCluster, view: ProofPage, under: "/failovers" },
-  { path: "/what-if", name: "What-if", isVisible: canViewCluster, group: 1, view: lazyView("WhatIf") },
-  { path: "/images", name: "Images", group: 2, view: lazyView("Images") },
-  { path: "/storage", name: "Storage", group: 2, view: lazyView("Pools") },
-  { path: "/volumes", name: "Volumes", group: 2, view: lazyView("Volumes") },
-  { path: "/networks", name: "Networks", group: 2, view: lazyView("Networks") },
-  { path: "/tasks", name: "Tasks", group: 3, view: TaskList },
-  { path: "/tasks/:name", view: TaskPage },
-  { path: "/events", name: "Events", group: 3, view: EventList },
-  { path: "/audit", name: "Audit", isVisible: () => hasRole("admin", null), group: 3, view: lazyView("Audit") },
-  { path: "/trash", name: "Trash", group: 3, view: lazyView("Trash") },
-  { path: "/policies", name: "Policies", isVisible: canViewCluster, group: 4, view: lazyView("Policies") },
-  { path: "/vdcs", name: "Vdcs", group: 4, view: lazyView("Vdcs") },
-  { path: "/resources", name: "All resources", group: 4, view: lazyView("Resources") },
-  { path: "/resources/:name", view: lazyView("Resources") },
-  { path: "/users", name: "Users", isVisible: () => hasRole("admin", null), group: 4, view: lazyView("Users") },
-  { path: "/settings", name: "Settings", isVisible: canViewCluster, group: 4, view: lazyView("Settings") },
+const isAdmin = (): boolean => hasRole("admin", null);
+
+// oxfmt-ignore
+const PAGES: readonly Page[] = [
+  { path: "/", entry: "Overview", name: "Overview", key: "o", keywords: "dashboard home", view: Overview },
+  { path: "/vms", entry: "VMs", name: "VMs", key: "v", keywords: "virtual machines guests", view: VmList, count: () => vms.value.size },
+  { path: "/vms/:name", entry: "VMs", view: VmPage },
+  { path: "/create", entry: "VMs", title: "Create VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm") },
+  { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, view: NodeList, count: () => nodes.value.length },
+  { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, view: lazyView("NodePage") },
+  { path: "/storage", entry: "Storage", name: "Pools", key: "s", view: lazyView("Pools") },
+  { path: "/volumes", entry: "Storage", name: "Volumes", keywords: "disks", view: lazyView("Volumes") },
+  { path: "/images", entry: "Storage", name: "Images", key: "i", keywords: "iso templates", view: lazyView("Images") },
+  { path: "/trash", entry: "Storage", name: "Trash", keywords: "deleted restore", view: lazyView("Trash") },
+  { path: "/networks", entry: "Networks", name: "Networks", keywords: "subnets firewalls port forwards nat", view: lazyView("Networks") },
+  { path: "/failovers", entry: "High availability", name: "Failovers", key: "f", keywords: "ha", isVisible: canViewCluster, view: lazyView("Failovers") },
+  { path: "/failovers/:name", entry: "High availability", title: "Failover", isVisible: canViewCluster, view: lazyView("Failovers") },
+  { path: "/proof", entry: "High availability", name: "HA checks", keywords: "proof quorum", isVisible: canViewCluster, view: lazyView("ProofPage") },
+  { path: "/what-if", entry: "High availability", name: "What-if", key: "w", keywords: "simulate", isVisible: canViewCluster, view: lazyView("WhatIf") },
+  { path: "/policies", entry: "Policies", name: "Policies", key: "p", keywords: "placement affinity", isVisible: canViewCluster, view: lazyView("Policies") },
+  { path: "/alerts", entry: "Alerts", name: "Alerts", key: "a", keywords: "receivers notifications", isVisible: canViewCluster, view: lazyView("Alerts") },
+  { path: "/tasks", entry: "Activity", name: "Tasks", key: "t", view: lazyView("TaskList") },
+  { path: "/tasks/:name", entry: "Activity", view: lazyView("TaskPage") },
+  { path: "/events", entry: "Activity", name: "Events", key: "e", keywords: "log history", view: EventList },
+  { path: "/audit", entry: "Activity", name: "Audit log", isVisible: isAdmin, view: lazyView("Audit") },
+  { path: "/users", entry: "Access", name: "Users", key: "u", keywords: "roles tokens permissions", isVisible: isAdmin, view: lazyView("Users") },
+  { path: "/vdcs", entry: "Access", name: "Virtual datacenters", keywords: "vdcs quotas tenants", view: lazyView("Vdcs") },
+  { path: "/settings", entry: "Settings", name: "Cluster settings", keywords: "configuration options", isVisible: canViewCluster, view: lazyView("Settings") },
+  { path: "/resources", entry: "Settings", name: "All resources", view: lazyView("Resources") },
+  { path: "/resources/:name", entry: "Settings", view: lazyView("Resources") },
 ];
 
-/** Those with a link at the side that the user's roles show. */
-export function visiblePages(): (Page & { name: string })[] {
-  return PAGES.filter((page): page is Page & { name: string } => page.name !== undefined && page.isVisible?.() !== false);
+/** The named pages that the user has access to. */
+export function visiblePages(): NamedPage[] {
+  return PAGES.filter((page): page is NamedPage => page.name !== undefined && page.isVisible?.() !== false);
 }
 
-/** The page of a path, with the name in it; null if there is none. */
+/** The visible tabs of a sidebar entry. */
+export function entryPages(entry: Page["entry"]): NamedPage[] {
+  return entry === undefined ? [] : visiblePages().filter((page) => page.entry === entry);
+}
+
+/** The sidebar as the user sees it. An entry links to its first visible page, and takes that page's name if it is the only one. */
+export function sidebarGroups(): { heading: string; links: { label: string; page: NamedPage }[] }[] {
+  const groups = Object.entries(SIDEBAR).map(([heading, entries]) => ({
+    heading,
+    links: entries.flatMap((entry) => {
+      const [page, ...others] = entryPages(entry);
+      return page === undefined ? [] : [{ label: others.length === 0 ? page.name : entry, page }];
+    }),
+  }));
+  return groups.filter(({ links }) => links.length > 0);
+}
+
+/** Returns the page for a path and the value of its `:name`, or null. */
 export function matchPage(path: string): { page: Page; name: string } | null {
   const parts = path.split("/");
   for (const page of PAGES) {
@@ -96,7 +123,7 @@ export function matchPage(path: string): { page: Page; name: string } | null {
   return null;
 }
 
-/** Null for an address that nobody can have written: `%zz`. */
+/** Returns null for a malformed escape such as `%zz`. */
 function decodeName(part: string): string | null {
   try {
     return decodeURIComponent(part);

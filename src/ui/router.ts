@@ -1,4 +1,4 @@
-/** Which page is open. The address says all of it: path, filter, order and tab, so that a link shows another person the same. */
+/** Client-side routing. Path, filter, sort order and tab are all in the URL, so that any view can be shared as a link. */
 import { computed, signal } from "@preact/signals";
 
 const url = signal(new URL(location.href));
@@ -6,7 +6,7 @@ const url = signal(new URL(location.href));
 export const path = computed(() => url.value.pathname);
 export const query = computed(() => url.value.searchParams);
 
-/** Opens `href` (`/vms/web1?tab=where`) without loading the page anew. */
+/** Opens `href` (`/vms/web1?tab=where`) without reloading the page. */
 export function navigate(href: string, replace = false): void {
   const next = new URL(href, url.value);
   if (replace) history.replaceState(null, "", next);
@@ -16,7 +16,7 @@ export function navigate(href: string, replace = false): void {
   if (moved) scrollTo(0, 0);
 }
 
-/** Changes single parameters of the address in place; null or an empty text removes one. */
+/** Updates query parameters without adding a history entry. Null or an empty string removes one. */
 export function updateQuery(changes: Record<string, string | null>): void {
   const next = new URL(url.value);
   for (const [key, value] of Object.entries(changes)) {
@@ -26,7 +26,7 @@ export function updateQuery(changes: Record<string, string | null>): void {
   navigate(next.href, true);
 }
 
-/** Links of this page change the address only; all others, and those opened in another tab, are left to the browser. */
+/** Routes clicks on internal links. External links, and those opened in another tab, are left to the browser. */
 export function interceptLinks(): void {
   addEventListener("popstate", () => (url.value = new URL(location.href)));
   addEventListener("click", (event) => {

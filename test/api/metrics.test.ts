@@ -28,7 +28,7 @@ t.test("each fact is told once: VMs by their node, the cluster by its leader", a
     { actor: "test" },
   );
   server.hooks.usage = {
-    node: () => ({ total: { ...totals, memoryTotalBytes: 9 }, rates: null }),
+    node: () => ({ total: { ...totals, memoryTotalBytes: 9, uptimeMs: 0 }, rates: null }),
     vms: () => [{ total: { ...totals, vmId: vms[0]!.id, generation: 1 }, rates: null }],
     since: () => [],
   };

@@ -79,7 +79,7 @@ t.afterEach(async (test) => {
 await t.test("the link of `roost ui --print` logs in, once", async (t) => {
   const link = await loginLink();
   await page.goto(link);
-  await sees("3 nodes and no VM yet.");
+  await sees("3 nodes and no VMs yet.");
   t.same(await flaws("empty"), []);
   const other = await newTab(browser, origin);
   t.match(await (await other.page.goto(link))?.text(), /already used/);
@@ -167,7 +167,7 @@ await t.test("a VM that the command line creates appears; it waits, says what wo
   await open("/vms/picky?tab=where");
   for (const { name } of cluster.lab.nodes) t.match(await page.textContent(`tr:has(td:text-is('${name}'))`), /disabled/);
   t.same(await flaws("waits"), []);
-  const [, node] = /What would make (n\d) take it.*enable/s.exec(await page.innerText("main")) ?? [];
+  const [, node] = /How to make it fit on (n\d).*enable/is.exec(await page.innerText("main")) ?? [];
   await press(`Let ${node} take new VMs`);
   await sees(`picky would start on ${node}`);
   await submitForm(page);
@@ -238,7 +238,7 @@ await t.test("the command of each form is one that roost takes", async (t) => {
     ["/vms/picky", "Change disks and network cards", { addDisk: "2MiB" }, "2 MiB in pool"],
     ["/vdcs", "Create vdc", { name: "shop", maxMemoryMib: "2GiB" }, "of 2 GiB"],
     ["/users", "Add a user", { name: "vera", vdcs: "shop=operator" }, "viewer, operator of shop"],
-    ["/nodes/n2", "Zone and labels", { labels: "rack=r1" }, "rack=r1"],
+    ["/nodes/n2", "Edit node", { labels: "rack=r1" }, "rack=r1"],
     ["/policies", "Create policy", { name: "apart", members: "web1, web2", rule: "prefer", place: "different-nodes" }, "different nodes"],
     [
       "/alerts",
@@ -280,7 +280,7 @@ await t.test(
     t.match(await hers.evaluate(`fetch("/v1/vms/web1", { method: "DELETE" }).then((a) => a.text())`), /"status":403.*operator/);
     await hers.close();
     await open("/audit?q=vera");
-    await sees(/DeleteVm.*refused.*Login/);
+    await sees(/DeleteVm.*rejected.*Login/);
     const cookie = (await page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join("; ");
     const foreign = ["-H", "origin: https://example.org", "-b", cookie, "-X", "DELETE", `${origin}/v1/vms/web1`];
     t.match(await run(["curl", "-ks", "--noproxy", "*", ...foreign]), /"status":403.*pages of https:..example.org/);
@@ -292,7 +292,7 @@ await t.test("what-if shows moves, and no VM has an event", async (t) => {
   const events = async () => (await cluster.json<{ kind: string }[]>(["events"])).filter(({ kind }) => !kind.startsWith("alert"));
   const before = await events();
   await open("/what-if");
-  await page.selectOption("select[aria-label='What if a node dies']", (await cluster.vm("web1")).node);
+  await page.selectOption("select[aria-label='What if a node fails']", (await cluster.vm("web1")).node);
   await page.waitForSelector(".new[title^='web1']", { state: "attached" });
   t.same(await flaws("what-if"), []);
   t.same(await events(), before);
@@ -305,11 +305,11 @@ await t.test("kill -9 of a node: the open page draws the steps in order, with th
   await sees("web1 is running on");
   await running("web1", "web2", "web3", "picky");
   const one = (await cluster.failovers()).find(({ vmName }) => vmName === "web1")!;
-  const at = (ms: number | null): string => `${((ms! - one.lastHeartbeatMs) / 1000).toFixed(2)} s`;
+  const at = (ms: number | null): string => `${((ms! - one.lastHeartbeatMs) / 1000).toFixed(2)}s`;
   const steps = [
-    "last sign of life of n3",
-    `${at(one.suspectMs)}n3 counts as silent`,
-    `${at(one.proofMs)}proof`,
+    "Last heartbeat from n3",
+    `${at(one.suspectMs)}n3 marked unreachable`,
+    `${at(one.proofMs)}Confirmed that n3`,
     `${at(one.runningMs)}web1 is running on ${one.toNode}`,
   ];
   t.match(await page.textContent(".steps"), new RegExp(steps.join(".*")));
@@ -319,6 +319,7 @@ await t.test("kill -9 of a node: the open page draws the steps in order, with th
 await t.test("with a dead node no page has a flaw, an error in the console or a request to another server, in any look", async (t) => {
   const places = await page.locator(".side li a").evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
   const others = [
+    ...["/volumes", "/images", "/trash", "/proof", "/what-if", "/events", "/audit", "/vdcs", "/resources"],
     "/create",
     "/nodes/n1",
     "/nodes/n3",
@@ -347,10 +348,12 @@ await t.test("a node is drained by keyboard alone", async (t) => {
   await open("/");
   await page.keyboard.type(`/${node}\n`);
   await byKeys(`button:has-text('Drain ${node}')`);
-  await sees("It can be switched off.");
+  await byKeys("dialog button.main");
+  await sees("You can safely power off the host.");
   t.not((await cluster.vm("web1")).node, node);
-  await byKeys(`button:has-text('Use ${node} again')`);
-  await sees("If you drain it");
+  await byKeys(`button:has-text('Return ${node} to service')`);
+  await byKeys("dialog button.main");
+  await sees("If you drain this node");
 });
 
 await t.test("the agent that serves the page is killed: the page says so, and has each event once when it is back", async (t) => {
@@ -371,11 +374,11 @@ await t.test("the agent that serves the page is killed: the page says so, and ha
 await t.test("without a quorum the page says that first, shows its age, and its buttons say why they do nothing", async (t) => {
   await open("/vms/web1");
   await Promise.all([n2.kill("agent"), n3.kill("agent")]);
-  await timed("the page says that there is no majority", 10_000, () => page.waitForSelector("main > :first-child:has-text('No majority')"));
-  await page.locator("header", { hasText: /\d s old/ }).waitFor();
-  t.match(await page.getAttribute("button[aria-disabled]:has-text('Stop')", "title"), /needs a majority/);
+  await timed("the page says that quorum is lost", 10_000, () => page.waitForSelector("main > :first-child:has-text('lost quorum')"));
+  await page.locator("header", { hasText: /\ds old/ }).waitFor();
+  t.match(await page.getAttribute("button[aria-disabled]:has-text('Stop')", "title"), /no quorum/);
   await page.goto(await loginLink());
-  await sees("when this was last known");
+  await sees("at the last update");
   t.same(await flaws("no quorum"), []);
   await Promise.all([n2.startAgent(), n3.startAgent()]);
   await page.locator("main > [role=alert]").waitFor({ state: "detached" });

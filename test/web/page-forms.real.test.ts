@@ -192,7 +192,7 @@ const CASES: Record<string, Case> = {
   adoptVm: {
     before: () => tellOf("n1", { foreign: [{ ...foreign, isRunning: false }] }),
     at: "/nodes/n1",
-    press: ["Adopt"],
+    press: ["Adopt VM"],
     would: /1 CPU, 512 MiB/,
     shows: "legacy",
   },
@@ -230,7 +230,7 @@ const CASES: Record<string, Case> = {
     would: /data.raw/,
     isLeft: true,
   },
-  cancelTask: { at: "/tasks/LAST", press: ["Cancel and undo"], would: /cancel/ },
+  cancelTask: { at: "/tasks/LAST", press: ["Cancel task"], would: /cancel/ },
   deleteVolume: {
     before: () => must("roost volume import default/data.raw /srv/data.raw"),
     at: "/volumes",
@@ -350,26 +350,47 @@ const CASES: Record<string, Case> = {
   "deleteResource receiver": { at: "/alerts", press: ["Delete receiver chat"], would: /chat/ },
   changeSetting: {
     at: "/settings?q=eventsKept",
-    press: ["state.eventsKept=5000"],
+    press: ["Edit Event history size"],
     wrong: ["value", "many"],
     fill: { value: "6000" },
     would: /6000/,
-    shows: "Back to 20000",
+    shows: "Default: 20,000",
   },
-  resetSetting: { at: "/settings?q=eventsKept", press: ["Back to 20000"], would: /20000/, shows: "All settings have their defaults." },
+  resetSetting: {
+    at: "/settings?q=eventsKept",
+    press: ["Reset Event history size"],
+    would: /20000/,
+    shows: "All settings have their default values.",
+  },
+  "changeSetting duration": {
+    at: "/settings?q=vm.shutdownTimeoutMs",
+    press: ["Edit Shutdown timeout"],
+    wrong: ["value", "9999"],
+    fill: { value: "5", unit: "m" },
+    would: /shutdownTimeoutMs/,
+    shows: /5m\s*Default: 2m/,
+  },
+  "changeSetting choice": {
+    at: "/settings",
+    press: ["Edit On host shutdown"],
+    fill: { value: "shutdown" },
+    would: /onShutdown/,
+    shows: /Shut down VMs\s*Default: Migrate VMs/,
+  },
 
-  addNode: { at: "/nodes", press: ["Add a node"], would: null, shows: /roost1\./ },
+  addNode: { at: "/nodes", press: ["Add node"], would: null, shows: /roost1\./ },
   changeNode: {
     at: "/nodes/n2",
-    press: ["Zone and labels"],
+    press: ["Edit node"],
     wrong: ["labels", "No Key=1"],
     fill: { labels: "rack=r1" },
     would: /n2/,
     shows: "rack=r1",
   },
+  disableNode: { at: "/nodes/n3", press: ["Disable node"], would: /n3/, shows: "Enable node" },
   enableNode: {
     async before() {
-      await must("roost node disable n1 n2 n3");
+      await must("roost node disable n1 n2");
       await cluster.create({ large: 7_000 });
     },
     at: "/vms/large?tab=where",
@@ -387,12 +408,9 @@ const CASES: Record<string, Case> = {
     press: ["Stop large"],
     would: /large would stop/,
   },
+  drainNode: { at: "/nodes/n2", press: ["Drain n2"], would: /migrate/, shows: "Return n2 to service" },
   undrainNode: {
-    before: () =>
-      must(
-        "roost node drain n2",
-        `roost vm create --file - <<END\n{name: second, cpus: 1, memory: 1GiB, requirements: 'name = "n2"'}\nEND`,
-      ),
+    before: () => must(`roost vm create --file - <<END\n{name: second, cpus: 1, memory: 1GiB, requirements: 'name = "n2"'}\nEND`),
     at: "/vms/second?tab=where",
     press: ["Use n2 again"],
     would: /n2/,
@@ -418,7 +436,7 @@ const CASES: Record<string, Case> = {
     fill: { confirmation: "n3" },
     would: /last.* would start on n\d/,
   },
-  removeNode: { at: "/nodes/n3", press: ["Remove"], fill: { vms: "lost", confirmation: "n3" }, would: /being removed/ },
+  removeNode: { at: "/nodes/n3", press: ["More", "Remove node"], fill: { vms: "lost", confirmation: "n3" }, would: /being removed/ },
   moveDisks: {
     before: () => must("roost vm create boxed --disk 1GiB --memory 128MiB --stopped", "roost pool create far --path /srv/far --shared"),
     at: "/vms/boxed",
@@ -440,15 +458,8 @@ async function openForm({ at, press, row }: Case): Promise<void> {
   // The page is not loaded anew, which would double the time of this test.
   for (const next of ["/nowhere", path])
     await page.evaluate(`history.pushState(null, "", "${next}"), dispatchEvent(new Event("popstate"))`);
-  for (const [name = "", value] of press.map((text) => text.split("="))) {
-    const place = row === undefined ? page : page.locator("tr", { hasText: row });
-    if (value === undefined) await place.getByRole("button", { name, exact: true }).first().click();
-    else
-      await place
-        .getByLabel(name)
-        .fill(value)
-        .then(() => page.keyboard.press("Enter"));
-  }
+  const place = row === undefined ? page : page.locator("tr", { hasText: row });
+  for (const name of press) await place.getByRole("button", { name, exact: true }).first().click();
   await page.waitForSelector("dialog[open]");
 }
 

@@ -8,7 +8,7 @@ import { autoCluster } from "../support/cluster/live-cluster.ts";
 
 const PASSWORD = "a long enough password";
 /** Pages about the whole cluster. */
-const OF_CLUSTER = /^\/(nodes|alerts|audit|failovers|what-if|policies|users|settings)\b/;
+const OF_CLUSTER = /^\/(nodes|alerts|audit|failovers|proof|what-if|policies|users|settings)\b/;
 
 t.setTimeout(240_000);
 const cluster = await autoCluster(3, 4 * 1024 + 256);
@@ -23,7 +23,7 @@ t.test("who has a role in one vdc works with its VMs, and sees nothing of the no
   await page.fill("#user", "carl");
   await page.fill("#password", PASSWORD);
   await page.keyboard.press("Enter");
-  await page.click("text=Create a VM");
+  await page.click("text=Create VM");
   await page.fill("#name", "mine");
   await page.click("text=Create mine");
   await page.waitForSelector("h1:text-is('mine')");
@@ -34,7 +34,7 @@ t.test("who has a role in one vdc works with its VMs, and sees nothing of the no
   const hrefs = (within: string) =>
     page.locator(`${within} a`).evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
   const own = await hrefs("nav.side");
-  for (const path of [...new Set(own), "/vms/mine", "/vms/mine?tab=history", "/create"]) {
+  for (const path of [...new Set(own), "/volumes", "/images", "/trash", "/events", "/vms/mine", "/vms/mine?tab=history", "/create"]) {
     await page.goto(web.origin + path);
     await page.waitForSelector("main h1");
     await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
@@ -50,7 +50,7 @@ t.test("who has a role in one vdc works with its VMs, and sees nothing of the no
   await page.waitForSelector("a:text-is('mine')");
   t.equal(await page.locator("tbody .line").count(), 1, "the VMs of other vdcs are not listed");
   await page.goto(`${web.origin}/nodes`);
-  await page.waitForSelector("h1:text-is('Your roles do not show this page.')");
+  await page.waitForSelector("h1:text-is('You do not have permission to view this page.')");
 });
 
 t.test("the login page leads to the identity provider, and back into the cluster", async () => {
@@ -65,6 +65,6 @@ t.test("the login page leads to the identity provider, and back into the cluster
   await page.fill("input[name=password]", "any");
   await page.keyboard.press("Enter");
   await page.click("text=Continue");
-  await page.waitForSelector("text=Log out olga");
+  await page.waitForSelector("button:has-text('Account: olga')");
   await page.waitForSelector("a:text-is('theirs')");
 });

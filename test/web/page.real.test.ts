@@ -1,4 +1,4 @@
-/** The web page in a real browser, over a cluster in memory. */
+/** The web UI in a real browser, over a cluster in memory. */
 import "../support/real/private-network.ts";
 import t from "tap";
 import { userService } from "../../src/api/services/access/user.ts";
@@ -89,7 +89,7 @@ t.test("no page has a complaint of axe, of the browser or of the content securit
 
 t.test("a link of `roost ui` opens the overview, once", async (t) => {
   const { page } = await web.open();
-  await page.waitForSelector("text=reports waits");
+  await page.waitForSelector("text=reports is pending");
   const used = await web.link();
   t.equal((await page.goto(used))?.url(), `${web.origin}/`);
   t.match(await (await page.goto(used))?.text(), /already used/);
@@ -101,7 +101,7 @@ t.test("a VM that somebody else creates appears by itself, and a waiting one say
   await cluster.create({ later: 128 });
   await tab.page.waitForSelector("a:text-is('later')");
   await goTo(tab, "/vms/reports?tab=where");
-  t.match(await tab.page.textContent("main"), /What would make n\d take it/);
+  t.match(await tab.page.textContent("main"), /How to make it fit on n\d/);
 });
 
 t.test("a VM is stopped by keyboard alone", async () => {
@@ -147,7 +147,7 @@ t.test("keys walk through rows, choose and open them, and ? lists them", async (
   await page.waitForSelector("text=1 chosen");
   t.equal(await page.getAttribute("tbody :checked", "aria-label"), "db1", "reports comes first, because it waits");
   await page.keyboard.type("?");
-  await page.waitForSelector("dialog[open] dd:text-is('Failover')");
+  await page.waitForSelector("dialog[open] dd:text-is('Failovers')");
   t.same(await findA11yProblems(page), []);
   await page.keyboard.press("Escape");
   await page.keyboard.type("fweb1");
@@ -167,6 +167,8 @@ t.test("a VM's page has the last lines of its guest as plain text, and charts th
   const tab = await web.open();
   await goTo(tab, "/vms/web1");
   t.match(await tab.page.textContent(".screen"), /^\[  OK  \] Started systemd-logind.service.\n.*<img src=x.*\nweb1 login: $/s);
+  t.same(await tab.page.locator(".chart:first-child .value-axis span").allTextContents(), ["100%", "50%", "0"]);
+  t.match(await tab.page.textContent(".time-axis"), /^(\d\d:(00|15|30|45)){2,}$/);
   await tab.page.hover(".chart svg");
   await tab.page.waitForSelector(".chart:last-child :text-matches('^at \\\\d')");
   t.same(tab.complaints, []);
@@ -176,7 +178,14 @@ t.test("the search finds whatever has a name", async (t) => {
   const tab = await web.open();
   const { page } = tab;
   await goTo(tab, "/");
-  for (const [text, what] of Object.entries({ alpine: "image", n3: "node, ready", db1: "VM, runs", started: "task", sett: "page" })) {
+  for (const [text, what] of Object.entries({
+    alpine: "Image",
+    n3: "Node, ready",
+    db1: "VM, runs",
+    started: "Task",
+    sett: "Page",
+    quota: "Page",
+  })) {
     await page.keyboard.press("Control+k");
     await page.keyboard.type(text);
     await page.waitForSelector(`dialog td:text-is('${what}')`);
@@ -184,10 +193,71 @@ t.test("the search finds whatever has a name", async (t) => {
   }
   await page.keyboard.press("Control+k");
   await page.keyboard.type("alpine");
-  await page.waitForSelector("dialog td:text-is('image')");
+  await page.waitForSelector("dialog td:text-is('Image')");
   await page.keyboard.press("Enter");
   await page.waitForSelector("h1:text-matches('images')");
   t.equal(new URL(page.url()).pathname, "/images");
+});
+
+t.test("the search runs actions", async (t) => {
+  const { page } = await web.open();
+  await page.keyboard.press("Control+k");
+  await page.keyboard.type("new node");
+  await page.waitForSelector("dialog tr.at:has-text('Add node')");
+  await page.keyboard.press("Enter");
+  await page.waitForSelector("dialog[open] h2:text-is('Add node')");
+  t.equal(new URL(page.url()).pathname, "/nodes");
+});
+
+t.test("the sidebar groups its entries, and related pages are tabs of one entry", async (t) => {
+  const tab = await web.open();
+  const { page } = tab;
+  await goTo(tab, "/tasks/t1");
+  t.same(await page.locator(".side p").allTextContents(), ["Resources", "Operations", "Administration"]);
+  t.equal(await page.locator(".side li").count(), 11);
+  t.same(await page.locator("[aria-current=page]").allInnerTexts(), ["Activity", "Tasks"]);
+  await page.click(".side a:has-text('Storage')");
+  await page.click(".tabs a:text-is('Trash')");
+  t.equal(new URL(page.url()).pathname, "/trash");
+});
+
+t.test("the account menu works by keyboard, and fits on a phone", async (t) => {
+  const { page } = await web.open({ width: 390, dark: true });
+  const focused = () => page.locator(":focus").innerText();
+  await page.focus("header .menu > button");
+  await page.keyboard.press("Enter");
+  t.match(await page.innerText(":popover-open"), /Role: cluster admin.*Documentation/s);
+  t.same(await findA11yProblems(page), []);
+  const box = (await page.locator(":popover-open").boundingBox())!;
+  t.ok(box.x >= 0 && box.x + box.width <= 390);
+  await page.keyboard.press("ArrowUp");
+  t.equal(await focused(), "Log out");
+  await page.keyboard.press("ArrowUp");
+  await page.keyboard.press("Enter");
+  await page.waitForSelector("dialog[open] h2:text-is('Keyboard shortcuts')");
+  t.equal(await page.locator(":popover-open").count(), 0);
+  await page.keyboard.press("Escape");
+  t.match(await focused(), /^Account:/, "the focus returns to the menu button");
+});
+
+t.test("advanced settings are folded away until the filter finds them", async (t) => {
+  const tab = await web.open();
+  await goTo(tab, "/settings");
+  const row = (label: string) => tab.page.locator("tr", { hasText: label });
+  t.match(await row("Trash retention").innerText(), /trash\.keepMs.*\b1d\b/s);
+  t.equal(await row("Heartbeat interval").isVisible(), false);
+  await tab.page.fill(".filter", "heartbeat int");
+  await row("Heartbeat interval").waitFor();
+});
+
+t.test("with 4 GiB VMs on 256 GiB hosts, the overview names the VMs and shows measured usage", async (t) => {
+  const roomy = await serveSite(t, await SCENES.roomy());
+  const { page } = await roomy.open();
+  t.match(await page.locator(".map .caption").allTextContents(), [/^\d+ VMs.*web\d+/, /^\d+ VMs/, /^\d+ VMs/]);
+  await page.waitForSelector(".usage :text('345.6 GiB of 768 GiB in use')");
+  t.same(await findA11yProblems(page), []);
+  await page.goto(`${roomy.origin}/nodes`);
+  await page.locator("tbody tr", { hasText: /^n1.*34d.*rack=r1/ }).waitFor();
 });
 
 t.test("a VM is created by the form, whose YAML is its export; the command and the call make an equal one", async (t) => {
@@ -249,7 +319,7 @@ t.test("who only looks sees no button that changes something, and the API refuse
   await tab.page.fill("#user", "vera");
   await tab.page.fill("#password", "a long enough password");
   await tab.page.keyboard.press("Enter");
-  await tab.page.waitForSelector("text=Log out vera");
+  await tab.page.waitForSelector("button:has-text('Account: vera')");
   await goTo(tab, "/vms/web1");
   t.equal(await tab.page.locator("main button").count(), 0);
   const answer = await tab.page.evaluate(`fetch("/v1/vms/web1", { method: "DELETE" }).then((answer) => answer.text())`);
@@ -261,9 +331,9 @@ t.test("what-if shows who would run where, and changes nothing", async (t) => {
   const tab = await web.open();
   await goTo(tab, "/what-if");
   const before = cluster.store.state.index;
-  await tab.page.selectOption("select[aria-label='What if a node dies']", "n2");
-  await tab.page.waitForSelector("h2:text-is('Then')");
-  await tab.page.selectOption("select[aria-label^='What if one more VM']", "web1");
+  await tab.page.selectOption("select[aria-label='What if a node fails']", "n2");
+  await tab.page.waitForSelector("h2:text-is('Simulated')");
+  await tab.page.selectOption("select[aria-label^='What if you add a VM']", "web1");
   await tab.page.waitForSelector("b[title^='web1-1,']");
   t.match(decodeURIComponent(tab.page.url()), /do=fail\+n2;\+add\+1\+web1/);
   t.equal(cluster.store.state.index, before);
@@ -272,23 +342,26 @@ t.test("what-if shows who would run where, and changes nothing", async (t) => {
 t.test("a node that dies draws its failover, with the times of `roost ha show`", async (t) => {
   const tab = await web.open();
   await goTo(tab, "/failovers");
-  await tab.page.waitForSelector("h1:text-is('No node has died.')");
+  await tab.page.waitForSelector("h1:text-is('No failovers so far.')");
   const db1 = [...cluster.store.state.vms.values()].find(({ definition: { name } }) => name === "db1")!;
   await cluster.store.propose(
     { type: "node.suspect", nodeId: db1.claim!.nodeId, silentMs: 1_500 },
     { actor: "test", term: cluster.store.term },
   );
-  await tab.page.waitForSelector(".lanes li:has-text('db1') :text('would start on')");
-  t.match(await tab.page.textContent("h1"), /is silent/);
+  await tab.page.waitForSelector(".lanes li:has-text('db1') :text('would restart on')");
+  t.match(await tab.page.textContent("h1"), /is unreachable/);
   await cluster.failNode(db1.claim!.nodeId);
-  await tab.page.waitForSelector("h1:text-matches('^n\\\\d died')");
+  await tab.page.waitForSelector("h1:text-matches('^n\\\\d failed')");
   const { failover } = cluster.store.state.vms.get(db1.id)!;
   const seconds = ((failover!.runningMs! - failover!.lastHeartbeatMs) / 1000).toFixed(2);
-  t.match(await tab.page.textContent(".steps:has-text('db1 is running')"), `${seconds} sdb1 is running on`);
+  t.match(await tab.page.textContent(".steps:has-text('db1 is running')"), `${seconds}sdb1 is running on`);
 
   const { name } = cluster.store.state.nodes.get(db1.claim!.nodeId)!;
   await goTo(tab, "/");
-  t.match(await tab.page.textContent("h1"), `${name} is off.`);
+  t.match(await tab.page.textContent("h1"), `${name} is fenced.`);
+  await goTo(tab, `/nodes/${name}`);
+  t.same(await tab.page.locator("main .head .acts :is(a, button):visible").allTextContents(), ["View failover", "Edit node", "More"]);
+  t.notMatch(await tab.page.innerText("main"), /\d ms\b/, "the node's page quotes no log line");
   const phone = await web.open({ width: 390, dark: false });
   await goTo(phone, "/vms/reports?tab=where");
   t.same(await findA11yProblems(phone.page), [], "the long reason of a dead node fits on a phone");
@@ -327,7 +400,7 @@ t.test("with many nodes, zones and the longest names no page scrolls sideways, a
       await waitForRender(page);
       t.ok(await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), `${path} ${look.width}`);
     }
-    t.equal(await page.textContent("#room"), "All running VMs are HA-protected");
+    t.equal(await page.textContent("#ha-verdict"), "All running VMs are HA-protected");
     t.equal(await page.locator(".map .gone").count(), 16);
     t.same([...complaints, ...(await findA11yProblems(page))], []);
   }

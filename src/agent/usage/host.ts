@@ -8,6 +8,7 @@ const SECTOR_BYTES = 512;
 
 export interface HostCounters extends Counters {
   memoryTotalBytes: number;
+  uptimeMs: number;
 }
 
 /** @param root for tests: the directory that has `proc` and `sys` */
@@ -31,6 +32,7 @@ export async function readHostCounters(root = ""): Promise<HostCounters> {
     cpuTimeNs: threads.reduce((total, { times }) => total + times.user + times.nice + times.sys + times.irq, 0) * 1e6,
     memoryBytes: (kib("MemTotal") - kib("MemAvailable")) * 1024,
     memoryTotalBytes: kib("MemTotal") * 1024,
+    uptimeMs: Math.round(Number((await read("proc/uptime")).split(" ")[0]) * 1000),
     diskReadBytes: sum(realDisks, 5) * SECTOR_BYTES,
     diskWriteBytes: sum(realDisks, 9) * SECTOR_BYTES,
     netRxBytes: sum(counted, 1),

@@ -1,10 +1,10 @@
-/** One tab stop for many links: arrows move among them. */
+/** Roving tabindex: a group of links is one tab stop, and the arrow keys move within it. */
 import type { RefObject } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 
 /** Left and right go to the next link, up and down to the nearest one above or below, Home and End to the first and the last. */
 export function useArrowKeys(area: RefObject<HTMLElement | null>): void {
-  // After each time that it is drawn, because its links may be others then.
+  // Runs after every render, because the links may have changed.
   useLayoutEffect(() => {
     const links = findLinks(area);
     const stop = links.find((link) => link === document.activeElement) ?? links.find((link) => link.tabIndex === 0) ?? links[0];
@@ -50,7 +50,7 @@ function nextLink(key: string, from: HTMLAnchorElement, links: readonly HTMLAnch
   }
 }
 
-/** What is in one row has its middle at the same height, give or take this, px. */
+/** Links whose vertical centers are this close count as one row. */
 const ROW_TOLERANCE_PX = 4;
 
 function nearest(from: Element, links: readonly HTMLAnchorElement[], direction: 1 | -1): HTMLAnchorElement | undefined {

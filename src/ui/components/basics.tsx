@@ -1,4 +1,4 @@
-/** Small parts that every page uses. */
+/** Small components that most pages use. */
 import { signal, useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import type { Role } from "../../model/access/rbac.ts";
@@ -7,10 +7,10 @@ import { query } from "../router.ts";
 import { hasQuorum, hasRole, canViewCluster, nodes, vmsByName } from "../client/store.ts";
 import { formatAge } from "../format/text.ts";
 
-/** run: all is well. go: on its way. wait: waits. off: off or left over. bad: broken. */
+/** run: healthy. go: in progress. wait: pending or degraded. off: stopped or unused. bad: failed. */
 export type Shape = "run" | "go" | "wait" | "off" | "bad";
 
-/** A shape with its word. The shape never stands alone. */
+/** A status icon, always with a label, so that color and shape are never the only cue. */
 export function StatusBadge({ shape, children }: { shape: Shape; children: ComponentChildren }): JSX.Element {
   return <span class={`st ${shape}`}>{children}</span>;
 }
@@ -18,17 +18,17 @@ export function StatusBadge({ shape, children }: { shape: Shape; children: Compo
 export interface ActionProps {
   children: ComponentChildren;
   onClick: () => void;
-  /** Why it is not possible now. The button keeps the focus and says it; null: it is possible. */
+  /** Why the action is unavailable, or null. A blocked button stays focusable so that it can give the reason. */
   blocked?: string | null;
   kind?: "main" | undefined;
-  /** True for what only reads: it also works without a majority. */
+  /** True for read-only actions, which need neither a role nor quorum. */
   reads?: boolean;
-  /** The role that the API asks for, and the vdc in which it is enough. Whoever has less does not see the button. */
+  /** The role that the API requires, cluster-wide or in `vdc`. The button is hidden from users without it. */
   role?: Role;
   vdc?: string | null;
 }
 
-/** A button that changes something. Without a majority nothing can be changed, and it says so. */
+/** A button that changes the cluster. It is blocked automatically while there is no quorum. */
 export function Action({
   children,
   onClick,
@@ -39,17 +39,17 @@ export function Action({
   vdc = null,
 }: ActionProps): JSX.Element | null {
   if (!reads && !hasRole(role, vdc)) return null;
-  const reason = !reads && !hasQuorum.value ? "needs a majority of the voters" : blocked;
+  const reason = !reads && !hasQuorum.value ? "the cluster has no quorum" : blocked;
   return (
     <button
       type="button"
       class={kind}
-      title={reason ?? undefined}
+      title={reason === null ? undefined : `Unavailable: ${reason}`}
       aria-disabled={reason === null ? undefined : true}
       onClick={reason === null ? onClick : undefined}
     >
       {children}
-      {reason !== null && <span class="hear">, not now: {reason}</span>}
+      {reason !== null && <span class="hear">, unavailable: {reason}</span>}
     </button>
   );
 }
@@ -98,21 +98,21 @@ export function ErrorMessage({ what, error }: { what: string; error: ApiError | 
   );
 }
 
-/** A node's name, with a link for those who see its page. */
+/** A node's name, linked if the user can view its page. */
 export function NodeName({ name }: { name: string }): JSX.Element {
   return canViewCluster() ? <a href={`/nodes/${encodeURIComponent(name)}`}>{name}</a> : <>{name}</>;
 }
 
-/** The time now, each second, for what is told as an age. */
+/** The current time, updated every second. */
 export const clock = signal(Date.now());
 setInterval(() => (clock.value = Date.now()), 1_000);
 
-/** A screen reader does not read each new second out. */
+/** The time since `ms`. Opts out of live regions, or screen readers would announce every second. */
 export function Since({ ms }: { ms: number }): JSX.Element {
   return <span aria-live="off">{formatAge(clock.value - ms)}</span>;
 }
 
-/** One line of a `dl`. */
+/** One row of a `dl`. */
 export function DetailRow({ name, value }: { name: string; value: ComponentChildren }): JSX.Element {
   return (
     <>
@@ -122,7 +122,7 @@ export function DetailRow({ name, value }: { name: string; value: ComponentChild
   );
 }
 
-/** Grey lines where the text will be. */
+/** Placeholder lines shown while loading. */
 export function Skeleton({ lines = 3 }: { lines?: number }): JSX.Element {
   return (
     <div class="stack" aria-busy="true">
@@ -133,7 +133,7 @@ export function Skeleton({ lines = 3 }: { lines?: number }): JSX.Element {
   );
 }
 
-/** Text to be copied as it is. */
+/** A code block with a Copy button. */
 export function Code({ text }: { text: string }): JSX.Element {
   const copied = useSignal(false);
   const copy = async (): Promise<void> => {
@@ -151,11 +151,11 @@ export function Code({ text }: { text: string }): JSX.Element {
   );
 }
 
-/** What a form does, as lines for a shell. */
+/** The shell commands that do the same as a form. */
 export function EquivalentCommand({ texts, hasYaml = false }: { texts: readonly string[]; hasYaml?: boolean }): JSX.Element {
   return (
     <details>
-      <summary>The same as a command{hasYaml && " and as YAML"}</summary>
+      <summary>Equivalent command{hasYaml && " and YAML"}</summary>
       <div class="stack">
         {texts.map((text) => (
           <Code key={text} text={text} />
@@ -165,7 +165,7 @@ export function EquivalentCommand({ texts, hasYaml = false }: { texts: readonly 
   );
 }
 
-/** Tabs that stand in the address (`?tab=where`), so that a link opens the same one. The first is open without it. */
+/** Tabs stored in the URL (`?tab=where`), so that links open the same one. The first is the default. */
 export function Tabs({ label, tabs, name = "tab" }: { label: string; tabs: Record<string, string>; name?: string }): JSX.Element {
   const open = activeTab(tabs, name);
   return (
@@ -184,7 +184,7 @@ export function activeTab(tabs: Record<string, string>, name = "tab"): string {
   return Object.hasOwn(tabs, selected) ? selected : (Object.keys(tabs)[0] ?? "");
 }
 
-/** The present address with one parameter changed; null removes it. */
+/** The current query string with one parameter changed. Null removes it. */
 export function hrefWith(name: string, value: string | null): string {
   const next = new URLSearchParams(query.value);
   if (value === null) next.delete(name);

@@ -1,11 +1,11 @@
-/** The field above a list. Its text is in the address, so that a filtered list can be linked. */
+/** The filter field above a list. Its text is stored in the URL, so that a filtered list can be shared. */
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
 import { query, updateQuery } from "../router.ts";
 
 export const filter = computed(() => query.value.get("q") ?? "");
 
-/** Whether each word of the filter is part of one of the texts. */
+/** Whether every word of the filter occurs in one of the texts. */
 export function matches(texts: readonly string[]): boolean {
   const all = texts.join("\n").toLowerCase();
   return filter.value
@@ -14,7 +14,7 @@ export function matches(texts: readonly string[]): boolean {
     .every((word) => all.includes(word));
 }
 
-/** @param by what can be typed: `a name, a zone` */
+/** @param by examples for the placeholder: `name, zone:a` */
 export function Filter({ by }: { by?: string }): JSX.Element {
   return (
     <input

@@ -1,4 +1,4 @@
-/** A list that was read from the API, as a table: grey lines until it is there, and a filter when it is long. */
+/** A table for a list from the API, with loading and error states, paging, and a filter when it is long. */
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import type { ApiError } from "../client/api.ts";
@@ -6,25 +6,25 @@ import { formatTime } from "../format/text.ts";
 import { Skeleton, ErrorMessage } from "./basics.tsx";
 import { Filter, filter, matches } from "./filter.tsx";
 
-/** So many rows are drawn at first, and so many more at each click. */
+/** Rows shown at first, and added by each click on "Show more". */
 const PAGE_SIZE = 100;
 const FILTER_THRESHOLD = 10;
 
 interface TableProps<Row> {
-  /** undefined: not read yet. */
+  /** Undefined while loading. */
   rows: readonly Row[] | undefined;
   error?: ApiError | null;
   rowKey: (row: Row) => string;
-  /** `kind` has classes: `n` for numbers, `lo` for what a phone leaves out, `text` for what may have several lines. */
+  /** `kind` holds CSS classes: `n` for numbers, `lo` to hide the column on phones, `text` to let it wrap. */
   columns: readonly (readonly [head: string, cell: (row: Row) => ComponentChildren, kind?: string])[];
   actions?: (row: Row) => ComponentChildren;
-  /** The texts in which the filter looks. Absent: there is none. */
+  /** The strings that the filter searches. Without it, the table has no filter. */
   searchTerms?: (row: Row) => readonly string[];
 }
 
 export function Table<Row>({ rows, error = null, rowKey, columns, actions, searchTerms }: TableProps<Row>): JSX.Element | null {
   const limit = useSignal(PAGE_SIZE);
-  if (rows === undefined) return error === null ? <Skeleton /> : <ErrorMessage what="The list could not be read." error={error} />;
+  if (rows === undefined) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load the list." error={error} />;
   if (rows.length === 0) return null;
   const found = searchTerms === undefined ? rows : rows.filter((row) => matches(searchTerms(row)));
   return (

@@ -1,33 +1,35 @@
-/** A task in one line: what was done to which object, and how far it is. */
+/** A task on one line: the action, its object and its progress. */
 import type { JSX } from "preact";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
+import type { TaskAction } from "../../model/task/task.ts";
 import { vms } from "../client/store.ts";
 import { formatTime } from "../format/text.ts";
 import { isPending, pendingReason } from "../view-models/vm-state.ts";
-import { Since } from "./basics.tsx";
+import { Prose, Since } from "./basics.tsx";
 
-/** What a task does, has done, or could not do, for the actions that people ask for. */
-const ACTION_LABELS: Readonly<Record<string, readonly [doing: string, done: string]>> = {
-  deploy: ["starts", "started"],
-  recover: ["is recovered", "was recovered"],
-  shutdown: ["is shut down", "was shut down"],
-  "force-shutdown": ["is turned off", "was turned off"],
-  restart: ["restarts", "restarted"],
-  "force-restart": ["is reset", "was reset"],
-  pause: ["is paused", "was paused"],
-  unpause: ["goes on", "went on"],
-  delete: ["is deleted", "was deleted"],
-  migrate: ["moves", "moved"],
-  reconfigure: ["is changed", "was changed"],
-  "move-disks": ["gets its disks in another pool", "got its disks in another pool"],
-  "import-volume": ["is imported", "was imported"],
-  "copy-image": ["is copied", "was copied"],
-  "delete-volume": ["is deleted", "was deleted"],
+type ActionLabels = readonly [infinitive: string, inProgress: string, done: string];
+
+const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
+  deploy: ["start", "Starting", "Started"],
+  recover: ["recover", "Recovering", "Recovered"],
+  shutdown: ["stop", "Stopping", "Stopped"],
+  "force-shutdown": ["force stop", "Force stopping", "Force stopped"],
+  restart: ["restart", "Restarting", "Restarted"],
+  "force-restart": ["reset", "Resetting", "Reset"],
+  pause: ["pause", "Pausing", "Paused"],
+  unpause: ["resume", "Resuming", "Resumed"],
+  delete: ["delete", "Deleting", "Deleted"],
+  migrate: ["migrate", "Migrating", "Migrated"],
+  reconfigure: ["reconfigure", "Reconfiguring", "Reconfigured"],
+  "move-disks": ["move the disks of", "Moving the disks of", "Moved the disks of"],
+  "import-volume": ["import", "Importing", "Imported"],
+  "copy-image": ["copy", "Copying", "Copied"],
+  "delete-volume": ["delete", "Deleting", "Deleted"],
 };
 
 const OPEN_STATES: ReadonlySet<string> = new Set(["waiting", "running", "rolling-back"]);
 
-/** For the query of a list: all other states. */
+/** The query parameters that select tasks that are not open. */
 export const FINISHED_QUERY = "states=done&states=failed&states=cancelled&states=unknown";
 
 export function isOpen(task: Task__Output): boolean {
@@ -35,21 +37,30 @@ export function isOpen(task: Task__Output): boolean {
 }
 
 export function describeTask(task: Task__Output): string {
-  const [doing, done] = ACTION_LABELS[task.action] ?? [`${task.action} goes on`, `${task.action} is done`];
-  const to = (task.action === "migrate" || task.action === "copy-image") && task.targetNode !== "" ? ` to ${task.targetNode}` : "";
-  if (task.waits[0]?.kind === "scheduler") return `${task.objectName} waits for a node`;
-  if (isOpen(task)) return `${task.objectName} ${doing}${to}`;
-  return task.state === "done" ? `${task.objectName} ${done}${to}` : `${task.objectName}: ${task.action} ${task.state}`;
+  const { action, state, objectName, targetNode } = task;
+  const [infinitive, inProgress, done] = ACTION_LABELS[action as TaskAction] ?? [
+    `run ${action} on`,
+    `Running ${action} on`,
+    `Ran ${action} on`,
+  ];
+  const object = (action === "migrate" || action === "copy-image") && targetNode !== "" ? `${objectName} to ${targetNode}` : objectName;
+  if (task.waits[0]?.kind === "scheduler") return `${objectName} is waiting for a node`;
+  if (state === "rolling-back") return `${inProgress} ${object} (rolling back)`;
+  if (isOpen(task)) return `${inProgress} ${object}`;
+  if (state === "done") return `${done} ${object}`;
+  return state === "failed"
+    ? `Failed to ${infinitive} ${object}`
+    : `${inProgress} ${object} (${state === "unknown" ? "result unknown" : state})`;
 }
 
-/** The job that can say how far it is; null if none can. */
+/** The progress of the running job, or null if it reports none. */
 function taskProgress(task: Task__Output): { percent: number; what: string } | null {
   const progress = task.jobs.find(({ state }) => state === "sent")?.progress;
   if (progress === null || progress === undefined || progress.total === 0) return null;
   return { percent: Math.round((progress.done / progress.total) * 100), what: progress.description };
 }
 
-/** Why an open task does not get on; empty if it does. */
+/** Why an open task is waiting, or an empty string. */
 function waitReason({ waits: [wait], objectId }: Task__Output): string {
   const vm = wait?.kind === "scheduler" ? vms.value.get(objectId) : undefined;
   return vm !== undefined && isPending(vm) ? pendingReason(vm) : (wait?.text ?? "");
@@ -76,10 +87,14 @@ export function TaskLine({ task }: { task: Task__Output }): JSX.Element {
             )}
           </time>
         ) : (
-          <span class="soft">{progress.percent} %</span>
+          <span class="soft">{progress.percent}%</span>
         )}
       </span>
-      {reason !== "" && <span class="soft">{reason}</span>}
+      {reason !== "" && (
+        <span class="soft">
+          <Prose text={reason} />
+        </span>
+      )}
       {progress !== null && <progress value={progress.percent} max={100} aria-label={`${describeTask(task)}: ${progress.what}`} />}
     </li>
   );

@@ -1,27 +1,27 @@
-/** A table of any length that draws only the rows that can be seen. All rows have the same height. */
+/** A table that renders only the visible rows. All rows must have the same height. */
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 
-/** Rows above and below the window that are drawn, too. */
+/** Extra rows rendered above and below the viewport. */
 const OVERSCAN = 8;
 const INITIAL_ROWS = 32;
 
 interface VirtualRowsProps<Item> {
   items: readonly Item[];
-  /** The `tr` of an item. It needs a key, and `aria-rowindex` with its number from 1. */
+  /** Renders an item's `tr`, which needs a key and a 1-based `aria-rowindex`. */
   row: (item: Item, index: number) => JSX.Element;
-  /** The `tr` of the head. */
+  /** The header's `tr`. */
   head: ComponentChildren;
   label: string;
-  /** The class that gives the columns their widths. They must not depend on which rows are drawn. */
+  /** The CSS class that sets the column widths, which must not depend on the rendered rows. */
   kind: string;
 }
 
 export function VirtualRows<Item>({ items, row, head, label, kind }: VirtualRowsProps<Item>): JSX.Element {
   const body = useRef<HTMLTableSectionElement>(null);
   const seen = useSignal({ from: 0, to: INITIAL_ROWS, height: 0 });
-  const look = (): void => {
+  const measure = (): void => {
     const [first] = body.current?.getElementsByClassName("line") ?? [];
     const height = first?.getBoundingClientRect().height ?? 0;
     if (body.current === null || height === 0) return;
@@ -31,14 +31,14 @@ export function VirtualRows<Item>({ items, row, head, label, kind }: VirtualRows
     if (from !== seen.value.from || to !== seen.value.to || height !== seen.value.height) seen.value = { from, to, height };
   };
   useLayoutEffect(() => {
-    addEventListener("scroll", look, { passive: true });
-    addEventListener("resize", look);
+    addEventListener("scroll", measure, { passive: true });
+    addEventListener("resize", measure);
     return () => {
-      removeEventListener("scroll", look);
-      removeEventListener("resize", look);
+      removeEventListener("scroll", measure);
+      removeEventListener("resize", measure);
     };
   }, []);
-  useLayoutEffect(look, [items.length]);
+  useLayoutEffect(measure, [items.length]);
   const { height } = seen.value;
   const from = Math.min(seen.value.from, Math.max(0, items.length - 1));
   const to = Math.min(seen.value.to, items.length);

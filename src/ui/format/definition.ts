@@ -1,4 +1,4 @@
-/** Definitions as people write them, by the same code as `roost vm export` and `vm apply`. A file of its own, because the first page does not need it. */
+/** VM definitions as YAML, using the same code as `roost vm export` and `vm apply`. Separate, to keep it out of the initial download. */
 import { stringify } from "yaml";
 import { type DefinitionInput, readDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
 export { EXPORT_NOTE, exportDefinition } from "../../model/vm/definition-format.ts";
@@ -14,7 +14,7 @@ export function toYaml(plain: Record<string, unknown>): string {
   return stringify(plain, { lineWidth: 0, aliasDuplicateObjects: false });
 }
 
-/** Reads it back, with the faults of the text. What the values mean is checked by the API. */
+/** Parses the YAML and returns its syntax errors. The API validates the values. */
 export function parseDefinitionYaml(text: string): { input: DefinitionInput; violations: Violation[] } {
   try {
     return readDefinition(readYaml("line", text, ""));

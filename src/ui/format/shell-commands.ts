@@ -1,4 +1,4 @@
-/** What the page does, as lines for a shell. They contain texts of other users, so every word is quoted as it needs. */
+/** Builds the shell commands that forms show. They can contain other users' input, so every word is quoted as needed. */
 
 function shellQuote(word: string): string {
   return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`;
@@ -6,7 +6,7 @@ function shellQuote(word: string): string {
 
 type Flags = Record<string, string | readonly string[] | boolean | undefined>;
 
-/** `{ addDisk: ["1GiB"] }` is `--add-disk 1GiB`. What is undefined, false or an empty list is left out. */
+/** `{ addDisk: ["1GiB"] }` is `--add-disk 1GiB`. Undefined, false and empty lists are omitted. */
 export function formatCommand(words: readonly string[], flags: Flags = {}): string {
   const options = Object.entries(flags).flatMap(([key, value = false]) => {
     const flag = `--${key.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
@@ -16,9 +16,9 @@ export function formatCommand(words: readonly string[], flags: Flags = {}): stri
   return ["roost", ...words, ...options].map(shellQuote).join(" ");
 }
 
-/** A command with a text on its standard input. @param text ends with a line end */
+/** Feeds text to a command as a here-document. @param text ends with a newline */
 export function withInput(command: string, text: string): string {
-  // The text must not end the input early: what follows would be run.
+  // If the text contained the delimiter, the shell would run the rest of it.
   let end = "END";
   while (text.split("\n").includes(end)) end += "_";
   return `${command} <<'${end}'\n${text}${end}`;

@@ -1,8 +1,10 @@
-/** Numbers and times as the page writes them. */
+/** Formats numbers, times and lists for the web UI. Sizes and durations follow base/units.ts, as in the CLI. */
+import { formatCount } from "../../base/text/plural.ts";
+import { formatBytes, formatDuration, formatMib } from "../../base/units.ts";
 
 const COLLATOR = new Intl.Collator("en", { numeric: true });
 
-/** n2 comes before n10. */
+/** Natural order: n2 sorts before n10. */
 export function compareNames(a: string, b: string): number {
   return COLLATOR.compare(a, b);
 }
@@ -11,56 +13,47 @@ export function byName(a: { name: string }, b: { name: string }): number {
   return compareNames(a.name, b.name);
 }
 
-/** Sizes of VMs and nodes: `512 MiB`, `8 GiB`, `1.5 GiB`, `5.4 TiB`. */
-export function formatMemory(mib: number): string {
-  if (Math.abs(mib) < 1024) return `${Math.round(mib)} MiB`;
-  if (mib >= 2 ** 20) return `${Number((mib / 2 ** 20).toFixed(1))} TiB`;
-  return mib % 1024 === 0 ? `${mib / 1024} GiB` : `${(mib / 1024).toFixed(1)} GiB`;
-}
+export { formatBytes as formatSize, formatCount as pluralize, formatMib as formatMemory };
 
 /** The cluster's own texts count in MiB: `needs 20480 MiB, 7680 MiB free of 23040`. Other sizes than free room are never rounded: somebody may type them. */
 export function convertToGib(text: string): string {
   if (!text.includes(" MiB")) return text;
   return text
-    .replaceAll(/(?<=MiB free of )\d+/g, (mib) => formatMemory(Number(mib)))
+    .replaceAll(/(?<=MiB free of )\d+/g, (mib) => formatMib(Number(mib)))
     .replaceAll(/\b(\d{4,})(?: MiB)? free/g, (_all, mib: string) => `${formatFree(Number(mib))} free`)
-    .replaceAll(/\b(\d+) MiB/g, (all, mib: string) => (Number(mib) % 512 === 0 ? formatMemory(Number(mib)) : all));
+    .replaceAll(/\b(\d+) MiB/g, (all, mib: string) => (Number(mib) % 512 === 0 ? formatMib(Number(mib)) : all));
 }
 
-/** Sizes of disks and pools: `20 GiB`, `1.5 TiB`. */
-export function formatSize(size: number): string {
-  return formatMemory(Math.ceil(size / 2 ** 20));
-}
-
-/** What is free, never in MiB so that the numbers of several nodes can be compared: `9.0 GiB`. */
+/** Free memory, rounded down and never in MiB, so that nodes are easy to compare: `9.0 GiB`. */
 export function formatFree(mib: number): string {
-  if (mib >= 2 ** 20) return formatMemory(mib);
+  if (mib >= 2 ** 20) return formatMib(mib);
   return `${(Math.max(0, Math.floor((mib / 1024) * 10)) / 10).toFixed(1)} GiB`;
 }
 
-/** What is missing. It is rounded up as `formatFree` is rounded down, so that both add up to what is needed. */
+/** Missing memory. Rounds up where `formatFree` rounds down, so that the two add up to what is needed. */
 export function formatShortfall(mib: number): string {
-  return mib < 1024 ? formatMemory(mib) : `${(Math.ceil((mib / 1024) * 10) / 10).toFixed(1)} GiB`;
+  return mib < 1024 ? formatMib(mib) : `${(Math.ceil((mib / 1024) * 10) / 10).toFixed(1)} GiB`;
 }
 
-/** `4.75 s`. */
+/** For failover timings, where hundredths matter: `4.75s`. */
 export function formatSeconds(ms: number): string {
-  return `${Number((ms / 1000).toFixed(2))} s`;
+  return `${Number((ms / 1000).toFixed(2))}s`;
 }
 
-/** How long something lasts: `40 s`, `5 min`, `2 h`, `12 days`. */
+/** A duration in whole seconds: `40s`, `5m10s`, `12d4h`. */
 export function formatAge(ms: number): string {
-  const s = Math.max(0, Math.round(ms / 1000));
-  if (s < 90) return `${s} s`;
-  if (s < 90 * 60) return `${Math.round(s / 60)} min`;
-  if (s < 36 * 3600) return `${Math.round(s / 3600)} h`;
-  return `${Math.round(s / 86_400)} days`;
+  return ms < 1000 ? "0s" : formatDuration(ms);
 }
 
-/** Making one of these takes a hundred times as long as using it. */
+/** Creating a formatter is about a hundred times slower than using one. */
 const MINUTE = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
 const SECOND = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 const DAY = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
+
+/** `23:14`, on any day. */
+export function formatClock(ms: number): string {
+  return MINUTE.format(ms);
+}
 
 /** `23:14` for today, else `2 Dec 23:14`. */
 export function formatTime(ms: number, exact: "minute" | "second" = "minute"): string {
@@ -75,14 +68,14 @@ export function formatNumber(n: number): string {
   return NUMBER_FORMAT.format(n);
 }
 
-/** `1 VM`, `3 VMs`. */
-export function pluralize(n: number, noun: string, plural = `${noun}s`): string {
-  return `${formatNumber(n)} ${n === 1 ? noun : plural}`;
-}
-
 /** The cluster's own texts begin with a small letter, and have no full stop. One that begins with a name keeps it as it is. */
 export function toSentence(text: string): string {
   return `${text.replace(/^(if|its?|the|no|node) /, (word) => word.charAt(0).toUpperCase() + word.slice(1))}${/[.?]$|^$/.test(text) ? "" : "."}`;
+}
+
+/** Drops the `user:` prefix, which only matters for other kinds of actor. */
+export function formatActor(actor: string): string {
+  return actor.replace(/^user:/, "");
 }
 
 /** `a`, `a and b`, `a, b and 4 more`. */

@@ -7,9 +7,9 @@ const HOUR_MS = 3_600_000;
 export function pauseReceiver(name: string): Form {
   return form({
     title: `Pause ${name}`,
-    about: "Alerts that still last when the pause is over are sent then.",
+    about: "No notifications are sent during the pause. Alerts that are still active afterward are sent then.",
     verb: `Pause ${name}`,
-    fields: { hours: { label: "For", options: { 1: "1 hour", 4: "4 hours", 24: "1 day", 168: "1 week" } } },
+    fields: { hours: { label: "Duration", options: { 1: "1 hour", 4: "4 hours", 24: "1 day", 168: "1 week" } } },
     call: ({ hours }) => ({ method: "POST", path: `/receivers/${name}/pause`, body: { pauseMs: Number(hours) * HOUR_MS } }),
     command: ({ hours }) => formatCommand(["receiver", "pause", name], { for: `${hours}h` }),
   });

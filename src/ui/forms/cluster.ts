@@ -1,31 +1,46 @@
-/** Forms about settings and tasks. */
-import { formatSetting } from "../../base/units.ts";
+/** Forms for settings and tasks. */
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { form, type Form, confirmForm } from "./form.ts";
+import { formatSettingValue, settingDisplay, settingUnits } from "../view-models/settings.ts";
+import { form, type Form, type FormField, confirmForm } from "./form.ts";
 
-export function changeSetting({ key, value, description, expected }: Setting__Output): Form {
+/** A list for a choice, a number and its unit for a duration or size, and otherwise text. */
+function settingFields({ key, value }: Setting__Output): Record<string, FormField> {
+  const { choices, zero, unit: fixedUnit } = settingDisplay(key);
+  if (choices !== undefined) return { value: { label: "Value", value, options: choices, isWide: true } };
+  const notes = [fixedUnit, zero && `0: ${zero.toLowerCase()}`].filter(Boolean).join(", ");
+  const label = notes === "" ? "Value" : `Value (${notes})`;
+  const units = settingUnits(key);
+  const unit = units.findLast(({ size }) => Number(value) >= size && Number(value) % size === 0) ?? units[0];
+  if (unit === undefined) return { value: { label, value, isWide: true } };
+  return {
+    value: { label, value: String(Number(value) / unit.size), isNeeded: true },
+    unit: { label: "Unit", value: unit.suffix, options: Object.fromEntries(units.map(({ suffix, label }) => [suffix, label])) },
+  };
+}
+
+export function changeSetting(setting: Setting__Output): Form {
+  const { key, description, defaultValue } = setting;
+  // A unit typed into the field, as in `90s`, overrides the selected one.
+  const withUnit = ({ value = "", unit = "" }: Record<string, string>): string => (/^[\d.]+$/.test(value) ? value + unit : value);
   return form({
-    title: `Change ${key}`,
-    about: description,
-    verb: "Set it",
+    title: settingDisplay(key).label,
+    about: `${description} Default: ${formatSettingValue(key, defaultValue)}.`,
+    verb: "Save setting",
     edits: true,
-    fields: { value: { label: `Value: ${expected}`, value: formatSetting(key, value), isWide: true } },
-    call: (body) => ({ method: "PATCH", path: `/settings/${encodeURIComponent(key)}`, body }),
-    command: (values) => formatCommand(["settings", "set", key, values.value]),
+    fields: settingFields(setting),
+    call: (values) => ({ method: "PATCH", path: `/settings/${encodeURIComponent(key)}`, body: { value: withUnit(values) } }),
+    command: (values) => formatCommand(["settings", "set", key, withUnit(values)]),
   });
 }
 
-export function resetSetting({ key, description, defaultValue }: Setting__Output): Form {
+export function resetSetting({ key, defaultValue }: Setting__Output): Form {
   const call = { method: "PATCH", path: `/settings/${encodeURIComponent(key)}`, body: { reset: true } };
-  return confirmForm(`Set ${key} back to ${formatSetting(key, defaultValue) || "its default"}`, description, call, [
-    "settings",
-    "reset",
-    key,
-  ]);
+  const about = `Restores the default value of “${settingDisplay(key).label}”: ${formatSettingValue(key, defaultValue)}.`;
+  return confirmForm("Reset setting", about, call, ["settings", "reset", key]);
 }
 
 export function cancelTask(id: string): Form {
   const call = { method: "POST", path: `/tasks/${id}/cancel`, body: {} };
-  return confirmForm(`Cancel and undo ${id}`, "What it has done so far is undone, the last step first.", call, ["task", "cancel", id]);
+  return confirmForm(`Cancel task ${id}`, "The steps that have already finished are rolled back.", call, ["task", "cancel", id]);
 }

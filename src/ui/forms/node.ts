@@ -1,9 +1,9 @@
-/** Forms about nodes. */
+/** Forms for adding, changing and removing nodes. */
 import type { CreateTokenResponse__Output } from "../../gen/roost/v1/cluster.ts";
-import type { ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
+import type { DrainNodeResponse__Output, ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../client/api.ts";
-import { isNodeDown } from "../view-models/node-state.ts";
+import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
 import { pluralize, formatMemory } from "../format/text.ts";
@@ -11,12 +11,12 @@ import { diffPairs, form, type Form, formatPairs, confirmForm } from "./form.ts"
 
 export function addNode(): Form {
   return form({
-    title: "Add a node",
-    about: "You get a token, with which one host can join within an hour.",
-    verb: "Make the token",
+    title: "Add node",
+    about: "Create a join token for the new host. It can be used once and expires after an hour.",
+    verb: "Create token",
     fields: {
       zone: { label: "Zone" },
-      voter: { label: "May vote", value: "auto", options: { auto: "Only if the cluster lacks voters", yes: "Yes", no: "No" } },
+      voter: { label: "Can be a voter", value: "auto", options: { auto: "Only if more voters are needed", yes: "Yes", no: "No" } },
     },
     call: ({ zone, voter }) => ({
       method: "POST",
@@ -27,7 +27,7 @@ export function addNode(): Form {
       formatCommand(["token", "create"], { zone: zone !== "" && zone, voter: voter === "yes", "no-voter": voter === "no" }),
     plan: null,
     oneTimeSecret: ({ token, warnings }: CreateTokenResponse__Output) => ({
-      about: ["Install roost on the new host, and type “roost join” there. It asks for this token.", ...warnings].join(" "),
+      about: ["Install roost on the new host, run `roost join`, and paste this token when prompted.", ...warnings].join(" "),
       text: token,
     }),
   });
@@ -36,14 +36,14 @@ export function addNode(): Form {
 export function changeNode(node: Node): Form {
   const mayVote = node.nonVoter ? "no" : "yes";
   return form({
-    title: `Zone and labels of ${node.name}`,
-    about: "Policies and the requirements of VMs choose nodes by them.",
-    verb: `Change ${node.name}`,
+    title: `Edit ${node.name}`,
+    about: "Placement policies and VM requirements select nodes by zone and labels.",
+    verb: "Save changes",
     edits: true,
     fields: {
       zone: { label: "Zone", value: node.zone },
       labels: { label: "Labels", value: formatPairs(node.labels).join(", "), placeholder: "rack=r1, disk=ssd", faults: /label/i },
-      voter: { label: "May vote", value: mayVote, options: { yes: "Yes", no: "No" } },
+      voter: { label: "Can be a voter", value: mayVote, options: { yes: "Yes", no: "No" } },
     },
     call({ zone, labels, voter }) {
       const { set, removed } = diffPairs("labels", node.labels, labels);
@@ -66,58 +66,88 @@ export function changeNode(node: Node): Form {
 
 export function enableNode(name: string): Form {
   const call = { method: "POST", path: `/nodes/${name}/enable`, body: {} };
-  return confirmForm(`Let ${name} take new VMs`, "VMs that wait may start there.", call, ["node", "enable", name]);
+  return confirmForm(`Enable ${name}`, "The node accepts new VMs again. Pending VMs may start on it.", call, ["node", "enable", name]);
+}
+
+export function disableNode(name: string): Form {
+  const call = { method: "POST", path: `/nodes/${name}/disable`, body: {} };
+  return confirmForm(`Disable ${name}`, "The node stops accepting new VMs. Its current VMs keep running.", call, ["node", "disable", name]);
+}
+
+export function drainNode(name: string, allowRestart: boolean): Form {
+  const options = { wait: "Leave them running on this node", restart: "Shut them down and restart them on other nodes" };
+  return form({
+    title: `Drain ${name}`,
+    about: "Migrates all VMs to other nodes, then puts the node in maintenance. It accepts no VMs until you return it to service.",
+    verb: `Drain ${name}`,
+    isFinal: true,
+    fields: { stuck: { label: "VMs that cannot be live-migrated", value: allowRestart ? "restart" : "wait", options, isWide: true } },
+    call: ({ stuck }) => ({ method: "POST", path: `/nodes/${name}/drain`, body: { allowRestart: stuck === "restart" } }),
+    command: ({ stuck }) => formatCommand(["node", "drain", name], { allowRestart: stuck === "restart" }),
+    plan: ({ steps }: DrainNodeResponse__Output) => [describeDrain(steps)],
+  });
 }
 
 export function undrainNode(name: string): Form {
   const call = { method: "POST", path: `/nodes/${name}/undrain`, body: {} };
-  return confirmForm(`Use ${name} again`, "Its drain ends. VMs that have left do not come back.", call, ["node", "undrain", name]);
+  return confirmForm(`Return ${name} to service`, "The node accepts VMs again. VMs that were migrated away do not move back.", call, [
+    "node",
+    "undrain",
+    name,
+  ]);
 }
 
 export async function fenceNode({ id, name }: Node): Promise<Form> {
   const { nodes } = await read<ListFencingResponse__Output>("/fencing");
   const hasDevice = nodes.some(({ node, devices }) => node === name && devices.length > 0);
-  const options = { ...(hasDevice ? { device: "Its power device switches it off" } : {}), word: "I have seen that the machine is off" };
+  const options = {
+    ...(hasDevice ? { device: "Power it off with its power device" } : {}),
+    confirmed: "I have confirmed that the host is powered off",
+  };
   return form({
     title: `Fence ${name}`,
-    about: `Its VMs start elsewhere as soon as it is off. If you say that it is off while it still runs, they run twice and destroy their disks.`,
+    about:
+      "Its VMs restart on other nodes as soon as the host is off. If you confirm this while the host is still running, the VMs will run twice and corrupt their disks.",
     verb: `Fence ${name}`,
     isFinal: true,
     confirms: name,
-    fields: { by: { label: "How", options, isWide: true } },
-    call: ({ by }) => ({ method: "POST", path: `/nodes/${id}/fence`, body: { confirmed: by === "word" } }),
-    command: ({ by }) => formatCommand(["node", "fence", name], { confirmed: by === "word" }),
+    fields: { by: { label: "Method", options, isWide: true } },
+    call: ({ by }) => ({ method: "POST", path: `/nodes/${id}/fence`, body: { confirmed: by === "confirmed" } }),
+    command: ({ by }) => formatCommand(["node", "fence", name], { confirmed: by === "confirmed" }),
   });
 }
 
 export function removeNode(node: Node): Form {
   const dead = isNodeDown(node);
-  const options = { kept: "Only if no VM loses anything", lost: "I have seen that the machine is off: give up what only it has" };
+  const options = { kept: "Remove only if no VM loses data", lost: "The host is powered off: discard its local disks" };
   return {
     title: `Remove ${node.name}`,
-    about: "It is removed for good. The host can only join again as a new node.",
-    verb: `Remove ${node.name} for good`,
+    about: "This cannot be undone. The host can only rejoin as a new node.",
+    verb: `Remove ${node.name} permanently`,
     isFinal: true,
     confirms: node.name,
-    fields: dead ? { vms: { label: "How", options, isWide: true } } : {},
+    fields: dead ? { vms: { label: "VMs and disks on this node", options, isWide: true } } : {},
     call: ({ vms }) => ({ method: "DELETE", path: `/nodes/${node.id}?dead=${dead}&confirmed=${vms === "lost"}` }),
     command: ({ vms }) => formatCommand(["node", "remove", node.name], { dead, confirmed: vms === "lost" }),
     redirectTo: () => "/nodes",
   };
 }
 
-/** @param domain the name that a foreign VM has in the node's libvirt */
+/** @param domain the unmanaged VM's name in libvirt */
 export function adoptVm(node: Node, domain: string): Form {
   return form({
     title: `Adopt ${domain}`,
-    about: "It becomes a VM of the cluster, and keeps its disks where they are. It has to be off.",
+    about: "Imports this libvirt VM into the cluster. Its disks stay where they are. The VM must be stopped.",
     verb: `Adopt ${domain}`,
-    fields: { name: { label: "Its name in the cluster", value: domain.toLowerCase(), isNeeded: true } },
+    fields: { name: { label: "Name", value: domain.toLowerCase(), isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: `/nodes/${node.id}/adopt`, body: { domain, name } }),
     command: ({ name }) => formatCommand(["vm", "adopt", domain], { node: node.name, name }),
     plan({ vm, notes }: AdoptVmResponse__Output) {
       const { cpus = 0, memoryMib = 0, disks = [] } = vm?.definition ?? {};
-      return [`It has ${pluralize(cpus, "CPU")}, ${formatMemory(memoryMib)} and ${pluralize(disks.length, "disk")}.`, ...notes];
+      return [
+        `The VM has ${pluralize(cpus, "CPU")}, ${formatMemory(memoryMib)} of memory and ${pluralize(disks.length, "disk")}.`,
+        ...notes,
+      ];
     },
     redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
   });

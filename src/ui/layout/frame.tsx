@@ -1,34 +1,35 @@
-/** What stands around each page: places at the side, search and the state of the connection above, and what changes the meaning of everything below. */
+/** The layout around every page: sidebar, top bar, cluster-wide banners and the tabs of the current sidebar entry. */
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
-import { send } from "../client/api.ts";
+import { AccountMenu } from "./account-menu.tsx";
 import { KeyboardShortcuts } from "./shortcuts.tsx";
-import { loadLazyPages, visiblePages, matchPage } from "../pages.tsx";
+import { entryPages, loadLazyPages, matchPage, type Page, sidebarGroups } from "../pages.tsx";
 import { openForm } from "../components/form/button.tsx";
-import { clock } from "../components/basics.tsx";
+import { clock, DocsLink } from "../components/basics.tsx";
 import { path } from "../router.ts";
 import { openSearch, Search } from "./search.tsx";
-import { caller, cluster, hasQuorum, nodes, canViewCluster, useQuery } from "../client/store.ts";
+import { cluster, hasQuorum, nodes, canViewCluster, useQuery } from "../client/store.ts";
+import { isVoter } from "../view-models/node-state.ts";
 import { isLive, link } from "../client/event-stream.ts";
 import { pluralize, formatAge, formatNumber, formatTime, formatNames } from "../format/text.ts";
 
-/** After this time without the cluster a note says how old the figures are. */
+/** How long the event stream may be down before a banner reports stale data. */
 const STALE_MS = 4_000;
 
 export function AppLayout(): JSX.Element {
   const found = matchPage(path.value);
   const clusterName = cluster.value?.name ?? "roost";
-  const title = found === null ? "No such page" : found.name || (found.page.name ?? found.page.title ?? "");
+  const title = found === null ? "Page not found" : (found.page.title ?? found.page.name ?? found.name);
   useEffect(() => void (document.title = `${title} · ${clusterName} · roost`), [title, clusterName]);
   useEffect(() => void loadLazyPages(), []);
   return (
     <div class="shell">
       <a class="skip" href="#main">
-        To the content
+        Skip to content
       </a>
-      <Sidebar name={clusterName} at={found?.page.under ?? found?.page.path ?? ""} />
+      <Sidebar name={clusterName} current={found?.page.entry} />
       <header class="top">
         <button type="button" class="find" onClick={openSearch}>
           <span>
@@ -39,21 +40,18 @@ export function AppLayout(): JSX.Element {
         {canViewCluster() && <AlertCount />}
         <DataAge />
         <TaskCount />
-        <button type="button" class="plain" onClick={() => void logOut()}>
-          <span>
-            Log out<span class="lo"> {caller.value?.name}</span>
-          </span>
-        </button>
+        <AccountMenu />
       </header>
       <main id="main" tabIndex={-1}>
         <NoQuorumBanner />
         <OfflineBanner />
         <ShutdownBanner />
         {openForm.value}
+        {found !== null && <EntryTabs current={found.page} />}
         {found === null ? (
-          <h1>There is no page at this address.</h1>
+          <h1>Page not found</h1>
         ) : found.page.isVisible?.() === false ? (
-          <h1>Your roles do not show this page.</h1>
+          <h1>You do not have permission to view this page.</h1>
         ) : (
           <found.page.view key={path.value} name={found.name} />
         )}
@@ -64,21 +62,13 @@ export function AppLayout(): JSX.Element {
   );
 }
 
-async function logOut(): Promise<void> {
-  await send("DELETE", "/session").catch((thrown: unknown) =>
-    alert(`You are logged out of this browser, but the session stays valid until it expires: ${(thrown as Error).message}`),
-  );
-  location.reload();
-}
-
-function Sidebar({ name, at }: { name: string; at: string }): JSX.Element {
-  const groups = Map.groupBy(visiblePages(), (page) => page.group ?? 0);
-  // On a phone the places are a bar that is wider than the window.
+function Sidebar({ name, current }: { name: string; current: Page["entry"] }): JSX.Element {
+  // On a phone the sidebar is a bottom bar that scrolls sideways.
   const bar = useRef<HTMLElement>(null);
   useEffect(() => {
     const left = bar.current?.querySelector<HTMLElement>("[aria-current]")?.offsetLeft ?? 0;
     bar.current?.scrollTo({ left: left - innerWidth / 2 });
-  }, [at]);
+  }, [current]);
   return (
     <nav ref={bar} class="side" aria-label="Pages">
       <a class="mark" href="/">
@@ -87,16 +77,37 @@ function Sidebar({ name, at }: { name: string; at: string }): JSX.Element {
         </svg>
         <span class="clip">{name}</span>
       </a>
-      {[...groups].map(([group, pages]) => (
-        <ul key={group}>
-          {pages.map((page) => (
-            <li key={page.path}>
-              <a href={page.path} aria-current={at === page.path || at.startsWith(`${page.path}/`) ? "page" : undefined}>
-                {page.name} {page.count !== undefined && <i>{formatNumber(page.count())}</i>}
-              </a>
-            </li>
-          ))}
-        </ul>
+      {sidebarGroups().map(({ heading, links }) => (
+        <div key={heading}>
+          {heading !== "" && (
+            <p class="small lo" aria-hidden="true">
+              {heading}
+            </p>
+          )}
+          <ul aria-label={heading || undefined}>
+            {links.map(({ label, page }) => (
+              <li key={page.path}>
+                <a href={page.path} aria-current={page.entry === current ? "page" : undefined}>
+                  {label} {page.count !== undefined && <i>{formatNumber(page.count())}</i>}
+                </a>
+              </li>
+            ))}
+          </ul>
+        </div>
+      ))}
+    </nav>
+  );
+}
+
+function EntryTabs({ current }: { current: Page }): JSX.Element | null {
+  const pages = entryPages(current.entry);
+  if (pages.length < 2) return null;
+  return (
+    <nav class="tabs sections" aria-label={current.entry}>
+      {pages.map((page) => (
+        <a key={page.path} href={page.path} aria-current={`${current.path}/`.startsWith(`${page.path}/`) ? "page" : undefined}>
+          {page.name}
+        </a>
       ))}
     </nav>
   );
@@ -127,7 +138,7 @@ function DataAge(): JSX.Element {
   return isLive.value ? (
     <span class="st run">Live</span>
   ) : (
-    <span class="st wait" title="What you see is not the present state">
+    <span class="st wait" title="The data on this page is out of date">
       {formatAge(now - link.value.knownMs)} old
     </span>
   );
@@ -145,30 +156,32 @@ function OfflineBanner(): JSX.Element | null {
   );
 }
 
-/** Why VMs are off, or wait, although nothing is wrong with them. */
+/** Explains why healthy VMs are stopped or pending. */
 function ShutdownBanner(): JSX.Element | null {
   const shutdown = cluster.value?.shutdown ?? null;
   if (shutdown === null) return null;
   const { phase, actor, startedAtMs, vms, running, offlineNodes } = shutdown;
   return (
     <p class="note" role="status">
-      <b class="st wait">{phase === "outage" ? "All hosts were off." : `${actor} shut the cluster down at ${formatTime(startedAtMs)}.`}</b>{" "}
-      {running.length > 0 && `Not off yet: ${formatNames(running)}. `}
-      {pluralize(vms, "VM")} will run again when the nodes are back.
-      {offlineNodes.length > 0 && ` Still away: ${formatNames(offlineNodes)}.`}
+      <b class="st wait">
+        {phase === "outage" ? "All hosts were powered off." : `${actor} shut down the cluster at ${formatTime(startedAtMs)}.`}
+      </b>{" "}
+      {running.length > 0 && `Still running: ${formatNames(running)}. `}
+      {pluralize(vms, "VM")} will start when the nodes are back online.
+      {offlineNodes.length > 0 && ` Still offline: ${formatNames(offlineNodes)}.`}
     </p>
   );
 }
 
 function NoQuorumBanner(): JSX.Element | null {
   if (hasQuorum.value) return null;
-  const voters = nodes.value.filter((node) => node.role === "voter" || node.role === "witness").length;
+  const voters = nodes.value.filter(isVoter).length;
   return (
     <p class="note bad" role="alert">
-      <b class="st bad">No majority of the {voters} voters.</b> VMs under HA stand still or have stopped where their node is alone; all
-      others run on. Nothing can be changed until enough voters answer again: bring their hosts or their network back. If they are lost for
-      good, <code>roost cluster recover --help</code> on a node that is left says how to go on without them. What you see is the last known
-      state.
+      <b class="st bad">The cluster has lost quorum.</b> Changes are blocked until at least {Math.floor(voters / 2) + 1} of the {voters}{" "}
+      voters can reach each other. HA-protected VMs on isolated nodes are frozen or stopped; other VMs keep running. This page shows the
+      last known state. Bring the missing hosts or their network back online, or{" "}
+      <DocsLink page="troubleshooting">recover without them</DocsLink>.
     </p>
   );
 }

@@ -1,73 +1,113 @@
-/** Finds by name whatever the cluster has: `/` or Ctrl-K opens it from everywhere. */
+/** The command palette (`/` or Ctrl-K): finds pages, actions and resources by name. */
 import { signal } from "@preact/signals";
 import { createRef, type JSX } from "preact";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { nodeBadge } from "../view-models/node-state.ts";
-import { visiblePages } from "../pages.tsx";
+import { type NamedPage, visiblePages } from "../pages.tsx";
+import { type FormSelector, showForm } from "../components/form/button.tsx";
 import { describeTask } from "../components/tasks.tsx";
 import { navigate } from "../router.ts";
-import { cluster, nodes, useQuery, vms } from "../client/store.ts";
+import { cluster, hasRole, hasRoleAnywhere, nodes, useQuery, vms } from "../client/store.ts";
 import { vmAddresses, vmBadge } from "../view-models/vm-state.ts";
 
 const dialog = createRef<HTMLDialogElement>();
 const open = signal(false);
 const searchText = signal("");
 const activeIndex = signal(0);
-/** Of each kind. */
+/** Per kind of result. */
 const MAX_HITS = 5;
 
 export function openSearch(): void {
   searchText.value = "";
   activeIndex.value = 0;
   open.value = true;
-  // Before the next key arrives: whoever types on at once would lose the first letters.
+  // Open synchronously, or a fast typist would lose the first letters.
   dialog.current?.showModal();
 }
 
 interface Hit {
   name: string;
-  what: string;
+  kind: string;
   href: string;
+  /** Opened on top of the page at `href`. */
+  form?: FormSelector;
 }
 
-/** Those with the text in their name. Names that begin with it come first. */
-function findHits<T>(all: Iterable<T>, text: string, nameOf: (one: T) => string, hitOf: (one: T) => Omit<Hit, "name">): Hit[] {
-  const found = [...all].map((one) => ({ one, at: nameOf(one).toLowerCase().indexOf(text) })).filter(({ at }) => at >= 0);
+interface SearchAction extends Omit<Hit, "kind"> {
+  isAllowed: () => boolean;
+}
+
+const isAdmin = (): boolean => hasRole("admin", null);
+const isOperator = (): boolean => hasRole("operator", null);
+const canCreateVm = (): boolean => hasRoleAnywhere("operator");
+
+const ACTIONS: readonly SearchAction[] = [
+  { name: "Create VM", href: "/create", isAllowed: canCreateVm },
+  { name: "Add node", href: "/nodes", isAllowed: isAdmin, form: (forms) => forms.addNode() },
+  { name: "Import image", href: "/images", isAllowed: isAdmin },
+  { name: "Create network", href: "/networks", isAllowed: isAdmin, form: (forms) => forms.createResource("network") },
+  { name: "Create firewall", href: "/networks", isAllowed: isOperator, form: (forms) => forms.createResource("firewall") },
+  { name: "Create port forward", href: "/networks", isAllowed: isAdmin, form: (forms) => forms.createResource("port-forward") },
+  { name: "Create storage pool", href: "/storage", isAllowed: isAdmin, form: (forms) => forms.createResource("pool") },
+  { name: "Create placement policy", href: "/policies", isAllowed: isOperator, form: (forms) => forms.createResource("policy") },
+  { name: "Create alert receiver", href: "/alerts", isAllowed: isAdmin, form: (forms) => forms.createResource("receiver") },
+  { name: "Create vdc", href: "/vdcs", isAllowed: isAdmin, form: (forms) => forms.createResource("vdc") },
+  { name: "Add user", href: "/users", isAllowed: isAdmin },
+];
+
+/** Returns the items whose name contains the text. Names that start with it come first. */
+function findHits<T>(items: Iterable<T>, text: string, getName: (item: T) => string, toHit: (item: T) => Omit<Hit, "name">): Hit[] {
+  const found = [...items].map((item) => ({ item, at: getName(item).toLowerCase().indexOf(text) })).filter(({ at }) => at >= 0);
   return found
     .toSorted((a, b) => Math.min(a.at, 1) - Math.min(b.at, 1))
     .slice(0, MAX_HITS)
-    .map(({ one }) => ({ name: nameOf(one), ...hitOf(one) }));
+    .map(({ item }) => ({ name: getName(item), ...toHit(item) }));
 }
 
-/** What the page does not know already is read when the search is opened. */
+/** Whether each typed word starts one of the given words. */
+function matchesWords(text: string, words: string): boolean {
+  return text.split(/\s+/).every((typed) => ` ${words.toLowerCase()}`.includes(` ${typed}`));
+}
+
+function findCommands(text: string): Hit[] {
+  const pageWords = ({ name, entry, keywords }: NamedPage): string => [name, entry, keywords].join(" ");
+  const pages = visiblePages().filter((page) => matchesWords(text, pageWords(page)));
+  const actions = ACTIONS.filter(({ name, isAllowed }) => isAllowed() && matchesWords(text, `${name} new add create`));
+  return [
+    ...pages.slice(0, MAX_HITS).map(({ name, path }) => ({ name, kind: "Page", href: path })),
+    ...actions.slice(0, text === "" ? MAX_HITS : undefined).map((action) => ({ ...action, kind: "Action" })),
+  ];
+}
+
+/** Resources that are not in the store are fetched when the search opens. */
 function useHits(): Hit[] {
-  const read = (path: string): string => (open.value ? path : "");
-  const images = useQuery<ListImagesResponse__Output>(read("/images"), []).value.value?.images ?? [];
-  const pools = useQuery<ListPoolsResponse__Output>(read("/pools"), []).value.value?.pools ?? [];
-  const networks = useQuery<ListNetworksResponse__Output>(read("/networks"), []).value.value?.networks ?? [];
-  const tasks = useQuery<ListTasksResponse__Output>(read("/tasks?pageSize=100"), []).value.value?.tasks ?? [];
+  const whileOpen = (path: string): string => (open.value ? path : "");
+  const images = useQuery<ListImagesResponse__Output>(whileOpen("/images"), []).value.value?.images ?? [];
+  const pools = useQuery<ListPoolsResponse__Output>(whileOpen("/pools"), []).value.value?.pools ?? [];
+  const networks = useQuery<ListNetworksResponse__Output>(whileOpen("/networks"), []).value.value?.networks ?? [];
+  const tasks = useQuery<ListTasksResponse__Output>(whileOpen("/tasks?pageSize=100"), []).value.value?.tasks ?? [];
   const text = searchText.value.trim().toLowerCase();
   if (!open.value) return [];
-  if (text === "")
-    return visiblePages()
-      .slice(0, MAX_HITS)
-      .map(({ name, path }) => ({ name, what: "page", href: path }));
-  const name = (one: { name: string }): string => one.name;
-  const on = (path: string, one: string): string => `${path}/${encodeURIComponent(one)}`;
-  return [
-    ...findHits(visiblePages(), text, name, ({ path }) => ({ what: "page", href: path })),
-    ...findHits(nodes.value, text, name, (node) => ({ what: `node, ${nodeBadge(node).word}`, href: on("/nodes", node.name) })),
-    ...findHits(vms.value.values(), text, name, (vm) => ({ what: `VM, ${vmBadge(vm).word}`, href: on("/vms", vm.name) })),
+  if (text === "") return findCommands(text);
+  const getName = (item: { name: string }): string => item.name;
+  const link = (path: string, name: string): string => `${path}/${encodeURIComponent(name)}`;
+  const hits = [
+    ...findCommands(text),
+    ...findHits(nodes.value, text, getName, (node) => ({ kind: `Node, ${nodeBadge(node).word}`, href: link("/nodes", node.name) })),
+    ...findHits(vms.value.values(), text, getName, (vm) => ({ kind: `VM, ${vmBadge(vm).word}`, href: link("/vms", vm.name) })),
     ...[...vms.value.values()]
       .filter((vm) => vmAddresses(vm).includes(text))
-      .map((vm) => ({ name: vm.name, what: `VM at ${text}`, href: on("/vms", vm.name) })),
-    ...findHits(images, text, name, () => ({ what: "image", href: "/images" })),
-    ...findHits(pools, text, name, () => ({ what: "pool", href: "/storage" })),
-    ...findHits(networks, text, name, () => ({ what: "network", href: "/networks" })),
-    ...findHits(tasks, text, describeTask, ({ id }) => ({ what: "task", href: on("/tasks", id) })),
+      .map((vm) => ({ name: vm.name, kind: `VM at ${text}`, href: link("/vms", vm.name) })),
+    ...findHits(images, text, getName, () => ({ kind: "Image", href: "/images" })),
+    ...findHits(pools, text, getName, () => ({ kind: "Pool", href: "/storage" })),
+    ...findHits(networks, text, getName, () => ({ kind: "Network", href: "/networks" })),
+    ...findHits(tasks, text, describeTask, ({ id }) => ({ kind: "Task", href: link("/tasks", id) })),
   ];
+  // A VM named "log" must beat the pages that only match by keyword.
+  const isExact = ({ name }: Hit): number => Number(name.toLowerCase() === text);
+  return hits.toSorted((a, b) => isExact(b) - isExact(a));
 }
 
 export function Search(): JSX.Element {
@@ -76,6 +116,7 @@ export function Search(): JSX.Element {
     if (hit === undefined) return;
     dialog.current?.close();
     navigate(hit.href);
+    if (hit.form !== undefined) void showForm(hit.form);
   };
   const onKeyDown = (event: KeyboardEvent): void => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
@@ -96,7 +137,7 @@ export function Search(): JSX.Element {
           <input
             type="search"
             aria-label={`Search ${cluster.value?.name ?? ""}`}
-            placeholder="A VM or its address, a node, an image, a page"
+            placeholder="Search VMs, IP addresses, nodes, pages and actions"
             value={searchText.value}
             onKeyDown={onKeyDown}
             onInput={(event) => {
@@ -108,20 +149,27 @@ export function Search(): JSX.Element {
         <table class="rows">
           <tbody>
             {hits.map((hit, i) => (
-              <tr key={`${hit.what} ${hit.name} ${hit.href}`} class={i === activeIndex.value ? "at" : undefined}>
+              <tr key={`${hit.kind} ${hit.name} ${hit.href}`} class={i === activeIndex.value ? "at" : undefined}>
                 <td>
-                  <a href={hit.href} onClick={() => dialog.current?.close()}>
+                  <a
+                    href={hit.href}
+                    onClick={(event) => {
+                      if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+                      event.preventDefault();
+                      choose(hit);
+                    }}
+                  >
                     {hit.name}
                   </a>
                 </td>
-                <td class="soft">{hit.what}</td>
+                <td class="soft">{hit.kind}</td>
                 <td class="n">{i === activeIndex.value && <kbd>Enter</kbd>}</td>
               </tr>
             ))}
           </tbody>
         </table>
-        {hits.length === 0 && <p class="soft">Nothing has this in its name.</p>}
-        <p class="small lo">On every page, ? lists the keys.</p>
+        {hits.length === 0 && <p class="soft">No results.</p>}
+        <p class="small lo">Press ? on any page to see the keyboard shortcuts.</p>
       </form>
     </dialog>
   );

@@ -1,7 +1,7 @@
-/** The keys that work on every page, and their list, which `?` shows. */
-import type { JSX } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
-import { visiblePages, type Page } from "../pages.tsx";
+/** Global keyboard shortcuts, and the dialog that lists them. */
+import { createRef, type JSX } from "preact";
+import { useLayoutEffect } from "preact/hooks";
+import { visiblePages } from "../pages.tsx";
 import { DetailRow } from "../components/basics.tsx";
 import { navigate } from "../router.ts";
 import { openSearch } from "./search.tsx";
@@ -9,13 +9,13 @@ import { openSearch } from "./search.tsx";
 const ROWS = "main tbody tr:not(.space, .why), main .list > li";
 const FIELDS = "input:not([type=checkbox], [type=radio]), select, textarea, dialog, dialog *";
 
-/** By the key after `g`: the first page that begins with this letter. */
-function pagesByKey(): Map<string, Page> {
-  const all = Map.groupBy(visiblePages(), ({ name }) => name.charAt(0).toLowerCase());
-  return new Map([...all].flatMap(([letter, [page]]) => (page === undefined ? [] : [[letter, page]])));
+const dialog = createRef<HTMLDialogElement>();
+
+export function showShortcuts(): void {
+  dialog.current?.showModal();
 }
 
-/** Moves the focus, so that Enter, Tab and screen readers go on from that row. It begins with the first row that can be seen. */
+/** Moves the real focus, so that Enter, Tab and screen readers continue from that row. Starts at the first visible row. */
 function moveFocus(step: 1 | -1): void {
   const rows = [...document.querySelectorAll<HTMLElement>(ROWS)];
   const at = rows.findIndex((row) => row.contains(document.activeElement));
@@ -28,30 +28,29 @@ function moveFocus(step: 1 | -1): void {
 }
 
 export function KeyboardShortcuts(): JSX.Element {
-  const list = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
     const keys: Record<string, () => void> = {
       "/": openSearch,
-      "?": () => list.current?.showModal(),
+      "?": showShortcuts,
       f: () => document.querySelector<HTMLElement>(".filter")?.focus(),
       j: () => moveFocus(1),
       k: () => moveFocus(-1),
       x: () => document.activeElement?.closest(ROWS)?.querySelector<HTMLElement>("[type=checkbox]")?.click(),
     };
     let before = "";
-    const actionOf = ({ key, ctrlKey, metaKey, altKey, target }: KeyboardEvent): (() => void) | undefined => {
+    const findAction = ({ key, ctrlKey, metaKey, altKey, target }: KeyboardEvent): (() => void) | undefined => {
       const isAfterG = before === "g";
       before = "";
       if (ctrlKey || metaKey || altKey) return key === "k" && !altKey ? openSearch : undefined;
       if (target instanceof Element && target.matches(FIELDS) && target.checkVisibility())
         return target.matches(".filter") && (key === "Enter" || key === "ArrowDown") ? keys["j"] : undefined;
-      const place = isAfterG ? pagesByKey().get(key) : undefined;
-      if (place !== undefined) return () => navigate(place.path);
+      const page = isAfterG ? visiblePages().find((one) => one.key === key) : undefined;
+      if (page !== undefined) return () => navigate(page.path);
       before = key;
       return keys[key];
     };
     const onKey = (event: KeyboardEvent): void => {
-      const action = actionOf(event);
+      const action = findAction(event);
       if (action === undefined) return;
       event.preventDefault();
       action();
@@ -60,24 +59,20 @@ export function KeyboardShortcuts(): JSX.Element {
     return () => removeEventListener("keydown", onKey);
   }, []);
   return (
-    <dialog ref={list} aria-label="Keys">
+    <dialog ref={dialog} aria-label="Keyboard shortcuts">
       <form method="dialog" class="stack">
-        <h2>Keys</h2>
+        <h2>Keyboard shortcuts</h2>
         <div class="two gapped keylist">
           <dl>
-            <DetailRow name="/" value="search everything" />
-            <DetailRow name="f" value="filter this list" />
-            <DetailRow name="j k" value="next row, row before" />
-            <DetailRow name="x" value="choose the row" />
-            <DetailRow name="Enter" value="open it" />
-            <DetailRow name="← ↑ ↓ →" value="move in a map" />
-            <DetailRow name="?" value="this list" />
+            <DetailRow name="/" value="Search" />
+            <DetailRow name="f" value="Filter the list" />
+            <DetailRow name="j k" value="Next or previous row" />
+            <DetailRow name="x" value="Select the row" />
+            <DetailRow name="Enter" value="Open the row" />
+            <DetailRow name="← ↑ ↓ →" value="Navigate the capacity map" />
+            <DetailRow name="?" value="Show shortcuts" />
           </dl>
-          <dl>
-            {[...pagesByKey()].map(([letter, { name }]) => (
-              <DetailRow key={letter} name={`g ${letter}`} value={name} />
-            ))}
-          </dl>
+          <dl>{visiblePages().map(({ key, name }) => key !== undefined && <DetailRow key={key} name={`g ${key}`} value={name} />)}</dl>
         </div>
         <div class="acts">
           <button>Close</button>

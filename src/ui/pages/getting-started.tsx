@@ -1,9 +1,9 @@
-/** The overview of a cluster without VMs: three steps to the first one. A step is ticked when it is done, wherever that was. */
+/** The overview of a cluster without VMs: three steps to the first one. Steps done from the CLI are checked off, too. */
 import type { JSX } from "preact";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import { CapacityMap } from "../components/charts/capacity-map.tsx";
 import { FormButton } from "../components/form/button.tsx";
-import { Code, StatusBadge } from "../components/basics.tsx";
+import { Code, DocsLink, StatusBadge } from "../components/basics.tsx";
 import { hasRoleAnywhere, nodes, canViewCluster, useQuery } from "../client/store.ts";
 import { pluralize, formatNames } from "../format/text.ts";
 
@@ -12,15 +12,15 @@ export function GettingStarted(): JSX.Element {
   return <Steps />;
 }
 
-/** For whoever has nothing to do with nodes. */
+/** For users who only have roles in vdcs. */
 function FirstVmPrompt(): JSX.Element {
   return (
     <>
-      <h1>You have no VM yet.</h1>
+      <h1>You have no VMs yet.</h1>
       {hasRoleAnywhere("operator") && (
         <div class="acts">
           <a class="btn main" href="/create">
-            Create a VM
+            Create VM
           </a>
         </div>
       )}
@@ -33,34 +33,42 @@ function Steps(): JSX.Element {
   return (
     <>
       <div>
-        <h1>{pluralize(nodes.value.length, "node")} and no VM yet.</h1>
-        <p class="soft">Three steps lead to the first one, in any order. The page follows what happens.</p>
+        <h1>Your cluster has {pluralize(nodes.value.length, "node")} and no VMs yet.</h1>
+        <p class="soft">
+          Follow these steps to create your first VM, or <DocsLink page="tutorial">read the tutorial</DocsLink>.
+        </p>
       </div>
-      <CapacityMap nodes={nodes.value} getVms={new Map()} reserved={new Map()} scenario={null} />
+      <CapacityMap nodes={nodes.value} vmsByNode={new Map()} reserved={new Map()} scenario={null} />
       <ol class="begin">
-        <Step number={1} title="Add a node" done={nodes.value.length > 1 ? formatNames(nodes.value.map((node) => node.name)) : null}>
-          <p class="soft">One is enough to begin. With three, any one of them can die.</p>
+        <Step number={1} title="Add nodes" done={nodes.value.length > 1 ? formatNames(nodes.value.map((node) => node.name)) : null}>
+          <p class="soft">
+            One node is enough to get started. With three, the cluster survives the failure of any one of them.{" "}
+            <DocsLink page="how-to/install">How to install roost</DocsLink>
+          </p>
           <div class="acts">
             <FormButton role="admin" form={(forms) => forms.addNode()}>
-              Add a node
+              Add node
             </FormButton>
           </div>
           <Code text="roost token create" />
         </Step>
-        <Step number={2} title="Get an image" done={images.length > 0 ? formatNames(images.map((image) => image.name)) : null}>
-          <p class="soft">It is copied to the nodes that need it.</p>
+        <Step number={2} title="Import an image" done={images.length > 0 ? formatNames(images.map((image) => image.name)) : null}>
+          <p class="soft">
+            VMs are created from images. roost copies each image to the nodes that need it.{" "}
+            <DocsLink page="how-to/images">How to manage images</DocsLink>
+          </p>
           <div class="acts">
             <a class="btn" href="/images">
-              Import an image
+              Import image
             </a>
           </div>
           <Code text="roost image import debian-13" />
         </Step>
         <Step number={3} title="Create a VM" done={null}>
-          <p class="soft">Image, size, network and key, on one screen.</p>
+          <p class="soft">Choose an image, a size, a network and an SSH key.</p>
           <div class="acts">
             <a class="btn main" href="/create">
-              Create a VM
+              Create VM
             </a>
           </div>
           <Code text="roost vm create web1 --image debian-13 --ssh-key ~/.ssh/id_ed25519.pub" />
@@ -73,7 +81,7 @@ function Steps(): JSX.Element {
 interface StepProps {
   number: number;
   title: string;
-  /** What is there already; null: nothing yet. */
+  /** What already exists, or null if the step is not done. */
   done: string | null;
   children: (JSX.Element | null)[];
 }

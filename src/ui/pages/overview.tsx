@@ -1,14 +1,15 @@
-/** The first page. It answers without scrolling: is all well, what if a node dies now, is there room, what needs a hand, what is going on. */
+/** The start page: health, resource usage, failover capacity, problems and recent activity, on one screen. */
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
-import { isNodeDown, nodeBadge } from "../view-models/node-state.ts";
+import { isNodeDown, isVoter, nodeBadge } from "../view-models/node-state.ts";
 import { groupFailovers, describeRecovery } from "../view-models/failovers.ts";
 import { CapacityPanel } from "../components/charts/headroom.tsx";
+import { ClusterUsage } from "../components/charts/cluster-usage.tsx";
 import { FormButton } from "../components/form/button.tsx";
-import { Skeleton, NodeName, StatusBadge } from "../components/basics.tsx";
+import { Skeleton, NodeName, Prose, StatusBadge } from "../components/basics.tsx";
 import { findingKey, FindingLine, mergeProblems, useDoctor } from "../components/finding.tsx";
 import { FINISHED_QUERY, TaskLine } from "../components/tasks.tsx";
 import {
@@ -29,13 +30,13 @@ import { pluralize, formatNumber, formatTime, formatNames } from "../format/text
 import { isPending, vmBadge, needsAttention, pendingReason } from "../view-models/vm-state.ts";
 import { GettingStarted } from "./getting-started.tsx";
 
-/** Findings that are shown before the rest is only counted. */
 const MAX_FINDINGS = 3;
 const MAX_TASKS = 4;
 const MAX_OPEN_TASKS = 20;
+const NEEDS_ATTENTION = "/vms?q=needs:someone";
 
 const isEmpty = computed(() => vms.value.size === 0);
-/** Nodes that do not answer and still have VMs. Each is one thing that needs a hand, however many VMs it has. */
+/** Nodes that are down and still have VMs. Each counts as one problem, however many VMs it has. */
 const unreachableNodes = computed(() => nodes.value.filter((node) => isNodeDown(node) && node.vms > 0));
 const unhealthyVms = computed(() => {
   const explained = new Set(unreachableNodes.value.map(({ name }) => name));
@@ -47,6 +48,7 @@ export function Overview(): JSX.Element {
   return (
     <>
       <Headline />
+      {canViewCluster() && <ClusterUsage />}
       {canViewCluster() && <CapacityPanel />}
       <div class="two">
         <NeedsAttention />
@@ -56,25 +58,24 @@ export function Overview(): JSX.Element {
   );
 }
 
-/** One sentence made from the state. */
-function Headline(): JSX.Element {
+function describeVms(): string {
   const all = [...vms.value.values()];
   const running = all.filter((vm) => vm.state === "running" || vm.state === "migrating").length;
   const off = all.filter((vm) => vm.desired !== "on" && vmBadge(vm).shape === "off").length;
+  const be = (count: number): string => (count === 1 ? "is" : "are");
+  if (!hasQuorum.value) return `${pluralize(running, "VM")} ${running === 1 ? "was" : "were"} running at the last update.`;
+  if (running === all.length) return running === 1 ? "1 VM is running." : `All ${formatNumber(running)} VMs are running.`;
+  if (running + off === all.length)
+    return `${pluralize(running, "VM")} ${be(running)} running and ${formatNumber(off)} ${be(off)} stopped.`;
+  return `${formatNumber(running)} of ${pluralize(all.length, "VM")} ${be(running === 1 ? 1 : all.length)} running.`;
+}
+
+function Headline(): JSX.Element {
   const [first] = unhealthyVms.value;
-  const sum = hasQuorum.value
-    ? running + off === all.length && off > 0
-      ? `${pluralize(running, "VM")} run${running === 1 ? "s" : ""}, ${formatNumber(off)} ${off === 1 ? "is" : "are"} off.`
-      : running === all.length
-        ? all.length === 1
-          ? "The VM runs."
-          : `All ${formatNumber(all.length)} VMs run.`
-        : `${formatNumber(running)} of ${pluralize(all.length, "VM")} run${running === 1 ? "s" : ""}.`
-    : `${pluralize(running, "VM")} ran when this was last known.`;
   return (
     <div>
       <h1 aria-live="polite">
-        {sum} <DownNodes /> {first !== undefined && <VmProblem vm={first} more={unhealthyVms.value.length - 1} />}
+        {describeVms()} <DownNodes /> {first !== undefined && <VmProblem vm={first} more={unhealthyVms.value.length - 1} />}
       </h1>
       {canViewCluster() && hasQuorum.value && <p class="soft">{describeNodes()}</p>}
     </div>
@@ -84,17 +85,11 @@ function Headline(): JSX.Element {
 function describeNodes(): string {
   const all = nodes.value;
   const others = all.filter((node) => node.state !== "ready");
-  const voters = all.filter((node) => node.role === "voter" || node.role === "witness");
-  const answering = voters.filter((node) => !isNodeDown(node)).length;
-  const ready = `${others.length > 0 ? `${formatNumber(all.length - others.length)} of ` : ""}${pluralize(all.length, "node")} ready`;
-  const votes =
-    answering < voters.length
-      ? `${formatNumber(answering)} of ${formatNumber(voters.length)} voters answer`
-      : voters.length === all.length && all.length > 1
-        ? "all vote"
-        : `${voters.length} ${voters.length === 1 ? "votes" : "vote"}`;
-  const rest = others.length === 0 ? "" : ` Not ready: ${formatNames(others.map((node) => `${node.name} (${nodeBadge(node).word})`))}.`;
-  return `${ready}, ${votes}.${rest}`;
+  const voters = all.filter(isVoter);
+  const online = voters.filter((node) => !isNodeDown(node)).length;
+  const ready = `${formatNumber(all.length - others.length)} of ${pluralize(all.length, "node")} ready`;
+  const rest = others.length === 0 ? "" : ` ${formatNames(others.map((node) => `${node.name} is ${nodeBadge(node).word}`))}.`;
+  return `${ready}, ${online} of ${pluralize(voters.length, "voter")} online.${rest}`;
 }
 
 function DownNodes(): JSX.Element | null {
@@ -103,7 +98,7 @@ function DownNodes(): JSX.Element | null {
   if (others.length > 0)
     return (
       <>
-        <a href="/nodes">{others.length + 1} nodes</a> do not answer.
+        <a href="/nodes">{others.length + 1} nodes</a> are down.
       </>
     );
   return (
@@ -117,26 +112,31 @@ function VmProblem({ vm, more }: { vm: VmRow; more: number }): JSX.Element {
   const isMemory = vm.pendingReasons.some(({ code }) => code === "memory");
   return (
     <>
-      <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>{vm.name}</a> {vm.state === "unknown" && "is "}
-      {vmBadge(vm).word}
-      {isPending(vm) && isMemory ? " for memory" : ""}
+      <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>{vm.name}</a> {describeState([vm])}
+      {isPending(vm) && isMemory ? ": not enough memory." : "."}
       {more > 0 && (
         <>
-          , and <a href="/vms?q=needs:someone">{formatNumber(more)} more</a>
+          {" "}
+          <a href={NEEDS_ATTENTION}>{formatNumber(more)} more</a> {more === 1 ? "needs" : "need"} attention.
         </>
       )}
-      .
     </>
   );
 }
 
-/** What waits for a person, with the way out. */
+/** The predicate for VMs in the same state: "is pending", "have failed". */
+function describeState([vm, ...others]: readonly [VmRow, ...VmRow[]]): string {
+  const [be, have] = others.length === 0 ? ["is", "has"] : ["are", "have"];
+  if (vm.state === "failed") return `${have} failed`;
+  return vm.state === "unknown" ? `${be} in an unknown state` : `${be} ${vmBadge(vm).word}`;
+}
+
 function NeedsAttention(): JSX.Element {
   const doctor = useDoctor(canViewCluster());
   const alerts = useQuery<ListAlertsResponse__Output>(canViewCluster() ? "/alerts" : "", ["alert"]).value.value?.alerts;
   const alarms = cluster.value?.alarms ?? [];
   const problems = mergeProblems(alerts, doctor.value.value).filter(({ code }) => code !== "alarm");
-  // What has a button comes first. Of findings with the same button one is enough, and it stands for the VMs that it is about.
+  // Errors with a remedy come first. Findings with the same remedies are shown once, in place of the VMs that they affect.
   const errors = problems.filter(({ severity, remedies }) => severity === "error" && remedies.length > 0);
   const causes = [...new Map(errors.map((one) => [JSON.stringify(one.remedies), one])).values()];
   const named = new Set(causes.map(({ object }) => `${object?.kind} ${object?.name}`));
@@ -147,7 +147,9 @@ function NeedsAttention(): JSX.Element {
   const findings = [
     ...alarms.map((text) => (
       <li key={text}>
-        <StatusBadge shape="bad">{text}</StatusBadge>
+        <StatusBadge shape="bad">
+          <Prose text={text} />
+        </StatusBadge>
       </li>
     )),
     ...causes.map(line),
@@ -158,17 +160,22 @@ function NeedsAttention(): JSX.Element {
   const more = findings.length - MAX_FINDINGS;
   return (
     <section>
-      <h2>Needs a hand</h2>
+      <h2>Needs attention</h2>
       <ul class="list">
         {findings.length === 0 && (
           <li class="soft">
-            {doctor.value.error?.message ?? (doctor.value.value === null && canViewCluster() ? "Looking at every node …" : "Nothing.")}
+            <Prose
+              text={
+                doctor.value.error?.message ??
+                (doctor.value.value === null && canViewCluster() ? "Checking the nodes..." : "No problems found.")
+              }
+            />
           </li>
         )}
         {findings.slice(0, MAX_FINDINGS)}
         {more > 0 && (
           <li>
-            <a href={gone.length + alike.length > MAX_FINDINGS ? "/vms?q=needs:someone" : "/alerts"}>and {more} more</a>
+            <a href={gone.length + alike.length > MAX_FINDINGS ? NEEDS_ATTENTION : "/alerts"}>View {more} more</a>
           </li>
         )}
       </ul>
@@ -180,16 +187,14 @@ function UnreachableNode({ node }: { node: Node }): JSX.Element {
   const here = (vmsByNode.value.get(node.name) ?? []).map(({ name }) => name);
   return (
     <li>
-      <StatusBadge shape="bad">{`${node.name} is ${nodeBadge(node).word}, with ${pluralize(node.vms, "VM")}`}</StatusBadge>
-      <span class="soft">
-        Nobody knows whether {formatNames(here)} still {here.length === 1 ? "runs" : "run"}.
-      </span>
+      <StatusBadge shape="bad">{`Node ${node.name} is ${nodeBadge(node).word}`}</StatusBadge>
+      <span class="soft">The state of {formatNames(here)} is unknown.</span>
       <span class="acts">
         <a class="btn" href="/failovers">
-          Follow the failover
+          View failover
         </a>
         <a class="btn" href={`/nodes/${encodeURIComponent(node.name)}`}>
-          <span class="clip">Open {node.name}</span>
+          <span class="clip">View {node.name}</span>
         </a>
       </span>
     </li>
@@ -202,28 +207,29 @@ function problemReason(vm: VmRow): string {
 
 /** @param group VMs in the same state for the same reason */
 function UnhealthyVms({ group }: { group: readonly VmRow[] }): JSX.Element | null {
-  const [vm] = group;
+  const [vm, ...others] = group;
   if (vm === undefined) return null;
-  const { shape, word } = vmBadge(vm);
   const who = formatNames(group.map(({ name }) => name));
   return (
     <li>
-      <StatusBadge shape={shape}>
-        {isPending(vm) ? `${who} ${group.length === 1 ? "waits" : "wait"} for a node` : `${who}: ${word}`}
+      <StatusBadge shape={vmBadge(vm).shape}>
+        {who} {describeState([vm, ...others])}
       </StatusBadge>
-      <span class="soft">{problemReason(vm)}</span>
+      <span class="soft">
+        <Prose text={problemReason(vm)} />
+      </span>
       <span class="acts">
         <a class="btn" href={`/vms/${encodeURIComponent(vm.name)}?tab=${isPending(vm) ? "where" : "history"}`}>
-          Why
+          View details
         </a>
         {group.length > 1 && (
-          <a class="btn" href="/vms?q=needs:someone">
-            Show them
+          <a class="btn" href={NEEDS_ATTENTION}>
+            View VMs
           </a>
         )}
         {isPending(vm) && group.length === 1 && (
           <FormButton vdc={getVdcName(vm)} form={async (forms) => forms.changeVm(await fetchVm(vm))}>
-            Change it
+            Edit VM
           </FormButton>
         )}
       </span>
@@ -231,7 +237,7 @@ function UnhealthyVms({ group }: { group: readonly VmRow[] }): JSX.Element | nul
   );
 }
 
-/** What is open comes first. The last loss of a node stands among what is done. */
+/** Open tasks first, then finished ones, then the latest node failure. */
 function RecentActivity(): JSX.Element {
   const open = useQuery<ListTasksResponse__Output>(`/tasks?states=open&pageSize=${MAX_OPEN_TASKS}`, [PERIODIC, "task", "vm"]).value.value
     ?.tasks;
@@ -239,19 +245,19 @@ function RecentActivity(): JSX.Element {
   const failovers = useQuery<ListFailoversResponse__Output>(canViewCluster() ? "/failovers" : "", ["failover", "task.done"]).value.value
     ?.failovers;
   const [loss] = groupFailovers(failovers ?? []);
-  // A VM that waits for a node stands under "Needs a hand".
+  // Pending VMs are already listed under "Needs attention".
   const going = open?.filter(({ waits }) => waits[0]?.kind !== "scheduler") ?? [];
   const tasks = open && ended && [...going, ...ended.filter(({ id }) => !open.some((task) => task.id === id))];
   return (
     <section>
-      <h2>Going on</h2>
+      <h2>Recent activity</h2>
       <ul class="list">
         {tasks === undefined && (
           <li>
             <Skeleton lines={2} />
           </li>
         )}
-        {tasks?.length === 0 && <li class="soft">Nothing yet.</li>}
+        {tasks?.length === 0 && <li class="soft">No activity yet.</li>}
         {tasks?.slice(0, MAX_TASKS - (loss === undefined ? 0 : 1)).map((task) => (
           <TaskLine key={task.id} task={task} />
         ))}

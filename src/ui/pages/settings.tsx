@@ -1,89 +1,121 @@
-/** The cluster's settings, each with its default and its meaning. */
-import { Filter, filter } from "../components/filter.tsx";
-import { useSignal } from "@preact/signals";
+/** The cluster's settings in groups, with the advanced ones folded away. */
 import type { JSX } from "preact";
-import { formatSetting } from "../../base/units.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
-import { FormButton, showForm } from "../components/form/button.tsx";
-import { Action, Skeleton, ErrorMessage } from "../components/basics.tsx";
-import { hasRole, useQuery } from "../client/store.ts";
+import { useQuery } from "../client/store.ts";
+import { DocsLink, ErrorMessage, Prose, Skeleton, StatusBadge } from "../components/basics.tsx";
+import { Filter, filter, matches } from "../components/filter.tsx";
+import { FormButton } from "../components/form/button.tsx";
+import { pluralize } from "../format/text.ts";
+import { bySettingOrder, formatSettingValue, SETTING_GROUPS, settingDisplay } from "../view-models/settings.ts";
+
+function isChanged({ value, defaultValue }: Setting__Output): boolean {
+  return value !== defaultValue;
+}
 
 export function Settings(): JSX.Element {
   const { value, error } = useQuery<ListSettingsResponse__Output>("/settings", ["cluster.setting"]).value;
   const all = value?.settings ?? [];
-  const changed = all.filter((setting) => setting.value !== setting.defaultValue);
-  const shown = all
-    .filter(({ key, description }) => `${key} ${description}`.toLowerCase().includes(filter.value.toLowerCase()))
-    .toSorted((a, b) => Number(b.value !== b.defaultValue) - Number(a.value !== a.defaultValue));
+  const changed = all.filter(isChanged).length;
+  const shown = all.filter(({ key, description }) => matches([key, description, settingDisplay(key).label, settingDisplay(key).group]));
+  const groups = Map.groupBy(shown.toSorted(bySettingOrder), ({ key }): string => settingDisplay(key).group);
   return (
     <>
-      <h1>
-        {value === null
-          ? "Settings"
-          : changed.length === 0
-            ? "All settings have their defaults."
-            : `${changed.length} of ${all.length} settings were changed.`}
-      </h1>
-      <ErrorMessage what="The settings could not be read." error={error} />
-      {value === null && error === null && <Skeleton />}
       <div class="stack">
-        <Filter by="ha, a word" />
-        <table class="settings">
-          <tbody>
-            {shown.map((setting) => (
-              <SettingRow key={setting.key} setting={setting} />
-            ))}
-          </tbody>
-        </table>
+        <div>
+          <h1>Cluster settings</h1>
+          {value !== null && (
+            <p class="soft">
+              {changed === 0
+                ? "All settings have their default values."
+                : `${pluralize(changed, "setting differs", "settings differ")} from the default.`}
+            </p>
+          )}
+        </div>
+        <Filter by="name, key or description" />
       </div>
+      <ErrorMessage what="Could not load the settings." error={error} />
+      {value === null && error === null && <Skeleton />}
+      {value !== null && shown.length === 0 && <p>Nothing matches this filter.</p>}
+      {Object.entries(SETTING_GROUPS).map(([title, docs]) => (
+        <SettingGroup key={title} title={title} docs={docs} settings={groups.get(title) ?? []} />
+      ))}
       <p class="soft">
         <a href="/licenses.txt" target="_blank" rel="noopener">
-          Licences
-        </a>{" "}
-        of the packages that roost has in it
+          Third-party licenses
+        </a>
       </p>
     </>
   );
 }
 
+function SettingGroup({ title, docs, settings }: { title: string; docs: string; settings: Setting__Output[] }): JSX.Element | null {
+  if (settings.length === 0) return null;
+  const isFolded = (setting: Setting__Output): boolean =>
+    settingDisplay(setting.key).advanced === true && !isChanged(setting) && filter.value === "";
+  const folded = settings.filter(isFolded);
+  return (
+    <section class="setting-group">
+      <div class="head">
+        <h2>{title}</h2>
+        <DocsLink page={docs}>
+          Learn more<span class="hear"> about {title}</span>
+        </DocsLink>
+      </div>
+      <SettingTable settings={settings.filter((setting) => !isFolded(setting))} />
+      {folded.length > 0 && (
+        <details>
+          <summary>{pluralize(folded.length, "advanced setting")}</summary>
+          <SettingTable settings={folded} />
+        </details>
+      )}
+    </section>
+  );
+}
+
+function SettingTable({ settings }: { settings: Setting__Output[] }): JSX.Element | null {
+  if (settings.length === 0) return null;
+  return (
+    <table class="settings">
+      <tbody>
+        {settings.map((setting) => (
+          <SettingRow key={setting.key} setting={setting} />
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
 function SettingRow({ setting }: { setting: Setting__Output }): JSX.Element {
-  const typed = useSignal<string | null>(null);
-  const value = formatSetting(setting.key, setting.value);
-  const change = (): void => {
-    const text = typed.value ?? value;
-    typed.value = null;
-    void showForm((forms) => ({ ...forms.changeSetting(setting), typed: { value: text } }));
-  };
-  const isChanged = setting.value !== setting.defaultValue;
+  const { key, value, defaultValue, description, ignoredReason } = setting;
+  const { label } = settingDisplay(key);
   return (
     <tr>
       <td>
-        {isChanged ? <b>{setting.key}</b> : setting.key}
-        <div class="small">{setting.description}</div>
-        {setting.ignoredReason !== "" && <div class="soft">{setting.ignoredReason}</div>}
+        {label} {label !== key && <code class="soft">{key}</code>}
+        <div class="small">
+          <Prose text={description} />
+        </div>
+        {ignoredReason !== "" && (
+          <StatusBadge shape="wait">
+            <Prose text={ignoredReason} />
+          </StatusBadge>
+        )}
       </td>
       <td class="value">
-        {hasRole("admin", null) ? (
-          <input
-            aria-label={setting.key}
-            value={typed.value ?? value}
-            title={setting.expected}
-            onKeyDown={(event) => event.key === "Enter" && typed.value !== null && change()}
-            onInput={(event) => (typed.value = event.currentTarget.value)}
-          />
-        ) : (
-          value
-        )}
-        {typed.value !== null && typed.value !== value && (
-          <Action role="admin" onClick={change}>
-            Set
-          </Action>
-        )}
-        {isChanged && typed.value === null && (
-          <FormButton role="admin" form={(forms) => forms.resetSetting(setting)}>
-            Back to {formatSetting(setting.key, setting.defaultValue) || "the default"}
+        {isChanged(setting) ? <b>{formatSettingValue(key, value)}</b> : formatSettingValue(key, value)}
+        {isChanged(setting) && <div class="small">Default: {formatSettingValue(key, defaultValue)}</div>}
+      </td>
+      <td>
+        <div class="acts">
+          {isChanged(setting) && (
+            <FormButton role="admin" form={(forms) => forms.resetSetting(setting)}>
+              Reset<span class="hear"> {label}</span>
+            </FormButton>
+          )}
+          <FormButton role="admin" form={(forms) => forms.changeSetting(setting)}>
+            Edit<span class="hear"> {label}</span>
           </FormButton>
-        )}
+        </div>
       </td>
     </tr>
   );

@@ -1,24 +1,24 @@
-/** What the loss of a node did to its VMs, put together from the time lines of the single VMs. */
+/** Groups the failover timelines of individual VMs by the node failure that caused them. */
 import type { Failover__Output } from "../../gen/roost/v1/cluster.ts";
 import { pluralize, compareNames, formatNames } from "../format/text.ts";
 
 export type Failover = Failover__Output;
 
-/** One loss, with everything that was recovered after it. */
+/** One node failure and the VMs that were recovered after it. */
 export interface NodeFailure {
-  /** Names it in the address. Stays the same, while it is under way and after it. */
+  /** Identifies it in the URL, both during and after the failover. */
   key: string;
   node: string;
-  /** Last sign of life, wall clock, ms. All other times are counted from it. */
+  /** Wall-clock time of the last heartbeat. All other times are relative to it. */
   atMs: number;
-  /** From the last sign of life to the proof, and to the end that the settings promise; 0: nothing is promised. */
+  /** Time until the proof, and the failover budget that the settings guarantee (0: none). */
   proofMs: number;
   budgetMs: number;
-  /** Those that ran first come first, then those that are on their way. */
+  /** In the order in which they restarted. Those that are still starting come last. */
   vms: readonly Failover[];
 }
 
-/** The newest loss first. */
+/** Newest first. */
 export function groupFailovers(failovers: readonly Failover[]): NodeFailure[] {
   const groups = Map.groupBy(failovers, failureKey);
   return [...groups]
@@ -37,7 +37,7 @@ export function groupFailovers(failovers: readonly Failover[]): NodeFailure[] {
 }
 
 function failureKey({ fromNode, lastHeartbeatMs, proofKind, vmName }: Failover): string {
-  // A VM that ended by itself tells nothing of its node or of other VMs.
+  // A VM that crashed on a healthy node is an incident of its own.
   return `${fromNode}-${lastHeartbeatMs}${proofKind === "release" ? `-${vmName}` : ""}`;
 }
 
@@ -46,33 +46,33 @@ export function runningAfterMs(failover: Failover): number | null {
   return failover.runningMs === 0 ? null : failover.runningMs - failover.lastHeartbeatMs;
 }
 
-/** When the last VM was running again; null while one is on its way. */
+/** When the last VM was running again; null while any is still starting. */
 export function recoveredAfterMs({ vms }: NodeFailure): number | null {
   const all = vms.map(runningAfterMs);
   return all.includes(null) ? null : Math.max(...all.map((ms) => ms ?? 0));
 }
 
-/** How far it has come, in a sentence or two. */
+/** Summarizes the progress of the recovery. */
 export function describeRecovery({ node, vms }: NodeFailure): string {
   const [first] = vms;
   const open = vms.filter((vm) => vm.runningMs === 0).map((vm) => vm.vmName);
   if (first?.proofKind === "release")
-    return `${first.vmName} ended on ${node}${open.length === 0 ? ` and runs again on ${first.toNode}` : ", and starts again"}.`;
-  if (open.length === 0)
-    return vms.length === 1 ? `${node} died. ${first?.vmName ?? ""} runs again.` : `${node} died. All its ${vms.length} VMs run again.`;
-  const rest = vms.some((vm) => vm.toNode === "") ? (open.length === 1 ? "waits" : "wait") : open.length === 1 ? "starts" : "start";
-  return `${node} died. ${vms.length - open.length} of its ${pluralize(vms.length, "VM")} run again, ${formatNames(open, 2)} ${rest}.`;
+    return `${first.vmName} stopped unexpectedly on ${node} and ${open.length === 0 ? `restarted on ${first.toNode}` : "is restarting"}.`;
+  if (open.length === 0) return `${node} failed. ${vms.length === 1 ? first?.vmName : `All ${vms.length} of its VMs`} restarted.`;
+  const rest = `${formatNames(open, 2)} ${open.length === 1 ? "is" : "are"} ${vms.some((vm) => vm.toNode === "") ? "pending" : "starting"}.`;
+  if (open.length === vms.length) return `${node} failed. ${rest}`;
+  return `${node} failed. ${vms.length - open.length} of its ${pluralize(vms.length, "VM")} restarted; ${rest}`;
 }
 
 const MAX_STARTS = 12;
 
 export interface Step {
-  /** After the last sign of life, ms. */
+  /** Time since the last heartbeat. */
   afterMs: number;
   text: string;
 }
 
-/** Everything that happened, in order. */
+/** The steps of the failover in chronological order. */
 export function listSteps({ node, vms }: NodeFailure): Step[] {
   const [first] = vms;
   if (first === undefined) return [];
@@ -83,20 +83,20 @@ export function listSteps({ node, vms }: NodeFailure): Step[] {
     .filter((vm) => vm.runningMs > 0)
     .map((vm) => ({ afterMs: after(vm.runningMs), text: `${vm.vmName} is running on ${vm.toNode}` }));
   const last = starts.slice(MAX_STARTS).at(-1);
-  const ended = first.proofKind === "release";
+  const crashed = first.proofKind === "release";
   return [
-    { afterMs: 0, text: ended ? `${first.vmName} ended on ${node}` : `last sign of life of ${node}` },
-    ...(ended
+    { afterMs: 0, text: crashed ? `${first.vmName} stopped on ${node}` : `Last heartbeat from ${node}` },
+    ...(crashed
       ? []
       : [
-          { afterMs: after(first.suspectMs), text: `${node} counts as silent` },
-          { afterMs: after(first.proofMs), text: `proof: ${node} runs none of these VMs any more` },
+          { afterMs: after(first.suspectMs), text: `${node} marked unreachable` },
+          { afterMs: after(first.proofMs), text: `Confirmed that ${node} is no longer running these VMs` },
         ]),
     ...(planned.length > 0
       ? [
           {
             afterMs: after(Math.max(...planned.map((vm) => vm.plannedMs))),
-            text: planned.length === 1 ? "a place is found" : `a place for each of ${planned.length} VMs`,
+            text: `Scheduled ${pluralize(planned.length, "VM")}`,
           },
         ]
       : []),
@@ -104,11 +104,11 @@ export function listSteps({ node, vms }: NodeFailure): Step[] {
       ? [
           {
             afterMs: after(Math.max(...ordered)),
-            text: ordered.length === 1 ? "start requested" : `start requested for ${ordered.length} VMs`,
+            text: `Start requested for ${pluralize(ordered.length, "VM")}`,
           },
         ]
       : []),
     ...starts.slice(0, MAX_STARTS),
-    ...(last === undefined ? [] : [{ afterMs: last.afterMs, text: `the last of ${starts.length - MAX_STARTS} more: ${last.text}` }]),
+    ...(last === undefined ? [] : [{ afterMs: last.afterMs, text: `${last.text} (the last of ${starts.length} VMs)` }]),
   ].toSorted((a, b) => a.afterMs - b.afterMs);
 }

@@ -1,4 +1,4 @@
-/** How much memory VMs and nodes have, MiB, and how that becomes the width of what is drawn. */
+/** Memory sizes of VMs and nodes in MiB, and the CSS properties that turn them into widths. */
 import type { CSSProperties } from "preact";
 import { isNodeDown } from "./node-state.ts";
 import type { Node, VmRow } from "../client/store.ts";
@@ -8,12 +8,12 @@ export function sizeStyle(values: Record<`--${string}`, number | string>): CSSPr
   return values as CSSProperties;
 }
 
-/** What VMs can have of a node's memory, MiB. */
+/** The part of a node's memory that is available to VMs. */
 export function capacityMib(node: Node): number {
   return Math.max(0, node.memoryMib - node.reserveMib);
 }
 
-/** Nobody can have the memory of a node that is gone. */
+/** Unallocated memory. A node that is down has none to offer. */
 export function freeMemoryMib(node: Node): number {
   return isNodeDown(node) ? 0 : capacityMib(node) - node.memoryUsedMib;
 }

@@ -28,6 +28,7 @@ const host: HostCounters = {
   cpuTimeNs: 0,
   memoryBytes: 7,
   memoryTotalBytes: 9,
+  uptimeMs: 0,
   diskReadBytes: 0,
   diskWriteBytes: 0,
   netRxBytes: 0,
@@ -123,6 +124,7 @@ t.test("only real disks and network cards of the host count", async (t) => {
   const root = t.testdir({
     proc: {
       meminfo: "MemTotal:       1000 kB\nMemFree:  10 kB\nMemAvailable:    400 kB\n",
+      uptime: "350.25 1200.10\n",
       diskstats: counts("vda", 10, 20) + counts("vda1", 10, 20) + counts("dm-0", 10, 20) + counts("nvme0n1", 1, 2),
       net: { dev: `Inter-| Receive\n face |bytes\n${card("    lo", 9, 9)}${card("enp1s0", 100, 200)}${card("br0", 100, 200)}` },
     },
@@ -144,6 +146,7 @@ t.test("only real disks and network cards of the host count", async (t) => {
   t.match(await readHostCounters(root), {
     memoryBytes: 600 * 1024,
     memoryTotalBytes: 1000 * 1024,
+    uptimeMs: 350_250,
     diskReadBytes: 11 * 512,
     diskWriteBytes: 22 * 512,
     netRxBytes: 100,

@@ -15,7 +15,7 @@ t.test("the busiest come first, and a silent node is named", async (t) => {
   t.equal((await host.run(["vm", "create", "-f", "vms.yaml", "--wait"])).code, 0);
   const vms = [...cluster.store.view().vms.values()];
   cluster.server.hooks.usage = {
-    node: () => ({ total: { ...totals, memoryTotalBytes: 2 ** 31 }, rates }),
+    node: () => ({ total: { ...totals, memoryTotalBytes: 2 ** 31, uptimeMs: 0 }, rates }),
     vms: () =>
       vms.map(({ id, definition }) => ({
         total: { ...totals, vmId: id, generation: 1 } satisfies DomainStats & { atMs: number },

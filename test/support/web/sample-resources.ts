@@ -13,7 +13,7 @@ const BOOTED = ["Started systemd-logind.service", "Started ssh.service", "Starte
   .join("");
 
 /** Waves, so that charts and meters have something to draw. */
-function madeUsage({ store }: AutoCluster): UsageSource {
+function madeUsage({ store, nodeIds }: AutoCluster): UsageSource {
   const ratesAt = (step: number): Rates => {
     const share = 0.35 + 0.2 * Math.sin(step / 40) + 0.08 * Math.sin(step / 7) + 0.04 * Math.sin(step);
     const rate = share * 2 ** 24;
@@ -22,8 +22,10 @@ function madeUsage({ store }: AutoCluster): UsageSource {
   };
   const used = ({ id: vmId, number }: Vm) =>
     ({ total: { vmId, cpus: 1 }, rates: ratesAt(number * 31) }) as ReturnType<UsageSource["vms"]>[0];
+  const { cpus, memoryMib } = store.state.nodes.get(nodeIds[0]!)!.info!;
+  const host = { cpus, memoryTotalBytes: memoryMib * 2 ** 20, uptimeMs: 34 * 86_400_000 };
   return {
-    node: () => null,
+    node: () => ({ total: host, rates: { ...ratesAt(0), memoryBytes: host.memoryTotalBytes * 0.45 } }) as ReturnType<UsageSource["node"]>,
     vms: () => [...store.state.vms.values()].map(used),
     since: (_vmId, fromMs) => Array.from({ length: 360 }, (_, i) => ({ atMs: fromMs + (i * (Date.now() - fromMs)) / 360, ...ratesAt(i) })),
   };

@@ -72,6 +72,18 @@ async function large(): Promise<AutoCluster> {
   return cluster;
 }
 
+/** Small VMs on large hosts: no name fits on its tile. */
+async function roomy(): Promise<AutoCluster> {
+  const cluster = await autoCluster(3, 256 * GIB);
+  changeNodes(cluster, (_node, i) => ({ labels: { rack: `r${i + 1}`, disk: "nvme" } }));
+  await create(
+    cluster,
+    Array.from({ length: 60 }, (_, i) => [`${["web", "worker", "cache"][i % 3]}${Math.floor(i / 3) + 1}`, 4]),
+  );
+  await seedCluster(cluster);
+  return cluster;
+}
+
 /** One node has died, and another one is silent. */
 async function broken(): Promise<AutoCluster> {
   const cluster = await usual();
@@ -89,4 +101,4 @@ async function alone(): Promise<AutoCluster> {
   return cluster;
 }
 
-export const SCENES = { usual, empty: () => autoCluster(1, 16 * GIB), large, broken, alone };
+export const SCENES = { usual, empty: () => autoCluster(1, 16 * GIB), large, roomy, broken, alone };

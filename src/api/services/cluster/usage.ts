@@ -85,7 +85,15 @@ function localUsage({ hooks, nodeId }: CallContext, view: View): ListUsageRespon
     nodes:
       used === null
         ? []
-        : [{ node, cpus: used.total.cpus, memoryTotalBytes: used.total.memoryTotalBytes, usage: used.rates && toUsage(used.rates) }],
+        : [
+            {
+              node,
+              cpus: used.total.cpus,
+              memoryTotalBytes: used.total.memoryTotalBytes,
+              uptimeMs: used.total.uptimeMs,
+              usage: used.rates && toUsage(used.rates),
+            },
+          ],
     vms: hooks.usage.vms().flatMap(({ total, rates }) => {
       const definition = view.vms.get(total.vmId)?.definition;
       if (definition === undefined) return [];

@@ -29,6 +29,8 @@ export interface NodeUsage__Output {
   cpus: number;
   memoryTotalBytes: number;
   usage: Usage__Output | null;
+  /** Time since the host booted. 0 if the node does not report it. */
+  uptimeMs: number;
 }
 export type NodeUsage = Sent<NodeUsage__Output>;
 

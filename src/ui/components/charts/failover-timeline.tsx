@@ -1,41 +1,41 @@
-/** The way of VMs back from a lost node: seconds from left to right, one scale for all, and the budget as a line through all. */
+/** The failover timeline: one lane per VM on a shared time axis, with the budget as a vertical line. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import { formatSeconds } from "../../format/text.ts";
 
-/** Room at the right end, as a share of the longest time. */
+/** Leaves a margin after the longest lane. */
 const SCALE_PADDING = 1.05;
 const MAX_LANES = 24;
 const TICK_MS = 50;
 
 export interface Lane {
   name: string;
-  /** When it was running again; null: not yet. */
+  /** When the VM was running again, or null. */
   runningMs: number | null;
   state: JSX.Element;
 }
 
-/** All times are ms after the last sign of life. */
+/** All times are relative to the last heartbeat. */
 interface LanesProps {
-  /** The last sign of life, wall clock. */
+  /** Wall-clock time of the last heartbeat. */
   atMs: number;
-  /** 0: the node was not silent. */
-  silentMs: number;
+  /** When the node was marked unreachable. 0: it never was. */
+  unreachableMs: number;
   proofMs: number;
   /** False: `proofMs` is when the proof is expected. */
   isProven: boolean;
-  /** 0: nothing is promised. */
+  /** 0: no budget applies. */
   budgetMs: number;
   lanes: readonly Lane[];
 }
 
-export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: LanesProps): JSX.Element {
+export function Lanes({ atMs, unreachableMs, proofMs, isProven, budgetMs, lanes }: LanesProps): JSX.Element {
   const endMs = Math.max(budgetMs, proofMs, ...lanes.map(({ runningMs }) => runningMs ?? 0), 1) * SCALE_PADDING;
   const isOpen = lanes.some(({ runningMs }) => runningMs === null);
   const nowMs = useTimeSince(atMs, isOpen ? endMs : 0);
-  // The browser's clock may differ from the cluster's. No lane shows more or less than is known.
-  const waitedMs = isProven ? proofMs : Math.min(proofMs, Math.max(silentMs, nowMs));
+  // The browser's clock may differ from the cluster's, so clamp it to what is known.
+  const waitedMs = isProven ? proofMs : Math.min(proofMs, Math.max(unreachableMs, nowMs));
   const at = (ms: number): string => `${((Math.max(0, ms) / endMs) * 100).toFixed(2)}%`;
   const part = (kind: string, fromMs: number, toMs: number): JSX.Element => (
     <span class={kind} style={{ "--x": at(fromMs), "--w": at(toMs - fromMs) }} />
@@ -47,14 +47,16 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
   );
   const budget = budgetMs > 0 && mark("end", budgetMs);
   return (
-    <section class="stack" aria-label="Time lines">
+    <section class="stack" aria-label="Failover timeline">
       <ul class="lanes">
         <li aria-hidden="true">
           <span />
           <div class="lane axis">
-            {silentMs / endMs > 0.15 && mark("at first lo", 0, "last sign of life")}
-            {silentMs > 0 && (proofMs - silentMs) / endMs > 0.25 && mark("at first lo", silentMs, `${formatSeconds(silentMs)}, silent`)}
-            {silentMs > 0 && proofMs / endMs > 0.3 && mark("at last lo", proofMs, `${formatSeconds(proofMs)}, proof`)}
+            {unreachableMs / endMs > 0.15 && mark("at first lo", 0, "last heartbeat")}
+            {unreachableMs > 0 &&
+              (proofMs - unreachableMs) / endMs > 0.25 &&
+              mark("at first lo", unreachableMs, `${formatSeconds(unreachableMs)}, unreachable`)}
+            {unreachableMs > 0 && proofMs / endMs > 0.3 && mark("at last lo", proofMs, `${formatSeconds(proofMs)}, proof`)}
             {budgetMs > 0 && mark("at", budgetMs, "budget")}
             {budget}
           </div>
@@ -66,8 +68,8 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
               {name}
             </a>
             <div class="lane">
-              {part("", 0, silentMs)}
-              {part("go", silentMs, waitedMs)}
+              {part("", 0, unreachableMs)}
+              {part("go", unreachableMs, waitedMs)}
               {isProven && part(runningMs === null ? "open" : "on", proofMs, runningMs ?? nowMs)}
               {budget}
             </div>
@@ -77,14 +79,14 @@ export function Lanes({ atMs, silentMs, proofMs, isProven, budgetMs, lanes }: La
       </ul>
       {lanes.length > MAX_LANES && (
         <p class="soft">
-          The last {MAX_LANES} of {lanes.length} VMs.
+          Showing the last {MAX_LANES} of {lanes.length} VMs.
         </p>
       )}
     </section>
   );
 }
 
-/** Draws the component again and again, until `maxMs` have passed. */
+/** Re-renders the component on a timer until `maxMs` have passed. */
 function useTimeSince(atMs: number, maxMs: number): number {
   const ticks = useSignal(0);
   const passedMs = Math.min(maxMs, Date.now() - atMs);

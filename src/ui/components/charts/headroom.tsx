@@ -1,4 +1,4 @@
-/** The overview's answer to two questions: what if a node dies now, and is there room? A loss that is chosen is drawn into the map. */
+/** The HA verdict and the capacity map on the overview. Selecting a node or zone previews its failure in the map. */
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
 import {
@@ -19,23 +19,24 @@ import { capacityMib, freeMemoryMib, vmMemoryMib, totalMemoryMib } from "../../v
 import { hasQuorum, nodes, type VmRow, vms, vmsByName, vmsByNode } from "../../client/store.ts";
 import { formatMemory, formatFree } from "../../format/text.ts";
 import { isPending } from "../../view-models/vm-state.ts";
+import { Prose } from "../basics.tsx";
 import { CapacityMap, PendingRow } from "./capacity-map.tsx";
 import { NamePicker } from "../form/name-picker.tsx";
 
 const MAX_PENDING = 3;
-/** Up to this number of losses each has its own button. */
+/** With more scenarios than this, a picker replaces the buttons. */
 const MAX_BUTTONS = 7;
 
 const pendingVms = computed(() => [...vms.value.values()].filter(isPending).toSorted((a, b) => vmMemoryMib(b) - vmMemoryMib(a)));
 
-/** Each zone, if there are several, and each node. */
+/** Every zone, if there are several, and every node that is up. */
 const scenarios = computed(() => {
-  const living = nodes.value.filter((node) => !isNodeDown(node) && node.state !== "joining");
-  const zones = [...new Set(living.map(({ zone }) => zone))].filter(Boolean).sort();
-  return [...(zones.length > 1 ? zones.map((zone) => `zone ${zone}`) : []), ...living.map(({ name }) => name)];
+  const up = nodes.value.filter((node) => !isNodeDown(node) && node.state !== "joining");
+  const zones = [...new Set(up.map(({ zone }) => zone))].filter(Boolean).sort();
+  return [...(zones.length > 1 ? zones.map((zone) => `zone ${zone}`) : []), ...up.map(({ name }) => name)];
 });
 
-const NO_QUORUM: Verdict = ["Nothing is recovered now", "VMs of a node that dies run again as soon as there is a majority."];
+const NO_QUORUM: Verdict = ["Failover is unavailable", "VMs on failed nodes will restart once quorum is restored."];
 
 export function CapacityPanel(): JSX.Element {
   const isLarge = nodes.value.length > MAX_FORECASTS;
@@ -46,25 +47,25 @@ export function CapacityPanel(): JSX.Element {
   const proof = useHaStatus();
   const verdict = proof.value && describeProtection(proof.value);
   const isReserved = proof.value !== null && (proof.value.tolerate > 0 || proof.value.tolerateZones);
-  const refusal = proof.error ?? forecasts.error;
+  const error = proof.error ?? forecasts.error;
   const [title, reason] = hasQuorum.value
-    ? (verdict ?? ["What if a node dies now?", refusal?.message ?? "It is being computed."])
+    ? (verdict ?? ["High availability", error?.message ?? "Checking failover capacity..."])
     : NO_QUORUM;
   const shown = forecasts.value?.find((forecast) => scenarioName(forecast) === lost);
-  const kept = failoverMemory(isLarge || !isReserved ? [] : (forecasts.value ?? []), proof.value?.tolerateZones === true);
+  const reserved = failoverMemory(isLarge || !isReserved ? [] : (forecasts.value ?? []), proof.value?.tolerateZones === true);
   const isLoading = verdict === null || (lost !== "" && forecasts.value === null);
   const largest = Math.max(0, ...nodes.value.map(capacityMib));
   return (
-    <section class="stack" aria-labelledby="room" aria-busy={isLoading && refusal === null ? true : undefined}>
+    <section class="stack" aria-labelledby="ha-verdict" aria-busy={isLoading && error === null ? true : undefined}>
       <div class="head choice">
         <div>
-          <h2 id="room">{title}</h2>
+          <h2 id="ha-verdict">{title}</h2>
           <p aria-live="polite">
-            {shown === undefined ? reason : describeOutcomes(shown)}{" "}
+            <Prose text={shown === undefined ? reason : describeOutcomes(shown)} />{" "}
             {shown === undefined ? (
-              hasQuorum.value && verdict !== null && <a href="/proof">The proof</a>
+              hasQuorum.value && verdict !== null && <a href="/proof">View HA checks</a>
             ) : (
-              <a href={`/what-if?do=${encodeURIComponent(`fail ${lost}`)}`}>Go on from there</a>
+              <a href={`/what-if?do=${encodeURIComponent(`fail ${lost}`)}`}>Open in What-if</a>
             )}
           </p>
         </div>
@@ -72,53 +73,52 @@ export function CapacityPanel(): JSX.Element {
       </div>
       <CapacityMap
         nodes={nodes.value}
-        getVms={vmsByNode.value}
-        reserved={kept}
+        vmsByNode={vmsByNode.value}
+        reserved={reserved}
         scenario={shown === undefined ? null : { lost: shown.failedNodes, to: incomingVms(shown) }}
       >
         {pendingVms.value.slice(0, MAX_PENDING).map((vm) => (
           <PendingRow key={vm.id} vm={vm} largest={largest} />
         ))}
       </CapacityMap>
-      <Legend kept={kept} />
+      <Legend reserved={reserved} />
     </section>
   );
 }
 
-/** The VMs that would come to each node, by its name. */
-function incomingVms({ vms: fates }: Forecast): Map<string, VmRow[]> {
-  const groups = [...Map.groupBy(fates, ({ to }) => to)].filter(([to]) => to !== "");
+/** The VMs that would restart on each node, by node name. */
+function incomingVms({ vms: outcomes }: Forecast): Map<string, VmRow[]> {
+  const groups = [...Map.groupBy(outcomes, ({ to }) => to)].filter(([to]) => to !== "");
   return new Map(groups.map(([to, group]) => [to, group.flatMap(({ vm }) => vmsByName.value.get(vm) ?? [])]));
 }
 
-/** Memory that is kept on each node, MiB by its name: the most that would come to it by the loss of a node, or of a zone that can die. */
+/** MiB reserved on each node: the most that it would take over in any node failure or survivable zone failure. */
 function failoverMemory(forecasts: readonly Forecast[], withZones: boolean): Map<string, number> {
-  const kept = new Map<string, number>();
+  const reserved = new Map<string, number>();
   for (const forecast of forecasts.filter((one) => one.zone === "" || (withZones && isSurvived(one))))
-    for (const [node, group] of incomingVms(forecast)) kept.set(node, Math.max(kept.get(node) ?? 0, totalMemoryMib(group)));
-  return kept;
+    for (const [node, group] of incomingVms(forecast)) reserved.set(node, Math.max(reserved.get(node) ?? 0, totalMemoryMib(group)));
+  return reserved;
 }
 
-function Legend({ kept }: { kept: ReadonlyMap<string, number> }): JSX.Element {
-  const rooms = nodes.value.map((node) => ({ free: Math.max(0, freeMemoryMib(node)), kept: kept.get(node.name) ?? 0 }));
-  const keptMib = rooms.reduce((sum, one) => sum + Math.min(one.free, one.kept), 0);
-  const left = rooms.map((one) => Math.max(0, one.free - one.kept));
+function Legend({ reserved }: { reserved: ReadonlyMap<string, number> }): JSX.Element {
+  const perNode = nodes.value.map((node) => ({ free: Math.max(0, freeMemoryMib(node)), reserved: reserved.get(node.name) ?? 0 }));
+  const reservedMib = perNode.reduce((sum, one) => sum + Math.min(one.free, one.reserved), 0);
+  const left = perNode.map((one) => Math.max(0, one.free - one.reserved));
   return (
     <ul class="key small">
       <li>
         <i />
-        {formatMemory(totalMemoryMib([...vmsByNode.value.values()].flat()))} in VMs
+        {formatMemory(totalMemoryMib([...vmsByNode.value.values()].flat()))} allocated to VMs
       </li>
-      {keptMib > 0 && (
+      {reservedMib > 0 && (
         <li>
           <i class="kept" />
-          {formatFree(keptMib)} reserved for failover
+          {formatFree(reservedMib)} reserved for failover
         </li>
       )}
       <li>
         <i class="free" />
-        {formatFree(left.reduce((sum, mib) => sum + mib, 0))} {keptMib > 0 ? "free beside that" : "free"}, at most{" "}
-        {formatFree(Math.max(0, ...left))} on one node
+        {formatFree(left.reduce((sum, mib) => sum + mib, 0))} free, up to {formatFree(Math.max(0, ...left))} on one node
       </li>
     </ul>
   );
@@ -130,16 +130,16 @@ function ScenarioPicker({ lost }: { lost: string }): JSX.Element | null {
   return (
     <div class="acts">
       <span class="small" id="loss">
-        Show the loss of
+        Simulate failure of
       </span>
       {scenarios.value.length > MAX_BUTTONS || scenarios.value.join("").length > 4 * MAX_BUTTONS ? (
-        <NamePicker label="Show the loss of" empty="none" names={scenarios.value} value={lost} onPick={pick} />
+        <NamePicker label="Simulate failure of" empty="None" names={scenarios.value} value={lost} onPick={pick} />
       ) : (
         <div class="pick tight" role="radiogroup" aria-labelledby="loss">
           {[...scenarios.value, ""].map((name) => (
             <label key={name}>
-              <input type="radio" name="dies" checked={lost === name} onChange={() => pick(name)} />
-              <span>{name || "none"}</span>
+              <input type="radio" name="failure" checked={lost === name} onChange={() => pick(name)} />
+              <span>{name || "None"}</span>
             </label>
           ))}
         </div>

@@ -1,16 +1,16 @@
-/** A VM drawn into every node: where it fits, where it sticks out and by how much, why it is where it is, and the smallest change that would do. */
+/** The Where tab: how a VM fits on each node, why it was placed where it is, and the smallest change that would make it fit. */
 import { Table } from "../table.tsx";
 import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../../gen/roost/v1/scheduler.ts";
 import { nodeBadge } from "../../view-models/node-state.ts";
 import { type Node, nodes, useQuery, type VmRow } from "../../client/store.ts";
-import { pluralize, formatNumber, convertToGib, formatShortfall, formatTime, formatFree } from "../../format/text.ts";
+import { pluralize, formatNumber, formatShortfall, formatTime, formatFree } from "../../format/text.ts";
 import { isPending } from "../../view-models/vm-state.ts";
-import { Skeleton, ErrorMessage } from "../basics.tsx";
+import { Skeleton, ErrorMessage, Prose } from "../basics.tsx";
 import { RemedyButton } from "../remedy.tsx";
 import { capacityMib, freeMemoryMib, vmMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
 
-/** More than these are not drawn: the ones that are nearest to taking it are. */
+/** In a larger cluster, only the best candidates are shown. */
 const MAX_NODES = 12;
 
 export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
@@ -20,14 +20,14 @@ export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
     "policy",
     "cluster.setting",
   ]).value;
-  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Nobody can say why." error={error} />;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load the placement details." error={error} />;
   const answers = value.whyNot;
   const easiest = answers.find((answer) => !answer.fits && answer.possible);
   const verdicts = isPending(vm) ? value.verdictsNow : value.verdicts;
   return (
     <div class="stack gap">
       <section class="stack">
-        <h2>{isPending(vm) ? "Where it could run" : "If it had to move now"}</h2>
+        <h2>{isPending(vm) ? "Where it could run" : "Where it could migrate"}</h2>
         <PlacementChart vm={vm} answers={answers} verdicts={value.verdictsNow} />
       </section>
       <div class="two">
@@ -60,7 +60,7 @@ function PlacementChart({
   const here = all.filter(({ node }) => node.name === vm.node);
   const rows = [...here, ...fitting, ...all.filter(({ answer }) => !answer.fits)].slice(0, MAX_NODES);
   const largest = Math.max(1, ...rows.map(({ node }) => capacityMib(node)));
-  // The bars leave as much room at their end as the VM would stick out.
+  // Shorten the bars so that a VM that does not fit can overhang them.
   const longest = Math.max(largest, ...rows.map(({ node }) => otherVmsMib(node, vm) + vmMemoryMib(vm)));
   return (
     <>
@@ -71,15 +71,16 @@ function PlacementChart({
       </ul>
       {all.length > MAX_NODES && (
         <p class="soft">
-          {MAX_NODES} of {all.length} nodes:{" "}
-          {fitting.length < MAX_NODES ? "those nearest to taking it" : `it fits on ${fitting.length}, and these have most room`}.
+          {fitting.length < MAX_NODES
+            ? `Showing the ${MAX_NODES} best candidates out of ${all.length} nodes.`
+            : `The VM fits on ${fitting.length} of ${all.length} nodes. Showing those with the most free memory.`}
         </p>
       )}
     </>
   );
 }
 
-/** Memory of a node that other VMs have, MiB. */
+/** Memory allocated to the other VMs on a node. */
 function otherVmsMib(node: Node, vm: VmRow): number {
   return Math.max(0, node.memoryUsedMib - (vm.node === node.name ? vmMemoryMib(vm) : 0));
 }
@@ -101,16 +102,16 @@ function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
   const reason =
     verdict?.refusals.map(({ detail }) => stripNodePrefix(detail, node.name))[0] ??
     answer.changes[0]?.text ??
-    (answer.exact ? "no change that is known would help" : "a rule keeps it away");
+    (answer.exact ? "no known change would help" : "excluded by a placement rule");
   const [word, detail] = isHere
-    ? ["here", "now"]
+    ? ["current node", ""]
     : answer.fits
       ? ["fits", `${formatFree(free)} free`]
       : node.state !== "ready"
         ? [nodeBadge(node).word, ""]
         : shortMib > 0
           ? ["too full", `${formatFree(free)} free, ${formatShortfall(shortMib)} short`]
-          : ["refuses:", convertToGib(reason)];
+          : ["ruled out:", reason];
   return (
     <li>
       <a class="clip" href={`/nodes/${encodeURIComponent(node.name)}`} title={node.name}>
@@ -138,50 +139,53 @@ function Decision({
   answer: ExplainVmResponse__Output;
   verdicts: readonly NodeVerdict__Output[];
 }): JSX.Element {
-  const fitted = verdicts.filter((verdict) => verdict.refusals.length === 0).length;
+  const eligible = verdicts.filter((verdict) => verdict.refusals.length === 0).length;
   const hasScores = verdicts.some((verdict) => typeof verdict.score === "number" && verdict.refusals.length === 0);
   type Verdict = (typeof verdicts)[number];
-  const verdictOf = ({ chosen, refusals, node }: Verdict): JSX.Element | string =>
-    chosen ? <b>chosen</b> : refusals.map(({ detail }) => stripNodePrefix(detail, node)).join("; ") || "fitted";
+  const renderVerdict = ({ chosen, refusals, node }: Verdict): JSX.Element | string =>
+    chosen ? (
+      <b>Selected</b>
+    ) : (
+      <Prose text={refusals.map(({ detail }) => stripNodePrefix(detail, node)).join("; ") || "Eligible"} period={false} />
+    );
   const score = ["Score", (verdict: Verdict) => (verdict.refusals.length === 0 ? verdict.score?.toFixed(2) : "–"), "n"] as const;
   return (
     <section class="stack">
       <div>
-        <h2>{isPending(vm) ? "Each node's reason" : `Why it came to ${answer.decision?.node || answer.node}`}</h2>
+        <h2>{isPending(vm) ? "Why it is pending" : `Why it was placed on ${answer.decision?.node || answer.node}`}</h2>
         <p class="soft">
-          {formatNumber(fitted)} of {pluralize(verdicts.length, "node")} {isPending(vm) ? "fit" : "fitted"}
-          {hasScores ? "; the lowest score won" : ""}
-          {isPending(vm) || answer.decision === null ? "" : `, ${formatTime(answer.decision.atMs)}`}.
+          {formatNumber(eligible)} of {pluralize(verdicts.length, "node")} {isPending(vm) ? "can run it" : "could run it"}
+          {isPending(vm) || answer.decision === null ? "" : ` at ${formatTime(answer.decision.atMs)}`}.
+          {hasScores && " The lowest score wins."}
         </p>
       </div>
       <Table
         rows={verdicts.slice(0, MAX_NODES)}
         rowKey={(verdict) => verdict.nodeId}
-        columns={[["Node", (verdict) => verdict.node], ["Verdict", verdictOf, "text"], ...(hasScores ? [score] : [])]}
+        columns={[["Node", (verdict) => verdict.node], ["Result", renderVerdict, "text"], ...(hasScores ? [score] : [])]}
       />
     </section>
   );
 }
 
-/** `n1: needs …` in the row of n1. */
+/** Drops the `n1: ` prefix, which is redundant in that node's own row. */
 function stripNodePrefix(text: string, node: string): string {
-  return convertToGib(text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text);
+  return text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text;
 }
 
 function SuggestedChange({ answer }: { answer: WhyNot__Output }): JSX.Element {
   return (
     <section class="stack">
       <div>
-        <h2>What would make {answer.node} take it</h2>
-        <p class="soft">{answer.exact ? "No smaller change does." : "There may be a smaller change."}</p>
+        <h2>How to make it fit on {answer.node}</h2>
+        <p class="soft">{answer.exact ? "This is the smallest change that works." : "A smaller change might also work."}</p>
       </div>
       <ul class="list">
         {[answer, ...answer.alternatives].flatMap(({ changes }, i) =>
           changes.map(({ text, remedy }, k) => (
             <li key={`${i} ${text}`} class="head">
               <span class={i === 0 ? undefined : "soft"}>
-                {k > 0 ? "And: " : i > 0 && "Or: "}
-                {convertToGib(text)}
+                <Prose text={`${k > 0 ? "and " : i > 0 ? "or " : ""}${text}`} period={false} />
               </span>
               <RemedyButton remedy={remedy} />
             </li>

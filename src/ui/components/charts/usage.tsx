@@ -1,39 +1,45 @@
-/** What a node or a VM really used during the last hour or day: a line between its floor and its ceiling, with the present value and the peak. */
+/** Charts of a node's or VM's measured usage over the last hour or day. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatBytes } from "../../../base/units.ts";
 import type { GetUsageHistoryResponse__Output, Usage__Output } from "../../../gen/roost/v1/usage.ts";
 import { query } from "../../router.ts";
 import { PERIODIC, useQuery } from "../../client/store.ts";
-import { formatMemory, formatTime } from "../../format/text.ts";
+import { formatClock, formatTime } from "../../format/text.ts";
 import { hrefWith } from "../basics.tsx";
 
 const WIDTH = 300;
 const HEIGHT = 72;
-/** The ceiling is so many times the peak, so that the line does not lie on it. */
-const HEADROOM = 1.1;
-/** A gap between two points of more than this many steps is not drawn over. */
+/** The line is interrupted where points are more than this many steps apart. */
 const GAP_STEPS = 2.5;
+const MAX_TIME_TICKS = 4;
+const TICK_STEPS_MS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60_000);
 
 interface Series {
   title: string;
   value: (usage: Usage__Output) => number;
   format: (value: number) => string;
-  /** The ceiling; absent: above the peak. */
-  most?: number;
+  /** The top of the value axis. Absent: the next power of two above the peak. */
+  limit?: number;
 }
 
 const chartSeries = (memoryMib: number): Series[] => [
-  { title: "CPU", value: (usage) => usage.cpuPercent, format: (value) => `${Math.round(value)} %`, most: 100 },
-  { title: "Memory", value: (usage) => usage.memoryBytes / 2 ** 20, format: formatMemory, most: memoryMib },
-  { title: "Disk", value: (usage) => usage.diskReadRate + usage.diskWriteRate, format: formatRate },
+  { title: "CPU", value: (usage) => usage.cpuPercent, format: (value) => `${Math.round(value)}%`, limit: 100 },
+  { title: "Memory", value: (usage) => usage.memoryBytes, format: formatBytes, limit: memoryMib * 2 ** 20 },
+  { title: "Disk I/O", value: (usage) => usage.diskReadRate + usage.diskWriteRate, format: formatRate },
   { title: "Network", value: (usage) => usage.netRxRate + usage.netTxRate, format: formatRate },
 ];
 
-/** `21 MiB/s`. */
 function formatRate(bytes: number): string {
-  if (bytes < 1024) return `${Math.round(bytes)} B/s`;
-  const [value, unit] = bytes < 1024 ** 2 ? [bytes / 1024, "KiB/s"] : [bytes / 1024 ** 2, "MiB/s"];
-  return `${value < 10 ? value.toFixed(1) : Math.round(value)} ${unit}`;
+  return `${formatBytes(Math.round(bytes))}/s`;
+}
+
+/** Round local times between two instants. */
+function timeTicks(fromMs: number, toMs: number): number[] {
+  const stepMs = TICK_STEPS_MS.find((ms) => (toMs - fromMs) / ms <= MAX_TIME_TICKS) ?? toMs - fromMs;
+  const zoneMs = new Date(fromMs).getTimezoneOffset() * 60_000;
+  const firstMs = Math.ceil((fromMs - zoneMs) / stepMs) * stepMs + zoneMs;
+  return Array.from({ length: Math.floor((toMs - firstMs) / stepMs) + 1 }, (_, i) => firstMs + i * stepMs);
 }
 
 const WINDOWS = { hour: 3_600_000, day: 86_400_000 } as const;
@@ -43,19 +49,19 @@ export function UsageCharts({ of, memoryMib }: { of: { vm: string } | { node: st
   const other = last === "day" ? "hour" : "day";
   const params = new URLSearchParams({ ...of, windowMs: String(WINDOWS[last]) });
   const { value } = useQuery<GetUsageHistoryResponse__Output>(`/usage/history?${params.toString()}`, [PERIODIC]).value;
-  // The time under the pointer. All four show it, so that one sees what happened together.
+  // The charts share one cursor, so that you can correlate them.
   const cursorMs = useSignal<number | null>(null);
   const isEmpty = value === null || value.points.length < 2;
   if (isEmpty && !query.value.has("last")) return null;
   return (
     <section class="stack">
       <div class="head">
-        <h2>The last {last}</h2>
-        <a href={hrefWith("last", other)}>Show the last {other}</a>
+        <h2>Usage in the last {last}</h2>
+        <a href={hrefWith("last", other)}>Show last {other}</a>
       </div>
-      <div class="four">
+      <div class="two">
         {!isEmpty && chartSeries(memoryMib).map((line) => <Chart key={line.title} line={line} history={value} cursorMs={cursorMs} />)}
-        {isEmpty && value !== null && <p class="soft">Too little was measured so far.</p>}
+        {isEmpty && value !== null && <p class="soft">Not enough data yet.</p>}
       </div>
     </section>
   );
@@ -73,12 +79,15 @@ function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX
   const beginMs = first?.atMs ?? 0;
   const lengthMs = Math.max(1, (last?.atMs ?? 0) - beginMs);
   const peak = Math.max(0, ...values.map(({ value }) => value));
-  const max = line.most === undefined ? Math.max(1, peak * HEADROOM) : Math.max(1, line.most, peak);
-  const xOf = (atMs: number): string => (((atMs - beginMs) / lengthMs) * WIDTH).toFixed(1);
+  const max = line.limit === undefined ? 2 ** Math.ceil(Math.log2(Math.max(1024, peak))) : Math.max(1, line.limit, peak);
+  const toX = (atMs: number): string => (((atMs - beginMs) / lengthMs) * WIDTH).toFixed(1);
+  const toY = (value: number): string => (HEIGHT - (value / max) * HEIGHT).toFixed(1);
+  const levels = [max, max / 2, 0];
+  const ticks = timeTicks(beginMs, beginMs + lengthMs);
   const path = values
     .map(({ atMs, value }, i) => {
       const isCut = i === 0 || atMs - (values[i - 1]?.atMs ?? 0) > GAP_STEPS * stepMs;
-      return `${isCut ? "M" : "L"}${xOf(atMs)} ${(HEIGHT - 1 - (value / max) * (HEIGHT - 3)).toFixed(1)}`;
+      return `${isCut ? "M" : "L"}${toX(atMs)} ${toY(value)}`;
     })
     .join("");
   const now = line.format(last?.value ?? 0);
@@ -88,28 +97,41 @@ function Chart({ line, history: { points, stepMs }, cursorMs }: ChartProps): JSX
     <figure class="chart">
       <figcaption class="head">
         <span>{line.title}</span>
+        <span class="small">{pointed === undefined ? `peak ${line.format(peak)}` : `at ${formatTime(pointed.atMs, "second")}`}</span>
         <b>{pointed === undefined ? now : line.format(pointed.value)}</b>
       </figcaption>
+      <div class="value-axis small" aria-hidden="true">
+        {levels.map((level) => (
+          <span key={level}>{level === 0 ? "0" : line.format(level)}</span>
+        ))}
+      </div>
       <svg
         viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
         preserveAspectRatio="none"
         role="img"
-        aria-label={`${line.title} since ${formatTime(beginMs)}, now ${now}, at most ${line.format(peak)}`}
+        aria-label={`${line.title} since ${formatTime(beginMs)}, now ${now}, peak ${line.format(peak)}`}
         onPointerMove={({ clientX, currentTarget }) => {
           const { left, width } = currentTarget.getBoundingClientRect();
           cursorMs.value = beginMs + ((clientX - left) / width) * lengthMs;
         }}
         onPointerLeave={() => (cursorMs.value = null)}
       >
-        <line x1="0" x2={WIDTH} y1={HEIGHT - 1} y2={HEIGHT - 1} />
-        <line x1="0" x2={WIDTH} y1="2" y2="2" />
+        {levels.map((level) => (
+          <line key={level} x1="0" x2={WIDTH} y1={toY(level)} y2={toY(level)} />
+        ))}
+        {ticks.map((ms) => (
+          <line key={ms} x1={toX(ms)} x2={toX(ms)} y1={HEIGHT} y2={HEIGHT + 3} />
+        ))}
         <path d={path} />
-        {pointed !== undefined && <line class="cursor" x1={xOf(pointed.atMs)} x2={xOf(pointed.atMs)} y1="2" y2={HEIGHT} />}
+        {pointed !== undefined && <line class="cursor" x1={toX(pointed.atMs)} x2={toX(pointed.atMs)} y1="0" y2={HEIGHT} />}
       </svg>
-      <span class="small head">
-        <span>{pointed === undefined ? `${formatTime(beginMs)} to now` : `at ${formatTime(pointed.atMs, "second")}`}</span>
-        <span>peak {line.format(peak)}</span>
-      </span>
+      <div class="time-axis small" aria-hidden="true">
+        {ticks.map((ms) => (
+          <span key={ms} style={{ left: `${((ms - beginMs) / lengthMs) * 100}%` }}>
+            {formatClock(ms)}
+          </span>
+        ))}
+      </div>
     </figure>
   );
 }

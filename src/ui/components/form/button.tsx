@@ -11,7 +11,7 @@ import { Action, type ActionProps, ErrorMessage } from "../basics.tsx";
 export const openForm = signal<JSX.Element | null>(null);
 effect(() => void (path.value, (openForm.value = null)));
 
-type FormSelector = (forms: typeof Forms) => Form | Promise<Form>;
+export type FormSelector = (forms: typeof Forms) => Form | Promise<Form>;
 
 type FormButtonProps = Omit<ActionProps, "onClick"> & { form: FormSelector };
 

@@ -1,69 +1,71 @@
-/** Who has changed what, and who was refused. */
+/** The audit log: changes, logins and denied requests. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { AuditEntry__Output, ListAuditEntriesResponse__Output } from "../../../gen/roost/v1/audit.ts";
-import { StatusBadge } from "../../components/basics.tsx";
+import { DocsLink, StatusBadge } from "../../components/basics.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { useQuery } from "../../client/store.ts";
-import { formatNames } from "../../format/text.ts";
+import { formatActor, formatNames } from "../../format/text.ts";
 
-/** It does not follow the events: a refusal makes none, and each reading asks all nodes. */
+/** Refreshed by hand, because denied requests cause no events and each fetch queries every node. */
 export function Audit(): JSX.Element {
-  const turn = useSignal(0);
+  const refreshes = useSignal(0);
   return (
     <>
       <div class="head">
         <div>
-          <h1>Who did what</h1>
-          <p class="soft">The newest 1,000 changes, logins and refusals, as they were when you asked.</p>
+          <h1>Audit log</h1>
+          <p class="soft">
+            The latest 1,000 changes, logins and denied requests. <DocsLink page="how-to/audit">How to use the audit log</DocsLink>
+          </p>
         </div>
-        <button type="button" onClick={() => turn.value++}>
-          Read again
+        <button type="button" onClick={() => refreshes.value++}>
+          Refresh
         </button>
       </div>
-      <Entries key={turn.value} />
+      <Entries key={refreshes.value} />
     </>
   );
 }
 
 function Entries(): JSX.Element {
   const { value, error } = useQuery<ListAuditEntriesResponse__Output>("/audit/entries", []).value;
-  const silent = value?.unreachableNodes.map(({ node }) => node) ?? [];
+  const unreachable = value?.unreachableNodes.map(({ node }) => node) ?? [];
   return (
     <>
-      {silent.length > 0 && (
+      {unreachable.length > 0 && (
         <p class="note">
-          <b class="st wait">{formatNames(silent)} did not answer.</b> Logins and refusals there are missing.
+          <b class="st wait">{formatNames(unreachable)} did not respond.</b> Logins and denied requests recorded there are missing.
         </p>
       )}
       <Table
         rows={value?.entries.map((entry, at) => ({ ...entry, at })).toReversed()}
         error={error}
         rowKey={({ at }) => String(at)}
-        searchTerms={({ actor, from, action, subject, result: done, error: refused }) => [
+        searchTerms={({ actor, from, action, subject, result, error: failure }) => [
           actor,
           from,
           action,
           subject,
-          done,
-          refused && `refused ${refused}`,
+          result,
+          failure && `rejected ${failure}`,
         ]}
         columns={[
-          ["When", ({ atMs }) => <Timestamp ms={atMs} />],
-          ["Who", ({ actor }) => actor.replace(/^user:/, "")],
-          ["From", ({ from }) => from, "lo"],
+          ["Time", ({ atMs }) => <Timestamp ms={atMs} />],
+          ["User", ({ actor }) => formatActor(actor)],
+          ["Source", ({ from }) => from, "lo"],
           ["Action", ({ action }) => action, "lo"],
-          ["What", renderAction, "text"],
+          ["Details", renderAction, "text"],
         ]}
       />
     </>
   );
 }
 
-function renderAction({ action, subject, result: done, error: refused }: AuditEntry__Output): JSX.Element {
+function renderAction({ action, subject, result, error }: AuditEntry__Output): JSX.Element {
   return (
     <>
-      <b>{subject}</b> {refused === "" ? done === "done" ? action : done : <StatusBadge shape="bad">refused: {refused}</StatusBadge>}
+      <b>{subject}</b> {error === "" ? result === "done" ? action : result : <StatusBadge shape="bad">rejected: {error}</StatusBadge>}
     </>
   );
 }

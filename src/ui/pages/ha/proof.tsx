@@ -1,19 +1,22 @@
-/** Why the cluster survives the loss of a node, or why not: what has to hold, and whether it does. */
+/** The conditions for surviving a node failure, and whether each of them holds. */
 import type { ComponentChildren, JSX } from "preact";
 import { describeProtection, describeUnprotected, type HaStatus, useHaStatus } from "../../view-models/forecasts.ts";
-import { Code, Skeleton, ErrorMessage, StatusBadge } from "../../components/basics.tsx";
-import { pluralize, formatAge, convertToGib, formatNames, toSentence } from "../../format/text.ts";
+import { capitalize, Code, DocsLink, Skeleton, ErrorMessage, Prose, StatusBadge } from "../../components/basics.tsx";
+import { pluralize, formatAge, formatNames } from "../../format/text.ts";
 
 const MAX_LINES = 8;
 
 export function ProofPage(): JSX.Element {
   const { value, error } = useHaStatus();
-  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="The proof could not be made." error={error} />;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load the HA checks." error={error} />;
   return (
     <>
       <div>
         <h1 aria-live="polite">{describeProtection(value)[0]}.</h1>
-        <p class="soft">HA protection depends on these conditions. roost checks them again after every change.</p>
+        <p class="soft">
+          HA protection depends on these conditions. roost rechecks them after every change.{" "}
+          <DocsLink page="how-to/ha">How failover works</DocsLink>
+        </p>
       </div>
       <Conditions proof={value} />
       <Code text="roost ha show" />
@@ -21,10 +24,10 @@ export function ProofPage(): JSX.Element {
   );
 }
 
-/** For a page that has its own sentence. */
+/** The same checks, for a page that has its own heading. */
 export function ProofSection(): JSX.Element {
   const { value, error } = useHaStatus();
-  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="The proof could not be made." error={error} />;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load the HA checks." error={error} />;
   return (
     <section>
       <h2>{describeProtection(value)[0]}</h2>
@@ -35,7 +38,7 @@ export function ProofSection(): JSX.Element {
 
 function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
   const { voters, votersUnreachable, votersMayFail, haEnabledVms, withoutExpiry } = proof;
-  const majority = `${voters - votersUnreachable} of ${pluralize(voters, "voter")} ${voters - votersUnreachable === 1 ? "answers" : "answer"}, and a majority is ${Math.floor(voters / 2) + 1}`;
+  const quorum = `${voters - votersUnreachable} of ${pluralize(voters, "voter")} ${voters - votersUnreachable === 1 ? "is" : "are"} online, and quorum requires ${Math.floor(voters / 2) + 1}.`;
   const fenced = withoutExpiry.filter(({ hint }) => hint === "").map(({ node }) => node);
   return (
     <ul class="list">
@@ -47,51 +50,56 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
         {pluralize(proof.protection?.running ?? 0, "running VM")} checked.
       </Condition>
       <Condition
-        holds="A majority is left to decide"
-        fails="No majority would be left"
+        holds="The cluster would keep quorum"
+        fails="The cluster would lose quorum"
         problems={
           votersMayFail > 0
             ? []
-            : [`${majority}.${votersUnreachable === 0 ? " With three voters one can die; a witness is enough for the third." : ""}`]
+            : [`${quorum}${votersUnreachable === 0 ? " You need three voters to survive a failure. The third can be a witness." : ""}`]
         }
       >
-        {majority}: {votersMayFail} more can fail.
+        {quorum} {pluralize(votersMayFail, "voter")} can fail safely.
       </Condition>
       <Condition
-        holds="A silent node is known to run nothing"
-        fails="Nobody would know whether a silent node still runs its VMs"
-        problems={withoutExpiry.filter(({ hint }) => hint !== "").map(({ node, reason, hint }) => `${node}: ${reason}. ${hint}`)}
+        holds="An unreachable node is guaranteed to stop its VMs"
+        fails="An unreachable node might keep running its VMs"
+        problems={withoutExpiry
+          .filter(({ hint }) => hint !== "")
+          .map(({ node, reason, hint }) => `${node}: ${reason}. ${capitalize(hint)}`)}
       >
-        A node that hears nothing from the leader stops its VMs, and its watchdog sees to that. The others wait until that time is over.
-        {fenced.length > 0 && ` Switched off by a power device instead: ${formatNames(fenced)}.`}
+        A node that loses contact with the leader stops its own VMs, and its watchdog enforces this. The cluster waits for that deadline
+        before restarting them.
+        {fenced.length > 0 && ` ${formatNames(fenced)} would be fenced by a power device instead.`}
       </Condition>
       <Condition
-        holds="Other nodes reach the disks"
-        fails="Some disks would go with their node"
+        holds="Other nodes can access all disks"
+        fails="Some disks exist on only one node"
         problems={describeUnprotected(proof.unrecoverable)}
       >
-        No running VM depends on a disk or image that only its own node has.
+        No running VM depends on a disk or image that exists only on its own node.
         {proof.lockedPools.map(
           ({ pool, lockedMs }) =>
-            ` In pool ${pool} the disks of a dead node stay locked ${lockedMs === 0 ? "until it is back" : `for up to ${formatAge(lockedMs)}`}.`,
+            ` In pool ${pool}, a failed node's disks stay locked ${lockedMs === 0 ? "until the node is back" : `for up to ${formatAge(lockedMs)}`}.`,
         )}
       </Condition>
       <Condition
-        holds="There is room for every VM"
-        fails={proof.verdict === "unproven" ? "It could not be shown that there is room" : "There would be no room for every VM"}
+        holds="The remaining nodes have enough capacity"
+        fails={
+          proof.verdict === "unproven" ? "Failover capacity could not be verified" : "The remaining nodes would not have enough capacity"
+        }
         problems={[
-          ...proof.unsurvivable.map(({ text }) => toSentence(convertToGib(text))),
-          ...proof.unproven.map((loss) => `Not shown for the loss of ${loss}.`),
+          ...proof.unsurvivable.map(({ text }) => text),
+          ...proof.unproven.map((loss) => `Could not verify capacity for a failure of ${loss}.`),
         ]}
       >
         {haEnabledVms === 0
-          ? "No VM runs under HA."
-          : `After each loss ${haEnabledVms === 1 ? "the VM under HA has" : `all ${haEnabledVms} VMs under HA have`} a place. A second program has checked this proof.`}{" "}
+          ? "No running VM has HA enabled."
+          : `${haEnabledVms === 1 ? "The VM with HA enabled fits" : `All ${haEnabledVms} VMs with HA enabled fit`} on other nodes after any failure. An independent checker verified this.`}{" "}
         {proof.tolerate > 0 || proof.tolerateZones ? (
           "This capacity is reserved for failover: a new VM that would use it stays pending."
         ) : (
           <>
-            New VMs may take this room, unless you set <a href="/settings?q=ha.tolerate">ha.tolerate</a>.
+            New VMs can use up this capacity unless you <a href="/settings?q=ha.tolerate">reserve it for failover</a>.
           </>
         )}
       </Condition>
@@ -102,9 +110,9 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
 interface ConditionProps {
   holds: string;
   fails: string;
-  /** Empty: it holds. */
+  /** Empty if the condition holds. */
   problems: readonly string[];
-  /** Why it holds. */
+  /** Shown if the condition holds. */
   children: ComponentChildren;
 }
 
@@ -115,7 +123,7 @@ function Condition({ holds, fails, problems, children }: ConditionProps): JSX.El
       {problems.length === 0 && <p class="soft">{children}</p>}
       {problems.slice(0, MAX_LINES).map((text) => (
         <p key={text} class="soft">
-          {text}
+          <Prose text={text} />
         </p>
       ))}
       {problems.length > MAX_LINES && <p class="soft">and {problems.length - MAX_LINES} more</p>}

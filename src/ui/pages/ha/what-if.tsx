@@ -1,8 +1,8 @@
-/** Questions to a copy of the cluster: nodes die or are drained, VMs come. Before and after stand side by side, and nothing changes. */
+/** Simulates failures, drains and new VMs on a copy of the cluster, and shows before and after side by side. */
 import { computed, useComputed } from "@preact/signals";
 import type { JSX } from "preact";
 import type { WhatIfMove__Output, WhatIfResponse__Output } from "../../../gen/roost/v1/scheduler.ts";
-import { Code, Skeleton, hrefWith, ErrorMessage, StatusBadge } from "../../components/basics.tsx";
+import { Code, Skeleton, DocsLink, hrefWith, ErrorMessage, Prose, StatusBadge } from "../../components/basics.tsx";
 import { NamePicker } from "../../components/form/name-picker.tsx";
 import { Table } from "../../components/table.tsx";
 import { query, updateQuery } from "../../router.ts";
@@ -13,7 +13,6 @@ import { hasQuorum, nodes, useQuery, type VmRow, vms, vmsByName, vmsByNode } fro
 import { pluralize, formatMemory, formatTime, formatNames, formatFree } from "../../format/text.ts";
 import { isPending, formatReasons } from "../../view-models/vm-state.ts";
 
-/** A VM with its size, MiB, as it is drawn. */
 interface Tile {
   name: string;
   mib: number;
@@ -24,7 +23,6 @@ function toTile(vm: VmRow): Tile {
   return { name: vm.name, mib: vmMemoryMib(vm), isNew: false };
 }
 
-/** What is on each node now. */
 const currentTiles = computed(() => new Map([...vmsByNode.value].map(([node, here]) => [node, here.map(toTile)])));
 
 export function WhatIf(): JSX.Element {
@@ -45,18 +43,18 @@ export function WhatIf(): JSX.Element {
       <div>
         <h1 aria-live="polite">{reading.value === null ? "What if?" : summarize(reading.value)}</h1>
         <p class="soft">
-          This is a copy of the cluster{reading.value === null ? "" : ` as of ${formatTime(Date.now())}`}. Nothing here changes the real
-          one.
+          This simulation runs on a copy of the cluster{reading.value === null ? "" : ` as of ${formatTime(Date.now())}`} and changes
+          nothing. <DocsLink page="explanation/scheduler">How scheduling works</DocsLink>
         </p>
       </div>
       <ScenarioEditor statements={statements.value} ask={ask} />
-      <ErrorMessage what="This cannot be played." error={reading.error} />
+      <ErrorMessage what="Could not run the simulation." error={reading.error} />
       {script !== "" && reading.value === null && reading.error === null && <Skeleton />}
       {script === "" && (
         <Snapshot
-          title="Now"
+          title="Current"
           shown={nodes.value.slice(0, MANY_NODES).map(({ name }) => name)}
-          getVms={currentTiles.value}
+          tilesByNode={currentTiles.value}
           lost={new Set()}
           waiting={[]}
         />
@@ -68,31 +66,30 @@ export function WhatIf(): JSX.Element {
 
 function summarize({ stranded, steps, nodes: after }: WhatIfResponse__Output): string {
   const full = after.filter((node) => node.stateAfter === "draining" && node.vmsAfter > 0).map(({ node }) => node);
-  if (full.length > 0) return `${formatNames(full)} would not get empty.`;
+  if (full.length > 0) return `${formatNames(full)} could not be fully drained.`;
   const before = new Set([...vms.value.values()].filter(isPending).map((vm) => vm.name));
   const more = stranded.filter(({ vm }) => !before.has(vm));
   const moved = new Set(steps.flatMap(({ moves }) => moves.filter(({ to }) => to !== "").map(({ vm }) => vm)));
-  const runs = moved.size === 0 ? "Nothing moves." : `${pluralize(moved.size, "VM")} would start or run elsewhere.`;
-  if (more.length === 0) return `${runs} ${before.size > 0 ? "No other VM would wait." : "No VM would wait."}`;
-  return `${formatNames(more.map(({ vm }) => vm))} would wait${before.size > 0 ? ", too" : ""}.`;
+  const moves = moved.size === 0 ? "No VMs would move." : `${pluralize(moved.size, "VM")} would start or move.`;
+  if (more.length === 0) return `${moves} ${before.size > 0 ? "No other VMs" : "None"} would be left pending.`;
+  return `${formatNames(more.map(({ vm }) => vm))} would ${before.size > 0 ? "also " : ""}be left pending.`;
 }
 
-/** The statements, each of which can be taken away, and what can be added. */
 function ScenarioEditor({ statements, ask }: { statements: readonly string[]; ask: (all: readonly string[]) => void }): JSX.Element {
   const add = (text: string): void => ask([...statements, text]);
-  const living = nodes.value.filter((node) => !isNodeDown(node)).map(({ name }) => name);
+  const up = nodes.value.filter((node) => !isNodeDown(node)).map(({ name }) => name);
   const zones = [...new Set(nodes.value.map(({ zone }) => zone))].filter(Boolean).sort();
   const pick = (label: string, of: readonly string[], picked: (name: string) => void): JSX.Element => (
     <NamePicker label={`What if ${label}`} empty={`${label}…`} names={of} onPick={(name) => name === "" || picked(name)} />
   );
   return (
-    <section class="acts gap" aria-label="The question">
+    <section class="acts gap" aria-label="Scenario">
       {statements.length > 0 && (
         <div class="acts">
           {statements.map((text, i) => (
             <span key={i} class="chip">
               {text}
-              <a href={hrefWith("do", statements.filter((_, at) => at !== i).join("; ") || null)} aria-label={`Take away: ${text}`}>
+              <a href={hrefWith("do", statements.filter((_, at) => at !== i).join("; ") || null)} aria-label={`Remove step: ${text}`}>
                 ×
               </a>
             </span>
@@ -100,17 +97,17 @@ function ScenarioEditor({ statements, ask }: { statements: readonly string[]; as
         </div>
       )}
       <div class="acts">
-        <span class="small">What if {statements.length > 0 && "also"}</span>
-        {pick("a node dies", living, (name) => add(`fail ${name}`))}
-        {pick("a zone dies", zones, (name) => add(`fail zone ${name}`))}
-        {pick("a node is drained", living, (name) => add(`drain ${name}`))}
-        {pick("one more VM comes, like", [...vmsByName.value.keys()], (name) => ask(incrementAdd(statements, name)))}
+        <span class="small">{statements.length > 0 ? "And what if" : "What if"}</span>
+        {pick("a node fails", up, (name) => add(`fail ${name}`))}
+        {pick("a zone fails", zones, (name) => add(`fail zone ${name}`))}
+        {pick("a node is drained", up, (name) => add(`drain ${name}`))}
+        {pick("you add a VM like", [...vmsByName.value.keys()], (name) => ask(incrementAdd(statements, name)))}
       </div>
     </section>
   );
 }
 
-/** `add 2 web` in place of a second `add 1 web`. */
+/** Turns a second `add 1 web` into `add 2 web`. */
 function incrementAdd(statements: readonly string[], name: string): string[] {
   const adds = statements.map((text) => text.split(/\s+/)).map(([verb, many, vm]) => (verb === "add" && vm === name ? Number(many) : 0));
   const at = adds.findIndex((many) => many > 0);
@@ -119,7 +116,7 @@ function incrementAdd(statements: readonly string[], name: string): string[] {
 
 const MAX_NOTES = 6;
 const MAX_PENDING = 12;
-/** Of more nodes only some are drawn on which something changes. */
+/** In a larger cluster, only affected nodes are shown. */
 const MANY_NODES = 10;
 
 function ScenarioResult({ answer, script }: { answer: WhatIfResponse__Output; script: string }): JSX.Element {
@@ -146,39 +143,41 @@ function ScenarioResult({ answer, script }: { answer: WhatIfResponse__Output; sc
   return (
     <>
       <div class="two">
-        <Snapshot title="Now" shown={shown.map(({ name }) => name)} getVms={before} lost={new Set()} waiting={waitsNow} />
-        <Snapshot title="Then" shown={shown.map(({ name }) => name)} getVms={after} lost={lost} waiting={waitsThen} />
+        <Snapshot title="Current" shown={shown.map(({ name }) => name)} tilesByNode={before} lost={new Set()} waiting={waitsNow} />
+        <Snapshot title="Simulated" shown={shown.map(({ name }) => name)} tilesByNode={after} lost={lost} waiting={waitsThen} />
       </div>
       {shown.length < nodes.value.length && (
         <p class="soft">
-          {shown.length} of {pluralize(nodes.value.length, "node")} are drawn. Something changes on {concerned.length}.
+          Showing {shown.length} of {pluralize(nodes.value.length, "node")}. The scenario affects {concerned.length}.
         </p>
       )}
       <div class="two">
         <section class="stack">
-          <h2>What would change</h2>
+          <h2>Impact</h2>
           <table>
             <tbody>
               <NodeChange
-                name="Memory in use"
-                before={`${Math.round(answer.balanceBefore!.mean * 100)} %`}
-                after={`${Math.round(answer.balanceAfter!.mean * 100)} %`}
+                name="Memory allocated"
+                before={`${Math.round(answer.balanceBefore!.mean * 100)}%`}
+                after={`${Math.round(answer.balanceAfter!.mean * 100)}%`}
               />
               <NodeChange
-                name="The fullest node"
-                before={`${Math.round(answer.balanceBefore!.max * 100)} %`}
-                after={`${Math.round(answer.balanceAfter!.max * 100)} %`}
+                name="Fullest node"
+                before={`${Math.round(answer.balanceBefore!.max * 100)}%`}
+                after={`${Math.round(answer.balanceAfter!.max * 100)}%`}
               />
-              <NodeChange name="VMs that wait" before={String(waitsNow.length)} after={String(waitsThen.length)} />
+              <NodeChange name="Pending VMs" before={String(waitsNow.length)} after={String(waitsThen.length)} />
               {answer.haFailed > 0 && (
-                <NodeChange name="VMs under HA that run again" before="" after={`${answer.haRecovered} of ${answer.haFailed}`} />
+                <NodeChange name="VMs restarted by HA" before="" after={`${answer.haRecovered} of ${answer.haFailed}`} />
               )}
             </tbody>
           </table>
           {notes.length > 0 && (
             <ul class="soft">
               {notes.slice(0, MAX_NOTES).map((note) => (
-                <li key={note}>{note}</li>
+                <li key={note}>
+                  <Prose text={note} />
+                </li>
               ))}
               {notes.length > MAX_NOTES && <li>and {notes.length - MAX_NOTES} more</li>}
             </ul>
@@ -186,13 +185,15 @@ function ScenarioResult({ answer, script }: { answer: WhatIfResponse__Output; sc
           <Code text={formatCommand(["what-if", script])} />
         </section>
         <section>
-          <h2>What would wait, and why</h2>
+          <h2>Pending VMs</h2>
           <ul class="list">
-            {answer.stranded.length === 0 && <li>Nothing.</li>}
+            {answer.stranded.length === 0 && <li class="soft">None.</li>}
             {answer.stranded.slice(0, MAX_PENDING).map(({ vm, reasons, state }) => (
               <li key={vm}>
                 <StatusBadge shape="wait">{vm}</StatusBadge>
-                <span class="soft">{formatReasons(reasons) || state}</span>
+                <span class="soft">
+                  <Prose text={formatReasons(reasons) || state} />
+                </span>
               </li>
             ))}
             {answer.stranded.length > MAX_PENDING && <li class="soft">and {answer.stranded.length - MAX_PENDING} more</li>}
@@ -200,17 +201,17 @@ function ScenarioResult({ answer, script }: { answer: WhatIfResponse__Output; sc
         </section>
       </div>
       <Migrations moves={answer.steps.flatMap(({ moves }) => moves)} />
-      {!hasQuorum.value && <p class="soft">The copy is of the last known state.</p>}
+      {!hasQuorum.value && <p class="soft">The simulation is based on the last known state.</p>}
     </>
   );
 }
 
-/** The name of a small VM does not fit into its tile. */
+/** Also names the VMs whose tiles are too narrow for a label. */
 function Migrations({ moves }: { moves: readonly WhatIfMove__Output[] }): JSX.Element | null {
   if (moves.length === 0) return null;
   return (
     <section class="stack">
-      <h2>Each move</h2>
+      <h2>Placement changes</h2>
       <Table
         rows={moves.map((move, i) => ({ ...move, i }))}
         error={null}
@@ -218,7 +219,7 @@ function Migrations({ moves }: { moves: readonly WhatIfMove__Output[] }): JSX.El
         columns={[
           ["VM", ({ vm }) => vm],
           ["From", ({ from }) => from || "–"],
-          ["To", ({ to }) => to || "no node"],
+          ["To", ({ to }) => to || "pending"],
           ["Memory", ({ memoryMib }) => formatMemory(memoryMib), "n"],
         ]}
       />
@@ -242,14 +243,14 @@ function NodeChange({ name, before, after }: { name: string; before: string; aft
 
 interface SnapshotProps {
   title: string;
-  /** Names of nodes. */
+  /** Node names. */
   shown: readonly string[];
-  getVms: ReadonlyMap<string, readonly Tile[]>;
+  tilesByNode: ReadonlyMap<string, readonly Tile[]>;
   lost: ReadonlySet<string>;
   waiting: readonly Tile[];
 }
 
-function Snapshot({ title, shown, getVms, lost, waiting }: SnapshotProps): JSX.Element {
+function Snapshot({ title, shown, tilesByNode, lost, waiting }: SnapshotProps): JSX.Element {
   const left = currentTiles.value;
   const byName = new Map(nodes.value.map((node) => [node.name, node]));
   const largest = Math.max(1, ...nodes.value.map(capacityMib));
@@ -264,8 +265,8 @@ function Snapshot({ title, shown, getVms, lost, waiting }: SnapshotProps): JSX.E
           const node = byName.get(name);
           if (node === undefined) return null;
           const isLost = lost.has(name) || isNodeDown(node);
-          const tiles = getVms.get(name) ?? [];
-          // A node that is drained may keep some of its VMs.
+          const tiles = tilesByNode.get(name) ?? [];
+          // A draining node may keep some of its VMs.
           const gone = isLost ? (left.get(name) ?? []).filter((tile) => !tiles.includes(tile)) : [];
           const added = tiles.reduce((sum, { mib }) => sum + mib, 0) - (left.get(name) ?? []).reduce((sum, { mib }) => sum + mib, 0);
           return (
@@ -285,7 +286,7 @@ function Snapshot({ title, shown, getVms, lost, waiting }: SnapshotProps): JSX.E
         })}
         {waiting.length > 0 && (
           <li>
-            <span class="wait">wait</span>
+            <span class="wait">pending</span>
             <div class="bar blank" style={sizeStyle({ "--of": largest })}>
               {tilesThatFit(waiting, largest).map((tile) => (
                 <VmTile key={tile.name} tile={tile} kind="need" />
@@ -299,7 +300,7 @@ function Snapshot({ title, shown, getVms, lost, waiting }: SnapshotProps): JSX.E
   );
 }
 
-/** As many as there is room for in one row. */
+/** The tiles that fit in one row. */
 function tilesThatFit(tiles: readonly Tile[], mib: number): Tile[] {
   let left = mib;
   return tiles.flatMap((tile, i) => {

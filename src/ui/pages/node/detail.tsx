@@ -1,44 +1,34 @@
-/** One node: what it holds, and side by side what its death and what a drain would do to the same VMs. */
+/** One node: its VMs, and side by side what a failure and a drain would do to them. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { DrainNodeResponse__Output, DrainStep__Output, GetNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { singleNodeScenarios, type Forecast, useForecasts } from "../../view-models/forecasts.ts";
-import { isNodeDown, nodeBadge, formatRole } from "../../view-models/node-state.ts";
+import { describeDrain, formatLabels, formatRole, isNodeDown, isStuck, nodeBadge } from "../../view-models/node-state.ts";
 import { FormButton } from "../../components/form/button.tsx";
-import { Action, Skeleton, DetailRow, ErrorMessage, EquivalentCommand, Since, StatusBadge } from "../../components/basics.tsx";
+import { Skeleton, DetailRow, DocsLink, ErrorMessage, Prose, Since, StatusBadge } from "../../components/basics.tsx";
 import { CapacityMap } from "../../components/charts/capacity-map.tsx";
-import { useSubmit } from "../../components/form/fields.tsx";
+import { Menu } from "../../components/menu.tsx";
 import { Table } from "../../components/table.tsx";
 import { UsageCharts } from "../../components/charts/usage.tsx";
-import { formatCurl, formatCommand } from "../../format/shell-commands.ts";
 import { capacityMib, vmMemoryMib } from "../../view-models/sizes.ts";
 import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, vmsByName, vmsByNode } from "../../client/store.ts";
-import {
-  formatSize,
-  pluralize,
-  formatAge,
-  convertToGib,
-  compareNames,
-  formatMemory,
-  formatNames,
-  formatSeconds,
-} from "../../format/text.ts";
+import { formatSize, pluralize, formatAge, compareNames, formatMemory, formatSeconds, formatTime } from "../../format/text.ts";
 
 export function NodePage({ name }: { name: string }): JSX.Element {
   const node = nodes.value.find((one) => one.name === name || one.id === name);
   if (node === undefined)
     return (
       <div class="stack">
-        <h1>There is no node {name}.</h1>
+        <h1>Node {name} not found</h1>
         <p>
-          It may have been removed: <a href="/nodes">all nodes</a>.
+          It may have been removed. <a href="/nodes">View all nodes</a>
         </p>
       </div>
     );
   return (
     <>
       <Header node={node} />
-      <CapacityMap nodes={[node]} getVms={vmsByNode.value} reserved={new Map()} scenario={null} />
+      <CapacityMap nodes={[node]} vmsByNode={vmsByNode.value} reserved={new Map()} scenario={null} />
       {!isNodeDown(node) && (
         <div class="two">
           <FailureForecast node={node} />
@@ -47,26 +37,12 @@ export function NodePage({ name }: { name: string }): JSX.Element {
       )}
       <UsageCharts of={{ node: node.name }} memoryMib={node.memoryMib} />
       <UnmanagedVms node={node} />
-      <Hardware node={node} />
+      <HostDetails node={node} />
     </>
   );
 }
 
-type NodeAction = "disable" | "enable" | "drain" | "undrain";
-const FAILED: Readonly<Record<NodeAction, string>> = {
-  disable: "It still takes new VMs.",
-  enable: "It still takes no new VMs.",
-  drain: "It is not drained.",
-  undrain: "The drain goes on.",
-};
-
-function useNodeActions(node: Node): { run: (verb: NodeAction, body?: object) => void; refused: JSX.Element | null } {
-  const { submit, refused } = useSubmit();
-  return { run: (verb, body = {}) => void submit(FAILED[verb], "POST", `/nodes/${node.id}/${verb}`, body), refused };
-}
-
 function Header({ node }: { node: Node }): JSX.Element {
-  const { run, refused } = useNodeActions(node);
   const { shape, word } = nodeBadge(node);
   return (
     <div class="stack">
@@ -75,57 +51,86 @@ function Header({ node }: { node: Node }): JSX.Element {
           <h1>{node.name}</h1>
           <p aria-live="polite">
             <StatusBadge shape={shape}>{word}</StatusBadge> for <Since ms={node.stateSinceMs} />
-            {node.stateReason !== "" && node.state !== "ready" && `: ${node.stateReason}`}
             {!isNodeDown(node) &&
-              `; ${formatMemory(node.memoryUsedMib)} of ${formatMemory(capacityMib(node))} in ${pluralize(node.vms, "VM")}`}
+              `, ${formatMemory(node.memoryUsedMib)} of ${formatMemory(capacityMib(node))} allocated to ${pluralize(node.vms, "VM")}`}
           </p>
         </div>
-        <div class="acts">
-          {(node.state === "unreachable" || (isNodeDown(node) && node.vms > 0)) && (
-            <FormButton role="admin" form={(forms) => forms.fenceNode(node)}>
-              Fence
-            </FormButton>
-          )}
-          {(isNodeDown(node) || node.state === "maintenance") && (
-            <FormButton role="admin" form={(forms) => forms.removeNode(node)}>
-              Remove
-            </FormButton>
-          )}
-          <FormButton role="admin" form={(forms) => forms.changeNode(node)}>
-            Zone and labels
-          </FormButton>
-          {node.state === "disabled" ? (
-            <Action role="admin" onClick={() => run("enable")}>
-              Take new VMs
-            </Action>
-          ) : (
-            node.state === "ready" && (
-              <Action role="admin" onClick={() => run("disable")}>
-                Take no new VMs
-              </Action>
-            )
-          )}
-        </div>
+        <NodeActions node={node} />
       </div>
+      {isNodeDown(node) && <DownNotice node={node} />}
       {node.problems.map((problem) => (
         <p key={problem} class="note">
-          <b class="st wait">{problem}</b>
+          <b class="st wait">
+            <Prose text={problem} />
+          </b>
         </p>
       ))}
-      <WaitNotice node={node} />
-      {refused}
+      {node.state !== "fenced" && <WaitNotice node={node} />}
     </div>
   );
 }
 
-/** The list of nodes does not have it, because it changes with the time. */
+/** Removal is permanent and rarely the right response to a failure, so it is in the menu. */
+function NodeActions({ node }: { node: Node }): JSX.Element {
+  return (
+    <div class="acts">
+      {isNodeDown(node) && (
+        <a class="btn" href="/failovers">
+          View failover
+        </a>
+      )}
+      {(node.state === "unreachable" || (isNodeDown(node) && node.vms > 0)) && (
+        <FormButton role="admin" form={(forms) => forms.fenceNode(node)}>
+          Fence node
+        </FormButton>
+      )}
+      <FormButton role="admin" form={(forms) => forms.changeNode(node)}>
+        Edit node
+      </FormButton>
+      {node.state === "disabled" && (
+        <FormButton role="admin" form={(forms) => forms.enableNode(node.name)}>
+          Enable node
+        </FormButton>
+      )}
+      {node.state === "ready" && (
+        <FormButton role="admin" form={(forms) => forms.disableNode(node.name)}>
+          Disable node
+        </FormButton>
+      )}
+      {(isNodeDown(node) || node.state === "maintenance") && (
+        <Menu label="More">
+          <FormButton role="admin" form={(forms) => forms.removeNode(node)}>
+            Remove node
+          </FormButton>
+        </Menu>
+      )}
+    </div>
+  );
+}
+
+function DownNotice({ node }: { node: Node }): JSX.Element {
+  const isFenced = node.state === "fenced";
+  return (
+    <p class="note bad">
+      <b class="st bad">
+        {isFenced
+          ? `${node.name} was fenced at ${formatTime(node.stateSinceMs)}.`
+          : `${node.name} stopped responding at ${formatTime(node.unreachableSinceMs || node.stateSinceMs)}.`}
+      </b>{" "}
+      Check the host's power, network and roost service. The node rejoins the cluster automatically when it is back online.{" "}
+      <DocsLink page="how-to/ha">How failover works</DocsLink>
+    </p>
+  );
+}
+
+/** Fetched separately, because it changes over time without an event. */
 function WaitNotice({ node }: { node: Node }): JSX.Element | null {
   const path = node.state === "ready" && node.parkedUntilMs === 0 ? "" : `/nodes/${node.id}?fields=node.waitingFor`;
-  const waits = useQuery<GetNodeResponse__Output>(path, [PERIODIC, "node", "fence"]).value.value?.node?.waitingFor ?? "";
-  if (waits === "") return null;
+  const waitingFor = useQuery<GetNodeResponse__Output>(path, [PERIODIC, "node", "fence"]).value.value?.node?.waitingFor ?? "";
+  if (waitingFor === "") return null;
   return (
     <p class="note">
-      <b class="st wait">What is waited for:</b> {waits}. {isNodeDown(node) && <a href="/failovers">The failover</a>}
+      <b class="st wait">Status:</b> <Prose text={waitingFor} />
     </p>
   );
 }
@@ -136,25 +141,25 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
   return (
     <section class="stack">
       <div>
-        <h2>If it died now</h2>
+        <h2>If this node fails</h2>
         {forecast !== undefined && hasQuorum.value && <p class="soft">{describeForecast(node, forecast)}</p>}
-        {!hasQuorum.value && <p class="soft">Nothing is recovered without a majority.</p>}
+        {!hasQuorum.value && <p class="soft">Failover is unavailable while the cluster has no quorum.</p>}
       </div>
-      <ErrorMessage what="Nobody can say." error={error} />
+      <ErrorMessage what="Could not load the forecast." error={error} />
       {value === null && error === null && <Skeleton />}
       <VmOutcomes all={forecast?.vms ?? []} isBad={({ outcome }) => outcome !== "recovers"}>
         {({ outcome, to, reason }) =>
           outcome === "recovers" ? (
-            <StatusBadge shape="go">starts on {to}</StatusBadge>
+            <StatusBadge shape="go">restarts on {to}</StatusBadge>
           ) : (
-            <StatusBadge shape="wait">{reason || "stays down"}</StatusBadge>
+            <StatusBadge shape="wait">{reason === "" ? "stays down" : `stays down: ${reason}`}</StatusBadge>
           )
         }
       </VmOutcomes>
       {forecast !== undefined && forecast.recoveredCount > 0 && (
         <p class="soft">
-          No VM starts elsewhere before it is certain that it does not run here any more. That takes {formatSeconds(forecast.proofMs)}.{" "}
-          <a href="/proof">The proof</a>
+          roost first waits {formatSeconds(forecast.proofMs)} to be sure that the VMs are no longer running here.{" "}
+          <a href="/proof">View HA checks</a>
         </p>
       )}
     </section>
@@ -162,17 +167,17 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
 }
 
 function describeForecast(node: Node, { quorum, vms: all, recoveredCount, budgetMs }: Forecast): string {
-  if (!quorum) return `Without ${node.name} there is no majority, and nothing would be recovered.`;
-  if (all.length === 0) return "Nothing runs here.";
-  if (recoveredCount === 0) return "Its VMs would stop, and not run again by themselves.";
-  const again = `run again within ${formatSeconds(budgetMs)}.`;
-  if (recoveredCount < all.length) return `All ${all.length} VMs would stop, and ${recoveredCount} of them would ${again}`;
-  return `${all.length === 1 ? "Its VM" : `All ${all.length} VMs`} would stop, and ${again}`;
+  if (!quorum) return `The cluster would lose quorum without ${node.name}, so no VMs would restart.`;
+  if (all.length === 0) return "No VMs are running on this node.";
+  if (recoveredCount === 0) return "Its VMs would stop and would not restart automatically.";
+  const restart = `would restart on ${recoveredCount === 1 ? "another node" : "other nodes"} within ${formatSeconds(budgetMs)}.`;
+  if (recoveredCount < all.length) return `${recoveredCount} of its ${all.length} VMs ${restart}`;
+  return `${all.length === 1 ? "Its VM" : `All ${all.length} VMs`} ${restart}`;
 }
 
 const MAX_OUTCOMES = 16;
 
-/** Both fates of a VM stand in the same line. Of many VMs, those with a bad fate come first, and the rest is counted. */
+/** Sorted by name so that the two tables line up. A truncated list shows the problems first instead. */
 function VmOutcomes<T extends { vm: string }>({
   all,
   isBad,
@@ -208,7 +213,6 @@ function VmOutcomes<T extends { vm: string }>({
   );
 }
 
-/** A VM, what would become of it, and its size. */
 function VmOutcome({ name, children }: { name: string; children: JSX.Element }): JSX.Element {
   const vm: VmRow | undefined = vmsByName.value.get(name);
   return (
@@ -228,88 +232,75 @@ const DRAIN_STATES: readonly string[] = ["draining", "maintenance"];
 
 function DrainPlan({ node }: { node: Node }): JSX.Element {
   const allowRestart = useSignal(false);
-  const { run, refused } = useNodeActions(node);
   const isDrained = DRAIN_STATES.includes(node.state);
-  const wish = { allowRestart: allowRestart.value };
-  const question = { dryRun: true, ...wish };
-  const { value, error } = useQuery<DrainNodeResponse__Output>(isDrained ? "" : `/nodes/${node.id}/drain`, ["node", "vm"], question).value;
+  const request = { dryRun: true, allowRestart: allowRestart.value };
+  const { value, error } = useQuery<DrainNodeResponse__Output>(isDrained ? "" : `/nodes/${node.id}/drain`, ["node", "vm"], request).value;
   if (isDrained)
     return (
       <section class="stack">
-        <h2>{node.drain?.done === true ? "It is drained" : "It is being drained"}</h2>
-        <p class="soft">{node.vms === 0 ? "Nothing runs here. It can be switched off." : `${pluralize(node.vms, "VM")} still to move.`}</p>
+        <h2>{node.drain?.done === true ? "In maintenance" : "Draining"}</h2>
+        <p class="soft">
+          {node.vms === 0
+            ? "No VMs are running on this node. You can safely power off the host."
+            : `${pluralize(node.vms, "VM")} left to migrate.`}
+        </p>
         {node.drain?.blocked.map(({ vm, reasons }) => (
           <p key={vm}>
-            <StatusBadge shape="wait">{`${vm} cannot leave: ${reasons.join("; ")}`}</StatusBadge>
+            <StatusBadge shape="wait">
+              <Prose text={`${vm} cannot be migrated: ${reasons.join("; ")}`} />
+            </StatusBadge>
           </p>
         ))}
-        {refused}
         <div class="acts">
-          <Action kind="main" role="admin" onClick={() => run("undrain")}>
-            <span class="clip">Use {node.name} again</span>
-          </Action>
+          <FormButton kind="main" role="admin" form={(forms) => forms.undrainNode(node.name)}>
+            <span class="clip">Return {node.name} to service</span>
+          </FormButton>
         </div>
       </section>
     );
   const steps = value?.steps ?? [];
-  const inTheWay = steps.filter(({ action }) => action === "blocked" || action === "wait");
-  const couldRestart = allowRestart.value || inTheWay.length > 0;
+  const couldRestart = allowRestart.value || steps.some(isStuck);
   return (
     <section class="stack">
       <div>
-        <h2>If you drain it</h2>
-        {value !== null && <p class="soft">{describeDrain(steps, inTheWay)}</p>}
+        <h2>If you drain this node</h2>
+        {value !== null && <p class="soft">{describeDrain(steps)}</p>}
       </div>
-      <ErrorMessage what="Nobody can say." error={error} />
+      <ErrorMessage what="Could not plan the drain." error={error} />
       {value === null && error === null && <Skeleton />}
-      <VmOutcomes all={steps} isBad={(step) => inTheWay.includes(step)}>
+      <VmOutcomes all={steps} isBad={isStuck}>
         {(step) => <DrainStepRow step={step} />}
       </VmOutcomes>
       {couldRestart && (
         <label class="acts">
           <input type="checkbox" checked={allowRestart.value} onChange={() => (allowRestart.value = !allowRestart.value)} />
-          <span>Restart VMs elsewhere that cannot move while they run</span>
+          <span>Restart VMs that cannot be live-migrated on other nodes</span>
         </label>
       )}
-      {refused}
       <div class="acts">
-        <Action kind="main" role="admin" blocked={value === null ? "the plan is not there yet" : null} onClick={() => run("drain", wish)}>
+        <FormButton kind="main" role="admin" form={(forms) => forms.drainNode(node.name, allowRestart.value)}>
           <span class="clip">Drain {node.name}</span>
-        </Action>
+        </FormButton>
       </div>
-      <EquivalentCommand
-        texts={[formatCommand(["node", "drain", node.name], wish), formatCurl("POST", `/nodes/${node.name}/drain`, wish)]}
-      />
     </section>
   );
 }
 
-function describeDrain(steps: readonly DrainStep__Output[], inTheWay: readonly DrainStep__Output[]): string {
-  if (steps.length === 0) return "Nothing runs here. It would only take no new VMs.";
-  const moves = steps.filter(({ action }) => action === "migrate").length;
-  const restarts = steps.filter(({ action }) => action === "restart").length;
-  return [
-    ...(moves > 0 ? [`${pluralize(moves, "VM")} would move while ${moves === 1 ? "it runs" : "they run"}.`] : []),
-    ...(restarts > 0 ? [`${pluralize(restarts, "VM")} would restart elsewhere.`] : []),
-    ...(inTheWay.length > 0 ? [`${formatNames(inTheWay.map(({ vm }) => vm))} ${inTheWay.length === 1 ? "is" : "are"} in the way.`] : []),
-  ].join(" ");
-}
-
 function DrainStepRow({ step: { action, to, reasons } }: { step: DrainStep__Output }): JSX.Element {
-  if (action === "migrate") return <StatusBadge shape="go">moves to {to}</StatusBadge>;
-  if (action === "restart") return <StatusBadge shape="go">restarts elsewhere</StatusBadge>;
-  return <StatusBadge shape="wait">{`stays: ${convertToGib(reasons.join("; "))}`}</StatusBadge>;
+  if (action === "migrate") return <StatusBadge shape="go">migrates to {to}</StatusBadge>;
+  if (action === "restart") return <StatusBadge shape="go">restarts on another node</StatusBadge>;
+  return <StatusBadge shape="wait">{`cannot migrate: ${reasons.join("; ")}`}</StatusBadge>;
 }
 
 function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
-  // No event tells of them.
+  // Polled, because unmanaged VMs cause no events.
   const foreign = useQuery<GetNodeResponse__Output>(`/nodes/${node.id}`, [PERIODIC, "vm.created"]).value.value?.node?.foreign ?? [];
   if (foreign.length === 0) return null;
   return (
     <section class="stack">
       <div>
-        <h2>VMs that roost has not made</h2>
-        <p class="soft">roost counts their memory while they run, and leaves them alone.</p>
+        <h2>Unmanaged VMs</h2>
+        <p class="soft">These libvirt VMs were created outside roost. It accounts for their memory but does not manage them.</p>
       </div>
       <Table
         rows={foreign}
@@ -317,12 +308,12 @@ function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
         rowKey={({ id }) => id}
         columns={[
           ["Name", ({ name }) => name],
-          ["State", ({ running }) => <StatusBadge shape={running ? "run" : "off"}>{running ? "runs" : "stopped"}</StatusBadge>],
+          ["State", ({ running }) => <StatusBadge shape={running ? "run" : "off"}>{running ? "running" : "stopped"}</StatusBadge>],
           ["Memory", ({ memoryMib }) => formatMemory(memoryMib), "n"],
         ]}
         actions={({ name }) => (
           <FormButton role="admin" form={(forms) => forms.adoptVm(node, name)}>
-            Adopt
+            Adopt VM
           </FormButton>
         )}
       />
@@ -330,25 +321,17 @@ function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
   );
 }
 
-function Hardware({ node }: { node: Node }): JSX.Element {
+function HostDetails({ node }: { node: Node }): JSX.Element {
   const rows: readonly (readonly [string, string])[] = [
     ["CPUs", `${node.cpus}${node.cpuModel === "" ? "" : `, ${node.cpuModel}`}`],
-    ["Memory", `${formatMemory(node.memoryMib)}, ${formatMemory(node.reserveMib)} of it for the node itself`],
+    ["Memory", `${formatMemory(node.memoryMib)}, ${formatMemory(node.reserveMib)} reserved for the host`],
     ["Role", formatRole(node)],
     ["Watchdog", node.guardian === "" ? "none" : node.guardian],
     ["Address", node.apiAddress],
-    ["Version", `${node.version}, ${node.hypervisor}`],
-    ...(node.zone === "" ? [] : [["Zone", node.zone] as const]),
-    ...(Object.keys(node.labels).length === 0
-      ? []
-      : [
-          [
-            "Labels",
-            Object.entries(node.labels)
-              .map(([key, value]) => `${key}=${value}`)
-              .join(", "),
-          ] as const,
-        ]),
+    ["Version", node.version],
+    ["Hypervisor", node.hypervisor],
+    ["Zone", node.zone],
+    ["Labels", formatLabels(node).join(", ")],
     ...node.pools.map(
       (pool) =>
         [
@@ -358,14 +341,14 @@ function Hardware({ node }: { node: Node }): JSX.Element {
     ),
     ...(node.certificateExpiresAtMs === 0
       ? []
-      : [["Certificate", `${formatAge(node.certificateExpiresAtMs - Date.now())} left, renews by itself`] as const]),
+      : [["Certificate", `expires in ${formatAge(node.certificateExpiresAtMs - Date.now())}, renews automatically`] as const]),
   ];
   return (
     <section class="stack">
-      <h2>The machine</h2>
+      <h2>Host details</h2>
       <dl>
         {rows.map(([name, value]) => (
-          <DetailRow key={name} name={name} value={value} />
+          <DetailRow key={name} name={name} value={value || "–"} />
         ))}
       </dl>
     </section>

@@ -1,31 +1,34 @@
-/** All nodes: what each is doing, what it holds, and what its death would do. */
+/** All nodes, with their state, capacity, and what a failure of each would do. */
 import type { JSX } from "preact";
 import { singleNodeScenarios, type Forecast, scenarioName, MAX_FORECASTS, useForecasts } from "../../view-models/forecasts.ts";
-import { isNodeDown, nodeBadge, formatRole } from "../../view-models/node-state.ts";
+import { formatLabels, formatRole, isNodeDown, isVoter, nodeBadge } from "../../view-models/node-state.ts";
 import { FormButton } from "../../components/form/button.tsx";
-import { StatusBadge } from "../../components/basics.tsx";
+import { DocsLink, Prose, StatusBadge } from "../../components/basics.tsx";
+import { useNodeUsage } from "../../components/charts/cluster-usage.tsx";
 import { Filter, filter, matches } from "../../components/filter.tsx";
 import { VirtualRows } from "../../components/virtual-table.tsx";
 import { capacityMib, freeMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
 import { cluster, hasQuorum, type Node, nodes } from "../../client/store.ts";
-import { pluralize, formatNumber, formatNames, formatFree, formatSeconds } from "../../format/text.ts";
+import { pluralize, formatAge, formatNumber, formatNames, formatFree, formatSeconds } from "../../format/text.ts";
 
 const FILTER_THRESHOLD = 10;
 
 function searchTerms(node: Node): string[] {
-  const labels = Object.entries(node.labels).map(([key, value]) => `${key}=${value}`);
-  return [node.name, nodeBadge(node).word, formatRole(node), `zone:${node.zone}`, node.apiAddress, ...labels];
+  return [node.name, nodeBadge(node).word, formatRole(node), `zone:${node.zone}`, node.apiAddress, node.version, ...formatLabels(node)];
 }
 
 export function NodeList(): JSX.Element {
   const all = nodes.value;
-  const isQuiet = (node: Node): number => Number(nodeBadge(node).shape === "run");
-  const shown = (filter.value === "" ? all : all.filter((node) => matches(searchTerms(node)))).toSorted((a, b) => isQuiet(a) - isQuiet(b));
-  const hasFates = shown.length <= MAX_FORECASTS;
-  const living = shown.filter((node) => !isNodeDown(node)).map(({ name }) => name);
-  const forecasts = useForecasts(all.length <= MAX_FORECASTS ? "" : hasFates ? singleNodeScenarios(...living) : null).value;
-  const fates = new Map(forecasts?.map((forecast) => [scenarioName(forecast), forecast]));
-  const voters = all.filter((node) => formatRole(node) !== "does not vote").length;
+  const isHealthy = (node: Node): number => Number(nodeBadge(node).shape === "run");
+  const shown = (filter.value === "" ? all : all.filter((node) => matches(searchTerms(node)))).toSorted(
+    (a, b) => isHealthy(a) - isHealthy(b),
+  );
+  const hasForecasts = shown.length <= MAX_FORECASTS;
+  const up = shown.filter((node) => !isNodeDown(node)).map(({ name }) => name);
+  const forecasts = useForecasts(all.length <= MAX_FORECASTS ? "" : hasForecasts ? singleNodeScenarios(...up) : null).value;
+  const forecastByNode = new Map(forecasts?.map((forecast) => [scenarioName(forecast), forecast]));
+  const voters = all.filter(isVoter).length;
+  const uptimes = new Map(useNodeUsage().map(({ node, uptimeMs }) => [node, uptimeMs]));
   const others = all.filter((node) => node.state !== "ready");
   const largest = Math.max(1, ...all.map(capacityMib));
   const hasZones = all.some(({ zone }) => zone !== "");
@@ -35,20 +38,21 @@ export function NodeList(): JSX.Element {
         <div>
           <h1 aria-live="polite">
             {others.length === 0
-              ? `${all.length === 1 ? "The node is" : `All ${formatNumber(all.length)} nodes are`} ready.`
+              ? `${all.length === 1 ? "1 node is" : `All ${formatNumber(all.length)} nodes are`} ready.`
               : `${formatNames(others.map(({ name }) => name))} ${others.length === 1 ? "is" : "are"} not ready.`}
           </h1>
           <p class="soft">
-            {voters === 1 ? "1 node votes" : `${voters} nodes vote`}.
-            {!hasFates && ` Filter for ${MAX_FORECASTS} nodes or fewer to see what the death of each would do.`}
+            Quorum requires {Math.floor(voters / 2) + 1} of {pluralize(voters, "voter")}.
+            {!hasForecasts && ` Filter the list to ${MAX_FORECASTS} nodes or fewer to see the impact of each failing.`}{" "}
+            <DocsLink page="how-to/prepare-hosts">How to manage hosts</DocsLink>
           </p>
         </div>
         <FormButton kind="main" role="admin" form={(forms) => forms.addNode()}>
-          Add a node
+          Add node
         </FormButton>
       </div>
       <div class="stack">
-        {(all.length >= FILTER_THRESHOLD || filter.value !== "") && <Filter by="a name, silent, zone:a, rack=7" />}
+        {(all.length >= FILTER_THRESHOLD || filter.value !== "") && <Filter by="name, unreachable, zone:a, rack=7" />}
         {shown.length === 0 ? (
           <p>
             No node matches <code>{filter.value}</code>. <a href="/nodes">Show all {all.length}</a>
@@ -58,7 +62,6 @@ export function NodeList(): JSX.Element {
             label="Nodes"
             kind="nodes"
             items={shown}
-
             head={
               <tr>
                 <th>Node</th>
@@ -66,9 +69,12 @@ export function NodeList(): JSX.Element {
                 {hasZones && <th class="zone lo">Zone</th>}
                 <th class="role lo">Role</th>
                 <th class="cpus n">VMs</th>
-                <th class="used lo">Memory</th>
+                <th class="used extra">Memory</th>
                 <th class="memory n">Free</th>
-                {hasFates && <th class="fate lo">If it died now</th>}
+                <th class="uptime n lo">Uptime</th>
+                <th class="version lo">Version</th>
+                <th class="labels lo">Labels</th>
+                {hasForecasts && <th class="forecast extra">If it fails</th>}
               </tr>
             }
             row={(node, i) => (
@@ -78,13 +84,13 @@ export function NodeList(): JSX.Element {
                     {node.name}
                   </a>
                 </td>
-                <td class="clip">
+                <td class="clip" title={nodeBadge(node).word}>
                   <StatusBadge shape={nodeBadge(node).shape}>{nodeBadge(node).word}</StatusBadge>
                 </td>
                 {hasZones && <td class="clip lo">{node.zone || "–"}</td>}
                 <td class="clip lo">{formatRole(node)}</td>
                 <td class="n">{node.vms}</td>
-                <td class="used lo">
+                <td class="used extra">
                   <div class="bar" style={sizeStyle({ "--max": largest, "--of": Math.max(1, capacityMib(node)) })}>
                     <span class="old" style={sizeStyle({ "--m": node.memoryUsedMib })} />
                   </div>
@@ -92,7 +98,14 @@ export function NodeList(): JSX.Element {
                 <td class="n" title={`of ${formatFree(capacityMib(node))}`}>
                   {isNodeDown(node) ? "–" : formatFree(freeMemoryMib(node))}
                 </td>
-                {hasFates && <td class="fate clip lo">{renderForecast(hasQuorum.value ? fates.get(node.name) : undefined)}</td>}
+                <td class="n lo">{formatUptime(uptimes.get(node.name))}</td>
+                <td class="clip lo" title={node.version}>
+                  {node.version || "–"}
+                </td>
+                <td class="clip lo" title={formatLabels(node).join(", ")}>
+                  {formatLabels(node).join(", ") || "–"}
+                </td>
+                {hasForecasts && <td class="clip extra">{renderForecast(hasQuorum.value ? forecastByNode.get(node.name) : undefined)}</td>}
               </tr>
             )}
           />
@@ -100,10 +113,12 @@ export function NodeList(): JSX.Element {
       </div>
       {cluster.value !== null && cluster.value.alarms.length > 0 && (
         <section>
-          <h2>Needs a hand</h2>
+          <h2>Needs attention</h2>
           <ul class="list">
             {cluster.value.alarms.map((alarm) => (
-              <li key={alarm}>{alarm}</li>
+              <li key={alarm}>
+                <Prose text={alarm} />
+              </li>
             ))}
           </ul>
         </section>
@@ -112,12 +127,16 @@ export function NodeList(): JSX.Element {
   );
 }
 
+function formatUptime(ms = 0): string {
+  return ms === 0 ? "–" : formatAge(ms);
+}
+
 function renderForecast(forecast: Forecast | undefined): JSX.Element | string {
   if (forecast === undefined) return "–";
   const { quorum, vms, recoveredCount, budgetMs } = forecast;
-  if (!quorum) return <StatusBadge shape="bad">no majority is left</StatusBadge>;
-  if (vms.length === 0) return "nothing runs there";
+  if (!quorum) return <StatusBadge shape="bad">quorum is lost</StatusBadge>;
+  if (vms.length === 0) return "no VMs affected";
   const down = vms.length - recoveredCount;
-  if (down === 0) return `${vms.length === 1 ? "its VM runs" : `all ${vms.length} VMs run`} again within ${formatSeconds(budgetMs)}`;
-  return <StatusBadge shape="wait">{`${down} of ${pluralize(vms.length, "VM")} would not run again`}</StatusBadge>;
+  if (down === 0) return `${pluralize(vms.length, "VM restarts", "VMs restart")} in ${formatSeconds(budgetMs)}`;
+  return <StatusBadge shape="wait">{`${pluralize(down, "VM stays", "VMs stay")} down`}</StatusBadge>;
 }

@@ -1,22 +1,22 @@
-/** One task: each job with its steps and its undo, what it waits for, and what to do if it failed. */
+/** One task: its jobs, what it is waiting for, and what to do if it failed. */
 import type { JSX } from "preact";
 import type { GetTaskResponse__Output, Job__Output, Task__Output } from "../../../gen/roost/v1/task.ts";
 import { FormButton } from "../../components/form/button.tsx";
-import { Skeleton, ErrorMessage, type Shape, StatusBadge } from "../../components/basics.tsx";
+import { Skeleton, ErrorMessage, Prose, type Shape, StatusBadge } from "../../components/basics.tsx";
 import { isOpen, describeTask } from "../../components/tasks.tsx";
 import { PERIODIC, useQuery } from "../../client/store.ts";
-import { formatTime, formatSeconds } from "../../format/text.ts";
+import { formatActor, formatTime, formatSeconds } from "../../format/text.ts";
 
 const JOB_BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
-  waiting: ["wait", "waits"],
-  sent: ["go", "is done now"],
+  waiting: ["wait", "waiting"],
+  sent: ["go", "running"],
   done: ["run", "done"],
   failed: ["bad", "failed"],
-  unknown: ["bad", "nobody knows"],
-  skipped: ["off", "not needed"],
-  "undo-waiting": ["wait", "is to be undone"],
-  "undo-sent": ["go", "is undone now"],
-  undone: ["off", "undone"],
+  unknown: ["bad", "result unknown"],
+  skipped: ["off", "skipped"],
+  "undo-waiting": ["wait", "rollback pending"],
+  "undo-sent": ["go", "rolling back"],
+  undone: ["off", "rolled back"],
 };
 
 export function TaskPage({ name }: { name: string }): JSX.Element {
@@ -26,7 +26,7 @@ export function TaskPage({ name }: { name: string }): JSX.Element {
     return (
       <div class="stack">
         <h1>Task {name}</h1>
-        {error === null ? <Skeleton /> : <ErrorMessage what="It could not be read." error={error} />}
+        {error === null ? <Skeleton /> : <ErrorMessage what="Could not load the task." error={error} />}
       </div>
     );
   return (
@@ -34,35 +34,39 @@ export function TaskPage({ name }: { name: string }): JSX.Element {
       <Header task={task} />
       {task.waits.length > 0 && (
         <section class="stack">
-          <h2>What it waits for</h2>
+          <h2>Waiting for</h2>
           {task.waits.map(({ text }) => (
             <p key={text}>
-              <StatusBadge shape="wait">{text}</StatusBadge>
+              <StatusBadge shape="wait">
+                <Prose text={text} />
+              </StatusBadge>
             </p>
           ))}
         </section>
       )}
       {task.error !== null && (
         <section class="stack">
-          <h2>What went wrong</h2>
-          <p>{task.error.message}</p>
+          <h2>Error</h2>
+          <p>
+            <Prose text={task.error.message} />
+          </p>
           {[task.error.hint, ...task.advice].filter(Boolean).map((text) => (
             <p key={text} class="soft">
-              {text}
+              <Prose text={text} />
             </p>
           ))}
         </section>
       )}
       <section class="stack">
-        <h2>Step by step</h2>
+        <h2>Jobs</h2>
         <table>
           <thead>
             <tr>
               <th>Job</th>
               <th>State</th>
               <th class="lo">Node</th>
-              <th class="n">Took</th>
-              <th class="lo">Undo</th>
+              <th class="n">Duration</th>
+              <th class="lo">Rollback</th>
             </tr>
           </thead>
           <tbody>
@@ -83,26 +87,26 @@ function Header({ task }: { task: Task__Output }): JSX.Element {
         <div>
           <h1 aria-live="polite">{describeTask(task)}</h1>
           <p class="soft">
-            {task.id}, {task.cause === "asked" || task.cause === "" ? `asked for by ${task.actor}` : `${task.cause}, by ${task.actor}`},{" "}
-            {formatTime(task.createdAtMs)}
-            {task.endedAtMs > 0 && `, took ${formatSeconds(task.endedAtMs - task.createdAtMs)}`}
+            Task {task.id}, started by {formatActor(task.actor)} at {formatTime(task.createdAtMs)}
+            {task.endedAtMs > 0 && `, took ${formatSeconds(task.endedAtMs - task.createdAtMs)}`}.{" "}
+            {task.cause !== "asked" && <Prose text={task.cause} />}
           </p>
         </div>
         {isOpen(task) && (
           <div class="acts">
             <FormButton
               vdc={task.vdc || null}
-              blocked={task.cancelledBy === "" ? null : `${task.cancelledBy} has cancelled it`}
+              blocked={task.cancelledBy === "" ? null : `already canceled by ${formatActor(task.cancelledBy)}`}
               form={(forms) => forms.cancelTask(task.id)}
             >
-              Cancel and undo
+              Cancel task
             </FormButton>
           </div>
         )}
       </div>
       {task.followedBy !== "" && (
         <p>
-          It goes on as <a href={`/tasks/${task.followedBy}`}>{task.followedBy}</a>.
+          Continued in task <a href={`/tasks/${task.followedBy}`}>{task.followedBy}</a>.
         </p>
       )}
     </div>
@@ -120,7 +124,11 @@ function JobRow({ job }: { job: Job__Output }): JSX.Element {
       </td>
       <td>
         <StatusBadge shape={shape}>{word}</StatusBadge>
-        {job.error !== null && <div class="soft">{job.error.message}</div>}
+        {job.error !== null && (
+          <div class="soft">
+            <Prose text={job.error.message} />
+          </div>
+        )}
       </td>
       <td class="lo">{job.node || "–"}</td>
       <td class="n">{job.sentAtMs > 0 && job.endedAtMs > 0 ? formatSeconds(job.endedAtMs - job.sentAtMs) : "–"}</td>

@@ -1,11 +1,11 @@
-/** What is being done, what waits for its turn, and what was done. */
+/** Running, queued and finished tasks. */
 import type { JSX } from "preact";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
-import { Skeleton, ErrorMessage } from "../../components/basics.tsx";
+import { Skeleton, ErrorMessage, Prose } from "../../components/basics.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { FINISHED_QUERY, TaskLine, describeTask } from "../../components/tasks.tsx";
 import { PERIODIC, useQuery } from "../../client/store.ts";
-import { pluralize, formatAge, formatSeconds } from "../../format/text.ts";
+import { pluralize, formatActor, formatAge, formatSeconds } from "../../format/text.ts";
 
 const MAX_OPEN = 50;
 const MAX_FINISHED = 500;
@@ -19,11 +19,11 @@ export function TaskList(): JSX.Element {
     "vm",
   ]).value;
   const open = value?.tasks ?? [];
-  const many = `${value?.nextPageToken ? "More than " : ""}${pluralize(open.length, "task")} ${open.length === 1 ? "is" : "are"} open.`;
+  const many = `${value?.nextPageToken ? "More than " : ""}${pluralize(open.length, "task")} ${open.length === 1 ? "is" : "are"} in progress.`;
   return (
     <>
-      <h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "Nothing is being done." : many}</h1>
-      <ErrorMessage what="The tasks could not be read." error={error} />
+      <h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "No tasks are in progress." : many}</h1>
+      <ErrorMessage what="Could not load the tasks." error={error} />
       {value === null && error === null && <Skeleton />}
       {open.length > 0 && (
         <ul class="list">
@@ -43,28 +43,32 @@ function FinishedTasks(): JSX.Element | null {
   if (value?.tasks.length === 0) return null;
   return (
     <section class="stack">
-      <h2>{value?.nextPageToken ? `The last ${MAX_FINISHED} that ended` : "Ended"}</h2>
+      <h2>{value?.nextPageToken ? `Last ${MAX_FINISHED} finished tasks` : "Finished tasks"}</h2>
       <Table
         rows={value?.tasks}
         error={error}
         rowKey={({ id }) => id}
         searchTerms={(task) => [task.id, describeTask(task), task.state, task.actor]}
         columns={[
-          ["When", (task) => <Timestamp ms={task.endedAtMs || task.createdAtMs} />],
+          ["Finished", (task) => <Timestamp ms={task.endedAtMs || task.createdAtMs} />],
           [
-            "What",
+            "Task",
             (task) => (
               <>
                 <a class={task.state === "failed" || task.state === "unknown" ? "st bad" : undefined} href={`/tasks/${task.id}`}>
                   {describeTask(task)}
                 </a>
-                {task.summary !== "" && <div class="soft">{task.summary}</div>}
+                {task.summary !== "" && (
+                  <div class="soft">
+                    <Prose text={task.summary} />
+                  </div>
+                )}
               </>
             ),
             "text",
           ],
-          ["By", ({ actor }) => actor, "lo"],
-          ["Took", ({ createdAtMs, endedAtMs }) => formatElapsed(Math.max(0, endedAtMs - createdAtMs)), "n"],
+          ["Started by", ({ actor }) => formatActor(actor), "lo"],
+          ["Duration", ({ createdAtMs, endedAtMs }) => formatElapsed(Math.max(0, endedAtMs - createdAtMs)), "n"],
         ]}
       />
     </section>
