@@ -1,9 +1,20 @@
 /**
- * Writes the pages of docs/ that are drawn from code. test/scripts/docs.test.ts fails when one is out of date.
+ * Writes the pages of docs/ that are generated from the code. test/scripts/docs.test.ts fails when one is out of date.
  *
  *   node scripts/docs.ts
  */
-import { writeFile } from "node:fs/promises";
+import { writeFileSync } from "node:fs";
 import { lifecyclePage } from "./docs/lifecycle.ts";
+import { cliPage, metricsPage, settingsPage, vmDefinitionPage } from "./docs/reference.ts";
 
-await writeFile(new URL("../docs/explanation/lifecycle.md", import.meta.url), lifecyclePage());
+/** By path under docs/. */
+export const GENERATED_PAGES: Readonly<Record<string, () => string>> = {
+  "explanation/lifecycle.md": lifecyclePage,
+  "reference/cli.md": cliPage,
+  "reference/metrics.md": metricsPage,
+  "reference/settings.md": settingsPage,
+  "reference/vm-definition.md": vmDefinitionPage,
+};
+
+if (import.meta.main)
+  for (const [path, render] of Object.entries(GENERATED_PAGES)) writeFileSync(new URL(`../docs/${path}`, import.meta.url), render());

@@ -13,6 +13,7 @@ import { basename, dirname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { configTemplate } from "../src/model/node/config.ts";
 import { AGENT_UNIT, agentUnit, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "../src/daemon/service/units.ts";
+import { readDocs } from "./docs/site.ts";
 import { manPage } from "./package/man.ts";
 import { buildSbom, signRelease } from "./package/release.ts";
 
@@ -41,12 +42,12 @@ Depends: ${[qemu, ...DEPENDS].join(", ")}
 Recommends: ${RECOMMENDS.join(", ")}
 Suggests: ${SUGGESTS.join(", ")}
 Description: turns Linux hosts into one cluster of virtual machines
- Each host runs the same program. Together they keep the virtual machines
- running: when a host dies, its VMs start on the others, exactly once each.
+ Every host runs the same binary. When a host fails, its VMs restart on the
+ others within seconds, and never run twice.
  There is no central server and no database to install.
  .
- After the installation: "roost up" on the first host, "roost join" on the
- others.
+ To get started, run "roost up" on the first host and "roost join" on the
+ others, or read "roost docs tutorial".
 `;
 }
 
@@ -63,7 +64,7 @@ export function buildPackage({ binary, folder, quick }: { binary: string; folder
   if (version === undefined) throw new Error(`${binary} does not say its version`);
   const tree = join(folder, "package");
   rmSync(tree, { recursive: true, force: true });
-  const add = (path: string, text: string, mode = 0o644): void => {
+  const add = (path: string, text: string | Buffer, mode = 0o644): void => {
     mkdirSync(dirname(join(tree, path)), { recursive: true });
     writeFileSync(join(tree, path), text, { mode });
     chmodSync(join(tree, path), mode);
@@ -80,7 +81,9 @@ export function buildPackage({ binary, folder, quick }: { binary: string; folder
   execFileSync("gzip", ["-9n", join(tree, "/usr/share/man/man1/roost.1")]);
   add("/etc/roost/config.yaml", configTemplate());
   add("/usr/share/doc/roost/copyright", `${readFileSync(join(ROOT, "LICENSE"), "utf8")}\n${ask("licenses")}`);
-  const kib = Math.ceil(statSync(binary).size / 1024) + 200;
+  const docs = readDocs();
+  for (const [path, contents] of docs) add(`/usr/share/doc/roost/${path}`, contents);
+  const kib = Math.ceil((statSync(binary).size + Buffer.concat([...docs.values()]).length) / 1024) + 200;
   add("/DEBIAN/control", control(version, kib));
   add("/DEBIAN/conffiles", "/etc/roost/config.yaml\n");
   for (const name of ["postinst", "prerm", "postrm"]) {

@@ -11,7 +11,8 @@ import { request } from "node:https";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
-import { UI_BUNDLE, contentType } from "../src/web/ui-assets.ts";
+import { UI_BUNDLE, contentType, resolveAssetPath } from "../src/web/ui-assets.ts";
+import { buildDocsSite } from "./docs/site.ts";
 
 const ROOT = join(import.meta.dirname, "..");
 const SOURCE = join(ROOT, "src", "ui");
@@ -26,7 +27,7 @@ export interface UiBundle {
 
 export async function buildUi(): Promise<UiBundle> {
   const result = await build({
-    entryPoints: ["app.tsx", "app.css", "console.tsx", "console.css"].map((name) => join(SOURCE, name)),
+    entryPoints: ["app.tsx", "app.css", "console.tsx", "console.css", "docs.css"].map((name) => join(SOURCE, name)),
     outdir: "/",
     write: false,
     metafile: true,
@@ -40,8 +41,9 @@ export async function buildUi(): Promise<UiBundle> {
     legalComments: "none",
     logLevel: "warning",
   });
-  const files = new Map(result.outputFiles.map((file) => [file.path, Buffer.from(file.contents)]));
+  const files = new Map<string, Buffer>(result.outputFiles.map((file) => [file.path, Buffer.from(file.contents)]));
   for (const name of ["/index.html", "/console.html", "/icon.svg"]) files.set(name, readFileSync(join(SOURCE, name)));
+  for (const [path, contents] of buildDocsSite()) files.set(path, contents);
   return { files, inputs: Object.keys(result.metafile.inputs) };
 }
 
@@ -69,7 +71,7 @@ function serve(link: URL): void {
     if (isPlace) page = buildUi();
     page.then(
       ({ files }) => {
-        const name = files.has(path) ? path : "/index.html";
+        const name = resolveAssetPath(files, path);
         answer.setHeader("content-type", contentType(name)).end(files.get(name));
       },
       (error: unknown) => answer.writeHead(500).end(String(error)),
@@ -94,7 +96,8 @@ if (import.meta.main) {
   if (link !== undefined) serve(new URL(link));
   else {
     for (const [path, contents] of (await buildUi()).files)
-      process.stdout.write(`${path.padEnd(24)} ${(gzipSync(contents, { level: 9 }).length / 1024).toFixed(1).padStart(6)} KiB\n`);
+      if (!path.startsWith("/docs/"))
+        process.stdout.write(`${path.padEnd(24)} ${(gzipSync(contents, { level: 9 }).length / 1024).toFixed(1).padStart(6)} KiB\n`);
     process.stdout.write(`${await writeUiBundle(join(ROOT, "dist"))}\n`);
   }
 }

@@ -12,6 +12,7 @@ const handlers: Handlers = {
   superviseUpgrade: async (data, pid) => (await import("./daemon/upgrade/resume.ts")).superviseUpgrade(data, pid),
   openToSend: async (path) => (await import("./daemon/upgrade/program-file.ts")).openToSend(path),
   licenses: async () => (await import("./web/ui-assets.ts")).readLicenses(),
+  docs: async () => (await import("./web/ui-assets.ts")).readDocPages(),
   level: async () => (await import("./state/feature-levels.ts")).PROGRAM_LEVEL,
   recover: async (options) => (await import("./offline/recover.ts")).recover(options),
   rejoin: async (options) => (await import("./offline/rejoin.ts")).rejoin(options),

@@ -10,8 +10,8 @@ roost \\- turns Linux hosts into one cluster of virtual machines
 .I command
 [\\fIoptions\\fR]
 .SH DESCRIPTION
-${verbatim(ask("--help"))}
-Each command explains itself:
+${verbatim(ask("help", "--all"))}
+For help on a command, run
 .B roost
 .I command
 .B \\-\\-help
@@ -22,10 +22,13 @@ ${verbatim(ask("help", "exit-codes"))}
 .SH FILES
 .TP
 .I /etc/roost/config.yaml
-options of this host's node (\\fBroost config explain\\fR)
+Node options for this host (\\fBroost config explain\\fR)
 .TP
 .I /var/lib/roost
-the node: its identity, the cluster's state, logs, and the disks of VMs in local pools
+Data directory: the node's identity, the cluster state, logs, and local pools
+.TP
+.I /usr/share/doc/roost
+Documentation; start with README.md, or run \\fBroost docs\\fR
 .SH SEE ALSO
 .BR systemctl (1),
 .BR journalctl (1),

@@ -10,6 +10,7 @@ import { getSettings } from "../model/placement/constraints.ts";
 import { getVdcName } from "../model/access/vdc.ts";
 import type { View } from "../model/view.ts";
 import { evaluateClusterHa, VERDICT_CODES } from "../placing/ha-verdict.ts";
+import { State } from "../state/state.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
 import { latencyRegistry } from "./latency.ts";
 
@@ -18,15 +19,20 @@ interface Sample {
   value: number;
 }
 
-/** Null for a metric without samples, which prom-client would report as 0. */
-type Metric = Gauge | Counter | null;
+interface Metric {
+  type: "gauge" | "counter";
+  /** The name with its labels, as in `roost_cluster_vms{state}`. */
+  signature: string;
+  help: string;
+  samples: Sample[];
+}
 
 export interface MetricsInput {
   view: View;
   /** The node that tells. */
   nodeId: string;
-  leadership: Leadership;
-  usage: UsageSource;
+  leadership: Pick<Leadership, "leading" | "term" | "silentMs">;
+  usage: Pick<UsageSource, "node" | "vms">;
   /** Of the agent's own process. */
   process: { cpuSeconds: number; memoryBytes: number; startedSeconds: number };
 }
@@ -34,8 +40,33 @@ export interface MetricsInput {
 /** Returns all metrics in Prometheus's text format. Gauges and counters are created for each scrape, so deleted objects leave no series. */
 export function renderMetrics(measured: MetricsInput): Promise<string> {
   const registry = Registry.merge([latencyRegistry]);
-  for (const metric of collectMetrics(measured)) if (metric !== null) registry.registerMetric(metric);
+  for (const { type, signature, help, samples } of collectMetrics(measured)) {
+    // prom-client would report a metric without samples as 0.
+    if (samples.length === 0) continue;
+    const config = { ...parseSignature(signature), help, registers: [registry] };
+    const metric = type === "gauge" ? new Gauge(config) : new Counter(config);
+    // A negative counter would throw, and fail the whole scrape.
+    for (const { labels = {}, value } of samples) metric.inc(labels, type === "gauge" ? value : Math.max(0, value));
+  }
   return registry.metrics();
+}
+
+/** Every metric that a node can export, for the reference documentation. */
+export function describeMetrics(): { name: string; type: string; labelNames: string[]; help: string }[] {
+  const metrics = collectMetrics({
+    view: new State(),
+    nodeId: "",
+    leadership: { leading: true, term: 0, silentMs: 0 },
+    usage: { node: () => null, vms: () => [] },
+    process: { cpuSeconds: 0, memoryBytes: 0, startedSeconds: 0 },
+  });
+  const histograms = latencyRegistry.getMetricsAsArray() as unknown as ReturnType<typeof describeMetrics>;
+  return [...metrics.map(({ type, signature, help }) => ({ ...parseSignature(signature), type, help })), ...histograms];
+}
+
+function parseSignature(signature: string): { name: string; labelNames: string[] } {
+  const [name = "", ...labelNames] = signature.match(/\w+/g) ?? [];
+  return { name, labelNames };
 }
 
 function collectMetrics(measured: MetricsInput): Metric[] {
@@ -43,7 +74,11 @@ function collectMetrics(measured: MetricsInput): Metric[] {
   const node = view.nodes.get(nodeId);
   const one = (value: number, labels?: Record<string, string>): Sample[] => [labels === undefined ? { value } : { labels, value }];
   return [
-    gauge("roost_build_info", "1; the version of roost is a label.", one(1, { version: VERSION, node: node?.name ?? nodeId })),
+    gauge(
+      "roost_build_info{version,node}",
+      "1; the version of roost is a label.",
+      one(1, { version: VERSION, node: node?.name ?? nodeId }),
+    ),
     gauge("roost_leader", "1 on the node that leads the cluster, 0 on the others.", one(leadership.leading ? 1 : 0)),
     gauge(
       "roost_leader_silence_seconds",
@@ -67,19 +102,12 @@ function collectMetrics(measured: MetricsInput): Metric[] {
   ];
 }
 
-function gauge(name: string, help: string, samples: Sample[]): Metric {
-  if (samples.length === 0) return null;
-  const metric = new Gauge({ name, help, labelNames: Object.keys(samples[0]?.labels ?? {}), registers: [] });
-  for (const { labels = {}, value } of samples) metric.set(labels, value);
-  return metric;
+function gauge(signature: string, help: string, samples: Sample[]): Metric {
+  return { type: "gauge", signature, help, samples };
 }
 
-function counter(name: string, help: string, samples: Sample[]): Metric {
-  if (samples.length === 0) return null;
-  const metric = new Counter({ name, help, labelNames: Object.keys(samples[0]?.labels ?? {}), registers: [] });
-  // prom-client throws for a negative value, which would fail the whole scrape.
-  for (const { labels = {}, value } of samples) metric.inc(labels, Math.max(0, value));
-  return metric;
+function counter(signature: string, help: string, samples: Sample[]): Metric {
+  return { type: "counter", signature, help, samples };
 }
 
 function poolMetrics(view: View, nodeId: string): Metric[] {
@@ -90,17 +118,17 @@ function poolMetrics(view: View, nodeId: string): Metric[] {
   const there = pools.filter(({ available }) => available);
   return [
     gauge(
-      "roost_pool_available",
+      "roost_pool_available{pool,shared}",
       "1 if this node can use the pool.",
       pools.map(({ labels, available }) => ({ labels, value: available ? 1 : 0 })),
     ),
     gauge(
-      "roost_pool_size_bytes",
+      "roost_pool_size_bytes{pool,shared}",
       "Size of the pool's file system.",
       there.map(({ labels, totalBytes }) => ({ labels, value: totalBytes })),
     ),
     gauge(
-      "roost_pool_free_bytes",
+      "roost_pool_free_bytes{pool,shared}",
       "Free space in the pool.",
       there.map(({ labels, freeBytes }) => ({ labels, value: freeBytes })),
     ),
@@ -114,61 +142,65 @@ interface CounterSource {
 
 /** @param of `node` or `vm` */
 function usageCounters(of: string, whose: string, counted: readonly CounterSource[]): Metric[] {
+  const labelList = of === "vm" ? "{vm,vdc}" : "";
   const samples = (value: (total: Counters) => number): Sample[] =>
     counted.map(({ labels, total }) => ({ ...(labels === undefined ? {} : { labels }), value: value(total) }));
   return [
     gauge(
-      `roost_${of}_cpus`,
+      `roost_${of}_cpus${labelList}`,
       `CPUs of ${whose}.`,
       samples(({ cpus }) => cpus),
     ),
     counter(
-      `roost_${of}_cpu_seconds_total`,
+      `roost_${of}_cpu_seconds_total${labelList}`,
       `CPU time that ${whose} has used.`,
       samples(({ cpuTimeNs }) => cpuTimeNs / 1e9),
     ),
     gauge(
-      `roost_${of}_memory_used_bytes`,
+      `roost_${of}_memory_used_bytes${labelList}`,
       `Memory that ${whose} uses.`,
       samples(({ memoryBytes }) => memoryBytes),
     ),
     counter(
-      `roost_${of}_disk_read_bytes_total`,
+      `roost_${of}_disk_read_bytes_total${labelList}`,
       `What the disks of ${whose} have read.`,
       samples(({ diskReadBytes }) => diskReadBytes),
     ),
     counter(
-      `roost_${of}_disk_written_bytes_total`,
+      `roost_${of}_disk_written_bytes_total${labelList}`,
       `What the disks of ${whose} have written.`,
       samples(({ diskWriteBytes }) => diskWriteBytes),
     ),
     counter(
-      `roost_${of}_network_receive_bytes_total`,
+      `roost_${of}_network_receive_bytes_total${labelList}`,
       `What ${whose} has received.`,
       samples(({ netRxBytes }) => netRxBytes),
     ),
     counter(
-      `roost_${of}_network_transmit_bytes_total`,
+      `roost_${of}_network_transmit_bytes_total${labelList}`,
       `What ${whose} has sent.`,
       samples(({ netTxBytes }) => netTxBytes),
     ),
   ];
 }
 
-function nodeMetrics(usage: UsageSource): Metric[] {
-  const used = usage.node();
-  if (used === null) return [];
-  const size = gauge("roost_node_memory_size_bytes", "Memory of this node.", [{ value: used.total.memoryTotalBytes }]);
-  return [...usageCounters("node", "this node", [used]), size];
+function nodeMetrics(usage: MetricsInput["usage"]): Metric[] {
+  const used = [usage.node()].filter((sample) => sample !== null);
+  const size = gauge(
+    "roost_node_memory_size_bytes",
+    "Memory of this node.",
+    used.map(({ total }) => ({ value: total.memoryTotalBytes })),
+  );
+  return [...usageCounters("node", "this node", used), size];
 }
 
-function vmMetrics(view: View, usage: UsageSource): Metric[] {
+function vmMetrics(view: View, usage: MetricsInput["usage"]): Metric[] {
   const here = usage.vms().flatMap(({ total }) => {
     const definition = view.vms.get(total.vmId)?.definition;
     return definition === undefined ? [] : [{ labels: { vm: definition.name, vdc: getVdcName(definition) }, total, definition }];
   });
   const sizes = here.map(({ labels, definition }) => ({ labels, value: definition.memoryMib * 2 ** 20 }));
-  return [...usageCounters("vm", "the VM", here), gauge("roost_vm_memory_size_bytes", "Memory that the VM's guest sees.", sizes)];
+  return [...usageCounters("vm", "the VM", here), gauge("roost_vm_memory_size_bytes{vm,vdc}", "Memory that the VM's guest sees.", sizes)];
 }
 
 function clusterMetrics(view: View): Metric[] {
@@ -179,7 +211,7 @@ function clusterMetrics(view: View): Metric[] {
   const tasks = [...view.tasks.values()];
   return [
     gauge(
-      "roost_cluster_node_up",
+      "roost_cluster_node_up{node}",
       "1 if the leader hears the node.",
       nodes.map((node) => ({ labels: { node: node.name }, value: isResponsive(node) ? 1 : 0 })),
     ),
@@ -194,7 +226,7 @@ function clusterMetrics(view: View): Metric[] {
       backup === undefined ? [] : [{ value: backup.atMs / 1_000 }],
     ),
     gauge(
-      "roost_cluster_alerts",
+      "roost_cluster_alerts{code,severity}",
       "Problems that last, by their kind.",
       [...Map.groupBy(alerts, ({ code }) => code)].map(([code, of]) => {
         const severity = of.some((alert) => alert.severity === "error") ? "error" : "warning";
@@ -202,14 +234,14 @@ function clusterMetrics(view: View): Metric[] {
       }),
     ),
     gauge(
-      "roost_cluster_vms",
+      "roost_cluster_vms{state}",
       "VMs by their state.",
       [...Map.groupBy(view.vms.values(), ({ state }) => state)]
         .map(([state, of]) => ({ labels: { state }, value: of.length }))
         .toSorted((a, b) => (a.labels.state < b.labels.state ? -1 : 1)),
     ),
     gauge(
-      "roost_cluster_tasks",
+      "roost_cluster_tasks{state}",
       "Tasks that have not ended, by their state.",
       // Also the states that no task has, or a quiet cluster's chart would say "no data".
       (["rolling-back", "running", "waiting"] as const).map((state) => ({
@@ -226,7 +258,7 @@ function haMetrics(view: View): Metric[] {
     code === "protected" ? running - unprotected.length : unprotected.filter((one) => one.code === code).length;
   return [
     gauge(
-      "roost_cluster_vms_ha",
+      "roost_cluster_vms_ha{verdict}",
       "Running VMs by their HA verdict: protected, or the reason why not.",
       VERDICT_CODES.filter((code) => code !== "not-running").map((verdict) => ({ labels: { verdict }, value: count(verdict) })),
     ),
@@ -241,17 +273,17 @@ function schedulerMetrics(view: View): Metric[] {
   const refused = [...view.vms.values()].flatMap(({ pendingReasons }) => pendingReasons);
   return [
     gauge(
-      "roost_cluster_node_memory_promised_bytes",
+      "roost_cluster_node_memory_promised_bytes{node}",
       "Memory of the VMs that are placed on the node, and of those that others have made there.",
       ofHosts(({ id, info }) => nodeUsage(usage, id).memoryMib + unmanagedUsage(info).memoryMib),
     ),
     gauge(
-      "roost_cluster_node_memory_for_vms_bytes",
+      "roost_cluster_node_memory_for_vms_bytes{node}",
       "Memory of the node, less its reserve.",
       ofHosts(({ info }) => (info === null ? 0 : info.memoryMib - info.reserveMib)),
     ),
     gauge(
-      "roost_cluster_vms_refused",
+      "roost_cluster_vms_refused{reason}",
       "VMs that no node takes, by the nodes' reasons. A VM counts once for each reason.",
       [...Map.groupBy(refused, ({ code }) => code)].map(([reason, of]) => ({ labels: { reason }, value: of.length })),
     ),

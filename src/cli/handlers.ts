@@ -34,6 +34,8 @@ export interface Handlers {
   openToSend: (path: string) => Promise<UploadSource>;
   /** The packages in this program, with their licences. */
   licenses: () => Promise<string>;
+  /** The Markdown pages of the documentation, by path without extension. */
+  docs: () => Promise<Map<string, string>>;
   /** The feature level of this program. */
   level: () => Promise<number>;
   /** For a stopped agent, on its data directory. Without `yes` nothing is changed. */

@@ -37,6 +37,7 @@ import { RoostCommand } from "./command.ts";
 import { SHELLS } from "./completion.ts";
 import { contextsDir } from "./client/context.ts";
 import { DryRun } from "./dry-run.ts";
+import { addDocsCommand } from "./commands/docs.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
 import { EXAMPLES, TOPICS } from "./help.ts";
@@ -112,6 +113,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addLoginCommands(program, io);
   addUiCommand(program, io);
   addContextCommands(program, io, listDir);
+  addDocsCommand(program, io, handlers);
   addBuiltinCommands(program, io, { handlers, listDir });
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });

@@ -30,6 +30,10 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
   js: "text/javascript; charset=utf-8",
   css: "text/css; charset=utf-8",
   svg: "image/svg+xml",
+  png: "image/png",
+  json: "application/json",
+  md: "text/plain; charset=utf-8",
+  yml: "text/plain; charset=utf-8",
   txt: "text/plain; charset=utf-8",
 };
 
@@ -52,9 +56,26 @@ function loadAssets(): ReadonlyMap<string, UiAsset> {
  * @throws RoostError `not-found` if the sources run as they are and the page was not built
  */
 export function findUiAsset(path: string): UiAsset {
-  const file = loadAssets().get(path) ?? loadAssets().get("/index.html");
+  const file = loadAssets().get(resolveAssetPath(loadAssets(), path));
   if (file === undefined) throw new Error(`${UI_BUNDLE} has no index.html`);
   return file;
+}
+
+/** A path that is not a file is a page of the documentation, or else a route of the web UI. */
+export function resolveAssetPath(files: ReadonlyMap<string, unknown>, path: string): string {
+  if (files.has(path)) return path;
+  if (!/^\/docs(\/|$)/.test(path)) return "/index.html";
+  return files.has(`${path}.html`) ? `${path}.html` : "/docs/README.html";
+}
+
+/** The Markdown pages of the documentation, by path without extension: `how-to/networks`. */
+export function readDocPages(): Map<string, string> {
+  const pages = new Map<string, string>();
+  for (const [path, { body }] of loadAssets()) {
+    const name = /^\/docs\/(.+)\.md$/.exec(path)?.[1];
+    if (name !== undefined) pages.set(name, gunzipSync(body).toString("utf8"));
+  }
+  return pages;
 }
 
 /** @throws RoostError `not-found` if the sources run as they are: then each package has its licence in its own directory */

@@ -17,9 +17,11 @@ import {
   mib,
   object,
   readObject,
+  SIZE_UNIT,
   stringList,
   stringMap,
   text,
+  toYamlKey,
   writeObject,
 } from "../../base/text/input-shape.ts";
 
@@ -82,13 +84,29 @@ interface MessageField {
   keyType?: string;
 }
 
-/** The fields of a message in their order in the .proto file, with the way to write each. */
-function messageFields(message: string): Fields {
+function readMessage(message: string): [string, MessageField][] {
   const { nested } = descriptor as {
     nested: { roost: { nested: { v1: { nested: Record<string, { fields: Record<string, MessageField> }> } } } };
   };
-  const fields = Object.entries(nested.roost.nested.v1.nested[message]?.fields ?? {});
-  return Object.fromEntries(fields.map(([name, field]) => [name, fieldCodec(name, field)]));
+  return Object.entries(nested.roost.nested.v1.nested[message]?.fields ?? {});
+}
+
+/** The fields of a message in their order in the .proto file, with the way to write each. */
+function messageFields(message: string): Fields {
+  return Object.fromEntries(readMessage(message).map(([name, field]) => [name, fieldCodec(name, field)]));
+}
+
+/** Every key of a definition, for the reference: `{ key: "disks[].size", type: "size", protoField: "Disk.sizeBytes" }`. */
+export function listDefinitionKeys(message = "VmDefinition", prefix = ""): { key: string; type: string; protoField: string }[] {
+  return readMessage(message).flatMap(([name, { type, rule, keyType }]) => {
+    if (name === "noNics") return [];
+    const key = prefix + toYamlKey(name);
+    const isList = rule === "repeated";
+    const scalar = SIZE_UNIT.test(name) ? "size" : { string: "string", bool: "boolean", int32: "integer", int64: "integer" }[type];
+    const shown = keyType !== undefined ? "map" : isList ? "list" : (scalar ?? "object");
+    const nested = scalar === undefined ? listDefinitionKeys(type, `${key}${isList ? "[]" : ""}.`) : [];
+    return [{ key, type: shown, protoField: `${message}.${name}` }, ...nested];
+  });
 }
 
 const SCALARS: Readonly<Record<string, FieldCodec>> = { string: text, bool: boolean, int32: integer, int64: integer };

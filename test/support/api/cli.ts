@@ -95,6 +95,11 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     upgrade: async (file, data) => (await note("upgrade")(file, data), { node: "n1", from: "0.1.0 (a)", to: "0.2.0 (b)", isSame: false }),
     openToSend: () => Promise.reject(new Error("not here")),
     licenses: () => Promise.resolve("yaml 2.9.1  ISC\n"),
+    docs: async () =>
+      new Map([
+        ["how-to/networks", "# How to set up networks\n\nAbout NAT.\n"],
+        ["design/001-threads", "# Threads\n"],
+      ]),
     level: () => Promise.resolve(4),
     checkHost: async (flags) => {
       handled.push(["checkHost", flags]);

@@ -1,0 +1,67 @@
+/** Renders docs/ for the binary, which serves it under /docs/ and prints it with `roost docs`. */
+import { globSync, readFileSync } from "node:fs";
+import { join, posix } from "node:path";
+import { Marked, type Tokens } from "marked";
+
+const DOCS = join(import.meta.dirname, "..", "..", "docs");
+
+/** Everything under docs/, by relative path. */
+export function readDocs(): Map<string, Buffer> {
+  const paths = globSync("**/*.*", { cwd: DOCS }).toSorted();
+  return new Map(paths.map((path) => [path, readFileSync(join(DOCS, path))]));
+}
+
+/** The files of docs/ by URL path, with an HTML page beside each Markdown file. */
+export function buildDocsSite(): Map<string, Buffer> {
+  const site = new Map<string, Buffer>();
+  for (const [path, contents] of readDocs()) {
+    site.set(`/docs/${path}`, contents);
+    if (path.endsWith(".md")) site.set(`/docs/${path.replace(/md$/, "html")}`, Buffer.from(renderPage(path, contents.toString())));
+  }
+  return site;
+}
+
+function renderPage(path: string, markdown: string): string {
+  const resolve = (href: string): string => posix.join("/docs", posix.dirname(path), href);
+  const marked = new Marked({
+    renderer: {
+      heading({ tokens, depth, text }: Tokens.Heading) {
+        return `<h${depth} id="${toAnchor(text)}">${this.parser.parseInline(tokens)}</h${depth}>\n`;
+      },
+      link({ href, tokens }: Tokens.Link) {
+        if (/^(#|\w+:)/.test(href)) return false;
+        const [target, label] = [resolve(href), this.parser.parseInline(tokens)];
+        // The rest of the repository is not served.
+        return target.startsWith("/docs/") ? `<a href="${target.replace(/\.md(?=#|$)/, "")}">${label}</a>` : label;
+      },
+      // Placeholders such as <name> are text, and the content security policy would block anything else.
+      html: ({ text }) => (text.startsWith("<!--") ? "" : escapeHtml(text)),
+    },
+  });
+  // Both scroll sideways on a phone, so the keyboard must be able to reach them.
+  const body = marked.parse(markdown, { async: false }).replaceAll(/<(pre|table)>/g, '<$1 tabindex="0">');
+  return `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width">
+<title>${escapeHtml(/^# (.*)/m.exec(markdown)?.[1] ?? path)} · roost</title>
+<link rel="icon" href="/icon.svg">
+<link rel="stylesheet" href="/docs.css">
+<nav><a href="/">Web UI</a> <a href="/docs/">Documentation</a></nav>
+<main>
+${body}</main>
+</html>
+`;
+}
+
+/** The anchor that GitHub gives the heading, so that links work in both places. */
+function toAnchor(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replaceAll(/[^\p{L}\p{N} _-]/gu, "")
+    .replaceAll(" ", "-");
+}
+
+function escapeHtml(text: string): string {
+  return text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
+}

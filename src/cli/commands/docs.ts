@@ -1,0 +1,31 @@
+/** roost docs: prints the documentation that is embedded in the binary, so that it is available on any host. */
+import { notFound } from "../../base/errors.ts";
+import type { RoostCommand } from "../command.ts";
+import type { Handlers } from "../handlers.ts";
+import type { Io } from "../io.ts";
+import { formatTable } from "../output/table.ts";
+
+/** Not listed, because they are for contributors. They can still be printed by name. */
+const UNLISTED = /^(design|development)\/|^README$/;
+
+export function addDocsCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
+  program
+    .command("docs [page]")
+    .summary("Read the documentation")
+    .description("Print a page of the documentation, or list the pages. The web UI serves the same pages under /docs/.")
+    .action(async (name: string | undefined) => {
+      const pages = [...(await handlers.docs())].map(([path, text]) => ({ path, name: path.replace(/^.*\//, ""), text }));
+      if (name === undefined) {
+        const rows = pages.filter(({ path }) => !UNLISTED.test(path)).map((page) => [page.name, /^# (.*)/m.exec(page.text)?.[1] ?? ""]);
+        return io.out(formatTable(["PAGE", "TITLE"], rows));
+      }
+      const page = pages.find((one) => one.name === name || one.path === name);
+      if (page !== undefined) return io.out(page.text);
+      const mentions = pages.filter(({ path, text }) => !UNLISTED.test(path) && text.toLowerCase().includes(name.toLowerCase()));
+      const hint =
+        mentions.length === 0
+          ? "list the pages with `roost docs`"
+          : `these pages mention it: ${mentions.map((one) => one.name).join(", ")}`;
+      throw notFound("page", name, hint);
+    });
+}
