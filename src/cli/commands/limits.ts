@@ -1,5 +1,6 @@
-/** roost limits: how many jobs may run at the same time, which do now, and which wait. */
+/** roost limits: job concurrency limits and their queues. */
 import { formatList } from "../../base/text/format-list.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import type { ExplainLimitsResponse__Output, LimitHolder__Output, LimitPool__Output } from "../../gen/roost/v1/task.ts";
 import type { RoostCommand } from "../command.ts";
 import type { Io } from "../io.ts";
@@ -10,31 +11,32 @@ function formatHolders(holders: readonly LimitHolder__Output[]): string {
 }
 
 export function poolName(pool: Pick<LimitPool__Output, "kind" | "connection" | "vdc">): string {
-  return `${pool.kind} of ${pool.connection}${pool.vdc === "" ? "" : `, vdc ${pool.vdc}`}`;
+  return `${pool.kind} on ${pool.connection}${pool.vdc === "" ? "" : `, vdc ${pool.vdc}`}`;
 }
 
 export function addLimitCommands(program: RoostCommand, io: Io): void {
   const limits = program
     .command("limits")
-    .description("how many jobs may run at the same time, which do now, and which wait")
-    .option("--all", "also show limits that no job uses now")
+    .description("Show job concurrency limits and queues")
+    .option("--all", "Include idle limits")
     .sessionAction(async (session, options: { all?: boolean }) => {
       const { pools } = await session.call("LimitService", "ListLimits", { consistency: session.consistency });
       const structured = session.isStructured;
       const shown = pools.filter((pool) => structured || options.all === true || pool.holders.length + pool.waiting.length > 0);
       await session.printList("LimitPool", shown, [
-        { header: "POOL", cell: poolName },
+        { header: "LIMIT", cell: poolName },
         { header: "USED", cell: (pool) => `${pool.holders.length}/${pool.limit}`, right: true },
-        { header: "WAITING", cell: (pool) => String(pool.waiting.length), right: true },
-        { header: "HOLDERS", cell: (pool) => formatHolders(pool.holders) },
+        { header: "QUEUED", cell: (pool) => String(pool.waiting.length), right: true },
+        { header: "RUNNING", cell: (pool) => formatHolders(pool.holders) },
         { header: "NEXT", cell: (pool) => formatHolders(pool.waiting) },
-        { header: "WHY", cell: (pool) => pool.reason, wide: true },
+        { header: "REASON", cell: (pool) => pool.reason, wide: true },
       ]);
-      if (!structured && shown.length === 0) io.err("no slot is taken; roost limits --all shows every pool\n");
+      if (!structured && shown.length === 0) io.err("No slots are in use. Run `roost limits --all` to see every limit.\n");
     });
   limits
     .command("explain <task>")
-    .description("what a task waits for: its place in the queue, the jobs before it, and how long it may take")
+    .summary("Explain why a task is queued")
+    .description("Show a task's position in the queue, the jobs ahead of it and the estimated wait.")
     .sessionAction(async (session, task: string) => {
       const answer = await session.call("LimitService", "ExplainLimits", { task, consistency: session.consistency });
       if (session.isStructured) return session.print(session.json("ExplainLimitsResponse")(answer));
@@ -48,15 +50,15 @@ function formatExplanation(io: Io, { task, jobs }: ExplainLimitsResponse__Output
     text += `\n${job.job}: ${job.state}; ${job.reason}\n`;
     if (job.pool === null) continue;
     const { pool } = job;
-    text += `  pool     ${poolName(pool)}: ${pool.holders.length} of ${pool.limit} slots taken (${pool.reason})\n`;
+    text += `  limit    ${poolName(pool)}: ${pool.holders.length} of ${formatCount(pool.limit, "slot")} in use (${pool.reason})\n`;
     if (job.queuePosition > 0) {
-      text += `  place    ${job.queuePosition} of ${pool.waiting.length}${job.expectedMs < 0 ? "" : `, in about ${formatElapsed(job.expectedMs)}`}\n`;
+      text += `  position ${job.queuePosition} of ${pool.waiting.length}${job.expectedMs < 0 ? "" : `, starts in about ${formatElapsed(job.expectedMs)}`}\n`;
     }
     for (const holder of pool.holders) {
-      text += `  holder   ${holder.objectName} ${holder.job} (${holder.task}, vdc ${holder.vdc}) for ${formatElapsed(io.nowMs() - holder.sinceMs)}\n`;
+      text += `  running  ${holder.objectName} ${holder.job} (${holder.task}, vdc ${holder.vdc}) for ${formatElapsed(io.nowMs() - holder.sinceMs)}\n`;
     }
     for (const before of pool.waiting.slice(0, Math.max(0, job.queuePosition - 1))) {
-      text += `  before   ${before.objectName} ${before.job} (${before.task}, vdc ${before.vdc})\n`;
+      text += `  ahead    ${before.objectName} ${before.job} (${before.task}, vdc ${before.vdc})\n`;
     }
   }
   return text;

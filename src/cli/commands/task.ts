@@ -1,4 +1,4 @@
-/** roost task …, roost vm tasks: what is done, what was done, and what it waits for. */
+/** roost task and roost vm tasks. */
 import { invalid } from "../../base/errors.ts";
 import { parseKeyValue } from "../../base/text/option-values.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
@@ -22,7 +22,7 @@ function columns(io: Io): Column<Task__Output>[] {
     { header: "NODE", cell: (task) => [...new Set(task.jobs.map((job) => job.node).filter((node) => node !== ""))].join(",") },
     { header: "CREATED", cell: (task) => formatTime(task.createdAtMs) },
     {
-      header: "TOOK",
+      header: "DURATION",
       cell: (task) => {
         const took = elapsedMs(io, task.startedAtMs, task.endedAtMs);
         return took === null ? "" : formatElapsed(took);
@@ -30,13 +30,13 @@ function columns(io: Io): Column<Task__Output>[] {
       right: true,
     },
     { header: "VDC", cell: (task) => task.vdc, wide: true },
-    { header: "BY", cell: (task) => task.actor, wide: true },
+    { header: "CREATED BY", cell: (task) => task.actor, wide: true },
     { header: "CAUSE", cell: (task) => task.cause, wide: true },
     { header: "NOTE", cell: (task) => formatTaskLine(io, task).replace(/^[a-z-]+(?:: )?/, "") },
   ];
 }
 
-/** The newest first, at most `limit`. */
+/** Returns up to `limit` tasks, newest first. */
 async function listTasks(
   session: Session,
   filter: { vm?: string; node?: string; states?: string[] },
@@ -68,7 +68,7 @@ interface ListOptions {
 async function printTasks(session: Session, options: ListOptions): Promise<void> {
   const limit = Number(options.limit ?? DEFAULT_LIMIT);
   if (!Number.isSafeInteger(limit) || limit < 1)
-    throw invalid("--limit", `expected a whole number from 1 on, not ${JSON.stringify(options.limit)}`);
+    throw invalid("--limit", `expected a positive integer, not ${JSON.stringify(options.limit)}`);
   const states = [...(options.state ?? []), ...(options.open === true ? ["open"] : [])];
   const tasks = await listTasks(session, { vm: options.vm ?? "", node: options.node ?? "", states }, limit);
   await session.printList("Task", tasks, columns(session.io));
@@ -76,34 +76,44 @@ async function printTasks(session: Session, options: ListOptions): Promise<void>
 
 async function getTask(session: Session, id: string): Promise<Task__Output> {
   const { task } = await session.call("TaskService", "GetTask", { task: id, consistency: session.consistency });
-  if (task === null) throw invalid("task", "the answer has no task");
+  if (task === null) throw invalid("task", "the response contains no task");
   return task;
 }
 
 export function addTaskCommands(program: RoostCommand, io: Io): void {
-  const task = program.command("task").description("what roost does and has done, job by job (roost docs tasks)");
+  const task = program
+    .command("task")
+    .summary("List, follow and cancel tasks")
+    .description(
+      "List, follow and cancel tasks. A task is a long-running operation, such as starting a VM, made up of jobs. See `roost docs tasks`.",
+    );
 
   task
     .command("list")
     .alias("ls")
-    .description("tasks, the newest first")
-    .option("--vm <vm>", "only tasks of this VM; for a deleted VM use its id")
-    .option("--node <node>", "only tasks with a job on this node")
-    .option("--state <state...>", "waiting, running, rolling-back, done, failed, cancelled or unknown; open means the first three")
-    .option("--open", "only tasks that have not ended")
-    .option("--limit <n>", `largest number of tasks (default ${DEFAULT_LIMIT})`)
+    .description("List tasks, newest first")
+    .option("--vm <vm>", "Show only this VM's tasks (use the ID for a deleted VM)")
+    .option("--node <node>", "Show only tasks with a job on this node")
+    .option(
+      "--state <state...>",
+      "Filter by state: waiting, running, rolling-back, done, failed, cancelled, unknown, or open for the first three",
+    )
+    .option("--open", "Show only unfinished tasks")
+    .option("--limit <n>", `Maximum number of tasks (default: ${DEFAULT_LIMIT})`)
+    .addHelpText("after", "\nExamples:\n  roost task list --open\n  roost task list --vm web1 --state failed\n")
     .sessionAction((session, options: ListOptions) => printTasks(session, options));
 
   task
     .command("show <task...>")
-    .description("what happened, what was undone, what the task waits for, and what you can do")
+    .description("Show a task's jobs, progress and errors")
     .sessionAction((session, ids: string[]) =>
       showEach(session, ids, { find: (id) => getTask(session, id), json: session.json("Task"), text: (one) => formatTask(io, one) }),
     );
 
   task
     .command("watch <task>")
-    .description("follow a task to its end; exit code 8 if it did not succeed")
+    .summary("Follow a task until it finishes")
+    .description("Follow a task until it finishes. Exits with 8 if it does not succeed.")
     .sessionAction(async (session, id: string) => {
       const first = await getTask(session, id);
       await followTask(session, { id: first.id, name: first.objectName }, { onward: false });
@@ -116,7 +126,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
   task
     .command("start <job> <vm> [key=value...]")
     .description("Run a background job on a VM")
-    .option("-w, --wait", "wait for the job, and print its result")
+    .option("-w, --wait", "Wait for the job and print its result")
     .addHelpText("after", `\nJobs:\n${Object.values(jobs).join("\n")}`)
     .sessionAction(async (session, job: string, vm: string, pairs: string[], options: { wait?: boolean }) => {
       const request = { vm, job, params: Object.fromEntries(pairs.map((pair) => parseKeyValue("params", pair))), requestId: io.newId() };
@@ -134,8 +144,8 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
 
   task
     .command("cancel <task...>")
-    .description("cancel tasks: one that waits is removed; one that runs ends its job and undoes everything")
-    .option("-w, --wait", "follow to the end, up to --timeout (default 5m)")
+    .description("Cancel tasks and roll back their changes")
+    .option("-w, --wait", "Wait for completion, up to --timeout (default: 5m)")
     .sessionAction(async (session, ids: string[], options: { wait?: boolean }) => {
       const done: Task__Output[] = [];
       const find = async (text: string): Promise<{ id: string; name: string }> => {
@@ -159,8 +169,8 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
 
 export function addVmTasks(vm: RoostCommand): void {
   vm.command("tasks <vm>")
-    .description("tasks of a VM, the newest first")
-    .option("--open", "only tasks that have not ended")
-    .option("--limit <n>", `largest number of tasks (default ${DEFAULT_LIMIT})`)
+    .description("List a VM's tasks, newest first")
+    .option("--open", "Show only unfinished tasks")
+    .option("--limit <n>", `Maximum number of tasks (default: ${DEFAULT_LIMIT})`)
     .sessionAction((session, name: string, options: ListOptions) => printTasks(session, { ...options, vm: name }));
 }

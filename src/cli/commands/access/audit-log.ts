@@ -1,4 +1,4 @@
-/** roost audit log: who did what, and what was refused. */
+/** roost audit log. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { AuditEntry__Output } from "../../../gen/roost/v1/audit.ts";
 import { asRoostError, invalid, isRetryable } from "../../../base/errors.ts";
@@ -14,17 +14,17 @@ const DEFAULT_LIMIT = 100;
 
 const COLUMNS: Column<AuditEntry__Output>[] = [
   { header: "TIME", cell: (row) => formatTime(row.atMs) },
-  { header: "WHO", cell: (row) => row.actor.replace(/^user:/, "") },
-  { header: "FROM", cell: (row) => row.from },
+  { header: "USER", cell: (row) => row.actor.replace(/^user:/, "") },
+  { header: "SOURCE", cell: (row) => row.from },
   { header: "ACTION", cell: (row) => row.action },
-  { header: "ABOUT", cell: (row) => row.subject },
+  { header: "SUBJECT", cell: (row) => row.subject },
   { header: "RESULT", cell: formatResult },
   { header: "NODE", cell: (row) => row.node, wide: true },
   { header: "REVISION", cell: (row) => (row.revision === 0 ? "" : String(row.revision)), right: true, wide: true },
 ];
 
 function formatResult({ result: done, error: refused }: AuditEntry__Output): string {
-  return refused === "" ? done : `refused: ${refused}`;
+  return refused === "" ? done : `rejected: ${refused}`;
 }
 
 interface AuditFilter {
@@ -33,13 +33,13 @@ interface AuditFilter {
   limit: number;
 }
 
-/** What a node has that does not answer is missing, and is said to be. */
+/** Warns once about each unreachable node, whose local entries are missing. */
 async function fetchEntries({ call, io }: Session, wanted: AuditFilter, known: Set<string>): Promise<AuditEntry__Output[]> {
   const { entries, unreachableNodes } = await call("AuditService", "ListAuditEntries", wanted);
   for (const { node, reason } of unreachableNodes) {
     if (known.has(node)) continue;
     known.add(node);
-    io.err(`${colorize(io, "yellow", "warning:", "err")} the logins and refused calls of node ${node} are missing: ${reason}\n`);
+    io.err(`${colorize(io, "yellow", "warning:", "err")} logins and rejected requests on node ${node} are not included: ${reason}\n`);
   }
   return entries;
 }
@@ -47,25 +47,28 @@ async function fetchEntries({ call, io }: Session, wanted: AuditFilter, known: S
 export function addAuditLog(audit: RoostCommand, io: Io): void {
   audit
     .command("log")
-    .description("changes, logins, issued certificates, state backups and refused calls: who, from where, what, with which result")
-    .option("--user <user>", "only what this user did, also with his tokens")
-    .option("--since <time>", "only after this time: a time as tables print it, or how long ago, such as 2h")
-    .option("--limit <n>", `the newest ones only (default ${DEFAULT_LIMIT}, at most 1000)`)
-    .option("-f, --follow", "go on with what comes")
+    .summary("Show the audit log")
+    .description(
+      "Show changes, logins, issued certificates, state backups and rejected requests, each with its user, source address and result.",
+    )
+    .option("--user <user>", "Show only entries for this user and their tokens")
+    .option("--since <time>", "Show only entries after this time: a timestamp, or an age such as 2h")
+    .option("--limit <n>", `Number of recent entries to show (default: ${DEFAULT_LIMIT}, maximum: 1000)`)
+    .option("-f, --follow", "Stream new entries until interrupted")
     .sessionAction(async (session, options: { user?: string; since?: string; limit?: string; follow?: boolean }) => {
       const limit = Number(options.limit ?? DEFAULT_LIMIT);
       if (!Number.isSafeInteger(limit) || limit < 1) throw invalid("--limit", "expected a number from 1 to 1000");
       const sinceMs = options.since === undefined ? 0 : parseTime("--since", options.since, io.nowMs());
       const wanted = { user: options.user ?? "", sinceMs, limit };
-      const silent = new Set<string>();
-      const first = await fetchEntries(session, wanted, silent);
+      const warnedNodes = new Set<string>();
+      const first = await fetchEntries(session, wanted, warnedNodes);
       if (options.follow !== true) return await session.printList("AuditEntry", first, COLUMNS);
-      await follow(session, wanted, first, silent);
+      await follow(session, wanted, first, warnedNodes);
     });
 }
 
-/** Each entry once, though two may have the same time. */
-async function follow(session: Session, wanted: AuditFilter, first: AuditEntry__Output[], silent: Set<string>): Promise<void> {
+/** Prints each entry once. Timestamps are not unique, so entries are compared by content. */
+async function follow(session: Session, wanted: AuditFilter, first: AuditEntry__Output[], warnedNodes: Set<string>): Promise<void> {
   const { io } = session;
   let shown = new Set<string>();
   let entries = first;
@@ -79,14 +82,14 @@ async function follow(session: Session, wanted: AuditFilter, first: AuditEntry__
         `${[formatTime(atMs), actor.replace(/^user:/, ""), from, action, subject, formatResult(entry)].filter((text) => text !== "").join("  ")}\n`,
       );
     });
-    // Clocks of nodes differ a little: what comes late is looked for as well.
+    // Node clocks differ slightly, so look back for entries that arrive late.
     sinceMs = Math.max(sinceMs, (entries.at(-1)?.atMs ?? 0) - 10_000);
     shown = new Set([...shown, ...keys].slice(-2_000));
-    // An interrupt ends the pause.
+    // The sleep rejects on interrupt.
     await sleep(FOLLOW_MS, undefined, { signal: io.signal }).catch(() => {});
     if (io.signal.aborted) break;
-    entries = await fetchEntries(session, { ...wanted, sinceMs, limit: 1_000 }, silent).catch((thrown: unknown) => {
-      // The node that answered is gone, and another one answers soon.
+    entries = await fetchEntries(session, { ...wanted, sinceMs, limit: 1_000 }, warnedNodes).catch((thrown: unknown) => {
+      // The serving node failed. The next poll goes to another one.
       if (isRetryable(asRoostError(thrown).fault)) return [];
       throw thrown;
     });

@@ -1,4 +1,4 @@
-/** roost context …: which cluster is called from another machine, and as which user. */
+/** roost context: credentials and endpoints for remote access. */
 import { invalid, notFound, precondition } from "../../../base/errors.ts";
 import { formatExpiry, parseDuration } from "../../../base/units.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -7,19 +7,29 @@ import type { Io } from "../../io.ts";
 import { printList } from "../../output/format.ts";
 
 export function addContextCommands(program: RoostCommand, io: Io, listDir: (path: string) => Promise<string[]>): void {
-  const context = program.command("context").description("which cluster this command line calls, and as which user");
+  const context = program
+    .command("context")
+    .summary("Manage credentials for remote access")
+    .description(
+      "Manage contexts. A context is a file with a cluster's addresses and a user's credentials, for using roost from another machine.",
+    );
   context
-    .command("issue")
-    .description("make a certificate for a user, and write a context file with it and its key")
-    .option("--out <file>", "the new file, which only you can read (default: standard output)")
-    .option("--user <name>", "whom it speaks for (default: yourself; for root on a node: admin)")
-    .option("--ttl <duration>", "how long the certificate is valid (default one year)")
-    .option("--endpoint <host:port...>", "addresses to call, instead of those of all nodes")
+    .command("create")
+    .alias("issue")
+    .description("Create a context file with a new certificate")
+    .option("--out <file>", "Write to this new file, readable only by you (default: standard output)")
+    .option("--user <name>", "User to issue the certificate for (default: you, or admin for root on a node)")
+    .option("--ttl <duration>", "How long the certificate is valid (default: 1 year)")
+    .option("--endpoint <host:port...>", "Addresses to connect to (default: all nodes)")
+    .addHelpText(
+      "after",
+      "\nExample:\n  roost context create --out lab.yaml         # on a node\n  ROOST_CONTEXT=./lab.yaml roost vm list      # on your workstation\n",
+    )
     .sessionAction(async (session, options: { out?: string; user?: string; ttl?: string; endpoint?: string[] }) => {
       if (options.out === undefined && io.isWorldReadable(null)) {
         throw precondition(
-          "other users of this machine could read the file with the key",
-          "use --out FILE: it makes a file that only you can read",
+          "the output file is world-readable and would expose the private key",
+          "use `--out FILE`, which creates a file that only you can read",
         );
       }
       const file = options.out === undefined ? null : await io.createFile(options.out);
@@ -45,7 +55,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
         seenMs: io.nowMs(),
       });
       if (!caller.hasUsers)
-        io.err(`note: the cluster has no users yet, so ${user} may do everything; \`roost user create --help\` says how roles are given\n`);
+        io.err(`note: the cluster has no users yet, so ${user} has full access; see \`roost user create --help\` to set up roles\n`);
       if (file === null) return io.out(text);
       await file.write(new TextEncoder().encode(text));
       await file.commit();
@@ -53,7 +63,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
   context
     .command("list")
     .alias("ls")
-    .description("contexts in the config folder")
+    .description("List saved contexts")
     .action(async (_options: object, command: RoostCommand) => {
       const current = await currentContext(io);
       const files = (await listDir(contextsDir(io))).filter((file) => file.endsWith(".yaml")).toSorted();
@@ -72,7 +82,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
         [
           { header: "NAME", cell: (row) => row.name },
           { header: "CURRENT", cell: (row) => (row.current ? "*" : "") },
-          { header: "ENDS", cell: ({ endsMs }) => (endsMs === null ? "" : formatExpiry(endsMs, io.nowMs())) },
+          { header: "EXPIRES", cell: ({ endsMs }) => (endsMs === null ? "" : formatExpiry(endsMs, io.nowMs())) },
           { header: "ENDPOINTS", cell: (row) => row.endpoints.join(",") },
         ],
         (row) => row,
@@ -80,12 +90,12 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
     });
   context
     .command("use <name>")
-    .description("use this context from now on; `-` means the local socket again")
+    .description("Switch to a context, or - for the local socket")
     .action(async (name: string) => {
       const dir = contextsDir(io);
       if (name !== "-" && !(await listDir(dir)).includes(`${name}.yaml`))
-        throw notFound("context", name, `put its file at ${dir}/${name}.yaml: roost context issue --out FILE makes one`);
+        throw notFound("context", name, `create it with \`roost context create --out FILE\` and save it as ${dir}/${name}.yaml`);
       await io.writeFile(`${dir}/current`, name === "-" ? "" : `${name}\n`);
-      io.out(name === "-" ? "using the local socket\n" : `using ${name}\n`);
+      io.out(name === "-" ? "Switched to the local socket.\n" : `Switched to context ${name}.\n`);
     });
 }

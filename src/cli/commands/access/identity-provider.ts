@@ -1,4 +1,4 @@
-/** roost user provider …: the identity provider at which users may log in. */
+/** roost user provider: single sign-on with OpenID Connect. */
 import { invalid } from "../../../base/errors.ts";
 import type { Provider__Output } from "../../../gen/roost/v1/user.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -29,7 +29,7 @@ function readRule(text: string): Provider__Output["rules"][number] {
 
 async function show({ io, format, json }: Session, provider: Provider__Output | null): Promise<void> {
   if (format === "json" || format === "yaml") return await printValue(io, format, provider && json("Provider")(provider));
-  if (provider === null) return io.out("no identity provider is set; roost user provider set --help\n");
+  if (provider === null) return io.out("No identity provider is configured. See `roost user provider set --help`.\n");
   const rules = provider.rules.map(({ claim, value, role, vdc }): [string, string] => [
     `${claim}=${value}`,
     `${role}${vdc === "" ? "" : ` in vdc ${vdc}`}`,
@@ -37,34 +37,35 @@ async function show({ io, format, json }: Session, provider: Provider__Output | 
   io.out(
     formatFields([
       ["Issuer", provider.issuer],
-      ["Client", `${provider.clientId}${provider.hasSecret ? "" : ", without a secret"}`],
+      ["Client ID", `${provider.clientId}${provider.hasSecret ? "" : " (no secret)"}`],
       ["Scope", provider.scope],
-      ["Name from", provider.nameClaim],
+      ["Name claim", provider.nameClaim],
       ...rules,
     ]),
   );
 }
 
 export function addProviderCommands(user: RoostCommand, io: Io): void {
-  const provider = user.command("provider").description("the identity provider (OpenID Connect) at which users may log in");
+  const provider = user.command("provider").description("Configure single sign-on with OpenID Connect");
   provider
     .command("show")
-    .description("the provider, and which claims give which role")
+    .description("Show the identity provider and its role mappings")
     .sessionAction(async (session) => show(session, (await session.call("UserService", "GetProvider", {})).provider));
   provider
     .command("set")
-    .description("let users log in at this provider, with the roles that their claims give")
-    .requiredOption("--issuer <url>", "the provider's URL")
-    .requiredOption("--client-id <id>", "the id that the provider knows this cluster by")
-    .requiredOption("--grant <claim=value:role...>", "who has this value in this claim gets the role; with @VDC in that vdc only")
-    .option("--secret-file <file>", "the client's secret; - is standard input (default: as before, or none)")
-    .option("--scope <text>", 'what to ask for (default "openid profile email")')
-    .option("--name-claim <claim>", "the claim that becomes the user's name (default preferred_username)")
+    .description("Set the identity provider and its role mappings")
+    .requiredOption("--issuer <url>", "Issuer URL of the provider")
+    .requiredOption("--client-id <id>", "Client ID registered for this cluster")
+    .requiredOption("--grant <claim=value:role...>", "Grant a role to users whose claim has this value; append @VDC to limit it to one vdc")
+    .option("--secret-file <file>", "Read the client secret from this file, or - for standard input (default: keep the current secret)")
+    .option("--scope <text>", 'Scopes to request (default: "openid profile email")')
+    .option("--name-claim <claim>", "Claim to use as the username (default: preferred_username)")
     .addHelpText(
       "after",
       `
-At the provider, register http://127.0.0.1/done as an address to return to, with any port.
+Register http://127.0.0.1/done, with any port, as a redirect URI at the provider.
 
+Example:
   roost user provider set --issuer https://id.example.org --client-id roost --secret-file secret.txt \\
     --scope "openid profile groups" --grant groups=vm-admins:admin groups=shop:operator@web
   roost login --browser
@@ -78,10 +79,12 @@ At the provider, register http://127.0.0.1/done as an address to return to, with
       await show(session, (await session.call("UserService", "SetProvider", request)).provider);
     });
   provider
-    .command("unset")
-    .description("nobody logs in there any more; sessions go on until they end, and the users stay")
+    .command("delete")
+    .aliases(["rm", "unset"])
+    .summary("Turn off single sign-on")
+    .description("Delete the identity provider configuration. Its users are not deleted, and their sessions stay valid until they expire.")
     .sessionAction(async ({ call }) => {
       await call("UserService", "UnsetProvider", { requestId: io.newId() });
-      io.out("no identity provider is set any more\n");
+      io.out("Identity provider deleted.\n");
     });
 }

@@ -1,4 +1,4 @@
-/** roost login, logout: a session by name and password, kept as a context. */
+/** roost login, logout, ui and user password. A login session is saved as a context. */
 import { asRoostError, denied, invalid, unavailable } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
@@ -19,12 +19,12 @@ import { confirm } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
 import { isHumanFormat, printValue } from "../../output/format.ts";
 
-/** What has to be known of a cluster to show it a password. */
+/** What is needed to verify a cluster before sending it a password. */
 type LoginTarget = Pick<ContextFile, "endpoints" | "ca" | "voters">;
 
 const LIMITS = { timeoutMs: 15_000 };
 
-/** The cluster at an address that nobody on this machine has called before: its CA is for a person to compare, as with ssh. */
+/** Fetches the CA of an unknown cluster and has the user verify its fingerprint, as ssh does. */
 async function trustOnFirstUse(io: Io, address: string, expected: string | undefined): Promise<LoginTarget> {
   if (parseAddress(address) === null)
     throw invalid("address", `expected HOST:PORT of a node's API, such as 10.0.0.1:7710, not ${JSON.stringify(address)}`);
@@ -34,22 +34,25 @@ async function trustOnFirstUse(io: Io, address: string, expected: string | undef
     throw unavailable(`${address}: ${error.message}`);
   });
   const ca = shown.map((der) => new X509Certificate(der)).find((certificate) => certificate.ca);
-  if (ca === undefined) throw denied(`who answers at ${address} is no node of a roost cluster`);
+  if (ca === undefined) throw denied(`the server at ${address} is not a roost node`);
   const fingerprint = ca.fingerprint256.replaceAll(":", "").toLowerCase();
   if (expected !== undefined && expected.replaceAll(":", "").toLowerCase() !== fingerprint)
-    throw denied(`the CA of ${address} has the fingerprint ${fingerprint}`, "somebody may pose as the cluster");
+    throw denied(
+      `fingerprint mismatch: the CA of ${address} has the fingerprint ${fingerprint}`,
+      "check the address and the fingerprint; someone may be impersonating the cluster",
+    );
   if (expected === undefined && io.ask === null)
     throw invalid(
       "--fingerprint",
-      "expected, because nobody can be asked here whether it is the right cluster",
-      "`roost cluster show` on a node prints it",
+      "is required to verify the cluster when not running in a terminal",
+      "get it by running `roost cluster show` on a node",
     );
-  const notice = `The cluster at ${address} has the CA ${fingerprint}. \`roost cluster show\` on a node says which is right.`;
-  await confirm(io, [notice], "Is it this one?", expected !== undefined);
+  const notice = `The CA fingerprint of ${address} is ${fingerprint}. Compare it with the output of \`roost cluster show\` on a node.`;
+  await confirm(io, [notice], "Trust this cluster?", expected !== undefined);
   return { endpoints: [address], ca: ca.toString() };
 }
 
-/** The cluster that would be called without a login. */
+/** The cluster that the current context or the local socket points to. */
 async function currentTarget(io: Io, flags: TargetFlags): Promise<LoginTarget> {
   const current = flags.context ?? io.env["ROOST_CONTEXT"] ?? (await currentContext(io));
   if (flags.socket === undefined && flags.data === undefined && current !== null && current !== "")
@@ -67,7 +70,7 @@ async function currentTarget(io: Io, flags: TargetFlags): Promise<LoginTarget> {
 
 export async function readPassword(io: Io, question: string): Promise<string> {
   const text = io.askSecret === null ? (await io.readStdin()).replace(/\r?\n$/, "") : await io.askSecret(question);
-  if (text === "") throw invalid("", "no password was given");
+  if (text === "") throw invalid("", "the password is empty");
   return text;
 }
 
@@ -82,8 +85,8 @@ type LoginResult = Pick<LoginResponse__Output, "session" | "expiresAtMs">;
 
 async function loginWithPassword(io: Io, loginClient: RpcClient, { user: given, code = "" }: LoginFlags): Promise<LoginResult> {
   const user = given ?? (await io.ask?.("User: ")) ?? "";
-  if (user === "") throw invalid("--user", "expected the name of a user");
-  const password = await readPassword(io, `Password of ${user}: `);
+  if (user === "") throw invalid("--user", "is required");
+  const password = await readPassword(io, `Password for ${user}: `);
   try {
     return await loginClient.call("UserService", "Login", { user, password, code }, LIMITS);
   } catch (thrown) {
@@ -95,14 +98,14 @@ async function loginWithPassword(io: Io, loginClient: RpcClient, { user: given, 
   return await loginClient.call("UserService", "Login", { user, password, code: typed }, LIMITS);
 }
 
-/** If the browser runs on another machine, it cannot reach this one. Then the user copies the last address of the browser into the terminal. */
+/** A browser on another machine cannot reach the local callback, so the user can also paste the redirect URL. */
 async function loginWithBrowser(io: Io, loginClient: RpcClient): Promise<LoginResult> {
   const { listenForCallback } = await import("../../client/oidc-callback.ts");
   const browser = await listenForCallback();
   try {
     const { url, ticket } = await loginClient.call("UserService", "BeginProviderLogin", { redirectUri: browser.redirectUri }, LIMITS);
-    io.err(`Open this address in a browser and log in:\n\n  ${url}\n\n`);
-    const typed = io.ask?.("If the browser is on another machine, type the address that it ends at: ") ?? new Promise<string>(() => {});
+    io.err(`Open this URL in a browser to log in:\n\n  ${url}\n\n`);
+    const typed = io.ask?.("If the browser is on another machine, paste the URL it redirects to: ") ?? new Promise<string>(() => {});
     const answer = await Promise.race([browser.url, typed]);
     return await loginClient.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS);
   } finally {
@@ -110,7 +113,7 @@ async function loginWithBrowser(io: Io, loginClient: RpcClient): Promise<LoginRe
   }
 }
 
-/** Keeps the session as a context, which is in use from then on. */
+/** Saves the session as a context and makes it current. */
 async function saveSession(io: Io, { endpoints, ca, voters }: LoginTarget, { session: token, expiresAtMs }: LoginResult): Promise<void> {
   const { createClient } = await import("../../../base/rpc/client.ts");
   const client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
@@ -121,7 +124,7 @@ async function saveSession(io: Io, { endpoints, ca, voters }: LoginTarget, { ses
     const name = `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
     const context: ContextFile = {
       name,
-      // Behind a router the nodes' own addresses lead nowhere.
+      // Keep the address that the user typed first: behind NAT, the nodes' own addresses are unreachable.
       endpoints: [...new Set([...endpoints, ...voting.map((one) => one.address)])],
       ca,
       token,
@@ -131,7 +134,7 @@ async function saveSession(io: Io, { endpoints, ca, voters }: LoginTarget, { ses
     };
     await io.writeFile(`${contextsDir(io)}/${name}.yaml`, await serializeContext(context));
     await io.writeFile(`${contextsDir(io)}/current`, `${name}\n`);
-    io.out(`You are ${caller.name} for ${formatDuration(expiresAtMs - io.nowMs())}; context ${name} is in use\n`);
+    io.out(`Logged in as ${caller.name} for ${formatDuration(expiresAtMs - io.nowMs())}. Switched to context ${name}.\n`);
   } finally {
     client.close();
   }
@@ -156,53 +159,57 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
 export function addLoginCommands(program: RoostCommand, io: Io): void {
   program
     .command("login [address]")
-    .description("log in by password or in a browser: at HOST:PORT of a node that votes, or at the cluster that is in use")
-    .option("--user <name>", "who you are (asked for otherwise)")
+    .summary("Log in with a password or single sign-on")
+    .description(
+      "Log in with a password or single sign-on. The address is the HOST:PORT of a voter. Without one, log in to the current cluster.",
+    )
+    .option("--user <name>", "Username (default: prompt)")
     .option("--code <code>", "Two-factor code or recovery code (default: prompt if needed)")
-    .option("--browser", "log in at the identity provider, in place of a password")
-    .option("--fingerprint <hex>", "of the cluster's CA, as `roost cluster show` prints it; without it you are asked")
+    .option("--browser", "Log in through the identity provider in a browser")
+    .option("--fingerprint <hex>", "Expected CA fingerprint, from `roost cluster show` (default: prompt)")
     .action((address: string | undefined, _options: object, command: RoostCommand) =>
       login(io, address, command.optsWithGlobals<LoginFlags>()),
     );
   program
     .command("logout")
-    .description("end all your sessions, on every machine; certificates and tokens go on")
+    .summary("Log out of all your sessions")
+    .description("Log out of all your sessions on every machine. Certificates and API tokens stay valid.")
     .sessionAction(async ({ call }) => {
       await call("UserService", "EndSessions", {});
-      io.out("all your sessions have ended\n");
+      io.out("Logged out of all sessions.\n");
     });
 }
 
 export function addPasswordCommand(user: RoostCommand, io: Io): void {
   user
     .command("password [name]")
-    .description("set a user's password, or yours; a script gives it on standard input")
-    .option("--remove", "take the password away")
+    .summary("Set a user's password, or your own")
+    .description("Set a user's password, or your own. In a script, pass the password on standard input.")
+    .option("--remove", "Remove the password")
     .sessionAction(async ({ call }, name: string | undefined, { remove = false }: { remove?: boolean }) => {
       const caller = await call("UserService", "GetCaller", {});
       const whose = name ?? caller.name;
       const { user: known } = await call("UserService", "GetUser", { user: whose });
       const isOwn = whose === caller.name && known?.hasPassword === true;
-      const oldPassword = isOwn ? await readPassword(io, "Your password until now: ") : "";
-      const password = remove ? "" : await readPassword(io, `New password of ${whose}: `);
-      if (!remove && io.askSecret !== null && (await io.askSecret("Once more: ")) !== password)
-        throw invalid("", "the two are not the same", "nothing was changed");
+      const oldPassword = isOwn ? await readPassword(io, "Current password: ") : "";
+      const password = remove ? "" : await readPassword(io, `New password for ${whose}: `);
+      if (!remove && io.askSecret !== null && (await io.askSecret("Retype the password: ")) !== password)
+        throw invalid("", "the passwords do not match", "nothing was changed");
       await call("UserService", "SetPassword", { user: whose, password, oldPassword });
-      io.out(`${whose}: ${remove ? "has no password any more" : "password set; roost login asks for it"}\n`);
+      io.out(`${whose}: ${remove ? "password removed" : "password set"}\n`);
     });
 }
-
-// roost ui: a link that opens the web page, logged in as the caller.
 
 export function addUiCommand(program: RoostCommand, io: Io): void {
   program
     .command("ui")
-    .description("print a link that opens the web page, logged in as you; it works once, and also without a quorum")
-    .option("--print", "print the link only")
+    .summary("Print a login link for the web UI")
+    .description("Print a single-use link that opens the web UI and logs you in. It works even without quorum.")
+    .option("--print", "Print only the link")
     .sessionAction(async ({ call, format }, { print = false }: { print?: boolean }) => {
       const { url, expiresAtMs } = await call("UserService", "CreateLoginLink", {});
       if (!isHumanFormat(format)) return await printValue(io, format, { url, expiresAtMs });
-      if (!print) io.err("Open this link within a minute. It works once:\n");
+      if (!print) io.err("Open this single-use link within one minute:\n");
       io.out(`${url}\n`);
     });
 }

@@ -1,4 +1,4 @@
-/** roost user …: who may do what, and with which tokens. */
+/** roost user: users, their roles and their API tokens. */
 import { invalid } from "../../../base/errors.ts";
 import { formatCount } from "../../../base/text/plural.ts";
 import { formatExpiry, parseDuration } from "../../../base/units.ts";
@@ -19,8 +19,8 @@ interface RoleFlags {
   vdc?: string[];
 }
 
-const ROLE = ["--role <role>", "viewer, operator or admin, in the whole cluster"] as const;
-const VDC = ["--vdc <name=role...>", "a role in one vdc"] as const;
+const ROLE = ["--role <role>", "Cluster-wide role: viewer, operator or admin"] as const;
+const VDC = ["--vdc <name=role...>", "Role in one vdc, such as web=operator"] as const;
 
 function parseGrants({ role = "", vdc = [] }: RoleFlags): { role: string; vdcs: Record<string, string> } {
   const vdcs = vdc.map((text) => {
@@ -50,18 +50,18 @@ function tokenColumns(nowMs: number): Column<UserToken__Output>[] {
   return [
     { header: "NAME", cell: (token) => token.name },
     {
-      header: "MAY",
+      header: "ROLES",
       cell: ({ grants, allowedMethods }) =>
-        formatGrants(grants) + (allowedMethods.length === 0 ? "" : `: only ${allowedMethods.join(", ")}`),
+        formatGrants(grants) + (allowedMethods.length === 0 ? "" : ` (writes limited to ${allowedMethods.join(", ")})`),
     },
-    { header: "ENDS", cell: (token) => formatExpiry(token.expiresAtMs, nowMs) },
-    { header: "BY", cell: (token) => token.createdBy, wide: true },
+    { header: "EXPIRES", cell: (token) => formatExpiry(token.expiresAtMs, nowMs) },
+    { header: "CREATED BY", cell: (token) => token.createdBy, wide: true },
   ];
 }
 
 async function getUser({ call }: Session, name: string): Promise<User__Output> {
   const { user } = await call("UserService", "GetUser", { user: name });
-  if (user === null) throw new Error("the answer has no user");
+  if (user === null) throw new Error("the response contains no user");
   return user;
 }
 
@@ -73,8 +73,8 @@ function formatUser(user: User__Output, nowMs: number): string {
       ["ID", user.id],
       ["Description", user.description],
       ["Two-factor", user.hasTotp ? `enabled, ${formatCount(user.recoveryCodesLeft, "recovery code")} left` : ""],
-      ["May", formatGrants(user.grants) || "nothing: no role was given"],
-      ["Made", `${formatTime(user.createdAtMs)} by ${user.createdBy}`],
+      ["Roles", formatGrants(user.grants) || "none"],
+      ["Created", `${formatTime(user.createdAtMs)} by ${user.createdBy}`],
     ]) +
     (user.tokens.length === 0
       ? ""
@@ -85,36 +85,39 @@ function formatUser(user: User__Output, nowMs: number): string {
   );
 }
 
-/** Who calls, also where he is no user: root on a node, or anybody before there are users. */
+/** Shows the caller, who need not be a user: root on a node, or any certificate holder before the first user exists. */
 async function showCaller(session: Session): Promise<void> {
   const { io, call } = session;
   const caller = await call("UserService", "GetCaller", {});
   if (session.isStructured) return session.print(session.json("GetCallerResponse")(caller));
   io.out(
     formatFields([
-      ["You are", caller.name],
+      ["User", caller.name],
       ["Token", caller.token],
-      ["May", formatGrants(caller.grants) || "nothing: no role was given"],
-      ["Until", caller.expiresAtMs === 0 ? "" : formatExpiry(caller.expiresAtMs, io.nowMs())],
+      ["Roles", formatGrants(caller.grants) || "none"],
+      ["Expires", caller.expiresAtMs === 0 ? "" : formatExpiry(caller.expiresAtMs, io.nowMs())],
       ["Cluster", caller.clusterName],
-      ["Note", caller.hasUsers ? "" : "the cluster has no users yet: everybody with a certificate is admin (roost user create --help)"],
+      [
+        "Note",
+        caller.hasUsers ? "" : "the cluster has no users yet, so anyone with a certificate is an admin; see `roost user create --help`",
+      ],
     ]),
   );
 }
 
 export function addUserCommands(program: RoostCommand, io: Io): void {
-  const user = program.command("user").description("who may do what, and with which tokens");
+  const user = program.command("user").description("Manage users, roles and API tokens");
   user
     .command("list")
     .alias("ls")
-    .description("users and their roles")
+    .description("List users and their roles")
     .sessionAction(async ({ call, printList }) => {
       const { users } = await call("UserService", "ListUsers", {});
       await printList("User", users, COLUMNS);
     });
   user
     .command("show [name]")
-    .description("a user with all tokens; without a name: who you are to the cluster, and what you may do")
+    .description("Show a user's roles and tokens, or your own")
     .sessionAction(async (session, name: string | undefined) => {
       if (name === undefined) return showCaller(session);
       const found = await getUser(session, name);
@@ -123,39 +126,45 @@ export function addUserCommands(program: RoostCommand, io: Io): void {
     });
   user
     .command("create <name>")
-    .description("make a user; the first one has to be an admin")
+    .summary("Create a user")
+    .description("Create a user. The first user must be an admin.")
     .option(...ROLE)
     .option(...VDC)
-    .option("--description <text>", "who that is")
+    .option("--description <text>", "Description, such as the user's full name")
     .addHelpText(
       "after",
       `
-viewer looks; operator also works with VMs; admin also changes nodes, pools, settings and users. With a role in one vdc only, others' VMs are not seen.
+Roles:
+  viewer    Has read-only access
+  operator  Can also create and manage VMs
+  admin     Can also manage nodes, pools, settings and users
+A user who only has roles in specific vdcs cannot see the VMs of other vdcs.
 
+Examples:
   roost user create ann --role admin
   roost user create olga --vdc web=operator --vdc db=viewer
-  roost context issue --user olga --out olga.yaml     what she calls the cluster with
+  roost context create --user olga --out olga.yaml    # credentials for olga
 `,
     )
     .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
       const request = { name, description: options.description ?? "", grants: parseGrants(options), requestId: io.newId() };
-      const { user: made } = await call("UserService", "CreateUser", request);
-      if (made === null) return;
-      if (format === "json" || format === "yaml") return printValue(io, format, json("User")(made));
+      const { user: created } = await call("UserService", "CreateUser", request);
+      if (created === null) return;
+      if (format === "json" || format === "yaml") return printValue(io, format, json("User")(created));
       io.out(
-        `${name}: made, ${formatGrants(made.grants) || "without a role"}; roost context issue --user ${name} --out FILE gives access\n`,
+        `${name}: created (${formatGrants(created.grants) || "no role"}). Give them access with \`roost user password ${name}\` or \`roost context create --user ${name} --out FILE\`.\n`,
       );
     });
   user
     .command("set <name>")
-    .description("change roles; what is not named stays as it is")
-    .option(`${ROLE[0]}`, `${ROLE[1]}; none takes it away`)
-    .option(`${VDC[0]}`, `${VDC[1]}; NAME=none takes it away`)
-    .option("--description <text>", "who that is")
+    .description("Change a user's roles or description")
+    .option(`${ROLE[0]}`, `${ROLE[1]}; none removes it`)
+    .option(`${VDC[0]}`, `${VDC[1]}; NAME=none removes it`)
+    .option("--description <text>", "Description, such as the user's full name")
     .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
       const { description } = options;
       if (options.role === undefined && options.vdc === undefined && description === undefined)
-        throw invalid("", "expected --role, --vdc or --description");
+        throw invalid("", "expected at least one of `--role`, `--vdc` or `--description`");
       const { user: after } = await call("UserService", "UpdateUser", {
         user: name,
         grants: parseGrants(options),
@@ -168,22 +177,22 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
     });
   user
     .command("revoke <name...>")
-    .description("end what a user calls with, at once, on all nodes: certificates, tokens, sessions, password")
-    .option("--serial <hex>", "only the certificate with this serial number, which roost audit log shows")
+    .summary("Revoke all of a user's credentials")
+    .description("Revoke the certificates, API tokens, sessions and password of users. This takes effect immediately on all nodes.")
+    .option("--serial <hex>", "Revoke only the certificate with this serial number (see `roost audit log`)")
     .sessionAction(async ({ call }, names: string[], { serial = "" }: { serial?: string }) => {
       await forEachItem(io, names, async (name) => {
         await call("UserService", "RevokeUser", { user: name, serial, requestId: io.newId() });
-        if (serial !== "")
-          return io.out(`${name}: a certificate with this serial is refused from now on; what was issued with it stays good\n`);
+        if (serial !== "") return io.out(`${name}: certificate revoked. Credentials that were issued with it stay valid.\n`);
         io.out(
-          `${name}: certificates, tokens, sessions and password are refused from now on; roost context issue --user ${name} gives access again\n`,
+          `${name}: certificates, tokens, sessions and password revoked. Restore access with \`roost context create --user ${name}\`.\n`,
         );
       });
     });
   user
     .command("delete <name...>")
     .alias("rm")
-    .description("a user is none any more: all certificates, tokens and sessions end at once")
+    .description("Delete users and revoke their credentials")
     .sessionAction(async ({ call }, names: string[]) => {
       await forEachItem(io, names, async (name) => {
         await call("UserService", "DeleteUser", { user: name, requestId: io.newId() });
@@ -197,21 +206,21 @@ viewer looks; operator also works with VMs; admin also changes nodes, pools, set
 }
 
 function addUserTokenCommands(user: RoostCommand, io: Io): void {
-  const token = user.command("token").description("API tokens, for programs");
+  const token = user.command("token").description("Manage API tokens for scripts and automation");
   token
     .command("create <name>")
-    .description("make a token; its text is shown this once")
-    .option("--user <name>", "whose it is (default: yours)")
-    .option(ROLE[0], `${ROLE[1]} (default: all that the user may)`)
+    .summary("Create an API token")
+    .description("Create an API token. The token is shown only once.")
+    .option("--user <name>", "User who owns the token (default: you)")
+    .option(ROLE[0], `${ROLE[1]} (default: the user's roles)`)
     .option(...VDC)
-    .option("--only <method...>", "of what changes something, only these methods of the API, such as RestartVm")
-    .option("--ttl <duration>", "how long it is good (default 90d, at most 366d)")
-    .option("--out <file>", "write a context file with the token, which only you can read")
+    .option("--only <method...>", "Limit writes to these API methods, such as RestartVm")
+    .option("--ttl <duration>", "How long the token is valid (default: 90d, maximum: 366d)")
+    .option("--out <file>", "Write the token to a new context file, readable only by you")
     .addHelpText(
       "after",
       `
-For a job that may restart the VMs of one vdc and nothing else:
-
+Example (a job that can only restart the VMs of one vdc):
   roost user token create nightly --user olga --vdc web=operator --only RestartVm --out nightly.yaml
   ROOST_CONTEXT=./nightly.yaml roost vm restart shop
 `,
@@ -228,15 +237,15 @@ For a job that may restart the VMs of one vdc and nothing else:
         allowedMethods: options.only ?? [],
         ttlMs: ttl?.value ?? 0,
       };
-      const made = await call("UserService", "CreateUserToken", { ...request, requestId: io.newId() });
+      const created = await call("UserService", "CreateUserToken", { ...request, requestId: io.newId() });
       if (file !== null) {
         const { clusterName } = await call("UserService", "GetCaller", {});
-        const ids = made.endpoints.map(({ nodeId }) => nodeId);
+        const ids = created.endpoints.map(({ nodeId }) => nodeId);
         const text = await serializeContext({
           name: clusterName,
-          endpoints: made.endpoints.map(({ address }) => address),
-          ca: made.caCertificate,
-          token: made.token,
+          endpoints: created.endpoints.map(({ address }) => address),
+          ca: created.caCertificate,
+          token: created.token,
           nodes: ids,
           voters: ids,
           seenMs: io.nowMs(),
@@ -245,29 +254,30 @@ For a job that may restart the VMs of one vdc and nothing else:
         await file.commit();
       }
       if (session.isStructured)
-        return session.print(session.json("CreateUserTokenResponse")({ ...made, token: file === null ? made.token : "" }));
-      const { info } = made;
+        return session.print(session.json("CreateUserTokenResponse")({ ...created, token: file === null ? created.token : "" }));
+      const { info } = created;
       if (info !== null) {
-        const only = info.allowedMethods.length === 0 ? "" : `; of what changes something, only ${info.allowedMethods.join(", ")}`;
-        io.err(`Ends ${formatExpiry(info.expiresAtMs, io.nowMs())}; may: ${formatGrants(info.grants)}${only}\n`);
+        const only = info.allowedMethods.length === 0 ? "" : ` (writes limited to ${info.allowedMethods.join(", ")})`;
+        io.err(`Expires ${formatExpiry(info.expiresAtMs, io.nowMs())}. Roles: ${formatGrants(info.grants)}${only}\n`);
       }
       if (file !== null) return;
       if (io.isWorldReadable(null))
-        io.err("warning: others on this machine can read the file that this is written to, and use the token\n");
-      io.out(`${made.token}\n`);
+        io.err("warning: the output file is world-readable, so other users on this machine can use this token\n");
+      io.out(`${created.token}\n`);
     });
   token
     .command("list [user]")
     .alias("ls")
-    .description("the tokens of a user, or yours; never their texts")
+    .description("List a user's API tokens, or your own")
     .sessionAction(async (session, name: string | undefined) => {
       const { tokens } = await getUser(session, name ?? "");
       await session.printList("UserToken", tokens, tokenColumns(io.nowMs()));
     });
   token
-    .command("revoke <name...>")
-    .description("end tokens at once")
-    .option("--user <name>", "whose they are (default: yours)")
+    .command("delete <name...>")
+    .aliases(["rm", "revoke"])
+    .description("Revoke API tokens")
+    .option("--user <name>", "User who owns the tokens (default: you)")
     .sessionAction(async ({ call }, names: string[], options: { user?: string }) => {
       await forEachItem(io, names, async (name) => {
         await call("UserService", "RevokeUserToken", { user: options.user ?? "", name, requestId: io.newId() });

@@ -1,4 +1,4 @@
-/** roost alert list, and the verbs of receivers beyond the standard ones. */
+/** roost alert, and the receiver commands beyond the standard ones. */
 import { invalid } from "../../../base/errors.ts";
 import { parseDuration } from "../../../base/units.ts";
 import type { Alert__Output } from "../../../gen/roost/v1/alert.ts";
@@ -27,12 +27,15 @@ function parseDurationFlag(flag: string, text: string): number {
 }
 
 export function addAlertCommands(program: RoostCommand, io: Io): void {
-  const alert = program.command("alert").description("list alerts; `roost receiver` sets who is notified of them");
+  const alert = program
+    .command("alert")
+    .summary("List active and resolved alerts")
+    .description("List active and resolved alerts. Use `roost receiver` to choose who is notified.");
 
   alert
     .command("list", { isDefault: true })
-    .description("problems that last, the newest first")
-    .option("--all", "also those that are over")
+    .description("List active alerts, newest first")
+    .option("--all", "Include resolved alerts")
     .sessionAction(async ({ call, consistency, printList }, options: { all?: boolean }) => {
       const { alerts } = await call("AlertService", "ListAlerts", { all: options.all === true, consistency });
       const columns = alertColumns(io).filter(({ header }) => header !== "UNTIL" || options.all === true);
@@ -43,30 +46,35 @@ export function addAlertCommands(program: RoostCommand, io: Io): void {
 export function addReceiverVerbs(group: RoostCommand, io: Io): void {
   group
     .command("test <receiver...>")
-    .description("send a test message now, and say whether it was accepted")
+    .description("Send a test notification")
     .sessionAction(({ call }, names: string[]) =>
       forEachItem(io, names, async (name) => {
         await call("AlertService", "TestReceiver", { name });
-        io.out(`${name}: the test message was accepted\n`);
+        io.out(`${name}: test notification sent\n`);
       }),
     );
 
   const pause = async ({ call }: Session, names: string[], pauseMs: number): Promise<void> =>
     await forEachItem(io, names, async (name) => {
       const { receiver } = await call("AlertService", "PauseReceiver", { name, pauseMs, requestId: io.newId() });
-      io.out(pauseMs === 0 ? `${name} gets alerts again\n` : `${name} gets no alerts until ${formatTime(receiver?.pausedUntilMs ?? 0)}\n`);
+      io.out(
+        pauseMs === 0
+          ? `${name}: notifications resumed\n`
+          : `${name}: notifications paused until ${formatTime(receiver?.pausedUntilMs ?? 0)}\n`,
+      );
     });
   group
     .command("pause <receiver...>")
-    .description("send nothing for a while; alerts that still last then are sent afterwards")
-    .requiredOption("--for <duration>", "how long, such as 2h")
+    .summary("Pause notifications")
+    .description("Pause notifications. Alerts that are still active when the pause expires are sent then.")
+    .requiredOption("--for <duration>", "How long to pause, such as 2h")
     .sessionAction((session, names: string[], options: { for: string }) => {
       const pauseMs = parseDurationFlag("--for", options.for);
-      if (pauseMs === 0) throw invalid("--for", "expected more than 0", "roost receiver resume ends a pause");
+      if (pauseMs === 0) throw invalid("--for", "must be greater than 0", "to resume notifications, run `roost receiver resume`");
       return pause(session, names, pauseMs);
     });
   group
     .command("resume <receiver...>")
-    .description("end a pause")
+    .description("Resume paused notifications")
     .sessionAction((session, names: string[]) => pause(session, names, 0));
 }

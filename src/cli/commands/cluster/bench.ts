@@ -1,4 +1,4 @@
-/** roost cluster bench: measures how fast this cluster confirms writes, from the user's machine. */
+/** roost cluster bench: measures write and read performance as a client sees it. */
 import { randomBytes } from "node:crypto";
 import { invalid } from "../../../base/errors.ts";
 import { formatBytes, parseBytes } from "../../../base/units.ts";
@@ -8,7 +8,7 @@ import type { Session } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 import { parseIntOption } from "../../../base/text/option-values.ts";
 
-/** Writes use only this many keys, because the rows of a benchmark stay in the state. */
+/** Benchmark rows stay in the cluster state, so the number of keys is bounded. */
 const KEYS = 1_000;
 
 interface BenchOptions {
@@ -21,11 +21,12 @@ interface BenchOptions {
 export function addBenchCommand(cluster: RoostCommand, io: Io): void {
   cluster
     .command("bench")
-    .description("measure how fast the cluster confirms writes, or answers linearizable reads; needs the setting bench.enabled")
-    .option("--clients <n>", "number of clients at the same time, 1 to 1024", "64")
-    .option("--seconds <s>", "seconds to measure, 1 to 600", "5")
-    .option("--size <size>", "size of a value, at most 1MiB; a number without a unit is bytes", "100")
-    .option("--reads", "linearizable reads instead of writes")
+    .summary("Measure write or read throughput and latency")
+    .description("Measure the throughput and latency of writes or linearizable reads. Requires the bench.enabled setting.")
+    .option("--clients <n>", "Number of concurrent clients, 1 to 1024", "64")
+    .option("--seconds <s>", "Duration in seconds, 1 to 600", "5")
+    .option("--size <size>", "Size of each value, up to 1MiB; a bare number is bytes", "100")
+    .option("--reads", "Measure linearizable reads instead of writes")
     .sessionAction(async (session, options: { clients: string; seconds: string; size: string; reads?: boolean }) => {
       const plan: BenchOptions = {
         clients: parseIntOption("--clients", options.clients, 1, 1_024),
@@ -41,18 +42,18 @@ export function addBenchCommand(cluster: RoostCommand, io: Io): void {
           ["Median", `${result.p50Ms.toFixed(2)} ms`],
           ["99th percentile", `${result.p99Ms.toFixed(2)} ms`],
           ["Slowest", `${result.maxMs.toFixed(2)} ms`],
-          ["Values", plan.reads ? "" : formatBytes(plan.sizeBytes)],
-          ["Callers", String(plan.clients)],
+          ["Value size", plan.reads ? "" : formatBytes(plan.sizeBytes)],
+          ["Clients", String(plan.clients)],
         ]),
       );
-      io.err("This includes the time of the client: a compiled client gets about twice as much from the same cluster.\n");
+      io.err("These figures include client overhead. A compiled client reaches about twice the throughput.\n");
     });
 }
 
 function parseValueSize(text: string): number {
   const parsed = parseBytes(text, "B");
   if (parsed.ok && parsed.value <= 2 ** 20) return parsed.value;
-  throw invalid("--size", `expected ${parsed.ok ? "at most 1MiB" : parsed.expected}, not ${JSON.stringify(text)}`);
+  throw invalid("--size", `expected ${parsed.ok ? "at most 1 MiB" : parsed.expected}, not ${JSON.stringify(text)}`);
 }
 
 interface Result extends BenchOptions {
@@ -70,7 +71,7 @@ async function measure(session: Session, plan: BenchOptions): Promise<Result> {
   let next = 0;
   const put = (): Promise<unknown> => call("BenchService", "Put", { key: `bench/${next++ % KEYS}`, value });
   const get = (): Promise<unknown> => call("BenchService", "Get", { key: `bench/${next++ % KEYS}` });
-  // Writes something to read, and opens the connection before the measurement.
+  // Seed the keys for the read benchmark, and connect before timing starts.
   for (let i = 0; i < (plan.reads ? 10 : 1); i++) await put();
   next = 0;
   const startedMs = performance.now();

@@ -3,6 +3,7 @@ import { invalid, notFound } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { formatExpiry, formatBytes, formatDuration, formatSetting, parseDuration } from "../../../base/units.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { Setting__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { Node__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -19,7 +20,7 @@ import { addRotateCa, formatCaRotation } from "./rotate-ca.ts";
 import { listNodes } from "../node/node.ts";
 
 export function addClusterCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  const cluster = program.command("cluster").description("the cluster as a whole");
+  const cluster = program.command("cluster").description("Inspect, shut down and recover the cluster");
   addBenchCommand(cluster, io);
   addStateCommands(program, cluster, io, handlers);
   addRebalance(cluster, io);
@@ -28,7 +29,7 @@ export function addClusterCommands(program: RoostCommand, io: Io, handlers: Hand
   addRecoveryKeyCommands(cluster, io);
   cluster
     .command("show")
-    .description("id, leader, voters, and how many nodes and VMs there are")
+    .description("Show the cluster's ID, leader, voters and CA")
     .sessionAction(async (session) => {
       const [cluster, nodes] = await Promise.all([
         session.call("ClusterService", "GetCluster", { consistency: session.consistency }),
@@ -40,14 +41,14 @@ export function addClusterCommands(program: RoostCommand, io: Io, handlers: Hand
       io.out(
         formatFields([
           ["Name", cluster.name],
-          ["Id", cluster.id],
+          ["ID", cluster.id],
           ["Leader", leader === "" ? "none" : `${leader}, term ${cluster.term}`],
-          ["Quorum", cluster.hasQuorum ? "yes" : colorize(io, "red", "no: no changes are possible now")],
+          ["Quorum", cluster.hasQuorum ? "yes" : colorize(io, "red", "no (the cluster is read-only)")],
           ["Power", formatShutdown(cluster.shutdown)],
-          ["Generation", cluster.generation > 1 ? `${cluster.generation}: the cluster was recovered or restored` : ""],
+          ["Generation", cluster.generation > 1 ? `${cluster.generation} (the cluster has been recovered or restored)` : ""],
           [
-            "Level",
-            `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : `, held back by ${cluster.outdatedNodes.join(", ")}: upgrade roost there`}`,
+            "Feature level",
+            `${cluster.level}${cluster.outdatedNodes.length === 0 ? "" : ` (to raise it, upgrade ${cluster.outdatedNodes.join(", ")})`}`,
           ],
           ...cluster.alarms.map((alarm): [string, string] => ["Alarm", colorize(io, "red", alarm)]),
           ["Voters", formatVoters(nodes)],
@@ -60,14 +61,14 @@ export function addClusterCommands(program: RoostCommand, io: Io, handlers: Hand
               ? ""
               : `${formatDuration(io.nowMs() - cluster.stateBackup.atMs)} ago by ${cluster.stateBackup.node} to ${cluster.stateBackup.destination}, ${formatBytes(cluster.stateBackup.bytes)}`,
           ],
-          ["Recovery key", cluster.hasRecoveryKey ? "" : "none: `roost cluster recovery-key new` makes one"],
+          ["Recovery key", cluster.hasRecoveryKey ? "" : "none; create one with `roost cluster recovery-key create`"],
           ["Nodes", String(cluster.nodes)],
           ["VMs", String(cluster.vms)],
           [
             "Revision",
             read === null
               ? ""
-              : `${read.revision}${read.linearizable ? "" : `, stale: ${read.ageMs < 0 ? "of an unknown age" : `as of ${formatDuration(read.ageMs)} ago`}`}`,
+              : `${read.revision}${read.linearizable ? "" : ` (stale, ${read.ageMs < 0 ? "age unknown" : `as of ${formatDuration(read.ageMs)} ago`})`}`,
           ],
         ]),
       );
@@ -75,22 +76,24 @@ export function addClusterCommands(program: RoostCommand, io: Io, handlers: Hand
 }
 
 export function addTokenCommands(program: RoostCommand, io: Io): void {
-  const token = program.command("token").description("join tokens");
+  const token = program.command("token").description("Manage the tokens that let new nodes join");
   token
     .command("create")
-    .description("make a token for `roost join`; it is shown only once")
-    .option("--ttl <duration>", "how long it can be used (default 1h, at most 7d)")
-    .option("--uses <n>", "how many nodes can join with it (default 1)")
-    .option("--zone <zone>", "put the nodes that join with it into this zone")
-    .option("--voter", "allow them to become voters (default: only until three nodes may vote)")
-    .option("--no-voter", "never allow them to become voters")
+    .summary("Create a join token")
+    .description("Create a token for `roost join`. The token is shown only once.")
+    .option("--ttl <duration>", "How long the token is valid (default: 1h, maximum: 7d)")
+    .option("--uses <n>", "How many nodes can join with the token (default: 1)")
+    .option("--zone <zone>", "Put the new nodes in this zone")
+    .option("--voter", "Allow the new nodes to become voters (default: only until three nodes are eligible)")
+    .option("--no-voter", "Never promote the new nodes to voters")
+    .addHelpText("after", "\nExamples:\n  roost token create\n  roost token create --uses 3 --ttl 1d --zone east\n")
     .sessionAction(async (session, options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }) => {
       const ttl = options.ttl === undefined ? null : parseDuration(options.ttl);
       if (ttl !== null && !ttl.ok) throw invalid("--ttl", `expected ${ttl.expected}`);
       const uses = options.uses === undefined ? 0 : Number(options.uses);
-      // In the request 0 means the default, so the user cannot ask for it.
+      // The API treats 0 as "use the default", so reject an explicit 0 here.
       if (options.uses !== undefined && !(Number.isSafeInteger(uses) && uses > 0))
-        throw invalid("--uses", `expected a whole number from 1 on, not ${JSON.stringify(options.uses)}`);
+        throw invalid("--uses", `expected a positive integer, not ${JSON.stringify(options.uses)}`);
       const answer = await session.call("ClusterService", "CreateToken", {
         ttlMs: ttl?.value ?? 0,
         uses,
@@ -99,47 +102,50 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
         requestId: io.newId(),
       });
       if (session.isStructured) return session.print(session.json("CreateTokenResponse")(answer));
-      // On standard error, so that $(roost token create) is only the token.
+      // Notes go to stderr, so that $(roost token create) captures only the token.
       const info = answer.info;
       if (info !== null) {
         const left = formatDuration(info.expiresAtMs - info.createdAtMs);
         io.err(
-          `Valid for ${info.usesLeft} ${info.usesLeft === 1 ? "node" : "nodes"} within ${left}. On the new node: roost join, which asks for it\n`,
+          `This token is valid for ${formatCount(info.usesLeft, "node")} and expires in ${left}. Run \`roost join\` on the new host and paste it.\n`,
         );
         if (info.voter === "no" && options.voter === undefined)
-          io.err("The cluster has enough voters, so a node that joins with this token will not vote. Use --voter to allow it.\n");
+          io.err("The cluster has enough voters, so a node that joins with this token will not vote. Use `--voter` to allow it.\n");
       }
       for (const warning of answer.warnings) io.err(`warning: ${warning}\n`);
-      if (io.isWorldReadable(null)) io.err("warning: other users of this machine can read the file with this token, and join with it\n");
+      if (io.isWorldReadable(null))
+        io.err("warning: the output file is world-readable, so other users on this machine can join the cluster with this token\n");
       io.out(`${answer.token}\n`);
     });
   token
     .command("list")
     .alias("ls")
-    .description("tokens that can be used, or have just ended; their texts are never shown")
+    .summary("List join tokens")
+    .description("List valid and recently expired join tokens. Their secrets are never shown.")
     .sessionAction(async (session) => {
       const { tokens } = await session.call("ClusterService", "ListTokens", {});
       await session.printList("Token", tokens, [
         { header: "ID", cell: (row) => row.id },
-        { header: "USES", cell: (row) => String(row.usesLeft), right: true },
+        { header: "USES LEFT", cell: (row) => String(row.usesLeft), right: true },
         {
           header: "EXPIRES",
           cell: (row) => (row.expiresAtMs <= io.nowMs() ? "expired" : `in ${formatDuration(row.expiresAtMs - io.nowMs())}`),
         },
         { header: "ZONE", cell: (row) => row.zone },
         { header: "VOTER", cell: (row) => row.voter },
-        { header: "BY", cell: (row) => row.createdBy },
+        { header: "CREATED BY", cell: (row) => row.createdBy },
       ]);
     });
   token
-    .command("revoke <id...>")
-    .description("make tokens invalid")
+    .command("delete <id...>")
+    .aliases(["rm", "revoke"])
+    .description("Revoke join tokens")
     .sessionAction(async (session, ids: string[]) => {
       const { tokens } = await session.call("ClusterService", "ListTokens", {});
       const find = async (text: string): Promise<{ id: string; name: string }> => {
         const [token, another] = tokens.filter(({ id }) => id.startsWith(text));
-        if (token === undefined) throw notFound("token", text, "roost token list shows them");
-        if (another !== undefined) throw invalid("id", `${JSON.stringify(text)} is the beginning of several ids`, "write more of it");
+        if (token === undefined) throw notFound("token", text, "list tokens with `roost token list`");
+        if (another !== undefined) throw invalid("id", `${JSON.stringify(text)} matches more than one token`, "use a longer ID prefix");
         return { id: token.id, name: token.id };
       };
       await forEachRow(io, await findAll(io, ids, { what: "token", find, destroys: true }), async ({ id }) => {
@@ -149,25 +155,25 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
     });
 }
 
-/** When the CA ends, and the certificate of a node that ends first. Nodes renew theirs before that. */
-function formatCertificates(caEndsMs: number, nodes: readonly Node__Output[], nowMs: number): string {
-  const ca = caEndsMs === 0 ? [] : [`the CA ends ${formatExpiry(caEndsMs, nowMs)}`];
+/** The expiry of the CA and of the node certificate that expires first. Nodes renew their certificates automatically. */
+function formatCertificates(caExpiresAtMs: number, nodes: readonly Node__Output[], nowMs: number): string {
+  const ca = caExpiresAtMs === 0 ? [] : [`CA expires ${formatExpiry(caExpiresAtMs, nowMs)}`];
   const [first] = nodes
     .filter((node) => node.certificateExpiresAtMs !== 0 && node.state !== "removed")
     .toSorted((a, b) => a.certificateExpiresAtMs - b.certificateExpiresAtMs);
   return [
     ...ca,
-    ...(first === undefined ? [] : [`of the nodes' the first, ${first.name}'s, ${formatExpiry(first.certificateExpiresAtMs, nowMs)}`]),
+    ...(first === undefined ? [] : [`next node certificate (${first.name}) expires ${formatExpiry(first.certificateExpiresAtMs, nowMs)}`]),
   ].join(", ");
 }
 
-/** The voters that do not answer, and how many more may fail. */
+/** The number of voters, which are unreachable, and how many more can fail without losing quorum. */
 function formatVoters(nodes: readonly Node__Output[]): string {
   const voters = nodes.filter((node) => node.role === "voter" || node.role === "witness");
-  const silent = voters.filter((node) => node.state === "unreachable" || node.state === "fenced").map((node) => node.name);
-  const spare = Math.ceil(voters.length / 2) - 1 - silent.length;
-  if (silent.length === 0) return `${voters.length}: ${spare > 0 ? spare : "none"} may be lost`;
-  return `${voters.length}, silent: ${formatList(silent.toSorted())}; ${spare > 0 ? spare : "none"} more may be lost`;
+  const unreachable = voters.filter((node) => node.state === "unreachable" || node.state === "fenced").map((node) => node.name);
+  const spare = Math.ceil(voters.length / 2) - 1 - unreachable.length;
+  if (unreachable.length === 0) return `${voters.length} (${spare > 0 ? spare : "none"} can fail without losing quorum)`;
+  return `${voters.length} (${formatList(unreachable.toSorted())} unreachable; ${spare > 0 ? spare : "no"} more can fail without losing quorum)`;
 }
 
 function formatVdcOverrides(row: Setting__Output): string {
@@ -177,12 +183,16 @@ function formatVdcOverrides(row: Setting__Output): string {
 }
 
 export function addSettingsCommands(program: RoostCommand, io: Io): void {
-  const settings = program.command("settings").description("settings of the whole cluster; changes apply at once");
+  const settings = program
+    .command("settings")
+    .summary("Show and change cluster-wide settings")
+    .description("Show and change cluster-wide settings. Changes take effect immediately.");
   const all = async (session: Session): Promise<Setting__Output[]> => (await session.call("ClusterService", "ListSettings", {})).settings;
   settings
     .command("list")
     .alias("ls")
-    .description("all settings; changed ones are marked")
+    .summary("List all settings")
+    .description("List all settings. An asterisk marks values that differ from the default.")
     .sessionAction(async (session) =>
       session.printList("Setting", await all(session), [
         { header: "KEY", cell: (row) => row.key },
@@ -193,12 +203,12 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
             return row.value === row.defaultValue ? value : colorize(io, "bold", `${value} *`);
           },
         },
-        { header: "VDCS", cell: formatVdcOverrides, wide: true },
+        { header: "VDC OVERRIDES", cell: formatVdcOverrides, wide: true },
         { header: "DEFAULT", cell: (row) => formatSetting(row.key, row.defaultValue) },
-        { header: "EXPECTED", cell: (row) => row.expected, wide: true },
+        { header: "ALLOWED", cell: (row) => row.expected, wide: true },
         {
-          header: "ABOUT",
-          cell: (row) => (row.ignoredReason === "" ? row.description : colorize(io, "yellow", `without effect: ${row.ignoredReason}`)),
+          header: "DESCRIPTION",
+          cell: (row) => (row.ignoredReason === "" ? row.description : colorize(io, "yellow", `has no effect: ${row.ignoredReason}`)),
         },
       ]),
     );
@@ -208,28 +218,29 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
     const now =
       wish.vdc === ""
         ? formatSetting(key, setting?.value ?? "")
-        : `${setting?.vdcs[wish.vdc] ?? `${setting?.value ?? ""} (the cluster's)`} in vdc ${wish.vdc}`;
+        : `${setting?.vdcs[wish.vdc] ?? `${setting?.value ?? ""} (inherited from the cluster)`} in vdc ${wish.vdc}`;
     io.out(`${key}: ${now}\n`);
     if (setting !== null && setting.ignoredReason !== "")
-      io.err(`${colorize(io, "yellow", "warning:", "err")} it has no effect: ${setting.ignoredReason}\n`);
+      io.err(`${colorize(io, "yellow", "warning:", "err")} this setting has no effect: ${setting.ignoredReason}\n`);
   };
   settings
     .command("set <key> <value>")
-    .description("change one setting")
-    .option("--vdc <vdc>", "only for VMs of this vdc")
+    .description("Change a setting")
+    .option("--vdc <vdc>", "Override the setting for this vdc only")
+    .addHelpText("after", "\nExamples:\n  roost settings set ha.tolerate 1\n  roost settings set scheduler.scoring consolidate --vdc web\n")
     .sessionAction((session, key: string, value: string, options: { vdc?: string }) =>
       update(session, key, { value, vdc: options.vdc ?? "" }),
     );
   settings
     .command("reset <key>")
-    .description(
-      "reset a setting to its default; with --vdc, to the cluster's value; the limit of one kind of driver, to the general limit",
-    )
-    .option("--vdc <vdc>", "which vdc")
+    .summary("Reset a setting to its default")
+    .description("Reset a setting to its default. A driver-specific limit falls back to the general limit.")
+    .option("--vdc <vdc>", "Remove this vdc's override, so that it inherits the cluster's value")
     .sessionAction((session, key: string, options: { vdc?: string }) => update(session, key, { vdc: options.vdc ?? "", reset: true }));
   settings
     .command("profile [name]")
-    .description("set several settings that belong together: default or aggressive; without a name, list the profiles")
+    .summary("Apply or list settings profiles")
+    .description("Apply a profile of related settings: default or aggressive. Without a name, list the profiles.")
     .sessionAction(async (session, name: string | undefined) => {
       const { profiles } = await session.call("ClusterService", "ApplyProfile", { profile: name ?? "", requestId: io.newId() });
       await session.printList(
@@ -244,13 +255,14 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
                 .map(([key, value]) => `${key}=${formatSetting(key, value)}`)
                 .join(" "),
           },
-          { header: "ABOUT", cell: (one) => one.description },
+          { header: "DESCRIPTION", cell: (one) => one.description },
         ],
       );
     });
   settings
-    .command("explain <key>")
-    .description("what a setting does, its allowed values, default and present value")
+    .command("show <key>")
+    .aliases(["info", "explain"])
+    .description("Show a setting's purpose, value and allowed range")
     .sessionAction(async (session, key: string) => {
       const rows = await all(session);
       const row = rows.find((setting) => setting.key === key);
@@ -258,7 +270,7 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
         throw notFound(
           "setting",
           key,
-          `roost settings list shows them${didYouMean(
+          `list settings with \`roost settings list\`${didYouMean(
             key,
             rows.map((setting) => setting.key),
           )}`,
@@ -269,9 +281,9 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
           ["Key", row.key],
           ["Value", formatSetting(row.key, row.value)],
           ["Default", formatSetting(row.key, row.defaultValue)],
-          ["Expected", row.expected],
-          ["VDCs", formatVdcOverrides(row)],
-          ["No effect", row.ignoredReason],
+          ["Allowed", row.expected],
+          ["VDC overrides", formatVdcOverrides(row)],
+          ["Ignored because", row.ignoredReason],
         ])}`,
       );
     });

@@ -1,4 +1,4 @@
-/** roost doctor: asks every node what it has, and says what is wrong or missing, and what to do. */
+/** roost doctor: checks every node and reports problems with their fixes. */
 import type { Finding__Output } from "../../../gen/roost/v1/doctor.ts";
 import { asRoostError } from "../../../base/errors.ts";
 import { formatCount } from "../../../base/text/plural.ts";
@@ -10,20 +10,21 @@ import { colorize, type Io } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
 import { type GlobalOptions, withSession } from "../../client/session.ts";
 
-/** Looking at every node twice takes longer than other calls. */
+/** Longer than the default, because the check inspects every node twice. */
 const DOCTOR_TIMEOUT_MS = 30_000;
 
 export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   program
     .command("doctor")
+    .summary("Check the cluster for problems")
     .description(
-      "look for problems on all nodes, such as domains and volumes without a VM, or jobs that fail again and again; exit code 1 if there are any",
+      "Check every node for problems, such as orphaned libvirt domains and volumes, or jobs that keep failing. Exits with 1 if it finds any.",
     )
     .option(
       "--host",
-      "check only this host: hypervisor, KVM, clock, name and address, disk space, watchdog, firewall; also works before the host has a node",
+      "Check only this host: hypervisor, KVM, clock, name, address, disk space, watchdog and firewall (works before `roost up`)",
     )
-    .option("--data <dir>", "with --host: data folder of the node, as for `roost up`")
+    .option("--data <dir>", "Data directory of the node to check with --host")
     .action((options: { host?: boolean; data?: string }, command: RoostCommand) => {
       if (options.host === true) return checkHost(io, handlers, options.data, command);
       return withSession(io, command, async (session) => {
@@ -41,13 +42,13 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
         if (findings.length > 0 || unreachableNodes.length > 0) throw new Exit(EXIT.failed);
       }).catch(async (thrown: unknown) => {
         if (!(await isAgentDown(io, command, thrown))) throw thrown;
-        io.err("no agent runs here (roost up): checking only this host\n");
+        io.err("The agent is not running (start it with `roost up`). Checking only this host.\n");
         await checkHost(io, handlers, options.data, command);
       });
     });
 }
 
-/** The local socket was called, and no agent answers there. */
+/** Whether the error means that nothing is listening on the local socket. */
 async function isAgentDown(io: Io, command: RoostCommand, thrown: unknown): Promise<boolean> {
   if (thrown instanceof Exit || asRoostError(thrown).fault.kind !== "unavailable") return false;
   const { tls, endpoints } = await resolveTarget(io, command.optsWithGlobals<GlobalOptions>());

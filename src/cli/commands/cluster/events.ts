@@ -1,4 +1,4 @@
-/** roost events: what has happened and what happens, each event once, even if the node that reports it goes away. */
+/** roost events: prints each event exactly once, even if the serving node fails. */
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import type { Event__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
@@ -12,30 +12,32 @@ import { printLine, printValue } from "../../output/format.ts";
 import type { GlobalOptions, Session } from "../../client/session.ts";
 
 const RETRY_MS = 500;
-/** If another node may have the answer, go on to that one. A node without a quorum may get it back. */
+/** How long to keep reconnecting: another node may take over, or this one may regain quorum. */
 const GIVE_UP_MS = 60_000;
 
 export function addEventCommands(program: RoostCommand, io: Io): void {
   program
     .command("events")
-    .description("what happened, oldest first")
-    .option(
-      "-f, --follow",
-      "print new events until you interrupt it; --timeout has no effect; after a lost connection it continues, with another node if necessary",
-    )
-    .option("--from <revision>", "begin with this revision; to continue, use the last revision that you got + 1")
-    .option("--subscription <name>", "print what this subscription has not acknowledged, and acknowledge it (roost subscription)")
-    .option("--no-ack", "with --subscription: leave that to `roost subscription ack`")
+    .summary("Show or follow cluster events")
+    .description("Show cluster events, oldest first.")
+    .option("-f, --follow", "Stream new events until interrupted, reconnecting to another node if necessary (ignores --timeout)")
+    .option("--from <revision>", "Start at this revision; to resume, use the last revision you saw plus 1")
+    .option("--subscription <name>", "Print and acknowledge this subscription's unacknowledged events")
+    .option("--no-ack", "Do not acknowledge the subscription's events; use `roost subscription ack` later")
     .sessionAction(
       async (session, options: { follow?: boolean; from?: string; subscription?: string; ack: boolean }, command: RoostCommand) => {
         const { from = "0", subscription = "", ack } = options;
-        if (subscription === "" && !ack) throw invalid("--no-ack", "expected --subscription with it");
+        if (subscription === "" && !ack) throw invalid("--no-ack", "requires `--subscription`");
         if (subscription !== "" && from !== "0")
-          throw invalid("--from", "a subscription knows where it begins", "roost subscription ack skips events");
+          throw invalid(
+            "--from",
+            "cannot be combined with `--subscription`, which tracks its own position",
+            "to skip events, run `roost subscription ack`",
+          );
         if (options.follow === true && subscription !== "" && session.format === "yaml")
-          throw invalid("--output", "yaml is printed only at the end", "follow a subscription with -o json");
+          throw invalid("--output", "YAML cannot be streamed", "use `-o json` to follow a subscription");
         const structured = session.isStructured;
-        // With --follow each line is one object. Otherwise everything is one array, like every list.
+        // With --follow, print one object per line. Otherwise print one array, like other lists.
         const isLines = session.format === "json" && options.follow === true;
         const rows: object[] = [];
         const tell = (event: Event__Output): void => {
@@ -64,14 +66,14 @@ export function parseRevision(field: string, text: string): number {
 
 interface Reader {
   fromRevision: number;
-  /** Empty: none. */
+  /** Empty when not reading a subscription. */
   subscription: string;
   onEvent: (event: Event__Output) => void;
-  /** All events up to this revision are printed. */
+  /** Called once all events up to this revision have been printed. */
   onPrinted: (client: RpcClient, revision: number) => Promise<void>;
 }
 
-/** Returns the revision up to which it has told all. */
+/** Returns the revision up to which all events were delivered. */
 async function readEvents(session: Session, { fromRevision, subscription, onEvent }: Reader): Promise<number> {
   const limits = { signal: session.io.signal, timeoutMs: session.limits.timeoutMs };
   const request = { fromRevision, subscription, noFollow: true, consistency: session.consistency };
@@ -96,7 +98,7 @@ async function followEvents(
   let lasting: RpcClient | null = null;
   while (!io.signal.aborted) {
     try {
-      // Asks the node for the others while it still answers, to be able to continue without it.
+      // Learn the other nodes' addresses now, so that the stream can fail over to them.
       lasting ??= sanitizingClient(session.format, await connectWithFailover(io, flags, session));
       const request = { fromRevision: next, subscription, noFollow: false, consistency: session.consistency };
       const stream = lasting.watch("ClusterService", "WatchEvents", request, { signal: io.signal });
@@ -112,7 +114,7 @@ async function followEvents(
         lastPrinted = { revision: event.revision, position: event.position };
         onEvent(event);
       }
-      // A node that stops ends its streams properly.
+      // An agent that shuts down closes its streams without an error.
       cutMs ??= io.nowMs();
     } catch (thrown) {
       const error = asRoostError(thrown);
@@ -129,9 +131,9 @@ async function followEvents(
 
 function formatEvent(io: Io, event: Event__Output): string {
   const name = event.subjectName === "" ? event.subjectId : event.subjectName;
-  // The event of a task names the object of the task.
+  // For task events, subjectName is the task's target and subjectId is the task itself.
   const subject = /^(?:task|job)\./.test(event.kind) ? `${name} ${event.subjectId}` : name;
-  // Raft's own entries have no time.
+  // Raft's internal entries have no timestamp.
   const time = event.atMs === 0 ? "-".padEnd(formatTime(io.nowMs()).length) : formatTime(event.atMs);
   return `${time}  ${colorize(io, "cyan", event.kind)}  ${subject}  ${event.message}  ${colorize(io, "dim", `[${event.actor} @${event.revision}]`)}\n`;
 }

@@ -7,39 +7,41 @@ import type { Io } from "../../io.ts";
 export function addRecoveryKeyCommands(cluster: RoostCommand, io: Io): void {
   const recoveryKey = cluster
     .command("recovery-key")
-    .description("the key that opens the secrets of a state backup when all voters are lost");
+    .summary("Manage the recovery key")
+    .description("Manage the recovery key, which decrypts the secrets in a state backup if all voters are lost.");
   recoveryKey
-    .command("new")
-    .description("make a recovery key, which is shown this once; it replaces the one of before")
-    .option("--current-key-file <file>", "file with the current recovery key; - reads standard input. Root on a voter does not need it")
+    .command("create")
+    .alias("new")
+    .summary("Create or replace the recovery key")
+    .description("Create a recovery key, replacing the current one. The key is shown only once.")
+    .option("--current-key-file <file>", "Read the current key from this file, or - for standard input (not needed as root on a voter)")
     .option(...YES)
     .sessionAction(async (session, options: { yes?: boolean; currentKeyFile?: string }) => {
       const currentKey = options.currentKeyFile === undefined ? "" : await readKey(io, options.currentKeyFile);
       const { name, hasRecoveryKey } = await session.call("ClusterService", "GetCluster", {});
-      const losses = hasRecoveryKey
-        ? [`cluster ${name}: the recovery key of before opens only state backups that were made until now`]
-        : [];
-      await confirm(io, losses, "Replace it?", options.yes === true);
+      const losses = hasRecoveryKey ? [`The current recovery key of cluster ${name} will only work for existing state backups.`] : [];
+      await confirm(io, losses, "Replace the recovery key?", options.yes === true);
       const answer = await session.call("ClusterService", "CreateRecoveryKey", { currentKey, requestId: io.newId() });
       if (session.isStructured) return session.print(answer);
-      io.err("Keep it on paper or in a password safe, not on the cluster's hosts. Then create a new state backup.\n");
+      io.err("Store this key on paper or in a password manager, not on the cluster's hosts. Then create a new state backup.\n");
       io.out(`${answer.recoveryKey}\n`);
     }, VOTERS_ONLY);
   recoveryKey
     .command("use")
-    .description("give the voters the key of the cluster's secrets again, after all of them have lost it")
-    .option("--file <file>", "file with the recovery key; - reads standard input (default: asks for it)")
+    .summary("Unlock the cluster's secrets with the recovery key")
+    .description("Restore access to the cluster's secrets after every voter has lost its encryption key.")
+    .option("--file <file>", "Read the recovery key from this file, or - for standard input (default: prompt)")
     .sessionAction(async (session, options: { file?: string }) => {
       const { file } = options;
-      if (file === undefined && io.askSecret === null) throw invalid("--file", "expected, because nobody can be asked here");
+      if (file === undefined && io.askSecret === null) throw invalid("--file", "is required when not running in a terminal");
       const given = file === undefined ? await io.askSecret?.("Recovery key: ") : await readKey(io, file);
       const answer = await session.call("ClusterService", "UseRecoveryKey", { recoveryKey: given ?? "", requestId: io.newId() });
       if (session.isStructured) return session.print(answer);
-      io.out(`${answer.nodes.join(", ")}: can read the cluster's secrets again\n`);
+      io.out(`${answer.nodes.join(", ")}: access to the cluster's secrets restored\n`);
     }, VOTERS_ONLY);
 }
 
-/** Every node has the encrypted secrets, so a node that does not vote must never see a recovery key. */
+/** Every node stores the encrypted secrets, so a non-voter must never see a recovery key. */
 const VOTERS_ONLY = { votersOnly: true };
 
 function readKey(io: Io, file: string): Promise<string> {

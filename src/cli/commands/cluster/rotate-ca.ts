@@ -11,16 +11,22 @@ const POLL_MS = 500;
 export function addRotateCa(cluster: RoostCommand): void {
   cluster
     .command("rotate-ca")
-    .description("replace the cluster's CA and its key while everything runs")
-    .option("--finish", "end it: the CA of before is not trusted any more, nor any certificate of it")
+    .description("Replace the cluster's CA without downtime")
+    .option("--finish", "Complete the rotation: stop trusting the old CA and its certificates")
     .option(...YES)
     .addHelpText(
       "after",
       `
-First it gives all nodes certificates of a new CA. It says who is missing, and can be interrupted: the cluster goes on by itself.
-Until --finish both CAs are trusted. Contexts get new certificates by themselves when they are used, an hour after their last look at the cluster at
-the latest. Users who do not use theirs before --finish need new ones: roost context issue. So do files with API tokens: roost user token create.
-After a theft type --finish at once. A node that is away then needs a join token to come back: roost join on it.
+The first run issues every node a certificate from a new CA and reports which
+nodes are still pending. You can interrupt it; the rotation continues.
+
+Both CAs are trusted until you run --finish. A context renews its certificate
+automatically when you use it (it checks at most once an hour). A context that
+is not used before --finish must be replaced with \`roost context create\`, and
+one that holds an API token with \`roost user token create\`.
+
+If the CA key was stolen, run --finish immediately. A node that is offline at
+that point needs a new token and \`roost join\` to return.
 `,
     )
     .sessionAction(async (session, options: { finish?: boolean; yes?: boolean }) =>
@@ -28,26 +34,26 @@ After a theft type --finish at once. A node that is away then needs a join token
     );
 }
 
-/** One line for people; empty if the CA is not being replaced. */
+/** The rotation's progress in one line, or empty if none is in progress. */
 export function formatCaRotation(change: CaRotation__Output | null): string {
   if (change === null) return "";
   const { phase, pendingNodes } = change;
   if (pendingNodes.length > 0)
-    return `being replaced: ${formatList(pendingNodes)} ${phase === "trust" ? "must learn to trust the new one" : "must get a new certificate"}`;
-  return phase === "trust" ? "being replaced" : "replaced; the one of before is trusted until `roost cluster rotate-ca --finish`";
+    return `rotating: waiting for ${formatList(pendingNodes)} to ${phase === "trust" ? "trust the new CA" : "get a new certificate"}`;
+  return phase === "trust" ? "rotating" : "rotated; the old CA is trusted until you run `roost cluster rotate-ca --finish`";
 }
 
 async function begin(session: Session): Promise<void> {
   const { io, call } = session;
   const { rotation } = await call("ClusterService", "RotateCa", { requestId: io.newId() });
   const last = await follow(session, rotation, ({ phase, pendingNodes }) => phase === "issue" && pendingNodes.length === 0);
-  if (last === null) return io.out("somebody else has ended it: only the new CA is trusted\n");
+  if (last === null) return io.out("Another user has completed the rotation. Only the new CA is trusted.\n");
   if (last.phase === "trust" || last.pendingNodes.length > 0)
     return io.out(
-      `it goes on by itself when ${formatList(last.pendingNodes)} can be reached; \`roost cluster rotate-ca --finish\` goes on without\n`,
+      `The rotation will continue when it can reach ${formatList(last.pendingNodes)}. To complete it without waiting, run \`roost cluster rotate-ca --finish\`.\n`,
     );
   io.out(
-    "All nodes have certificates of the new CA. Contexts get theirs when they are used again; give users a day or more for that, then: roost cluster rotate-ca --finish\n",
+    "All nodes have certificates from the new CA. Contexts are renewed the next time they are used.\nGive your users at least a day, then run `roost cluster rotate-ca --finish`.\n",
   );
 }
 
@@ -56,21 +62,22 @@ async function finish(session: Session, yes: boolean): Promise<void> {
   const { name, caRotation } = await call("ClusterService", "GetCluster", {});
   const away = caRotation?.pendingNodes ?? [];
   const losses = [
-    `cluster ${name}: contexts and certificates that users got before the CA was replaced stop working`,
-    ...away.map((node) => `${node}: is not so far yet; if it stays away, it needs a join token to come back`),
+    `Contexts and user certificates from the old CA of cluster ${name} will stop working.`,
+    ...away.map((node) => `Node ${node} has no new certificate yet. If it stays offline, it will need a join token to return.`),
   ];
-  if (caRotation !== null) await confirm(io, losses, "End the CA of before?", yes);
+  if (caRotation !== null) await confirm(io, losses, "Stop trusting the old CA?", yes);
   let { rotation } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() });
-  // The new CA signs only now: whoever is there gets its certificate within seconds.
+  // The new CA has only just started signing. Reachable nodes get their certificates within seconds.
   if (rotation !== null) {
     await follow(session, rotation, ({ pendingNodes }) => pendingNodes.every((node) => away.includes(node)));
     ({ rotation } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() }));
   }
-  if (rotation !== null) throw new RoostError({ kind: "conflict", reason: `the CA is ${formatCaRotation(rotation)}` }, "type it again");
-  io.out("only the new CA is trusted. Create a new state backup, because older ones contain the old key\n");
+  if (rotation !== null)
+    throw new RoostError({ kind: "conflict", reason: `the CA is ${formatCaRotation(rotation)}` }, "run the command again");
+  io.out("Only the new CA is trusted. Create a new state backup, because older backups contain the old key.\n");
 }
 
-/** Tells how far it is until that holds, it is over, or the time is. Returns where it stands then. */
+/** Prints progress until `holds` is true, the rotation completes or the wait times out. Returns the last status. */
 async function follow(
   { io, call, waitMs }: Session,
   first: CaRotation__Output | null,

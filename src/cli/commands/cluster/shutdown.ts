@@ -2,6 +2,7 @@
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { parseDuration } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { ClusterShutdown__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
@@ -13,54 +14,59 @@ const POLL_MS = 1_000;
 export function addPowerCommands(cluster: RoostCommand, io: Io): void {
   cluster
     .command("shutdown")
-    .description(
-      "switch the whole cluster off: first the VMs, then the agents; when the hosts are on again, the same VMs start by themselves",
-    )
-    .option("--limit <duration>", "how long guests of the same priority may take before they are ended by force (default 2m)")
+    .summary("Shut down all VMs and agents")
+    .description("Shut down all VMs, then stop all agents. The same VMs start automatically when the hosts are powered on again.")
+    .option("--limit <duration>", "How long each priority group has to shut down before it is forced off (default: 2m)")
     .option(...YES)
-    .option("--no-wait", "return at once; the shutdown goes on by itself")
+    .option("--no-wait", "Return immediately while the shutdown continues")
     .addHelpText(
       "after",
       `
-VMs with the lowest ha.priority are shut down first and started last. Afterwards power off the hosts in any order.
-Once a majority of the voters is on, the cluster waits up to 5 minutes for the other hosts, and starts what ran: roost cluster start does not wait.
+VMs with the lowest ha.priority shut down first and start last. Afterward, you
+can power off the hosts in any order.
+
+Once quorum is restored, the cluster waits up to 5 minutes for the remaining
+hosts before it starts the VMs. Run \`roost cluster start\` to skip the wait.
 `,
     )
     .sessionAction(async (session, options: { limit?: string; yes?: boolean; wait: boolean }) => {
       const limit = options.limit === undefined ? null : parseDuration(options.limit);
       if (limit !== null && !limit.ok) throw invalid("--limit", `expected ${limit.expected}`);
       const { name, nodes, vms } = await session.call("ClusterService", "GetCluster", {});
-      const losses = [`cluster ${name}: its VMs (${vms} in all) are shut down, then the agents of its ${nodes} nodes stop`];
+      const losses = [`This shuts down cluster ${name}: ${formatCount(vms, "VM")} and the agents on ${formatCount(nodes, "node")}.`];
       await confirm(io, losses, "Shut down the whole cluster?", options.yes === true);
       const { shutdown } = await session.call("ClusterService", "ShutdownCluster", { limitMs: limit?.value ?? 0, requestId: io.newId() });
       if (!options.wait)
-        return io.out("the cluster shuts down; `roost cluster show` says how far it is, `roost cluster start` cancels it\n");
+        return io.out("The cluster is shutting down. Check progress with `roost cluster show`, or cancel with `roost cluster start`.\n");
       await waitForShutdown(session, shutdown);
     });
   cluster
     .command("start")
+    .summary("Start VMs after a shutdown or power outage")
     .description(
-      "after `roost cluster shutdown` or a power cut: start the VMs that ran, without waiting for missing nodes; also cancels a shutdown",
+      "Start the VMs that were running before `roost cluster shutdown` or a power outage, without waiting for missing nodes. Also cancels a shutdown in progress.",
     )
     .sessionAction(async (session) => {
       const { shutdown } = await session.call("ClusterService", "StartCluster", { requestId: io.newId() });
-      io.out(shutdown === null ? "the cluster is on\n" : `${shutdown.vms} VMs start, the highest priority first\n`);
+      io.out(shutdown === null ? "The cluster is running.\n" : `Starting ${formatCount(shutdown.vms, "VM")}, highest priority first.\n`);
     });
 }
 
-/** One line; empty while the cluster is on. */
+/** The shutdown's progress in one line, or empty while the cluster is running. */
 export function formatShutdown(shutdown: ClusterShutdown__Output | null): string {
   if (shutdown === null) return "";
   const { phase, vms, running, offlineNodes } = shutdown;
   if (phase === "outage")
-    return `all hosts were off: ${vms} VMs wait for the nodes on which they ran${offlineNodes.length === 0 ? "" : ` (not back: ${formatList(offlineNodes)})`}; \`roost cluster start\` starts them elsewhere`;
+    return `recovering from a power outage: waiting for the original nodes of ${formatCount(vms, "VM")}${offlineNodes.length === 0 ? "" : ` (still offline: ${formatList(offlineNodes)})`}; run \`roost cluster start\` to use other nodes`;
   if (phase === "stopping")
-    return running.length === 0 ? "all VMs are off" : `shutting down: ${running.length} of ${vms} VMs left: ${formatList(running)}`;
-  if (phase === "starting") return `starting: ${vms} VMs to go`;
-  return `off: ${vms} VMs start when the nodes are on again${offlineNodes.length === 0 ? "" : `; not yet: ${formatList(offlineNodes)}`}`;
+    return running.length === 0
+      ? "all VMs are stopped"
+      : `shutting down: ${running.length} of ${formatCount(vms, "VM")} left (${formatList(running)})`;
+  if (phase === "starting") return `starting: ${formatCount(vms, "VM")} left`;
+  return `shut down: ${formatCount(vms, "VM")} will start when the nodes are back${offlineNodes.length === 0 ? "" : ` (still offline: ${formatList(offlineNodes)})`}`;
 }
 
-/** Waits until all is off. Then the agent that answers has gone, too. */
+/** The serving agent stops too, so losing the connection means that the shutdown is complete. */
 async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Output | null): Promise<void> {
   let lastPrinted = "";
   for (let shutdown = first; shutdown !== null && !io.signal.aborted;) {
@@ -75,7 +81,7 @@ async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Ou
       if (asRoostError(thrown).fault.kind !== "unavailable") throw thrown;
       break;
     }
-    if (shutdown === null || shutdown.phase === "starting") return io.out("the shutdown was taken back: its VMs start again\n");
+    if (shutdown === null || shutdown.phase === "starting") return io.out("The shutdown was cancelled. The VMs are starting again.\n");
   }
-  if (!io.signal.aborted) io.out("all VMs are off, and the agents stop: the hosts can be switched off\n");
+  if (!io.signal.aborted) io.out("All VMs are stopped and the agents are exiting. You can power off the hosts.\n");
 }

@@ -1,9 +1,10 @@
-/** roost cluster verify, backup, restore, recover, rejoin: the replicated state as a whole. */
+/** roost state backup and restore; roost cluster verify, recover and rejoin. */
 import { Option } from "commander";
 import { CONFIG_RULES, type ConfigKey } from "../../../model/node/config.ts";
 import { invalid } from "../../../base/errors.ts";
 import { STATE_BACKUP_MAGIC, FrameReader } from "../../../base/files/framed-file.ts";
 import { formatBytes } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { RecoverReport, RejoinReport, RestoreReport } from "../../../model/cluster/offline-reports.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
@@ -13,12 +14,12 @@ import { formatTime } from "../../output/time.ts";
 import { printValue } from "../../output/format.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 
-/** A big state on a slow line. */
+/** Allows for a large state over a slow link. */
 const BACKUP_TIMEOUT_MS = 600_000;
-/** Options that a restored node can get, as for `roost up`. */
+/** The `roost up` options that also apply to a restored node. */
 const NODE_OPTION_KEYS = ["data", "name", "listen", "advertise", "zone", "labels"] as const satisfies readonly ConfigKey[];
 
-/** The information in the first part of a backup that is shown. */
+/** The header fields of a backup that the command prints. */
 interface StateBackupHeader {
   clusterId: string;
   name: string;
@@ -27,7 +28,10 @@ interface StateBackupHeader {
 }
 
 export function addStateCommands(program: RoostCommand, cluster: RoostCommand, io: Io, handlers: Handlers): void {
-  const state = program.command("state").description("back up and restore the cluster state: everything but the disks of VMs");
+  const state = program
+    .command("state")
+    .summary("Back up and restore the cluster state")
+    .description("Back up and restore the cluster state, which is everything except VM disks.");
   addVerify(cluster, io);
   addStateBackup(state, io);
   addRestore(state, io, handlers);
@@ -38,27 +42,26 @@ export function addStateCommands(program: RoostCommand, cluster: RoostCommand, i
 function addVerify(cluster: RoostCommand, io: Io): void {
   cluster
     .command("verify")
-    .description("check that the state is the same on all nodes; exit code 1 if it differs on one")
+    .summary("Check that all nodes have the same state")
+    .description("Check that the replicated state is identical on all nodes. Exits with 1 if it differs.")
     .sessionAction(async (session) => {
       const answer = await session.call("ClusterService", "VerifyCluster", { requestId: io.newId() });
       const differs = answer.nodes.some((node) => node.result === "differs");
       if (session.isStructured) await session.print(session.json("VerifyClusterResponse")(answer));
       else {
         const what = (node: (typeof answer.nodes)[number]): string =>
-          node.differences
-            .map(({ table: name, keyPrefix }) => (keyPrefix === "" ? name : `${name}, first at keys ${keyPrefix}…`))
-            .join("; ");
+          node.differences.map(({ table: name, keyPrefix }) => (keyPrefix === "" ? name : `${name} (from key ${keyPrefix}…)`)).join("; ");
         io.out(
           formatTable(
-            ["NODE", "RESULT", "WHERE"],
+            ["NODE", "RESULT", "DIFFERENCES"],
             answer.nodes.map((node) => [node.node, node.result, what(node)]),
           ),
         );
         const rows = answer.tables.reduce((sum, one) => sum + one.rows, 0);
         io.out(
-          `\n${rows} rows in ${answer.tables.length} tables at revision ${answer.revision}: ${differs ? colorize(io, "red", "not the same everywhere") : "the same on all that answered"}\n`,
+          `\n${formatCount(rows, "row")} in ${formatCount(answer.tables.length, "table")} at revision ${answer.revision}: ${differs ? colorize(io, "red", "the nodes differ") : "identical on all nodes that responded"}\n`,
         );
-        if (differs) io.err("hint: do not trust a node that differs: remove it and join it again; keep its data folder for a bug report\n");
+        if (differs) io.err("hint: remove each node that differs and join it again; keep its data directory for a bug report\n");
       }
       if (differs) throw new Exit(EXIT.failed);
     });
@@ -67,10 +70,11 @@ function addVerify(cluster: RoostCommand, io: Io): void {
 function addStateBackup(state: RoostCommand, io: Io): void {
   state
     .command("backup <file>")
-    .description("write a state backup to a new file; restoring it on other hosts needs the recovery key")
+    .summary("Write a state backup to a file")
+    .description("Write a state backup to a new file. To restore it on other hosts, you also need the recovery key.")
     .sessionAction(async (session, path: string) => {
       const file = await io.createFile(path);
-      const reader = new FrameReader("the backup as it came", STATE_BACKUP_MAGIC);
+      const reader = new FrameReader("the downloaded backup", STATE_BACKUP_MAGIC);
       let bytes = 0;
       const heads: StateBackupHeader[] = [];
       try {
@@ -107,15 +111,13 @@ function addStateBackup(state: RoostCommand, io: Io): void {
 function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
   const restore = state
     .command("restore <file>")
-    .description("create a one-node cluster from a state backup, in an empty data directory; without --yes, only show what would happen")
-    .option("--as <node>", "continue as this node of the backup, on the same host, with its VMs there")
+    .summary("Restore a cluster from a state backup")
+    .description("Create a one-node cluster from a state backup in an empty data directory. Without --yes, only show what would happen.")
+    .option("--as <node>", "Restore as this node from the backup, on its original host, keeping its VMs")
     .option("--recovery-key-file <file>", RECOVERY_KEY)
-    .option("--off <nodes>", "nodes of the backup that you have seen powered off, separated by commas; their VMs can start elsewhere")
-    .option(
-      "--generation <n>",
-      "generation of the restored cluster; must be higher than any before (default: 1 to 1000 more than the backup's)",
-    )
-    .option("--yes", "really do it");
+    .option("--off <nodes>", "Comma-separated nodes that you have confirmed are powered off; their VMs can start elsewhere")
+    .option("--generation <n>", "Generation of the restored cluster, higher than any used before (default: the backup's plus 1 to 1000)")
+    .option("-y, --yes", "Apply the changes instead of previewing them");
   for (const key of NODE_OPTION_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
   restore.action(async (file: string, options: Record<string, unknown>, command: RoostCommand) => {
     const flags: Partial<Record<ConfigKey, string>> = {};
@@ -125,7 +127,7 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
     }
     const generation = options["generation"] === undefined ? null : Number(options["generation"]);
     if (generation !== null && !(Number.isSafeInteger(generation) && generation > 1))
-      throw invalid("--generation", "expected a whole number above the backup's");
+      throw invalid("--generation", "expected an integer greater than the backup's generation");
     const as = options["as"];
     const answer = await handlers.restore({
       file,
@@ -140,7 +142,7 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
   });
 }
 
-const RECOVERY_KEY = "file with the cluster's recovery key, if this host has no key for the secrets; - reads standard input";
+const RECOVERY_KEY = "Read the recovery key from this file, or - for standard input (needed if this host cannot decrypt the secrets)";
 
 function optionalPath(option: unknown): string | null {
   return typeof option === "string" ? option : null;
@@ -149,12 +151,15 @@ function optionalPath(option: unknown): string | null {
 function addRecover(cluster: RoostCommand, io: Io, handlers: Handlers): void {
   cluster
     .command("recover")
-    .description("if the quorum is lost for good: continue with this node alone; without --yes it only says what would be lost")
+    .summary("Recover from a permanent loss of quorum")
+    .description(
+      "Continue with this node as the only member after quorum is permanently lost. Without --yes, only show what would be lost.",
+    )
     .option("--data <path>", CONFIG_RULES.data.about)
-    .option("--off <nodes>", "nodes that you have seen powered off, separated by commas; their VMs under HA are recovered")
-    .option("--accept-loss", "continue although another remaining node has newer data, or this one cannot read the cluster's secrets")
+    .option("--off <nodes>", "Comma-separated nodes that you have confirmed are powered off; their HA VMs restart elsewhere")
+    .option("--accept-loss", "Continue even if another surviving node has newer data, or this node cannot decrypt the secrets")
     .option("--recovery-key-file <file>", RECOVERY_KEY)
-    .option("--yes", "really do it")
+    .option("-y, --yes", "Apply the changes instead of previewing them")
     .action(
       async (
         options: { data?: string; off?: string; yes?: boolean; acceptLoss?: boolean; recoveryKeyFile?: string },
@@ -176,10 +181,13 @@ function addRecover(cluster: RoostCommand, io: Io, handlers: Handlers): void {
 function addRejoin(cluster: RoostCommand, io: Io, handlers: Handlers): void {
   cluster
     .command("rejoin <address>")
-    .description("bring back a node that was left out by a recover; it gets its state from the node at this address (host:port of the API)")
+    .summary("Rejoin this node to a recovered cluster")
+    .description(
+      "Bring this node back after `roost cluster recover` ran on another node. The state is copied from the node at this API address (HOST:PORT).",
+    )
     .option("--data <path>", CONFIG_RULES.data.about)
-    .option("--accept-loss", "continue although VMs run here that the cluster does not know; they are ended")
-    .option("--yes", "really do it")
+    .option("--accept-loss", "Continue even if this host runs VMs that are unknown to the cluster; they will be stopped")
+    .option("-y, --yes", "Apply the changes instead of previewing them")
     .action(async (address: string, options: { data?: string; yes?: boolean; acceptLoss?: boolean }, command: RoostCommand) => {
       const { yes = false, acceptLoss = false } = options;
       const answer = await handlers.rejoin({ dataDir: dataDir(io, options.data), address, yes, acceptLoss });
@@ -202,35 +210,40 @@ async function printResult(io: Io, command: RoostCommand, answer: object, text: 
 }
 
 function formatRecover(answer: RecoverReport): string {
-  const place = (term: number | null, index: number | null): string => (index === null ? "no answer" : `${index} of term ${term ?? 0}`);
-  const rows = answer.nodes.map((node) => [node.name, node.fate, place(node.lastTerm, node.lastIndex), String(node.vms)]);
+  const place = (term: number | null, index: number | null): string => (index === null ? "no response" : `${index} (term ${term ?? 0})`);
+  const rows = answer.nodes.map((node) => [
+    node.name,
+    node.fate === "goes on" ? "this node" : node.fate,
+    place(node.lastTerm, node.lastIndex),
+    String(node.vms),
+  ]);
   const unknown = answer.nodes.filter(({ fate }) => fate === "unknown").map(({ name }) => name);
   const survivors = answer.nodes.filter(({ fate }) => fate === "survives").map(({ name }) => name);
   const lines = [
-    formatTable(["NODE", "FATE", "LOG ENDS AT", "VMS"], rows),
-    `\nKept: everything up to entry ${answer.lastIndex} of term ${answer.lastTerm}${answer.uncertain === 0 ? "" : `, ${answer.uncertain} of them not known to be committed`}. Lost: everything that only the other nodes had.\n`,
+    formatTable(["NODE", "STATUS", "LAST LOG ENTRY", "VMS"], rows),
+    `\nRecovery keeps the log up to entry ${answer.lastIndex} (term ${answer.lastTerm})${answer.uncertain === 0 ? "" : `, including ${answer.uncertain} that may not have been committed`}. Changes that only reached other nodes are lost.\n`,
     answer.done
-      ? `${answer.node} continues alone, in generation ${answer.generation}. Start it: roost up\n`
-      : `With --yes ${answer.node} continues alone, in generation ${answer.generation}; the other nodes are refused until they rejoin.\n`,
+      ? `${answer.node} is now the only member, in generation ${answer.generation}. Start it with \`roost up\`.\n`
+      : `With \`--yes\`, ${answer.node} becomes the only member, in generation ${answer.generation}. The other nodes are locked out until they rejoin.\n`,
   ];
   if (!answer.hasSecrets) {
     const key = answer.done
-      ? `\`roost cluster recovery-key use\` gives ${answer.node} the key.`
-      : "--recovery-key-file gives it the key; without it, --yes needs --accept-loss.";
+      ? `Unlock the secrets with \`roost cluster recovery-key use\`.`
+      : "Pass `--recovery-key-file` to unlock the secrets, or add `--accept-loss` to continue without them.";
     lines.push(
-      `${answer.node} cannot read the cluster's secrets: no node can join, and no power device works. The voters of before do not believe that the cluster went on: do not start them with their data folders. ${key}\n`,
+      `${answer.node} cannot decrypt the cluster's secrets, so no node can join and fence devices will not work. The former voters will not recognize the recovery: do not start them with their old data directories. ${key}\n`,
     );
   }
   if (survivors.length > 0)
     lines.push(
-      `Then, on ${survivors.join(", ")}, with the agent stopped: roost cluster rejoin ADDRESS-OF-${answer.node} --yes, and roost up\n`,
+      `Then, on ${survivors.join(", ")}, stop the agent and run \`roost cluster rejoin ADDRESS-OF-${answer.node} --yes\` and \`roost up\`.\n`,
     );
   const off = answer.nodes.filter(({ fate }) => fate === "off").map(({ name }) => name);
   if (off.length > 0)
-    lines.push(`Switch ${off.join(", ")} on again only where they can reach ${answer.node}: then they stay out until they rejoin.\n`);
+    lines.push(`Power on ${off.join(", ")} only on a network that can reach ${answer.node}, so that the old cluster cannot form again.\n`);
   if (unknown.length > 0)
     lines.push(
-      `No VM is placed while it is unknown what ${unknown.join(", ")} do: make sure that each is off, then use --off here or roost node fence later.\n`,
+      `No VMs are scheduled while the state of ${unknown.join(", ")} is unknown. Confirm that each is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
     );
   return lines.join("");
 }
@@ -239,15 +252,15 @@ function formatRejoin(answer: RejoinReport): string {
   const { unknown } = answer;
   if (answer.generation === answer.from)
     return answer.done
-      ? `${answer.node} was not left out: the cluster is still in generation ${answer.from}. It goes on with what it has. Start it: roost up\n`
-      : `${answer.node} was not left out: the cluster is still in generation ${answer.from}. With --yes it goes on with what it has.\n`;
+      ? `${answer.node} does not need to rejoin: the cluster is still in generation ${answer.from}. It keeps its data. Start it with \`roost up\`.\n`
+      : `${answer.node} does not need to rejoin: the cluster is still in generation ${answer.from}. With \`--yes\`, it resumes with its current data.\n`;
   const vms =
     unknown.length === 0
-      ? "Its VMs are left as they are."
-      : `It runs VMs that the cluster does not know. They are ended when the node is back: ${unknown.join(", ")}. The others are left as they are.`;
+      ? "Its VMs are not affected."
+      : `These VMs are unknown to the cluster and will be stopped when the node rejoins: ${unknown.join(", ")}. Its other VMs are not affected.`;
   return answer.done
-    ? `${answer.node}: from generation ${answer.from} to ${answer.generation}; its old data are kept as *${answer.aside}. Start it: roost up\n`
-    : `With --yes ${answer.node} goes from generation ${answer.from} to ${answer.generation} and begins with an empty log and state; the old ones are kept beside them. ${vms}\n`;
+    ? `${answer.node} moved from generation ${answer.from} to ${answer.generation}. Its old data is saved as *${answer.aside}. Start it with \`roost up\`.\n`
+    : `With \`--yes\`, ${answer.node} moves from generation ${answer.from} to ${answer.generation} and starts with an empty log and state. The old data is saved. ${vms}\n`;
 }
 
 function formatRestore(answer: RestoreReport): string {
@@ -255,27 +268,27 @@ function formatRestore(answer: RestoreReport): string {
   const lines = [
     formatFields([
       ["Cluster", `${answer.clusterName} (${answer.clusterId})`],
-      ["Backup of", `${formatTime(answer.createdAtMs)}, revision ${answer.revision}, ${answer.vms} VMs`],
-      ["Generation", answer.generation === null ? "a later one" : String(answer.generation)],
+      ["Backup", `${formatTime(answer.createdAtMs)}, revision ${answer.revision}, ${formatCount(answer.vms, "VM")}`],
+      ["Generation", answer.generation === null ? "chosen during the restore" : String(answer.generation)],
       ["Node", answer.node],
     ]),
     answer.nodes.length === 0
       ? ""
       : `\n${formatTable(
-          ["NODE IN THE BACKUP", "FATE", "VMS"],
+          ["NODE IN BACKUP", "STATUS", "VMS"],
           answer.nodes.map((node) => [node.name, node.off ? "off" : "unknown", String(node.vms)]),
         )}`,
-    answer.hasSecrets ? "" : "\nIts secrets are encrypted, and this host has no key for them: --recovery-key-file is needed.\n",
-    answer.done ? "\nRestored. Start it: roost up\n" : "\nNothing was changed. Use --yes to do it.\n",
+    answer.hasSecrets ? "" : "\nThis host cannot decrypt the secrets in the backup. Pass `--recovery-key-file`.\n",
+    answer.done ? "\nRestored. Start the node with `roost up`.\n" : "\nNothing was changed. Run again with `--yes` to restore.\n",
   ];
   if (unknown.length > 0)
     lines.push(
-      `No VM starts while it is unknown what ${unknown.join(", ")} do: make sure that each is off, then use --off here or roost node fence later.\n`,
+      `No VMs start while the state of ${unknown.join(", ")} is unknown. Confirm that each is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
     );
-  // Nobody can wait for a node that is not known.
+  // The restored cluster cannot wait for nodes that it has never heard of, so the operator has to check them.
   lines.push(
-    "VMs that were created after the backup are not in it. If they still run, they are ended; their disks stay, and `roost doctor` lists the files.\n",
-    "Nodes that joined after the backup are not in it, and may run VMs: first make sure that each such node is off.\n",
+    "VMs created after the backup are not in it and will be stopped if they are still running. Their disks remain, and `roost doctor` lists them.\n",
+    "Nodes that joined after the backup are not in it and may still be running VMs. Power them off first.\n",
   );
   return lines.join("");
 }

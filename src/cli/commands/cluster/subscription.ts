@@ -5,7 +5,8 @@ import { parseRevision } from "./events.ts";
 export function addSubscriptionVerbs(group: RoostCommand): void {
   group
     .command("ack <subscription> <revision>")
-    .description("acknowledge all events up to this revision; `roost events --subscription NAME` reads the rest")
+    .summary("Acknowledge events up to a revision")
+    .description("Acknowledge all events up to this revision. Read the rest with `roost events --subscription NAME`.")
     .sessionAction(async ({ call }, subscription: string, text: string) => {
       await call("SubscriptionService", "AcknowledgeEvents", { subscription, revision: parseRevision("revision", text) });
     });

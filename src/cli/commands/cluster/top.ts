@@ -1,4 +1,4 @@
-/** roost top: what nodes and VMs use now, the busiest first. */
+/** roost top: live resource usage of nodes and VMs. */
 import { formatBytes } from "../../../base/units.ts";
 import { invalid } from "../../../base/errors.ts";
 import { sleep } from "../../../base/async/sleep.ts";
@@ -14,7 +14,7 @@ const REFRESH_MS = 5_000;
 
 type UsageRow = Pick<VmUsage__Output, "cpus" | "usage">;
 
-/** What the rows are sorted by, the largest first. */
+/** Sort keys. Rows are sorted in descending order. */
 const SORTS: Record<string, (row: UsageRow) => number> = {
   cpu: ({ cpus, usage }) => (usage?.cpuPercent ?? 0) * cpus,
   memory: ({ usage }) => usage?.memoryBytes ?? 0,
@@ -32,7 +32,7 @@ const COLUMNS: Column<UsageRow & { memoryTotalBytes: number }>[] = [
   { header: "CPU", cell: ({ usage }) => formatPercent(usage), right: true },
   { header: "CPUS", cell: ({ cpus }) => String(cpus), right: true },
   { header: "MEMORY", cell: ({ usage }) => (usage === null ? "-" : formatBytes(usage.memoryBytes)), right: true },
-  { header: "OF", cell: ({ memoryTotalBytes }) => formatBytes(memoryTotalBytes), right: true },
+  { header: "TOTAL", cell: ({ memoryTotalBytes }) => formatBytes(memoryTotalBytes), right: true },
   rateColumn("READ", "diskReadRate"),
   rateColumn("WRITE", "diskWriteRate"),
   rateColumn("NET IN", "netRxRate"),
@@ -42,18 +42,21 @@ const COLUMNS: Column<UsageRow & { memoryTotalBytes: number }>[] = [
 const NODE_COLUMNS: Column<NodeUsage__Output>[] = [{ header: "NODE", cell: ({ node }) => node }, ...COLUMNS];
 const VM_COLUMNS: Column<VmUsage__Output>[] = [
   { header: "VM", cell: ({ vm }) => vm },
-  { header: "ON", cell: ({ node }) => node },
+  { header: "NODE", cell: ({ node }) => node },
   ...COLUMNS,
 ];
 
 export function addTopCommand(program: RoostCommand, io: Io): void {
   program
     .command("top")
-    .description("what nodes and VMs use now, the busiest first; on a terminal it goes on until you interrupt it")
-    .option("--node <node...>", "only these nodes and their VMs")
-    .option("--sort <by>", `${Object.keys(SORTS).join(", ")}`, "cpu")
-    .option("--once", "print it once, all VMs")
-    .addHelpText("after", "\nExample:\n  roost top --sort disk\n  roost top -o json | jq '.vms[0]'\n")
+    .summary("Show live resource usage of nodes and VMs")
+    .description(
+      "Show the CPU, memory, disk and network usage of nodes and VMs, busiest first. In a terminal, the view refreshes until you press Ctrl-C.",
+    )
+    .option("--node <node...>", "Show only these nodes and their VMs")
+    .option("--sort <by>", `Sort by one of: ${Object.keys(SORTS).join(", ")}`, "cpu")
+    .option("--once", "Print all VMs once and exit")
+    .addHelpText("after", "\nExamples:\n  roost top --sort disk\n  roost top -o json | jq '.vms[0]'\n")
     .sessionAction(async (session, options: { node?: string[]; sort: string; once?: boolean }) => {
       const by = Object.hasOwn(SORTS, options.sort) ? SORTS[options.sort] : undefined;
       if (by === undefined)
@@ -63,7 +66,7 @@ export function addTopCommand(program: RoostCommand, io: Io): void {
       if (io.screen === null || options.once === true) return io.out(formatScreen(io, await look()));
       while (!io.signal.aborted) {
         io.screen.show(
-          `${colorize(io, "bold", "roost top")}  ${formatTime(io.nowMs())}  by ${options.sort}\n\n${formatScreen(io, await look())}`,
+          `${colorize(io, "bold", "roost top")}  ${formatTime(io.nowMs())}  sorted by ${options.sort}\n\n${formatScreen(io, await look())}`,
         );
         await sleep(REFRESH_MS, io.signal);
       }
@@ -76,6 +79,6 @@ async function fetchSorted({ call }: Session, nodes: string[], by: (row: UsageRo
 }
 
 function formatScreen(io: Io, { nodes, vms, unreachableNodes }: ListUsageResponse__Output): string {
-  const silent = unreachableNodes.map(({ node, reason }) => `${colorize(io, "yellow", "not measured:")} ${node}: ${reason}\n`);
-  return `${formatColumns(nodes, NODE_COLUMNS)}${silent.join("")}\n${formatColumns(vms, VM_COLUMNS)}`;
+  const warnings = unreachableNodes.map(({ node, reason }) => `${colorize(io, "yellow", "no data:")} ${node}: ${reason}\n`);
+  return `${formatColumns(nodes, NODE_COLUMNS)}${warnings.join("")}\n${formatColumns(vms, VM_COLUMNS)}`;
 }

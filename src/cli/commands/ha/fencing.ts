@@ -1,6 +1,6 @@
-/** roost node fence, roost node fencing … */
+/** roost node fence and roost node fencing. */
 import { invalid, RoostError } from "../../../base/errors.ts";
-import { parseDuration } from "../../../base/units.ts";
+import { formatDurationExact, parseDuration } from "../../../base/units.ts";
 import type { NodeFencing__Output, TestedFenceDevice__Output, WatchNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
@@ -40,13 +40,13 @@ async function readText(io: Io, path: string): Promise<string> {
   }
 }
 
-/** Reads lines `key=value`. Empty lines and those with # are left out. Errors do not show the text of a line. */
+/** Reads `key=value` lines, skipping blank lines and comments. Errors never quote a line, because it may hold a secret. */
 async function readSecrets(io: Io, path: string): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
   for (const [i, line] of (await readText(io, path)).split(/\r?\n/).entries()) {
     if (line.trim() === "" || line.startsWith("#")) continue;
     const at = line.indexOf("=");
-    if (at < 1) throw invalid("--secret-file", `line ${i + 1} of ${path} is not key=value, such as password=…`);
+    if (at < 1) throw invalid("--secret-file", `line ${i + 1} of ${path} is not in key=value format, such as password=…`);
     found[line.slice(0, at).trim()] = line.slice(at + 1);
   }
   return found;
@@ -76,8 +76,8 @@ function columns(io: Io): Column<DeviceRow>[] {
     { header: "DEVICE", cell: ({ device }) => device.name },
     { header: "AGENT", cell: ({ device }) => device.agent },
     { header: "OPTIONS", cell: ({ device }) => formatOptions(device) },
-    { header: "LIMIT", cell: ({ device }) => `${device.timeoutMs / 1000}s`, right: true, wide: true },
-    { header: "LAST FENCING", cell: ({ fencing, first }) => (first ? formatAttempt(io, fencing) : "") },
+    { header: "TIMEOUT", cell: ({ device }) => formatDurationExact(device.timeoutMs), right: true, wide: true },
+    { header: "LAST ATTEMPT", cell: ({ fencing, first }) => (first ? formatAttempt(io, fencing) : "") },
   ];
 }
 
@@ -86,11 +86,11 @@ async function listFencing(session: Session, node: string): Promise<NodeFencing_
   return nodes;
 }
 
-/** Waits for the end of the attempt, and prints each step. */
+/** Prints each step of the attempt until it finishes. */
 async function followAttempt(session: Session, node: string, attempt: number): Promise<void> {
   const { io } = session;
   const startMs = io.nowMs();
-  const tell = (text: string): void =>
+  const printStep = (text: string): void =>
     io.err(`${colorize(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err")} ${node}: ${text}\n`);
   let lastPrinted = 0;
   let executor = "";
@@ -99,13 +99,13 @@ async function followAttempt(session: Session, node: string, attempt: number): P
   for await (const { fencing } of watchWithRetry(session, startMs + session.waitMs, open)) {
     const now = fencing?.attempt ?? null;
     if (now === null || now.id !== attempt) {
-      io.err(`${node}: another attempt has begun, or its devices were unset\n`);
+      io.err(`${node}: a new fencing attempt has started, or the node's fence devices were deleted\n`);
       throw new Exit(EXIT.goal);
     }
     const fresh = now.steps.filter((step) => step.atMs > lastPrinted);
-    for (const step of fresh) tell(step.node === "" ? step.text : `${step.node}: ${step.text}`);
+    for (const step of fresh) printStep(step.node === "" ? step.text : `${step.node}: ${step.text}`);
     lastPrinted = fresh.at(-1)?.atMs ?? lastPrinted;
-    if (now.executor !== executor && now.executor !== "") tell(`try ${now.tries} by ${now.executor}`);
+    if (now.executor !== executor && now.executor !== "") printStep(`attempt ${now.tries}, run by ${now.executor}`);
     executor = now.executor;
     if (now.state === "done") return;
     if (now.state !== "open") {
@@ -115,22 +115,23 @@ async function followAttempt(session: Session, node: string, attempt: number): P
   }
   throw new RoostError(
     { kind: "timeout", what: `fencing ${node}`, afterMs: session.waitMs },
-    `the attempt continues; \`roost node fencing list ${node}\` shows it`,
+    `fencing is still in progress; check it with \`roost node fencing list ${node}\``,
   );
 }
 
 export function addFencingCommands(node: RoostCommand, io: Io): void {
   node
     .command("fence <node>")
-    .description("make sure that a node that does not answer is off, so that its VMs may start elsewhere at once")
-    .option("--confirmed", "you have made sure that the machine is off; no power device is used")
-    .option("--no-wait", "return at once, without waiting for the result")
+    .summary("Power off an unreachable node and recover its VMs")
+    .description("Make sure that an unreachable node is powered off, so that its VMs can restart elsewhere immediately.")
+    .option("--confirmed", "Confirm that you have powered off the host yourself; no fence device is used")
+    .option("--no-wait", "Return immediately instead of waiting for the result")
     .addHelpText(
       "after",
       [
         "",
-        "The node's power devices (roost node fencing set) switch it off, and must then report that it is off.",
-        "If the node answers and only its hypervisor does not, use --confirmed: the node then ends those VMs itself that can run elsewhere.",
+        "The node's fence devices (see `roost node fencing`) power it off and verify that\nit is off.\n",
+        "If the agent is responding but its hypervisor is not, use --confirmed. The node\nthen stops the VMs that can run elsewhere.",
       ].join("\n"),
     )
     .sessionAction(async (session, name: string, options: { confirmed?: boolean; wait: boolean }) => {
@@ -140,16 +141,16 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       if (!request.confirmed && options.wait) await followAttempt(session, nodeName, answer.attempt);
       const { node: row } = await session.call("NodeService", "GetNode", { node: nodeName, consistency: session.consistency });
       if (request.confirmed && row?.state !== "fenced")
-        io.err(`${nodeName} answers: it ends its VMs itself, and each starts elsewhere as soon as it has ended\n`);
+        io.err(`${nodeName} is still responding, so it will stop its own VMs. Each one restarts elsewhere as soon as it has stopped.\n`);
       if (session.isStructured) return session.print(session.json("FenceNodeResponse")({ ...answer, node: row }));
       io.out(`${nodeName}: ${row?.state ?? ""}\n`);
     });
 
-  const fencing = node.command("fencing").description("power devices that can switch nodes off");
+  const fencing = node.command("fencing").description("Manage the fence devices that power off nodes");
   fencing
     .command("list [node]")
     .alias("ls")
-    .description("devices of all nodes, or of one, and the last attempts")
+    .description("List fence devices and the last fencing attempts")
     .sessionAction(async (session, name: string | undefined) => {
       const found = await listFencing(session, name ?? "");
       if (session.isStructured) return session.print(found.map(session.json("NodeFencing")));
@@ -161,14 +162,15 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     });
   fencing
     .command("set <node>")
-    .description("add a power device to a node; roost first asks it for its power state")
-    .requiredOption("--agent <name>", "redfish, or a fence agent such as fence_ipmilan")
-    .option("--option <key=value...>", "an option of the agent; key=@FILE reads the value from a file")
-    .option("--secret-file <file>", "file with lines key=value, such as password=…, which are never shown again; - reads standard input")
-    .option("--device <name>", "name of the device, if the node has several (default: the agent's name)")
-    .option("--level <n>", "all devices of a level must be off; if one is not, the next level is tried", "1")
-    .option("--time-limit <duration>", "how long the device may take until it reports off", "30s")
-    .option("--unchecked", "add the device without asking it for its power state")
+    .summary("Add or replace a node's fence device")
+    .description("Add a fence device to a node, or replace one of the same name. The device is tested first by querying its power state.")
+    .requiredOption("--agent <name>", "Fence agent: redfish, or an installed agent such as fence_ipmilan")
+    .option("--option <key=value...>", "Agent options; key=@FILE reads the value from a file")
+    .option("--secret-file <file>", "Read secret options (key=value lines, such as password=…) from this file, or - for standard input")
+    .option("--device <name>", "Device name, if the node has several devices (default: the agent's name)")
+    .option("--level <n>", "Fencing level; if any device in a level fails, the next level is tried", "1")
+    .option("--time-limit <duration>", "How long to wait for the device to report that the power is off", "30s")
+    .option("--unchecked", "Add the device without testing it")
     .addHelpText(
       "after",
       "\nExamples:\n  roost node fencing set n1 --agent redfish --option ip=10.0.0.5 username=roost fingerprint=… --secret-file FILE\n" +
@@ -178,7 +180,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       const limit = parseDuration(options.timeLimit ?? "");
       if (!limit.ok) throw invalid("--time-limit", `expected ${limit.expected}`);
       const level = Number(options.level);
-      if (!Number.isInteger(level)) throw invalid("--level", "expected a number from 1");
+      if (!Number.isInteger(level)) throw invalid("--level", "expected a positive integer");
       const device = {
         name: options.device ?? "",
         level,
@@ -194,14 +196,16 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       io.out(`${row.node}: ${row.devices.map((one) => `${one.name} (level ${one.level})`).join(", ")}\n`);
     });
   fencing
-    .command("unset <node> [device]")
-    .description("remove a power device from a node, or all of them")
+    .command("delete <node> [device]")
+    .aliases(["rm", "unset"])
+    .description("Delete one or all of a node's fence devices")
     .sessionAction(async (session, name: string, device: string | undefined) => {
       await session.call("NodeService", "UnsetFencing", { node: name, device: device ?? "", requestId: io.newId() });
     });
   fencing
     .command("test <node>")
-    .description("ask a node's power devices for their state; the node that answers this call asks them")
+    .summary("Query the power state from a node's fence devices")
+    .description("Query the power state from a node's fence devices. The queries are sent from the node that serves this request.")
     .sessionAction(async (session, name: string) => {
       const answer = await session.call("NodeService", "TestFencing", { node: name });
       const shown: Column<TestedFenceDevice__Output>[] = [

@@ -2,6 +2,7 @@
 import { invalid } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { formatDuration } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { Failover__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { GetHaResponse__Output, HaForecast__Output } from "../../../gen/roost/v1/ha.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -13,20 +14,21 @@ const COLORS: Record<string, Color> = { protected: "green", idle: "green", parti
 const MAX_LISTED = 10;
 
 export function addHaCommands(program: RoostCommand, io: Io): void {
-  const ha = program.command("ha").description("which failures the cluster survives, and past failovers");
+  const ha = program.command("ha").description("Check high availability and past failovers");
   addShow(ha, io);
   addForecast(ha, io);
 }
 
 function addShow(ha: RoostCommand, io: Io): void {
   ha.command("show [vm...]")
-    .description("which failures the cluster survives now, what VMs and nodes wait for, and the time lines of failovers")
-    .option("--tolerate <n>", "check the loss of any N nodes (default: ha.tolerate, or 1)")
-    .option("--zones", "also check the loss of any zone")
-    .option("--disable <nodes>", "check as if these nodes took no VMs; separated by commas")
+    .summary("Show HA protection and failover history")
+    .description("Show which failures the cluster can survive, what VMs and nodes are waiting for, and the timelines of past failovers.")
+    .option("--tolerate <n>", "Check the failure of any N nodes (default: ha.tolerate, or 1)")
+    .option("--zones", "Also check the failure of any one zone")
+    .option("--disable <nodes>", "Check as if these comma-separated nodes were disabled")
     .addHelpText(
       "after",
-      "\nExamples:\n  roost ha show\n  roost ha show web\n  roost ha show --tolerate 2\n  roost ha show --disable n3    before `roost node disable n3`\n",
+      "\nExamples:\n  roost ha show\n  roost ha show web\n  roost ha show --tolerate 2\n  roost ha show --disable n3    # check before you disable n3\n",
     )
     .sessionAction(async (session, names: string[], options: { tolerate?: string; zones?: boolean; disable?: string }) => {
       const nodes = options.tolerate === undefined ? {} : { nodes: parseCount("--tolerate", options.tolerate) };
@@ -36,7 +38,7 @@ function addShow(ha: RoostCommand, io: Io): void {
       const shown = answer.failovers.filter(
         (failover) => names.length === 0 || names.includes(failover.vmName) || names.includes(failover.vmId),
       );
-      // A name without a time line is a VM that never failed over, or no VM at all. Say which.
+      // No timeline means either that the VM never failed over or that it does not exist. GetVm reports the latter.
       for (const name of names.filter((one) => !shown.some((failover) => failover.vmName === one || failover.vmId === one)))
         await session.call("VmService", "GetVm", { vm: name, consistency: session.consistency });
       if (session.isStructured) return session.print(session.json("GetHaResponse")({ ...answer, failovers: shown }));
@@ -47,13 +49,14 @@ function addShow(ha: RoostCommand, io: Io): void {
 
 function addForecast(ha: RoostCommand, io: Io): void {
   ha.command("forecast [node...]")
-    .description("what would happen if a node died now: which VMs recover, where and when, and which do not; changes nothing")
-    .option("--kill <nodes>", "these nodes die at the same time; separated by commas")
-    .option("--zone <zone>", "all nodes of this zone die")
+    .summary("Predict what would happen if a node failed")
+    .description("Predict which VMs would recover if a node failed now, on which nodes and how quickly. Nothing is changed.")
+    .option("--kill <nodes>", "Simulate the simultaneous failure of these comma-separated nodes")
+    .option("--zone <zone>", "Simulate the failure of every node in this zone")
     .addHelpText("after", "\nExamples:\n  roost ha forecast\n  roost ha forecast n1\n  roost ha forecast --kill n1,n2 -o json\n")
     .sessionAction(async (session, names: string[], options: { kill?: string; zone?: string }) => {
       const kill = splitList(options.kill);
-      if (kill.length > 0 && names.length > 0) throw invalid("--kill", "goes without other nodes");
+      if (kill.length > 0 && names.length > 0) throw invalid("--kill", "cannot be combined with node arguments");
       const { forecasts } = await session.call("HaService", "ForecastHa", {
         nodes: kill.length > 0 ? kill : names,
         together: kill.length > 0,
@@ -78,25 +81,28 @@ function parseCount(option: string, text: string): number {
 function formatStatus(io: Io, answer: GetHaResponse__Output): string {
   const { verdict, nodes, zones, tolerate, tolerateZones, unsurvivable, unproven, unprovenCount, haEnabledVms, protection } = answer;
   const goal = [...(nodes > 0 ? [`any ${nodes === 1 ? "node" : `${nodes} nodes`}`] : []), ...(zones ? ["any zone"] : [])].join(" or ");
-  const kept = tolerate > 0 || tolerateZones || haEnabledVms === 0 ? "" : "; none is reserved for failover (ha.tolerate is 0)";
-  const says: Record<string, string> = {
-    protected: haEnabledVms === 0 ? "no VM needs capacity for failover" : `enough for the failure of ${goal}`,
-    overcommitted: `overcommitted: the cluster would not survive the loss of ${goal}`,
-    unproven: `unproven: for ${unprovenCount} losses it could not be shown, such as that of ${unproven.join("; ")}`,
+  const unreserved = tolerate > 0 || tolerateZones || haEnabledVms === 0 ? "" : "; no capacity is reserved for failover (ha.tolerate is 0)";
+  const capacity: Record<string, string> = {
+    protected: haEnabledVms === 0 ? "no VMs need failover capacity" : `enough to survive the failure of ${goal}`,
+    overcommitted: `overcommitted: not enough to survive the failure of ${goal}`,
+    unproven: `unproven: could not verify ${formatCount(unprovenCount, "failure scenario")}, such as ${unproven.join("; ")}`,
   };
-  const rest = answer.votersMayFail === 0 ? "if one more fails, nothing can be recovered" : `${answer.votersMayFail} more may fail`;
-  const silent = answer.votersUnreachable === 0 ? "" : `, ${answer.votersUnreachable} silent`;
-  // Printed first, however much room there is: if a node's claims do not end with time, its VMs are not recovered when it dies.
+  const rest = answer.votersMayFail === 0 ? "no VMs can be recovered if another voter fails" : `${answer.votersMayFail} more can fail`;
+  const unreachable = answer.votersUnreachable === 0 ? "" : `, ${answer.votersUnreachable} unreachable`;
+  // Printed first: if a node's claims never expire, no amount of spare capacity recovers its VMs.
   const stuck = answer.withoutExpiry.filter(({ hint }) => hint !== "");
   const voters = haEnabledVms > 0 && answer.votersMayFail === 0 ? votersWarning(io, answer.votersUnreachable) : "";
   const lines = formatFields([
-    ["HA", colorize(io, COLORS[protection?.status ?? ""] ?? "red", protection?.summary ?? "unknown: upgrade the node that answered")],
-    ["Capacity", `${colorize(io, COLORS[verdict] ?? "red", says[verdict] ?? verdict)}${kept}`],
-    ...unsurvivable.slice(0, MAX_LISTED).map((one): [string, string] => ["Not survived", one.text]),
-    ["Voters", `${answer.voters}${silent}; ${rest}`],
+    [
+      "HA",
+      colorize(io, COLORS[protection?.status ?? ""] ?? "red", protection?.summary ?? "unknown (upgrade the node that served this request)"),
+    ],
+    ["Capacity", `${colorize(io, COLORS[verdict] ?? "red", capacity[verdict] ?? verdict)}${unreserved}`],
+    ...unsurvivable.slice(0, MAX_LISTED).map((one): [string, string] => ["At risk", one.text]),
+    ["Voters", `${answer.voters}${unreachable}; ${rest}`],
     ["Witness", answer.witnesses.join(", ")],
   ]);
-  const many = (count: number): string => (count > MAX_LISTED ? `  … and ${count - MAX_LISTED} more: -o json\n` : "");
+  const many = (count: number): string => (count > MAX_LISTED ? `  … and ${count - MAX_LISTED} more (use \`-o json\` to see all)\n` : "");
   const list = <T>(title: string, rows: readonly T[], line: (row: T) => string): string =>
     rows.length === 0
       ? ""
@@ -105,13 +111,13 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
           .map((row) => `  ${line(row)}\n`)
           .join("")}${many(rows.length)}`;
   const names = stuck.map(({ node }) => node).join(", ");
-  const warning = `NOT SAFE: if ${names} ${stuck.length === 1 ? "dies, its" : "die, their"} VMs are not recovered by themselves`;
+  const warning = `NOT SAFE: if ${names} ${stuck.length === 1 ? "fails, its" : "fail, their"} VMs will not be recovered automatically`;
   return (
     voters +
     list(colorize(io, "red", warning), stuck, ({ node, reason, hint }) => `${node}: ${reason}\n    ${hint}`) +
     lines +
     list(
-      "Recovered only with the help of their power devices:",
+      "Recovery depends on a fence device:",
       answer.withoutExpiry.filter(({ hint }) => hint === ""),
       ({ node, reason }) => `${node}: ${reason}`,
     ) +
@@ -121,13 +127,13 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
       ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
     ) +
     list(
-      "Under HA, but slow to recover (roost doctor says what to do):",
+      "HA-protected, but slow to recover (see `roost doctor`):",
       answer.lockedPools,
       ({ pool, vms, lockedMs }) =>
-        `pool ${pool}, ${vms} VMs: the disks of a dead node stay locked ${lockedMs === 0 ? "until it is back" : `for up to ${formatDuration(lockedMs)}`}`,
+        `pool ${pool} (${formatCount(vms, "VM")}): a failed node's disks stay locked ${lockedMs === 0 ? "until it returns" : `for up to ${formatDuration(lockedMs)}`}`,
     ) +
     list(
-      "Killed, and not frozen, if their node has no quorum for a short time:",
+      "Killed instead of frozen if their node briefly loses quorum:",
       [...Map.groupBy(answer.killedOnQuorumLoss, ({ reason }) => reason)],
       ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
     ) +
@@ -135,18 +141,18 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
   );
 }
 
-/** For a cluster that has no quorum after the next loss of a voter. However much room there is, nothing is recovered then. */
-function votersWarning(io: Io, silent: number): string {
-  const what = `NOT SAFE: if ${silent === 0 ? "a voter" : "one more voter"} dies, no VM is recovered`;
+/** Warns that the next voter failure loses quorum, after which nothing is recovered regardless of capacity. */
+function votersWarning(io: Io, unreachable: number): string {
+  const what = `NOT SAFE: if ${unreachable === 0 ? "a voter" : "one more voter"} fails, no VMs will be recovered`;
   const todo =
-    silent === 0
-      ? "let another host join (roost token create); a witness is enough: roost join --witness. To promote a follower: roost node set NODE --voter"
-      : "start the silent voters again; if one is gone for good: roost node remove NODE --dead";
+    unreachable === 0
+      ? "add a node with `roost token create` (a witness is enough: `roost join --witness`), or promote a follower with `roost node set NODE --voter`"
+      : "bring the unreachable voters back, or remove one that is permanently lost with `roost node delete NODE --dead`";
   return `${colorize(io, "red", what)}\n  ${todo}\n`;
 }
 
 function formatFailovers(io: Io, failovers: readonly Failover__Output[], isBelow: boolean): string {
-  if (failovers.length === 0) return isBelow ? "" : "no failover so far\n";
+  if (failovers.length === 0) return isBelow ? "" : "No failovers recorded.\n";
   return `${isBelow ? "\n" : ""}${failovers.map((failover) => formatTimeline(io, failover)).join("\n")}`;
 }
 
@@ -164,11 +170,11 @@ function formatOverview(forecasts: readonly HaForecast__Output[]): string {
     String(one.downCount),
     one.quorum ? (one.recoveredCount === 0 ? "" : formatSeconds(one.budgetMs)) : "never",
     one.expectedMs === 0 || one.recoveredCount === 0 ? "" : formatSeconds(one.expectedMs),
-    [...(one.leader ? ["leader"] : []), ...(one.quorum ? [] : ["no quorum is left"])].join(", "),
+    [...(one.leader ? ["leader"] : []), ...(one.quorum ? [] : ["quorum lost"])].join(", "),
   ]);
-  return formatTable(["DIES", "RECOVER", "WAIT", "STAY DOWN", "WITHIN", "EXPECTED", "NOTE"], rows, [
+  return formatTable(["IF THIS FAILS", "RECOVER", "PENDING", "STAY DOWN", "WITHIN", "EXPECTED", "NOTE"], rows, [
     "RECOVER",
-    "WAIT",
+    "PENDING",
     "STAY DOWN",
     "WITHIN",
     "EXPECTED",
@@ -178,11 +184,13 @@ function formatOverview(forecasts: readonly HaForecast__Output[]): string {
 function formatForecast(io: Io, one: HaForecast__Output): string {
   const within = one.recoveredCount === 0 ? "" : `, within ${formatSeconds(one.budgetMs)} of the last heartbeat`;
   const measured =
-    one.expectedMs === 0 || one.recoveredCount === 0 ? "" : ` (${formatSeconds(one.expectedMs)} by ${one.measured} failovers measured)`;
+    one.expectedMs === 0 || one.recoveredCount === 0
+      ? ""
+      : ` (expected: ${formatSeconds(one.expectedMs)}, based on ${formatCount(one.measured, "past failover")})`;
   const quorum = one.quorum
     ? ""
-    : "no quorum is left: no VM is recovered, and VMs under HA stop on all nodes, unless their on-quorum-loss is keep\n";
-  const head = `${colorize(io, "bold", `If ${formatScenario(one)} died`)}${one.leader ? ", the leader with it" : ""}: ${one.recoveredCount} of ${one.vms.length} VMs recover${within}${measured}\n`;
+    : "Quorum would be lost. No VMs would be recovered, and HA VMs on all nodes would stop unless their on-quorum-loss is keep.\n";
+  const head = `${colorize(io, "bold", `If ${formatScenario(one)} failed`)}${one.leader ? " (including the leader)" : ""}: ${one.recoveredCount} of ${formatCount(one.vms.length, "VM")} would recover${within}${measured}\n`;
   const rows = one.vms.map((fate) => [
     fate.vm,
     fate.from,
@@ -190,5 +198,5 @@ function formatForecast(io: Io, one: HaForecast__Output): string {
     fate.outcome,
     fate.reasons.length === 0 ? fate.reason : `${fate.reason}: ${fate.reasons.map(({ detail }) => detail).join("; ")}`,
   ]);
-  return head + quorum + (rows.length === 0 ? "" : formatTable(["VM", "FROM", "TO", "FATE", "WHY"], rows));
+  return head + quorum + (rows.length === 0 ? "" : formatTable(["VM", "FROM", "TO", "OUTCOME", "REASON"], rows));
 }

@@ -16,7 +16,8 @@ const LEASE_COLUMNS: Column<Lease__Output>[] = [
 export function addNetworkVerbs(group: RoostCommand, io: Io): void {
   group
     .command("boot-script <network>")
-    .description("print a script that configures a guest without cloud-init or DHCP from its MAC address")
+    .summary("Print a network setup script for guests")
+    .description("Print a script that derives a guest's network configuration from its MAC address, for guests without cloud-init or DHCP.")
     .sessionAction(async ({ call, consistency }, name: string) => {
       const { network } = await call("ResourceService", "GetNetwork", { name, consistency });
       if (network !== null) io.out(bootScript(network));
@@ -26,10 +27,10 @@ export function addNetworkVerbs(group: RoostCommand, io: Io): void {
 export function addLeaseCommands(program: RoostCommand): void {
   program
     .command("lease")
-    .description("the addresses of VMs in virtual networks")
+    .description("Show the IP addresses assigned to VMs")
     .command("list [network]")
     .alias("ls")
-    .description("list the addresses of VMs, in all networks or in one")
+    .description("List leases in all networks, or in one")
     .sessionAction(async ({ call, consistency, printList }, name: string | undefined) => {
       const leases = await fetchAllPages(
         (pageToken) => call("NetworkService", "ListLeases", { network: name ?? "", consistency, pageToken }),

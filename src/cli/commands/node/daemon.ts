@@ -1,4 +1,4 @@
-/** roost up, join, down, daemon, keeper, config: read here, and carried out by the handlers or the local agent. */
+/** roost up, join, down, install and config: the commands that act on this host. */
 import { Option } from "commander";
 import {
   CONFIG_KEYS,
@@ -27,14 +27,16 @@ import { type GlobalOptions, withSession } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 
 const SAVED_OPTIONS_HELP = `
-Kept in the data folder once given, and used again by later starts: ${SAVED_KEYS.map(flagName).join(", ")}.
-A config file, the environment and a flag change them; \`default\` for one of these flags forgets what was kept. See: roost config explain
+These options are saved in the data directory and reused on later starts:
+  ${SAVED_KEYS.map(flagName).join(", ")}
+A config file, an environment variable or a flag overrides a saved value. Pass
+\`default\` as the value to clear it. See \`roost config show\`.
 `;
 
 function withConfigOptions(command: RoostCommand): RoostCommand {
   command
-    .option("--config <file>", "config file (default: config.yaml in the data folder, or /etc/roost/config.yaml)")
-    .option("--foreground", "stay in the foreground and log to standard error");
+    .option("--config <file>", "Config file (default: config.yaml in the data directory, or /etc/roost/config.yaml)")
+    .option("--foreground", "Run in the foreground and log to standard error");
   for (const key of CONFIG_KEYS) command.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
   return command.addHelpText("after", SAVED_OPTIONS_HELP);
 }
@@ -55,8 +57,13 @@ async function exitWith(code: Promise<number>): Promise<void> {
 }
 
 export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  withConfigOptions(program.command("up").description("start this host's node; on a new host this creates a cluster with one node"))
-    .option("--cluster-name <name>", "name of the new cluster")
+  withConfigOptions(
+    program
+      .command("up")
+      .summary("Start this node, or create a new cluster")
+      .description("Start this host's node. On a new host, this creates a one-node cluster."),
+  )
+    .option("--cluster-name <name>", "Name of the new cluster")
     .action((options: Record<string, unknown>) => {
       const name = options["clusterName"];
       return exitWith(handlers.up({ ...daemonOptions(options), clusterName: typeof name === "string" ? name : null }));
@@ -65,19 +72,21 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
   withConfigOptions(
     program
       .command("join [token]")
+      .summary("Join this host to a cluster")
       .description(
-        "join this host to the cluster that made the token (roost token create); also for a node whose certificate ended while it was away",
+        "Join this host to a cluster with a token from `roost token create`. Also readmits a node whose certificate expired while it was offline.",
       ),
   )
     .usage("[options]")
-    .option("--token-file <file>", "read the token from this file; - is standard input")
-    .option("--witness", "this node votes but runs no VMs, such as a third vote for two nodes")
-    .option("--abandon", "delete the cluster that `roost up` created on this host by mistake; refused if it has VMs, disks or other nodes")
+    .option("--token-file <file>", "Read the token from this file, or - for standard input")
+    .option("--witness", "Join as a witness, which votes but runs no VMs (a tiebreaker for two nodes)")
+    .option("--abandon", "Delete a cluster that `roost up` created here by mistake (only if it has no VMs, disks or other nodes)")
     .option(...YES)
     .addHelpText("after", TOKEN_HELP)
     .action(async (argument: string | undefined, options: Record<string, unknown> & { tokenFile?: string }) => {
       const token = await readToken(io, { argument, file: options.tokenFile });
-      const confirmAbandon = (losses: readonly string[]): Promise<void> => confirm(io, losses, "Delete it?", options["yes"] === true);
+      const confirmAbandon = (losses: readonly string[]): Promise<void> =>
+        confirm(io, losses, "Delete this cluster?", options["yes"] === true);
       return exitWith(
         handlers.join(token, {
           ...daemonOptions(options),
@@ -99,23 +108,21 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
 
   program
     .command("down")
-    .description("stop this node's agent; its VMs keep running and are not recovered elsewhere meanwhile")
-    .option("--data <dir>", "data folder of the node, as for `roost up`")
-    .option("--park <duration>", "how long VMs under HA wait for the agent before they start elsewhere (default 10m)")
-    .option(
-      "--no-park",
-      "stop although the cluster cannot record it, because there is no quorum or the node was removed; VMs under HA here end when their claims do",
-    )
-    .option("--all", "also stop the keeper; refused while VMs under HA run here, because the keeper guards them")
+    .summary("Stop this node's agent; VMs keep running")
+    .description("Stop this node's agent. Its VMs keep running, and the node is parked so that they do not fail over.")
+    .option("--data <dir>", "Data directory of the node")
+    .option("--park <duration>", "How long the agent can stay down before HA VMs fail over (default: 10m)")
+    .option("--no-park", "Stop without parking, for a node that has no quorum or was removed; its HA VMs stop when their claims expire")
+    .option("--all", "Also stop the keeper (not allowed while HA VMs are running on this node)")
     .action((options: { data?: string; park?: string | boolean; all?: boolean }, command: RoostCommand) => {
       const park = typeof options.park === "string" ? parseDuration(options.park) : null;
       if (park !== null && !park.ok) throw invalid("--park", `expected ${park.expected}`);
       const { context, socket, data } = command.optsWithGlobals<GlobalOptions>();
       if (socket === undefined && data === undefined && (context !== undefined || (io.env["ROOST_CONTEXT"] ?? "") !== "")) {
-        // Over the network, "this node" would be whichever node answers first.
+        // Over the network, "this node" would be whichever node responds first.
         throw precondition(
-          "roost down stops the agent of this host, but the context is for another machine",
-          "run it on the node, without a context",
+          "`roost down` stops the local agent and cannot be used with a remote context",
+          "run it on the node itself, without a context",
         );
       }
       return withSession(io, command, async (session) => {
@@ -127,34 +134,36 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
           const wasRefused = (fault.kind === "unavailable" && hint !== NO_AGENT_HINT) || fault.kind === "precondition";
           const mayHelp = wasRefused && !withoutParking && options.all !== true;
           throw mayHelp
-            ? new RoostError(fault, "`roost down --no-park` stops it nevertheless; its VMs under HA end when their claims do")
+            ? new RoostError(fault, "use `roost down --no-park` to stop the agent anyway; its HA VMs will stop when their claims expire")
             : thrown;
         });
         if (losesQuorum)
           io.err(
-            "warning: too few voters are left: until one is back no changes are possible, and VMs under HA on the other nodes end with their claims\n",
+            "warning: the cluster is losing quorum; until a voter returns, it is read-only and HA VMs on other nodes stop when their claims expire\n",
           );
         io.out(
           parkedMs === 0
-            ? "the agent stops; VMs without HA keep running, VMs under HA run until their claims end\n"
-            : `the agent stops; its VMs keep running, and are not recovered elsewhere for ${formatDuration(parkedMs)}\nroost up starts the agent again\n`,
+            ? "The agent is stopping. HA VMs run until their claims expire. Other VMs keep running.\n"
+            : `The agent is stopping. Its VMs keep running and will not fail over for ${formatDuration(parkedMs)}.\nStart it again with \`roost up\`.\n`,
         );
         if (haVms.length > 0)
           io.out(
-            `the keeper stays for the VMs under HA (${formatList(haVms)}): if the agent is not back in time, the keeper ends them, and then itself\n`,
+            `The keeper is still guarding the HA VMs (${formatList(haVms)}). If the agent does not return in time, the keeper stops them and exits.\n`,
           );
       });
     });
 
   program
     .command("install")
-    .description("make this program the host's service, which starts at each boot; the Debian package does the same")
+    .summary("Install roost as a systemd service")
+    .description("Install this binary as a systemd service that starts at boot. The Debian package does this for you.")
     .action(async () => io.out(`${(await handlers.install()).join("\n")}\n`));
 
   program
     .command("uninstall")
-    .description("take back what `roost install` did; VMs keep running, and data stays")
-    .addOption(new Option("--only-networks", "for the Debian package").hideHelp())
+    .summary("Remove the systemd service")
+    .description("Undo `roost install`. VMs keep running and no data is deleted.")
+    .addOption(new Option("--only-networks", "Remove only the networks (used by the Debian package)").hideHelp())
     .action(async ({ onlyNetworks = false }: { onlyNetworks?: boolean }) => {
       for (const line of await handlers.uninstall({ onlyNetworks })) io.out(`${line}\n`);
     });
@@ -162,7 +171,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
   addConfigCommands(program, io);
 }
 
-/** The first of these files that exists; `text` is null if there is none. */
+/** Reads the first file that exists. `text` is null if none does. */
 async function readFirst(io: Io, paths: readonly string[]): Promise<{ path: string; text: string | null }> {
   for (const path of paths) {
     const text = await io.readFile(path).catch(() => null);
@@ -174,11 +183,15 @@ async function readFirst(io: Io, paths: readonly string[]): Promise<{ path: stri
 function addConfigCommands(program: RoostCommand, io: Io): void {
   program
     .command("config")
-    .description("options of this node; the strongest first: flags, environment, config file, the last start")
-    .command("explain [key]")
-    .description("what an option does, where it can be set, and its present value")
-    .option("--config <file>", "the config file to read")
-    .option("--data <dir>", "data folder of the node, as for `roost up`")
+    .summary("Show this node's startup options")
+    .description(
+      "Show this node's startup options. Flags take precedence over environment variables, then the config file, then values saved from the last start.",
+    )
+    .command("show [key]")
+    .aliases(["info", "explain"])
+    .description("Show an option's purpose, value and source")
+    .option("--config <file>", "Config file to read")
+    .option("--data <dir>", "Data directory of the node")
     .action(async (key: string | undefined, options: { config?: string; data?: string }, command: RoostCommand) => {
       const data = options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
       const { path, text } = await readFirst(io, options.config === undefined ? configPaths(data) : [options.config]);
@@ -187,12 +200,12 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
       const file = readConfigFile(path, text ?? "");
       const kept = JSON.parse(await io.readFile(savedOptionsPath(data)).catch(() => "{}")) as Record<string, unknown>;
       const { values, sources } = resolveConfig({ kept, file, env: io.env, flags: options.data === undefined ? {} : { data } });
-      // These options were fixed when the node was made, whatever the other sources say.
+      // These options are fixed when the node is created, so they override every other source.
       const own = JSON.parse(await io.readFile(`${data}/identity.json`).catch(() => "{}")) as Record<string, unknown>;
       const fixed: Partial<Record<ConfigKey, unknown>> = { name: own["name"], listen: own["apiListen"], advertise: own["apiAddress"] };
       const wanted = key === undefined ? null : findConfigKey(key);
       if (key !== undefined && wanted === null)
-        throw notFound("option", key, `roost config explain lists them${didYouMean(key, CONFIG_KEYS.map(fileKey))}`);
+        throw notFound("option", key, `list options with \`roost config show\`${didYouMean(key, CONFIG_KEYS.map(fileKey))}`);
       const rows = CONFIG_KEYS.filter((candidate) => wanted === null || candidate === wanted).map((name) => {
         const { env, flag, initial, expected, about } = CONFIG_RULES[name];
         const [value, source] = typeof fixed[name] === "string" ? [fixed[name], "identity"] : [values[name], sources[name]];
@@ -208,10 +221,10 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
           [
             { header: "KEY", cell: (row) => fileKey(row.key) },
             { header: "VALUE", cell: (row) => row.value },
-            { header: "FROM", cell: (row) => row.source },
+            { header: "SOURCE", cell: (row) => row.source },
             { header: "ENVIRONMENT", cell: (row) => row.environment },
             { header: "FLAG", cell: (row) => row.flag },
-            { header: "ABOUT", cell: (row) => row.about, wide: true },
+            { header: "DESCRIPTION", cell: (row) => row.about, wide: true },
           ],
           (row) => row,
         );
@@ -219,13 +232,13 @@ function addConfigCommands(program: RoostCommand, io: Io): void {
       if (format === "json" || format === "yaml") return printValue(io, format, only);
       io.out(
         `${only.about}\n\n${formatFields([
-          ["Key in the config file", fileKey(only.key)],
+          ["Config file key", fileKey(only.key)],
           ["Environment", only.environment],
           ["Flag", only.flag],
-          ["Expected", only.expected],
+          ["Allowed", only.expected],
           ["Default", only.default === "" ? "(none)" : only.default],
           ["Value", only.value === "" ? "(none)" : only.value],
-          ["From", only.source],
+          ["Source", only.source],
         ])}`,
       );
     });

@@ -1,7 +1,8 @@
-/** roost node drain, undrain: empties a node for maintenance, and ends this again. */
+/** roost node drain and undrain. */
 import { invalid, notFound } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { formatDuration, parseDuration } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { DrainStep__Output, Drain__Output, Node__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
@@ -26,23 +27,25 @@ export function addDrainCommands(node: RoostCommand, io: Io, change: NodeAction)
     change(session, names, (id) => session.call("NodeService", "UndrainNode", { node: id, requestId: io.newId() }));
   node
     .command("drain <node>")
-    .description("empty a node for maintenance: its VMs move away while they run; undrain ends this")
-    .option("--dry-run", "show what would happen to each VM, and change nothing")
-    .option("--deadline <duration>", "give up after this time, and leave the node as it was before")
-    .option("--allow-restart", "shut down VMs that cannot move while they run, and start them elsewhere")
-    .option("--parallel <n>", "how many VMs move at the same time", "2")
-    .option("--abort", "the same as undrain")
-    .option("-w, --wait", "wait until no VM runs there")
-    .option("--watch", "as --wait, and print which VMs are left and what prevents them from moving")
+    .summary("Migrate all VMs off a node for maintenance")
+    .description("Live-migrate all VMs off a node and put it in maintenance. Return it to service with `roost node undrain`.")
+    .option("--dry-run", "Show what would happen to each VM without changing anything")
+    .option("--deadline <duration>", "Cancel the drain if it has not finished after this long")
+    .option("--allow-restart", "Restart VMs on another node if they cannot be live-migrated")
+    .option("--parallel <n>", "Number of concurrent migrations", "2")
+    .option("--abort", "Cancel the drain (same as `roost node undrain`)")
+    .option("-w, --wait", "Wait until the node is empty, showing the remaining VMs and what blocks them")
+    .option("--watch", "Same as --wait")
+    .addHelpText("after", "\nExamples:\n  roost node drain n2 --dry-run\n  roost node drain n2 --wait\n  roost node undrain n2\n")
     .sessionAction(async (session, name: string, options: DrainOptions) => {
       if (options.abort === true) return await undrain(session, [name]);
       const limit = options.deadline === undefined ? null : parseDuration(options.deadline);
       if (limit?.ok === false) throw invalid("--deadline", `expected a duration such as 10m, not ${JSON.stringify(options.deadline)}`);
       const parallel = Number(options.parallel);
-      if (!Number.isInteger(parallel) || parallel < 1) throw invalid("--parallel", "expected a number from 1");
+      if (!Number.isInteger(parallel) || parallel < 1) throw invalid("--parallel", "expected a positive integer");
       const { allowRestart = false } = options;
-      const wish = { node: name, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel, requestId: io.newId() };
-      const answer = await session.call("NodeService", "DrainNode", wish);
+      const request = { node: name, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel, requestId: io.newId() };
+      const answer = await session.call("NodeService", "DrainNode", request);
       if (options.dryRun === true) return await printSteps(session, answer.steps);
       const waits = options.wait === true || options.watch === true;
       if (waits) await waitForDrained(session, name);
@@ -53,15 +56,15 @@ export function addDrainCommands(node: RoostCommand, io: Io, change: NodeAction)
     });
   node
     .command("undrain <node...>")
-    .description("end a drain, whether it was finished or not; the nodes are as they were before")
+    .description("Cancel a drain and return nodes to service")
     .sessionAction((session, names: string[]) => undrain(session, names));
 }
 
 export function formatDrain(drain: Drain__Output, nowMs: number): string {
-  const by = `by ${drain.actor}, for ${formatDuration(Math.max(0, nowMs - drain.startedAtMs))}`;
-  const limit = drain.limitMs === 0 ? "" : ` of ${formatDuration(drain.limitMs)}`;
-  const blocked = drain.blocked.map(({ vm, reasons }) => `${vm} cannot leave: ${reasons.join("; ")}`);
-  return [drain.done ? `done, ${by}` : `${by}${limit}`, ...blocked].join("; ");
+  const by = `started by ${drain.actor} ${formatDuration(Math.max(0, nowMs - drain.startedAtMs))} ago`;
+  const limit = drain.limitMs === 0 ? "" : `, deadline ${formatDuration(drain.limitMs)}`;
+  const blocked = drain.blocked.map(({ vm, reasons }) => `${vm} cannot migrate: ${reasons.join("; ")}`);
+  return [drain.done ? `complete, ${by}` : `${by}${limit}`, ...blocked].join("; ");
 }
 
 function printSteps(session: Session, steps: readonly DrainStep__Output[]): Promise<void> {
@@ -70,9 +73,9 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
     [...steps],
     [
       { header: "VM", cell: (step) => step.vm },
-      { header: "WOULD", cell: (step) => step.action },
+      { header: "ACTION", cell: (step) => step.action },
       { header: "TO", cell: (step) => step.to },
-      { header: "WHY", cell: (step) => step.reasons.join("; ") },
+      { header: "REASON", cell: (step) => step.reasons.join("; ") },
     ],
   );
 }
@@ -83,7 +86,7 @@ export async function getNode(session: Session, name: string): Promise<Node__Out
   return node;
 }
 
-/** Prints each change: which VMs are left, and what prevents them from moving. */
+/** Prints the remaining VMs and what blocks them whenever that changes. */
 async function waitForDrained(session: Session, name: string): Promise<void> {
   const { io } = session;
   const deadlineMs = io.nowMs() + session.waitMs;
@@ -93,23 +96,21 @@ async function waitForDrained(session: Session, name: string): Promise<void> {
   )) {
     if (node === null) continue;
     if (node.drain === null) {
-      io.err(`${colorize(io, "red", "error:", "err")} the drain of ${name} has ended: ${node.stateReason}\n`);
+      io.err(`${colorize(io, "red", "error:", "err")} the drain of ${name} was cancelled: ${node.stateReason}\n`);
       throw new Exit(EXIT.goal);
     }
     if (node.drain.done) return;
-    const blocked = node.drain.blocked.map(({ vm, reasons }) => `\n  ${vm} cannot leave: ${reasons.join("; ")}`).join("");
-    const line = `${name}: ${node.vms} ${node.vms === 1 ? "VM" : "VMs"} left${blocked}`;
+    const blocked = node.drain.blocked.map(({ vm, reasons }) => `\n  ${vm} cannot migrate: ${reasons.join("; ")}`).join("");
+    const line = `${name}: ${formatCount(node.vms, "VM")} left${blocked}`;
     if (line !== lastPrinted) io.err(`${line}\n`);
     lastPrinted = line;
     const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
-    io.err(
-      `${colorize(io, "red", "error:", "err")} ${name} does not get empty by waiting: only ${name} has the disks of ${formatList(stay)}\n`,
-    );
-    const todo = `move the disks as said above, or shut down: roost vm shutdown ${stay.join(" ")}; the drain continues until roost node undrain ${name}`;
+    io.err(`${colorize(io, "red", "error:", "err")} the drain cannot finish: the disks of ${formatList(stay)} are local to ${name}\n`);
+    const todo = `move the disks as shown above, or run \`roost vm shutdown ${stay.join(" ")}\`; the drain continues until you run \`roost node undrain ${name}\``;
     io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}\n`);
     throw new Exit(EXIT.goal);
   }
-  io.err(`${colorize(io, "red", "error:", "err")} ${name} is not empty yet; the drain continues\n`);
+  io.err(`${colorize(io, "red", "error:", "err")} timed out waiting for ${name} to drain; the drain continues\n`);
   throw new Exit(EXIT.goal);
 }

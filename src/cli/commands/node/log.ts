@@ -1,4 +1,4 @@
-/** roost log: what a node's agent and keeper say of their work, from any node. */
+/** roost log: the agent and keeper log of any node. */
 import { invalid } from "../../../base/errors.ts";
 import { sanitize } from "../../../base/text/sanitize.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -10,10 +10,10 @@ import type { GlobalOptions } from "../../client/session.ts";
 export function addLogCommand(program: RoostCommand, io: Io): void {
   program
     .command("log")
-    .description("show the log of a node's agent and keeper, oldest line first")
-    .option("--node <node>", "the node whose log is shown (default: the node that answers)")
-    .option("-n, --lines <n>", "how many of the last lines are shown (default 200)")
-    .option("-f, --follow", "print new lines until you interrupt it")
+    .description("Show a node's agent and keeper log")
+    .option("--node <node>", "Node whose log to show (default: the node you are connected to)")
+    .option("-n, --lines <n>", "Number of recent lines to show (default: 200)")
+    .option("-f, --follow", "Stream new lines until interrupted")
     .addHelpText("after", "\nExample:\n  roost log --node n3 -f\n")
     .sessionAction(async (session, options: { node?: string; lines?: string; follow?: boolean }, command: RoostCommand) => {
       const lines = Number(options.lines ?? 0);

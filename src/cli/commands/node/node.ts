@@ -18,6 +18,7 @@ import { addDrainCommands, formatDrain, getNode } from "./drain.ts";
 import { addFencingCommands } from "../ha/fencing.ts";
 import { addReaddress, readdressNode } from "./readdress.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 
 const colorNodeState = statePainter({
   ready: "green",
@@ -34,12 +35,12 @@ function isParked(io: Io, node: Node__Output): boolean {
   return node.parkedUntilMs > io.nowMs();
 }
 
-/** More would tear the table apart. */
+/** Longer text would make the table too wide. */
 const MAX_PROBLEM_LENGTH = 60;
 
 function summarizeProblems({ name, problems }: Node__Output): string {
   const text = problems.join(", ");
-  return text.length <= MAX_PROBLEM_LENGTH ? text : `${text.split(/[:;]/)[0]} … (roost node show ${name})`;
+  return text.length <= MAX_PROBLEM_LENGTH ? text : `${text.split(/[:;]/)[0]} … (see \`roost node show ${name}\`)`;
 }
 
 function columns(io: Io): Column<Node__Output>[] {
@@ -57,7 +58,11 @@ function columns(io: Io): Column<Node__Output>[] {
     { header: "ROLE", cell: (node) => (node.leader ? "leader" : node.role) },
     { header: "VMS", cell: (node) => String(node.vms), right: true },
     { header: "CPUS", cell: (node) => `${node.cpusUsed}/${node.cpus}`, right: true },
-    { header: "MEMORY", cell: (node) => `${node.memoryUsedMib}/${Math.max(0, node.memoryMib - node.reserveMib)}MiB`, right: true },
+    {
+      header: "MEMORY",
+      cell: (node) => `${formatMib(node.memoryUsedMib)} / ${formatMib(Math.max(0, node.memoryMib - node.reserveMib))}`,
+      right: true,
+    },
     { header: "ZONE", cell: (node) => node.zone },
     { header: "DRIVER", cell: (node) => node.driver },
     { header: "GUARDIAN", cell: (node) => node.guardian, wide: true },
@@ -79,72 +84,65 @@ function formatTopology(node: Node__Output): string {
   const topology = node.cpuTopology;
   if (topology === null) return "";
   const { sockets, coresPerSocket, threadsPerCore, numa } = topology;
-  const shape = `${sockets} × ${coresPerSocket} cores × ${threadsPerCore} threads`;
-  const pinned = node.pinnedCpus === 0 ? "" : `; ${node.pinnedCpus} CPUs pinned`;
-  const nodes = numa.map(({ id, cpus, memoryMib }) => `${id} (${cpus.length} CPUs, ${formatMib(memoryMib)})`).join(", ");
+  const shape = `${formatCount(sockets, "socket")} × ${formatCount(coresPerSocket, "core")} × ${formatCount(threadsPerCore, "thread")}`;
+  const pinned = node.pinnedCpus === 0 ? "" : `; ${formatCount(node.pinnedCpus, "CPU")} pinned`;
+  const nodes = numa.map(({ id, cpus, memoryMib }) => `${id} (${formatCount(cpus.length, "CPU")}, ${formatMib(memoryMib)})`).join(", ");
   return `${shape}; NUMA ${nodes}${pinned}`;
 }
 
 function formatLoad(node: Node__Output): string {
   const { freeMemoryMib, cpuUsedPercent } = node;
   const parts = [
-    ...(cpuUsedPercent === undefined ? [] : [`CPUs ${cpuUsedPercent} % busy`]),
-    ...(freeMemoryMib === undefined ? [] : [`${formatMib(freeMemoryMib)} of memory unused`]),
+    ...(cpuUsedPercent === undefined ? [] : [`CPU ${cpuUsedPercent}%`]),
+    ...(freeMemoryMib === undefined ? [] : [`${formatMib(freeMemoryMib)} of memory free`]),
   ];
   return parts.join(", ");
 }
 
-/** With what it uses, if it could be asked. */
+/** `usage` is null if the node did not respond. */
 type NodeWithUsage = Node__Output & { usage: Usage__Output | null };
 
 function formatNode(io: Io, node: NodeWithUsage): string {
   const accelerated = node.hardwareAccelerated ? "hardware acceleration" : "no hardware acceleration";
   const size = (pool: PoolStatus__Output): string =>
-    pool.available ? `${formatBytes(pool.freeBytes)} free of ${formatBytes(pool.totalBytes)}` : `not available: ${pool.problem}`;
+    pool.available ? `${formatBytes(pool.freeBytes)} free of ${formatBytes(pool.totalBytes)}` : `unavailable: ${pool.problem}`;
   return [
     formatFields([
       ["Name", node.name],
-      ["Id", `${node.id}, peer ${node.peerId}`],
+      ["ID", `${node.id}, peer ${node.peerId}`],
       [
         "State",
         `${colorNodeState(io, node.state)} since ${formatTime(node.stateSinceMs)}${node.stateReason === "" ? "" : `: ${node.stateReason}`}`,
       ],
       [
         "Parked",
-        isParked(io, node)
-          ? `until ${formatTime(node.parkedUntilMs)}: a planned restart; its VMs are not recovered elsewhere before that`
-          : "",
+        isParked(io, node) ? `until ${formatTime(node.parkedUntilMs)} for a planned restart; its VMs will not fail over before then` : "",
       ],
-      ["Waiting", node.waitingFor],
+      ["Waiting for", node.waitingFor],
       ["Role", node.leader ? "leader" : node.role],
-      ["May vote", node.nonVoter ? `no; to allow it: roost node set ${node.name} --voter` : ""],
+      ["Can vote", node.nonVoter ? `no; allow it with \`roost node set ${node.name} --voter\`` : ""],
       ["Zone", node.zone],
       ["Partition", node.partition],
       ["Labels", formatPairs(node.labels)],
-      ["API", node.apiAddress],
-      ["Peers", node.peerAddress],
+      ["API address", node.apiAddress],
+      ["Peer address", node.peerAddress],
       ["Joined", formatTime(node.joinedAtMs)],
       ["Version", node.version],
-      ["Certificate", node.certificateExpiresAtMs === 0 ? "" : `ends ${formatExpiry(node.certificateExpiresAtMs, io.nowMs())}`],
+      ["Certificate", node.certificateExpiresAtMs === 0 ? "" : `expires ${formatExpiry(node.certificateExpiresAtMs, io.nowMs())}`],
       ["Driver", node.driver === "" ? "" : `${node.driver}, ${node.hypervisor}, ${accelerated}`],
-      ["CPUs", node.cpus === 0 ? "" : `${node.cpus} × ${node.cpuModel} (${node.arch}), ${node.cpusUsed} vCPUs placed`],
+      ["CPUs", node.cpus === 0 ? "" : `${node.cpus} × ${node.cpuModel} (${node.arch}), ${formatCount(node.cpusUsed, "vCPU")} allocated`],
       ["Topology", formatTopology(node)],
       ["Load", formatUsage(node.usage) || formatLoad(node)],
-      ["Values", formatPairs(node.values, ", ")],
+      ["Probes", formatPairs(node.values, ", ")],
       [
         "Memory",
         node.memoryMib === 0
           ? ""
-          : `${formatMib(node.memoryMib)}, ${formatMib(node.reserveMib)} kept for the node, ${formatMib(node.memoryUsedMib)} reserved for VMs`,
+          : `${formatMib(node.memoryMib)}, ${formatMib(node.reserveMib)} reserved for the host, ${formatMib(node.memoryUsedMib)} allocated to VMs`,
       ],
       ["VMs", String(node.vms)],
       ["Drain", node.drain === null ? "" : formatDrain(node.drain, io.nowMs())],
-      [
-        "Guardian",
-        node.guardian === ""
-          ? "none: the VMs of this node are recovered only after a release, a fence or an operator's word"
-          : node.guardian,
-      ],
+      ["Guardian", node.guardian === "" ? "none; this node's VMs are recovered only after it releases them or is fenced" : node.guardian],
       ["Bridges", node.bridges.join(", ")],
     ]),
     ...node.problems.map((problem) => `${colorize(io, "red", `Problem: ${problem}`)}\n`),
@@ -153,15 +151,15 @@ function formatNode(io: Io, node: NodeWithUsage): string {
   ].join("");
 }
 
-/** Disabling or removing nodes is never refused, but then there may be too little room for HA. */
+/** Disabling a node is always allowed, but it can leave too little failover capacity. */
 async function warnAboutTolerance(session: Session): Promise<void> {
   const { call, consistency, io } = session;
   const { verdict, tolerate, tolerateZones, unsurvivable } = await call("HaService", "GetHa", { consistency });
   if (verdict === "protected" || (tolerate === 0 && !tolerateZones)) return;
-  io.err(`HA is ${verdict} now${unsurvivable[0] === undefined ? "" : `: ${unsurvivable[0].text}`}; \`roost ha show\` says more\n`);
+  io.err(`warning: HA is now ${verdict}${unsurvivable[0] === undefined ? "" : `: ${unsurvivable[0].text}`}; see \`roost ha show\`\n`);
 }
 
-/** `rack=r1` sets, `rack-` takes away. */
+/** `rack=r1` sets a label and `rack-` removes it. */
 function parseLabelEdits(texts: readonly string[]): { setLabels: Record<string, string>; removeLabels: string[] } {
   const setLabels: Record<string, string> = {};
   const removeLabels: string[] = [];
@@ -169,19 +167,19 @@ function parseLabelEdits(texts: readonly string[]): { setLabels: Record<string, 
     const at = text.indexOf("=");
     if (at > 0) setLabels[text.slice(0, at)] = text.slice(at + 1);
     else if (text.length > 1 && text.endsWith("-")) removeLabels.push(text.slice(0, -1));
-    else throw invalid("--label", `expected key=value, or key- to take it away, not ${JSON.stringify(text)}`);
+    else throw invalid("--label", `expected key=value, or key- to remove a label, not ${JSON.stringify(text)}`);
   }
   return { setLabels, removeLabels };
 }
 
 export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  const node = program.command("node").description("the machines of the cluster");
+  const node = program.command("node").description("List, drain, fence and remove nodes");
 
   node
     .command("list")
     .alias("ls")
-    .description("all nodes, and how much runs on them")
-    .option("--removed", "also show nodes that were removed")
+    .description("List nodes with their state and allocation")
+    .option("--removed", "Include removed nodes")
     .sessionAction(async (session, options: { removed?: boolean }) => {
       const nodes = (await listNodes(session)).filter((row) => options.removed === true || row.state !== "removed");
       await session.printList("Node", nodes, columns(io));
@@ -190,7 +188,7 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
   node
     .command("show <node...>")
     .alias("info")
-    .description("all about nodes")
+    .description("Show the details of nodes")
     .sessionAction((session, names: string[]) =>
       showEach(session, names, {
         find: async (name): Promise<NodeWithUsage> => {
@@ -217,14 +215,15 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
 
   node
     .command("disable <node...>")
-    .description("place no new VMs on nodes; VMs that run there go on")
+    .summary("Stop scheduling new VMs on nodes")
+    .description("Stop scheduling new VMs on nodes. Running VMs are not affected.")
     .sessionAction(async (session, names: string[]) => {
       await change(session, names, (id) => session.call("NodeService", "DisableNode", { node: id, requestId: io.newId() }));
       await warnAboutTolerance(session);
     });
   node
     .command("enable <node...>")
-    .description("place VMs on nodes again")
+    .description("Resume scheduling VMs on nodes")
     .sessionAction((session, names: string[]) =>
       change(session, names, (id) => session.call("NodeService", "EnableNode", { node: id, requestId: io.newId() })),
     );
@@ -241,13 +240,14 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
 
   node
     .command("set <node...>")
-    .description("change labels, zone, partition, voting or address; VMs that run there stay")
-    .option("-l, --label <key=value...>", "set labels; key- removes a label")
-    .option("--zone <zone>", 'availability zone; "" for none')
-    .option("--partition <name>", 'only VMs of the same partition run there; "" for none')
-    .option("--voter", "allow the node to become a voter")
-    .option("--no-voter", "never promote the node; if it is a voter, another node replaces it")
-    .option("--address <ip[:port]>", "new address for other nodes and clients; the host must have it already")
+    .summary("Change labels, zone, partition, voting or address")
+    .description("Change the labels, zone, partition, voting eligibility or address of nodes. Running VMs are not migrated.")
+    .option("-l, --label <key=value...>", "Set labels; key- removes a label")
+    .option("--zone <zone>", 'Availability zone, or "" for none')
+    .option("--partition <name>", 'Run only VMs of this partition, or "" for none')
+    .option("--voter", "Allow the node to become a voter")
+    .option("--no-voter", "Never promote the node to voter; if it is one, another node replaces it")
+    .option("--address <ip[:port]>", "New address for peers and clients; it must already be configured on the host")
     .sessionAction(
       async (
         session,
@@ -256,7 +256,7 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
         command: RoostCommand,
       ) => {
         const { zone, partition, voter, address } = options;
-        if (address !== undefined && names.length > 1) throw invalid("--address", "can be given for one node only");
+        if (address !== undefined && names.length > 1) throw invalid("--address", "can only be set on one node at a time");
         const wish = {
           ...parseLabelEdits(options.label ?? []),
           ...(zone === undefined ? {} : { zone }),
@@ -272,34 +272,34 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
   addReaddress(node, io, handlers);
   node
     .command("label <node> <labels...>")
-    .description("set labels with key=value, remove them with key-")
+    .description("Set labels with key=value, or remove them with key-")
     .sessionAction((session, name: string, labels: string[]) => edit(session, [name], parseLabelEdits(labels)));
   for (const what of ["zone", "partition"] as const) {
     node
       .command(`${what} <node> <name>`)
-      .description(`put a node into a ${what}; "" takes it out`)
+      .description(`Set a node's ${what}, or clear it with ""`)
       .sessionAction((session, name: string, value: string) => edit(session, [name], { [what]: value }));
   }
   node
-    .command("remove <node>")
-    .description("remove a node for good: its certificate is refused from then on")
-    .option("--dead", "the node does not answer, and never will again")
-    .option("--confirmed", "with --dead: you have made sure that the machine is off, so its VMs start elsewhere at once")
+    .command("delete <node>")
+    .aliases(["rm", "remove"])
+    .summary("Remove a node from the cluster")
+    .description("Permanently remove a node from the cluster and revoke its certificate.")
+    .option("--dead", "Remove a node that is unreachable and will not return")
+    .option("--confirmed", "With --dead, confirm that the host is powered off, so that its VMs restart elsewhere immediately")
     .option(...YES)
     .sessionAction(async (session, text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean }) => {
       const found = await getNode(session, text);
       rejectShortPrefix("node", text, found);
       const { name } = found;
       const { dead = false, confirmed = false, yes = false } = options;
-      // An operator who has checked the machine need not confirm again.
-      const loss = `node ${name} (${found.state}, ${found.role}) is removed for good: the host can only join again as a new node, with a token`;
-      await confirm(io, [loss], "Remove it?", yes || confirmed);
+      // --confirmed is already a confirmation, so do not ask again.
+      const loss = `Node ${name} (${found.state}, ${found.role}) will be removed permanently. Its host can only return as a new node, with a join token.`;
+      await confirm(io, [loss], "Remove the node?", yes || confirmed);
       await change(session, [found.id], async (id) => {
         const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, requestId: io.newId() });
         if (answer.node?.removing === true)
-          io.err(
-            `${name} is being removed: Raft first needs another voter, or a majority; \`roost node show ${name}\` says how far it is\n`,
-          );
+          io.err(`Removal of ${name} is waiting for quorum or for a replacement voter. Check progress with \`roost node show ${name}\`.\n`);
         return answer;
       });
     });

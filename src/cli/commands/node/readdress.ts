@@ -9,13 +9,13 @@ import { printValue } from "../../output/format.ts";
 import type { GlobalOptions, Session } from "../../client/session.ts";
 import { formatTable } from "../../output/table.ts";
 
-/** The other nodes ask each other first. A node that nobody reaches any more must also find a leader. */
+/** Allows time for the peers to verify the new address, and for an isolated node to find the leader. */
 const READDRESS_TIMEOUT_MS = 30_000;
 
-/** The node itself is asked, because only it can listen at the address, and report it. */
+/** Calls the node directly, because only it can listen on the new address and announce it. */
 export async function readdressNode(session: Session, flags: GlobalOptions, name: string, address: string): Promise<void> {
   const { io, call, client, limits } = session;
-  // The state of this node is enough, because it may be the node that nobody reaches any more.
+  // Use a stale read: this may be the very node that its peers can no longer reach.
   const { node, read } = await call("NodeService", "GetNode", { node: name, consistency: "CONSISTENCY_STALE" });
   if (node === null) throw notFound("node", name);
   io.dryRun?.()?.skip(`change the address of ${node.name} to ${address}`);
@@ -25,13 +25,13 @@ export async function readdressNode(session: Session, flags: GlobalOptions, name
     const answer = await target.call("NodeService", "SetNodeAddress", { address }, { ...limits, timeoutMs: READDRESS_TIMEOUT_MS });
     if (answer.node === null) return;
     if (session.isStructured) return await session.print(session.json("Node")(answer.node));
-    io.out(`${answer.node.name}: reached at ${answer.node.apiAddress}; it also answers at ${node.apiAddress} until its agent restarts\n`);
+    io.out(`${answer.node.name}: now reachable at ${answer.node.apiAddress}, and also at ${node.apiAddress} until its agent restarts\n`);
   } catch (thrown) {
     const error = asRoostError(thrown);
     if (isHere || error.fault.kind !== "unavailable") throw thrown;
     throw unavailable(
-      `${node.name} does not answer at ${node.apiAddress}: ${error.message}`,
-      `run the same command on ${node.name} itself; if its agent is stopped: roost node readdress ${node.name}=${address}`,
+      `${node.name} is not responding at ${node.apiAddress}: ${error.message}`,
+      `run this command on ${node.name} itself, or \`roost node readdress ${node.name}=${address}\` if its agent is stopped`,
     );
   } finally {
     if (!isHere) target.close();
@@ -41,16 +41,19 @@ export async function readdressNode(session: Session, flags: GlobalOptions, name
 export function addReaddress(node: RoostCommand, io: Io, handlers: Handlers): void {
   node
     .command("readdress <node=address...>")
+    .summary("Change node addresses while the cluster is down")
     .description(
-      "give nodes new addresses while all agents are stopped, for example after a move of the whole network; run the same command on each node",
+      "Change node addresses while all agents are stopped, for example after renumbering the network. Run the same command on every node.",
     )
     .option("--data <dir>", CONFIG_RULES.data.about)
     .addHelpText(
       "after",
       `
-Example: three nodes have moved together. On each of them, before \`roost up\`:
+Example (run it on all three nodes, before \`roost up\`):
   roost node readdress n1=10.9.0.1 n2=10.9.0.2 n3=10.9.0.3
-If the agents run, move one node after the other: roost node set n1 --address 10.9.0.1
+
+If the agents are running, change one node at a time instead:
+  roost node set n1 --address 10.9.0.1
 `,
     )
     .action(async (pairs: string[], options: { data?: string }, command: RoostCommand) => {
@@ -58,7 +61,7 @@ If the agents run, move one node after the other: roost node set n1 --address 10
       for (const pair of pairs) {
         const at = pair.indexOf("=");
         if (at < 1 || at === pair.length - 1) throw invalid(pair, "expected NODE=ADDRESS, such as n1=10.9.0.1");
-        if (addresses.has(pair.slice(0, at))) throw invalid(pair, "the node is named twice");
+        if (addresses.has(pair.slice(0, at))) throw invalid(pair, "this node is listed twice");
         addresses.set(pair.slice(0, at), pair.slice(at + 1));
       }
       const dataDir = options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
@@ -67,7 +70,7 @@ If the agents run, move one node after the other: roost node set n1 --address 10
       if (format === "json" || format === "yaml") return printValue(io, format, answer);
       const rows = answer.nodes.map(({ name, from, to }) => [name, from, to]);
       io.out(
-        `${formatTable(["NODE", "WAS AT", "IS AT"], rows)}\nNoted on ${answer.node}. When you have done this on all nodes, start them: roost up\n`,
+        `${formatTable(["NODE", "OLD ADDRESS", "NEW ADDRESS"], rows)}\nSaved on ${answer.node}. After you have run this on every node, start them with \`roost up\`.\n`,
       );
     });
 }

@@ -1,4 +1,4 @@
-/** roost upgrade: another version on this host, or on all nodes, one after the other. */
+/** roost upgrade: upgrades this host, or all nodes one at a time. */
 import { CONFIG_RULES } from "../../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../../base/errors.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";
@@ -14,13 +14,13 @@ import type { Io } from "../../io.ts";
 import { printList } from "../../output/format.ts";
 import { type GlobalOptions, type Session, withSession } from "../../client/session.ts";
 
-/** Half of what a call may carry. */
+/** Half of the maximum request size. */
 const CHUNK_BYTES = 2 * 2 ** 20;
 const CHUNK_TIMEOUT_MS = 30_000;
-/** Unpacks a package and asks the program in it. */
+/** Allows time to unpack the package and run its binary. */
 const PLAN_TIMEOUT_MS = 120_000;
 const POLL_MS = 500;
-/** The node itself gives up earlier, and restores the earlier program. */
+/** Longer than the node's own timeout, after which it rolls back. */
 const UPGRADE_TIMEOUT_MS = 15 * 60_000;
 const HEALTHY_TIMEOUT_MS = 120_000;
 
@@ -28,17 +28,24 @@ export function addUpgradeCommand(program: RoostCommand, io: Io, handlers: Handl
   addSupervisorCommand(program, handlers);
   program
     .command("upgrade <file>")
-    .description("run another version of roost on this host; VMs keep running")
-    .option("--all", "on every node, one after the other; type it on a node that votes")
+    .description("Upgrade roost without stopping VMs")
+    .option("--all", "Upgrade every node, one at a time (run this on a voter)")
     .option("--data <dir>", CONFIG_RULES.data.about)
     .addHelpText(
       "after",
       `
-FILE is the Debian package, or the program alone where roost was installed without the package.
-With --all, ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} must be in the same directory as FILE. Each node verifies them with a key
-in its /etc/roost/release-keys, and refuses older versions.
-If a node does not get ready with the new version, it gets its earlier one back, and --all stops there.
-New features are there when all nodes have the new version. Until then every node can go back: roost upgrade OLD-FILE
+FILE is the Debian package, or the binary if you installed roost without one.
+
+With --all, ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} must be in the same directory as FILE.
+Each node verifies them with a key in /etc/roost/release-keys and rejects older
+versions. A node that does not become ready is rolled back, and the upgrade stops.
+
+New features are enabled once all nodes are upgraded. Until then, you can roll
+back any node with \`roost upgrade OLD-FILE\`.
+
+Examples:
+  roost upgrade ./roost_1.2.0_amd64.deb
+  roost upgrade ./roost_1.2.0_amd64.deb --all
 `,
     )
     .action(async (file: string, options: { all?: boolean; data?: string }, command: RoostCommand) => {
@@ -50,7 +57,7 @@ New features are there when all nodes have the new version. Until then every nod
     });
 }
 
-/** For the upgrade itself, which starts this process. */
+/** Internal: the upgrade starts this process to supervise itself. */
 function addSupervisorCommand(program: RoostCommand, handlers: Handlers): void {
   program
     .command("upgrade-successor <pid>", { hidden: true })
@@ -66,7 +73,7 @@ interface Result {
 }
 
 function print(io: Io, format: Session["format"], results: readonly Result[]): Promise<void> | void {
-  const texts = { done: "upgraded", same: "had it already", away: "did not answer: type `roost upgrade FILE` there when it is back" };
+  const texts = { done: "upgraded", same: "already up to date", away: "unreachable; run `roost upgrade FILE` on it when it returns" };
   return printList(
     io,
     format,
@@ -94,7 +101,7 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
   const nodes = (await fetchNodes(session.client, session)).filter(({ state }) => state !== "removed");
   const away = nodes.filter(isUnreachable);
   await session.call("NodeService", "GetUpgrade", {}).catch((thrown: unknown) => {
-    throw asRoostError(thrown).fault.kind === "unsupported" ? tooOldError("the node that answers") : thrown;
+    throw asRoostError(thrown).fault.kind === "unsupported" ? tooOldError("the node you are connected to") : thrown;
   });
   io.dryRun?.()?.skip(
     `upgrade ${upgradeOrder(nodes.filter((one) => !isUnreachable(one)))
@@ -105,10 +112,10 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
   const file = await handlers.openToSend(path);
   const clients: RpcClient[] = [];
   try {
-    // The agent that is asked now is upgraded as well.
+    // The agent that serves this session is restarted too.
     const lasting = await connectWithFailover(io, flags, session);
     clients.push(lasting);
-    // Nothing changes before all nodes have the file and accept it.
+    // Change nothing until every node has received and accepted the file.
     const targets: Target[] = [];
     for (const node of upgradeOrder(nodes.filter((one) => !isUnreachable(one)))) {
       const client = await connectToNode(io, flags, session, node);
@@ -136,7 +143,7 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
   }
 }
 
-/** Missing files are sent as empty: each node then says what it needs, and versions from before signed releases need nothing. */
+/** Missing files are sent empty: each node reports what it needs, and versions that predate signed releases need neither. */
 async function readSignature(handlers: Handlers, path: string): Promise<ReleaseSignature> {
   const read = async (name: string): Promise<Uint8Array> => {
     const file = await handlers.openToSend(path.replace(/[^/]*$/, name)).catch(() => null);
@@ -160,13 +167,13 @@ function isUnreachable({ state }: Node__Output): boolean {
   return state === "unreachable" || state === "fenced" || state === "joining";
 }
 
-/** Voters after the others, and the leader last: so the cluster elects another one only once. */
+/** Non-voters first and the leader last, so that there is only one election. */
 function upgradeOrder(nodes: readonly Node__Output[]): Node__Output[] {
   const rank = ({ leader, role }: Node__Output): number => (leader ? 2 : role === "voter" || role === "witness" ? 1 : 0);
   return nodes.toSorted((a, b) => rank(a) - rank(b));
 }
 
-/** Gives the node what it does not have of the file yet. Returns what an upgrade would do there. */
+/** Uploads the part of the file that the node is missing, and returns the node's upgrade plan. */
 async function send(
   { io }: Session,
   { node, client, release }: Omit<Target, "planned">,
@@ -175,7 +182,7 @@ async function send(
   const limits = { timeoutMs: CHUNK_TIMEOUT_MS, signal: io.signal };
   try {
     let { received } = await client.call("NodeService", "SendProgram", { sha256, size }, limits);
-    if (received < size) io.err(`${node.name}: gets the file, ${formatBytes(size - received)}\n`);
+    if (received < size) io.err(`${node.name}: uploading ${formatBytes(size - received)}\n`);
     while (received < size) {
       const data = await read(received, CHUNK_BYTES);
       ({ received } = await client.call("NodeService", "SendProgram", { sha256, size, offset: received, data }, limits));
@@ -196,12 +203,12 @@ async function send(
 
 function tooOldError(who: string): RoostError {
   return precondition(
-    `${who} runs a version of roost that takes no upgrade from another node`,
-    "nothing was changed; this one time copy the file to each node, one after the other, and type there: ./roost upgrade FILE",
+    `${who} is running a version of roost that does not support remote upgrades`,
+    "nothing was changed; for this upgrade, copy the file to each node in turn and run `./roost upgrade FILE` there",
   );
 }
 
-/** Waits until all nodes that answered at the beginning do so again. The next one could be the one too many. */
+/** Waits until every node that was reachable at the start is reachable again, because restarting another could lose quorum. */
 async function waitForHealthy(session: Session, client: RpcClient, away: readonly Node__Output[]): Promise<void> {
   const { io } = session;
   for (const endMs = io.nowMs() + HEALTHY_TIMEOUT_MS; ;) {
@@ -210,8 +217,8 @@ async function waitForHealthy(session: Session, client: RpcClient, away: readonl
     if (missing?.length === 0) return;
     if (io.nowMs() > endMs || io.signal.aborted)
       throw unavailable(
-        missing === undefined ? "the cluster does not answer" : `${formatList(missing)} cannot be reached any more`,
-        "the upgrade has stopped; when all nodes are ready again, type the same again: it goes on where it stopped",
+        missing === undefined ? "the cluster is not responding" : `lost contact with ${formatList(missing)}`,
+        "the upgrade has stopped; when all nodes are ready, run the same command to resume it",
       );
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
@@ -220,23 +227,23 @@ async function waitForHealthy(session: Session, client: RpcClient, away: readonl
 async function upgradeOne({ io }: Session, { client, release, planned: { sha256 } }: Target): Promise<void> {
   await client.call("NodeService", "UpgradeNode", { sha256, ...release }, { timeoutMs: PLAN_TIMEOUT_MS, signal: io.signal });
   for (const endMs = io.nowMs() + UPGRADE_TIMEOUT_MS; ;) {
-    // Meanwhile no agent answers there.
+    // The call fails while the agent is restarting.
     const { upgrade } = await client
       .call("NodeService", "GetUpgrade", {}, { timeoutMs: CHUNK_TIMEOUT_MS })
       .catch(() => ({ upgrade: null }));
     if (upgrade?.phase === "done") return;
     if (upgrade?.phase === "failed") throw unavailable(upgrade.reason, upgrade.hint);
     if (io.nowMs() > endMs) throw new RoostError({ kind: "timeout", what: "the upgrade", afterMs: UPGRADE_TIMEOUT_MS });
-    if (io.signal.aborted) throw unavailable("interrupted; the upgrade of this node goes on by itself");
+    if (io.signal.aborted) throw unavailable("interrupted; this node's upgrade continues in the background");
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
-/** @param left nodes that do not have the new version */
+/** @param left The nodes that have not been upgraded. */
 function abortedError(thrown: unknown, name: string, left: readonly string[]): RoostError {
   const { message, hint = "" } = asRoostError(thrown);
   return unavailable(
-    `the upgrade has stopped at ${name}: ${message}`,
-    `${hint === "" ? "" : `${hint}; `}not upgraded: ${formatList(left)}. To go on, type the same again; to go back, run \`roost upgrade FILE\` with the earlier file on each upgraded host`,
+    `the upgrade stopped at ${name}: ${message}`,
+    `${hint === "" ? "" : `${hint}; `}not upgraded: ${formatList(left)}. Run the same command to resume, or roll back by running \`roost upgrade OLD-FILE\` on each upgraded host`,
   );
 }

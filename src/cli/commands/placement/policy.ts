@@ -1,7 +1,7 @@
-/** The verbs of policies beyond the standard ones, and roost zone. */
+/** The policy commands beyond the standard ones, and roost zone. */
 import { invalid } from "../../../base/errors.ts";
 import type { LintPoliciesResponse__Output } from "../../../gen/roost/v1/policy.ts";
-import type { ResourceKind } from "../../../model/resource.ts";
+import { capitalize, type ResourceKind } from "../../../model/resource.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { type Io, colorize } from "../../io.ts";
@@ -15,7 +15,7 @@ export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind):
   for (const verb of ["enable", "disable"]) {
     group
       .command(`${verb} <policy...>`)
-      .description(`${verb} policies; running VMs are not migrated`)
+      .description(`${capitalize(verb)} policies without migrating running VMs`)
       .sessionAction(async (session, names: string[]) => {
         const find = async (name: string) => ({ id: name, ...(await getResource(session, kind, name)) });
         await forEachRow(io, await findAll(io, names, { what: "policy", find }), ({ id }) =>
@@ -25,8 +25,11 @@ export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind):
   }
   group
     .command("lint [policy...]")
-    .description("check policies, also against the failure of any one node or zone; by default all enabled ones")
-    .option("-f, --file <file>", "check the policies in a manifest as if they were applied and enabled")
+    .summary("Check policies for conflicts")
+    .description(
+      "Check policies for conflicts, including after the failure of any one node or zone. By default, check all enabled policies.",
+    )
+    .option("-f, --file <file>", "Check the policies in a manifest as if they were applied and enabled")
     .sessionAction(async (session, names: string[], { file }: { file?: string }) => {
       const report = file === undefined ? await lint(session, names, []) : await lintFile(session, names, file, kind);
       await printReport(session, report);
@@ -41,10 +44,10 @@ function lint({ call }: Session, policies: string[], drafts: object[]): Promise<
 async function lintFile(session: Session, names: string[], path: string, kind: ResourceKind): Promise<LintPoliciesResponse__Output> {
   const { name, text } = await readInput(session, path);
   const file = await parseManifest(name, text, kind.name);
-  const hint = "roost help manifest shows whole policies";
+  const hint = "see `roost help manifest` for an example";
   if (file.faults.length > 0) throw locateViolations(file, name, [], hint);
   const drafts = file.definitions.map(({ input }) => input);
-  if (file.definitions.some((document) => document.kind !== kind)) throw invalid(name, "expected only policies");
+  if (file.definitions.some((document) => document.kind !== kind)) throw invalid(name, "must contain only policies");
   return await lint(session, names, drafts).catch((error: unknown) => {
     const violations = getViolations(error);
     throw violations === null ? error : locateViolations(file, name, violations, hint);
@@ -60,18 +63,24 @@ async function printReport({ io, format, json }: Session, report: LintPoliciesRe
       `  ${policies.length === 1 ? "policy" : "policies"} ${policies.join(", ")}${vms.length === 0 ? "" : `; VMs ${vms.join(", ")}`}\n`,
     );
   }
-  if (violations.length > 0) io.out("Running VMs that violate a policy (none was migrated):\n");
+  if (violations.length > 0) io.out("Running VMs that violate a policy (they are not migrated automatically):\n");
   for (const { vm, node, wish, policy } of violations) io.out(`  ${vm} on ${node}: ${wish} (${policy})\n`);
-  if (findings.length === 0 && violations.length === 0) io.out("no problems found\n");
-  if (!complete) io.err("there are too many nodes and policies to try every failure; only the most likely ones were tried\n");
+  if (findings.length === 0 && violations.length === 0) io.out("No problems found.\n");
+  if (!complete)
+    io.err("Only the most likely failures were checked, because the cluster has too many nodes and policies to check them all.\n");
 }
 
 export function addZoneCommands(program: RoostCommand, io: Io): void {
-  const zone = program.command("zone").description("availability zones, and which is primary in an active-active pair");
+  const zone = program
+    .command("zone")
+    .summary("Manage availability zones")
+    .description(
+      "Manage availability zones and their primary or secondary roles. To put a node in a zone, run `roost node set NODE --zone ZONE`.",
+    );
   zone
     .command("list")
     .alias("ls")
-    .description("zones with their roles and nodes")
+    .description("List zones with their roles and nodes")
     .sessionAction(async (session) => {
       const { zones } = await session.call("PolicyService", "ListZones", { consistency: session.consistency });
       await session.printList("Zone", zones, [
@@ -82,7 +91,8 @@ export function addZoneCommands(program: RoostCommand, io: Io): void {
     });
   zone
     .command("set <zone> <role>")
-    .description("give a zone the role primary, secondary or none; VMs go to primary zones as long as there is room")
+    .summary("Set a zone's role: primary, secondary or none")
+    .description("Set a zone's role to primary, secondary or none. VMs are scheduled in primary zones as long as those have capacity.")
     .sessionAction(async (session, name: string, role: string) => {
       const answer = await session.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() });
       if (!isHumanFormat(session.format)) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));

@@ -1,5 +1,7 @@
-/** roost explain, what-if, scheduler: asked of a cluster, or of a plan file without any. */
+/** roost explain, what-if and scheduler, against a live cluster or a plan file. */
 import { invalid, RoostError } from "../../../base/errors.ts";
+import { formatMib } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type {
   ExplainVmResponse__Output,
   NodeVerdict__Output,
@@ -20,7 +22,10 @@ import { addRebalanceLimits, type RebalanceFlags, rebalanceLimits } from "./reba
 export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   addExplain(program, io);
   addWhatIf(program, io);
-  const scheduler = program.command("scheduler").description("make earlier plans again, and plans without a cluster (roost docs planfile)");
+  const scheduler = program
+    .command("scheduler")
+    .summary("Replay scheduling decisions or plan offline")
+    .description("Replay past scheduling decisions, or run the scheduler on a plan file without a cluster. See `roost docs planfile`.");
   addLive(scheduler, io, handlers);
   addOffline(scheduler, io, handlers);
 }
@@ -28,9 +33,12 @@ export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Ha
 function addExplain(program: RoostCommand, io: Io): void {
   program
     .command("explain <vm>")
-    .description("why a VM is where it is: what was decided about every node, with the numbers of that time")
-    .option("--why-not <node>", "the smallest change after which the VM would fit on this node; `all` for every node")
-    .option("--revision <n>", "an earlier decision (default: the last)")
+    .summary("Explain why a VM was placed on its node")
+    .description(
+      "Explain why a VM was placed on its node, or why it is pending. Shows each node's verdict and score at the time of the decision.",
+    )
+    .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node, or `all` for every node")
+    .option("--revision <n>", "Explain the decision at this revision (default: the latest)")
     .addHelpText("after", "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n")
     .sessionAction(async (session, vm: string, options: { whyNot?: string; revision?: string }) => {
       const revision = parseCount("--revision", options.revision ?? "0");
@@ -44,12 +52,15 @@ function addExplain(program: RoostCommand, io: Io): void {
 function addWhatIf(program: RoostCommand, io: Io): void {
   program
     .command("what-if <statements>")
-    .description("try changes on a copy of the cluster's state, and say which VMs would move, wait or be lost; changes nothing")
-    .option("-f, --file <file>", "file with VM definitions that `add` can use")
+    .summary("Simulate failures and changes")
+    .description(
+      "Simulate failures and changes on a copy of the cluster state, and show which VMs would move, stay pending or go down. Nothing is changed.",
+    )
+    .option("-f, --file <file>", "File of VM definitions for `add` statements")
     .addHelpText(
       "after",
       `
-Statements, divided by semicolons:
+Statements, separated by semicolons:
   fail NODE                    fail zone ZONE
   drain NODE                   disable NODE                 enable NODE
   add COUNT VM                 remove VM                    stop VM, start VM
@@ -72,24 +83,25 @@ Examples:
 function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   scheduler
     .command("export [file]")
-    .description("write the cluster as a plan file; without a name, to standard output")
-    .option("--history", "include the recorded decisions, so that the file can be replayed")
+    .summary("Export the cluster as a plan file")
+    .description("Export the cluster as a plan file. Without a file name, write to standard output.")
+    .option("--history", "Include recorded decisions, so that the file can be replayed")
     .sessionAction(async (session, file: string | undefined, options: { history?: boolean }) => {
       const request = { history: options.history ?? false, consistency: session.consistency };
       const { text } = await session.call("SchedulerService", "ExportPlanFile", request);
       if (file === undefined || file === "-") return io.out(text);
       await io.writeFile(file, text);
-      io.err(`${file}: written\n`);
+      io.err(`Exported to ${file}\n`);
     });
   scheduler
     .command("replay")
-    .description("make recorded plans again, and say whether a VM would be placed elsewhere now")
-    .option("--from <revision>", "first revision (default: the oldest that is kept)")
-    .option("--to <revision>", "last revision (default: the newest)")
-    .option("--set <key=value...>", "use another value of this setting")
-    .option("--cluster <file>", "use a plan file instead of the cluster; it needs a recording, or --request")
-    .option("--request <file>", "with --cluster: a request file, instead of the recording")
-    .option("--answer <file>", "with --request: what `scheduler plan -o json` printed earlier")
+    .description("Replay recorded decisions and show differences")
+    .option("--from <revision>", "First revision (default: the oldest retained)")
+    .option("--to <revision>", "Last revision (default: the latest)")
+    .option("--set <key=value...>", "Override a setting for the replay")
+    .option("--cluster <file>", "Replay from a plan file, which needs recorded history or --request")
+    .option("--request <file>", "With --cluster, replay this request file instead of the history")
+    .option("--answer <file>", "With --request, compare against this output of `roost scheduler plan -o json`")
     .addHelpText("after", "\nExamples:\n  roost scheduler replay\n  roost scheduler replay --set scheduler.scoring=consolidate\n")
     .action(async (options: ReplayFlags, command: RoostCommand) => {
       const settings = parseSettings(options.set ?? []);
@@ -98,7 +110,7 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
       const { cluster, request = null, answer = null } = options;
       if (cluster !== undefined) {
         if (request !== null && Object.keys(settings).length > 0)
-          throw invalid("--set", "can be used with a recording, not with --request", "write the settings into the cluster's file");
+          throw invalid("--set", "cannot be combined with `--request`", "put the settings in the plan file instead");
         const files = { cluster, request };
         return printOffline(
           io,
@@ -106,8 +118,7 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
           await handlers.schedulerReplay(files, { answer, from, to: to ?? Number.MAX_SAFE_INTEGER, settings }),
         );
       }
-      if (request !== null || answer !== null)
-        throw invalid(request === null ? "--answer" : "--request", "can be used with --cluster only");
+      if (request !== null || answer !== null) throw invalid(request === null ? "--answer" : "--request", "requires `--cluster`");
       await withSession(io, command, (session) => replayLive(session, { from, to: to ?? 0, settings }));
     });
 }
@@ -134,25 +145,25 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
   if (session.isStructured) return session.print(session.json("ReplayPlansResponse")(answer));
   io.out(
     formatTable(
-      ["REVISION", "TIME", "KIND", "VMS", "PLACED", "AGAIN", "SAME", "DIFFERENCES"],
+      ["REVISION", "TIME", "KIND", "VMS", "PLACED", "REPLAYED", "IDENTICAL", "DIFFERENCES"],
       rows.map((row) => [
         String(row.revision),
         formatTime(row.atMs),
         row.kind,
         String(row.vms),
         String(row.placed),
-        row.placedAgain === null ? "out of retention" : String(row.placedAgain),
+        row.placedAgain === null ? "history expired" : String(row.placedAgain),
         row.identical ? "yes" : "no",
         row.differences.length > 0
-          ? row.differences.map(({ vm, before, after }) => `${vm}: ${before ?? "nowhere"} → ${after ?? "nowhere"}`).join(", ")
+          ? row.differences.map(({ vm, before, after }) => `${vm}: ${before ?? "no node"} → ${after ?? "no node"}`).join(", ")
           : row.identical || row.placedAgain === null
             ? ""
-            : "same nodes, other scores",
+            : "same nodes, different scores",
       ]),
       ["VMS", "PLACED"],
     ),
   );
-  if (rows.length === 0) io.err(`no plan is recorded in this range; the history begins at revision ${oldestRevision}\n`);
+  if (rows.length === 0) io.err(`No decisions are recorded in this range. The history starts at revision ${oldestRevision}.\n`);
 }
 
 function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
@@ -160,17 +171,17 @@ function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
     scheduler
       .command(name)
       .description(about)
-      .requiredOption("--cluster <file>", "the cluster, as a plan file; - reads standard input")
-      .requiredOption("--request <file>", "the request, as a file");
-  add("plan", "plan a request on a cluster in a file").action(
+      .requiredOption("--cluster <file>", "Plan file that describes the cluster, or - for standard input")
+      .requiredOption("--request <file>", "File with the placement request");
+  add("plan", "Run a placement request against a plan file").action(
     async (options: { cluster: string; request: string }, command: RoostCommand) => {
       const { cluster, request } = options;
       await printOffline(io, command, await handlers.schedulerPlan({ cluster, request }));
     },
   );
-  add("explain", "why each node was taken or refused for one VM of a file")
-    .requiredOption("--vm <name>", "the VM in question")
-    .option("--why-not <node>", "the smallest change after which the VM would fit on this node; `all` for every node")
+  add("explain", "Explain a VM's placement in a plan file")
+    .requiredOption("--vm <name>", "VM to explain")
+    .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node, or `all` for every node")
     .action(async (options: { cluster: string; request: string; vm: string; whyNot?: string }, command: RoostCommand) => {
       const { cluster, request, vm, whyNot = null } = options;
       await printOffline(io, command, await handlers.schedulerExplain({ cluster, request }, { vm, whyNot }));
@@ -178,16 +189,16 @@ function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   addRebalanceLimits(
     scheduler
       .command("rebalance")
-      .description("show live migrations that would spread the load of a cluster in a file more evenly")
-      .requiredOption("--cluster <file>", "the cluster, as a plan file; - reads standard input"),
+      .description("Plan a rebalance for a plan file")
+      .requiredOption("--cluster <file>", "Plan file that describes the cluster, or - for standard input"),
   ).action(async ({ cluster, ...flags }: RebalanceFlags & { cluster: string }, command: RoostCommand) => {
     const { maxMib = null, maxSteps = null, ...rest } = rebalanceLimits(flags);
     await printOffline(io, command, await handlers.schedulerRebalance(cluster, { maxMib, maxSteps, ...rest }));
   });
   scheduler
     .command("what-if <statements>")
-    .description("as `roost what-if`, on a cluster in a file")
-    .requiredOption("--cluster <file>", "the cluster, as a plan file; - reads standard input")
+    .description("Simulate failures and changes on a plan file")
+    .requiredOption("--cluster <file>", "Plan file that describes the cluster, or - for standard input")
     .action(async (script: string, options: { cluster: string }, command: RoostCommand) =>
       printOffline(io, command, await handlers.schedulerWhatIf(options.cluster, script)),
     );
@@ -234,15 +245,15 @@ function formatReasons(reasons: readonly PendingReason__Output[]): string {
 function verdictTable(verdicts: readonly NodeVerdict__Output[]): string {
   let rank = 0;
   return formatTable(
-    ["NODE", "VERDICT", "RANK", "SCORE", "CPU", "MEMORY", "WHY NOT"],
+    ["NODE", "VERDICT", "RANK", "SCORE", "CPU", "MEMORY", "REASON"],
     verdicts.map((one) => [
       one.node,
-      one.chosen ? "chosen" : one.refusals.length > 0 ? "refused" : one.tier > 0 ? "fits, less preferred" : "fits",
+      one.chosen ? "chosen" : one.refusals.length > 0 ? "rejected" : one.tier > 0 ? "fits, less preferred" : "fits",
       one.refusals.length > 0 ? "" : String(++rank),
       formatScore(one.score),
       formatScore(one.cpuScore),
       formatScore(one.memoryScore),
-      // The node's name is in its own column, so leave it out here.
+      // The node name has its own column.
       one.refusals.map(({ detail }) => detail.replace(`${one.node}: `, "")).join("; "),
     ]),
     ["RANK", "SCORE", "CPU", "MEMORY"],
@@ -256,30 +267,24 @@ function formatExplanation(io: Io, answer: ExplainVmResponse__Output): string {
     const ways = [`balanced ${decision.placedBalanced}`, `compact ${decision.placedCompact}`, `search ${decision.placedSearch}`];
     const tried = ways.filter((way) => !way.endsWith(" -1")).join(", ");
     text += formatFields([
-      ["Decision", `${decision.node === "" ? "no node would do" : decision.node}, ${formatTime(decision.atMs)}`],
-      ["Moved", decision.migrationReason === "" ? "" : `live, ${decision.migrationReason}`],
+      ["Decision", `${decision.node === "" ? "no suitable node" : decision.node}, ${formatTime(decision.atMs)}`],
+      ["Migration", decision.migrationReason === "" ? "" : `live migration, ${decision.migrationReason}`],
+      ["Revision", `${decision.revision} (based on the state at revision ${decision.viewRevision})`],
+      ["Plan", decision.vms === 0 ? "" : `${formatCount(decision.vms, "VM")}; placed per strategy: ${tried}; chose ${decision.method}`],
       [
-        "Revision",
-        `${decision.revision}, ${decision.migrationReason === "" ? "planned on" : "decided on"} the view at ${decision.viewRevision}`,
-      ],
-      [
-        "Plan",
-        decision.vms === 0 ? "" : `${decision.vms} ${decision.vms === 1 ? "VM" : "VMs"}; placed: ${tried}; ${decision.method} taken`,
-      ],
-      [
-        "Proof",
+        "Quality",
         decision.migrationReason !== ""
           ? ""
           : decision.proven
-            ? "proven: no plan places more of them"
-            : "not proven: another plan may place more",
+            ? "optimal: no plan places more VMs"
+            : "not proven optimal: another plan might place more VMs",
       ],
       [
         "Replay",
         answer.verdicts.length === 0 || decision.migrationReason !== ""
           ? ""
           : answer.identical
-            ? "the same, byte for byte"
+            ? "identical to the recorded plan"
             : colorize(io, "yellow", "differs from the recorded plan"),
       ],
     ]);
@@ -289,8 +294,8 @@ function formatExplanation(io: Io, answer: ExplainVmResponse__Output): string {
   else if (decision !== null) {
     const refused = Object.entries(decision.refused).map(([code, nodes]) => `${code} ${nodes}`);
     text += formatFields([
-      ["Best then", decision.top.map(({ node, score }) => `${node} ${formatScore(score)}`).join(", ")],
-      ["Refused then", refused.join(", ")],
+      ["Top nodes", decision.top.map(({ node, score }) => `${node} ${formatScore(score)}`).join(", ")],
+      ["Rejected", refused.join(", ")],
     ]);
   }
   if (answer.verdictsNow.length > 0) text += `\nNow:\n${verdictTable(answer.verdictsNow)}`;
@@ -300,7 +305,7 @@ function formatExplanation(io: Io, answer: ExplainVmResponse__Output): string {
 function formatWhyNot(answers: readonly WhyNot__Output[]): string {
   const setText = (set: readonly { text: string }[]): string => set.map((one) => one.text).join(" and ");
   return formatTable(
-    ["NODE", "FITS", "WHAT WOULD HAVE TO CHANGE"],
+    ["NODE", "FITS", "REQUIRED CHANGE"],
     answers.flatMap((one) => [
       [
         one.node,
@@ -311,7 +316,7 @@ function formatWhyNot(answers: readonly WhyNot__Output[]): string {
             ? setText(one.changes)
             : one.exact
               ? "no known change would help"
-              : `the search ended early: try --why-not ${one.node}`,
+              : `search incomplete; try \`--why-not ${one.node}\``,
       ],
       ...one.alternatives.map((set) => ["", "", `or ${setText(set.changes)}`]),
     ]),
@@ -322,41 +327,43 @@ function formatWhatIf(io: Io, answer: WhatIfResponse__Output): string {
   let text = "";
   for (const step of answer.steps) {
     text += `${colorize(io, "bold", step.text)}\n`;
-    for (const { vm, from, to } of step.moves) text += `  ${vm}: ${from || "nowhere"} → ${to || "nowhere"}\n`;
+    for (const { vm, from, to } of step.moves) text += `  ${vm}: ${from || "no node"} → ${to || "no node"}\n`;
     for (const note of step.notes) text += `  ${note}\n`;
-    if (step.moves.length + step.notes.length === 0) text += "  nothing moves\n";
+    if (step.moves.length + step.notes.length === 0) text += "  no VMs move\n";
   }
   if (answer.stranded.length > 0) {
-    text += `\n${colorize(io, "yellow", "Without a node at the end:")}\n`;
+    text += `\n${colorize(io, "yellow", "VMs left without a node:")}\n`;
     text += formatTable(
-      ["VM", "STATE", "HA", "WAS ON", "WHY"],
+      ["VM", "STATE", "HA", "PREVIOUS NODE", "REASON"],
       answer.stranded.map((one) => [one.vm, one.state, one.haEnabled ? "yes" : "no", one.from, formatReasons(one.reasons)]),
     );
   }
   text += `\n${formatTable(
-    ["NODE", "STATE", "VMS", "MEMORY MIB", "OF"],
+    ["NODE", "STATE", "VMS", "MEMORY", "CAPACITY"],
     answer.nodes.map((one) => [
       one.node,
       one.stateBefore === one.stateAfter ? one.stateAfter : `${one.stateBefore} → ${one.stateAfter}`,
       one.vmsBefore === one.vmsAfter ? String(one.vmsAfter) : `${one.vmsBefore} → ${one.vmsAfter}`,
-      one.memoryMibBefore === one.memoryMibAfter ? String(one.memoryMibAfter) : `${one.memoryMibBefore} → ${one.memoryMibAfter}`,
-      String(one.memoryLimitMib),
+      one.memoryMibBefore === one.memoryMibAfter
+        ? formatMib(one.memoryMibAfter)
+        : `${formatMib(one.memoryMibBefore)} → ${formatMib(one.memoryMibAfter)}`,
+      formatMib(one.memoryLimitMib),
     ]),
   )}`;
-  const percent = (share: number): string => `${(share * 100).toFixed(1)} %`;
+  const percent = (share: number): string => `${(share * 100).toFixed(1)}%`;
   const { balanceBefore: before, balanceAfter: after } = answer;
   text += `\n${formatFields([
     ["HA", answer.haFailed === 0 ? "" : formatHa(io, answer)],
     ["Memory in use", before === null || after === null ? "" : `mean ${percent(before.mean)} → ${percent(after.mean)}`],
     [
       "Spread",
-      before === null || after === null ? "" : `${percent(before.spread)} → ${percent(after.spread)}, fullest ${percent(after.max)}`,
+      before === null || after === null ? "" : `${percent(before.spread)} → ${percent(after.spread)}, fullest node ${percent(after.max)}`,
     ],
   ])}`;
   return text;
 }
 
 function formatHa(io: Io, { haFailed, haRecovered }: WhatIfResponse__Output): string {
-  if (haRecovered === haFailed) return `all ${haFailed} HA VMs that failed run again`;
-  return colorize(io, "red", `${haFailed - haRecovered} of ${haFailed} HA VMs that failed do not run again`);
+  if (haRecovered === haFailed) return `${haRecovered} of ${formatCount(haFailed, "affected HA VM")} would recover`;
+  return colorize(io, "red", `${haFailed - haRecovered} of ${formatCount(haFailed, "affected HA VM")} would not recover`);
 }

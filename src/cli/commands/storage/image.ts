@@ -1,4 +1,4 @@
-/** roost image …: what VMs are made from. */
+/** roost image. */
 import { basename, resolve } from "node:path";
 import { invalid } from "../../../base/errors.ts";
 import { deriveImageName, KNOWN_IMAGES } from "../../../model/storage/image-catalog.ts";
@@ -16,7 +16,7 @@ import { findAll, forEachRow, type Session, showEach } from "../../client/sessio
 import { formatFields } from "../../output/table.ts";
 import { type UploadResult, uploadFile, uploadInput } from "../../client/upload.ts";
 
-const WAIT = ["-w, --wait", "follow to the end, up to --timeout (default 5m)"] as const;
+const WAIT = ["-w, --wait", "Wait for completion, up to --timeout (default: 5m)"] as const;
 
 const COLUMNS: Column<Image__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
@@ -25,7 +25,7 @@ const COLUMNS: Column<Image__Output>[] = [
   { header: "POOL", cell: (row) => row.pool },
   { header: "NODES", cell: (row) => formatLocation(row) },
   { header: "USED BY", cell: (row) => row.usedBy.join(",") },
-  { header: "FROM", cell: (row) => row.source, wide: true },
+  { header: "SOURCE", cell: (row) => row.source, wide: true },
 ];
 
 function formatLocation({ nodes, state }: Image__Output): string {
@@ -39,7 +39,7 @@ export async function listImages({ call, consistency }: Session): Promise<Image_
 
 export async function getImage({ call, consistency }: Session, name: string): Promise<Image__Output> {
   const { image } = await call("ImageService", "GetImage", { image: name, consistency });
-  if (image === null) throw new Error("the answer has no image");
+  if (image === null) throw new Error("the response contains no image");
   return image;
 }
 
@@ -47,19 +47,19 @@ function formatImage(image: Image__Output): string {
   return formatFields([
     ["Image", image.name],
     ["State", image.state],
-    ["Size", image.sizeBytes === 0 ? "not known yet" : formatBytes(image.sizeBytes)],
+    ["Size", image.sizeBytes === 0 ? "unknown" : formatBytes(image.sizeBytes)],
     ["Format", image.format],
-    ["In pool", image.pool],
-    ["On nodes", formatLocation(image)],
+    ["Pool", image.pool],
+    ["Nodes", formatLocation(image)],
     ["Used by", image.usedBy.join(", ")],
-    ["From", image.source],
-    ["VDC", image.vdc === "default" ? "" : `${image.vdc}: no other may use it`],
+    ["Source", image.source],
+    ["VDC", image.vdc === "default" ? "" : `${image.vdc} (private)`],
     ["Checksum", image.checksum],
     ["Created", formatTime(image.createdAtMs)],
   ]);
 }
 
-/** Where the image comes from, for ImportImage. A file of this machine is there when this resolves. */
+/** Resolves the source for ImportImage, uploading it first if it is a local file. */
 async function resolveSource(
   session: Session,
   { openToSend }: Handlers,
@@ -77,7 +77,7 @@ async function resolveSource(
   }
 }
 
-/** The one that the user knows says more than the one of what was sent. */
+/** Prefers the user's checksum, which also detects a file that was corrupt before the upload. */
 function withChecksum(uploaded: UploadResult, checksum: string): UploadResult {
   return checksum === "" ? uploaded : { ...uploaded, checksum };
 }
@@ -96,61 +96,79 @@ async function captureImage(session: Session, name: string, source: string | und
   const { io, call } = session;
   const { fromVm: vm = "", fromVolume: volume = "", forAll = false, pool = "", wait = false } = options;
   if (source !== undefined || options.checksum !== undefined || options.node !== undefined)
-    throw invalid("source", "expected either --from-vm, --from-volume or another source", "the disk is copied where it is");
+    throw invalid(
+      "source",
+      "cannot be combined with `--from-vm` or `--from-volume`",
+      "omit the source, `--checksum` and `--node` to copy the disk within the cluster",
+    );
   const { taskId } = await call("ImageService", "CaptureImage", { name, vm, volume, allVdcs: forAll, pool, requestId: io.newId() });
   await reportImport(session, name, taskId, wait);
   if (vm !== "")
     io.err(
-      `VMs that are made from it have the same machine id, unless you ran \`cloud-init clean --machine-id\` in ${vm} before you turned it off\n`,
+      `VMs created from this image will share a machine ID, unless you ran \`cloud-init clean --machine-id\` in ${vm} before stopping it.\n`,
     );
 }
 
-/** Says what became of an import. */
+/** Prints the result of an import, optionally waiting for it first. */
 async function reportImport(session: Session, name: string, taskId: string, wait: boolean): Promise<void> {
   const { io } = session;
   if (wait) await followTask(session, { id: taskId, name }, { onward: false });
   if (session.isStructured)
     return await session.print(session.json("ImportImageResponse")({ image: await getImage(session, name), taskId }));
-  io.out(`${name}: ${wait ? "imported" : `import asked (${taskId}); roost task watch ${taskId} follows it`}\n`);
+  io.out(`${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${taskId}\``}\n`);
 }
 
 export function addImageCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  const image = program.command("image").description("what VMs are made from (roost docs images)");
+  const image = program
+    .command("image")
+    .summary("Import and manage VM images")
+    .description("Import and manage the images that VMs are created from. See `roost docs images`.");
 
   image
     .command("list")
     .alias("ls")
-    .description("images, and the VMs that need them")
+    .description("List images and the VMs that use them")
     .sessionAction(async (session) => session.printList("Image", await listImages(session), COLUMNS));
 
   image
     .command("show <image...>")
     .alias("info")
-    .description("all about images")
+    .description("Show the details of images")
     .sessionAction((session, names: string[]) =>
       showEach(session, names, { find: (name) => getImage(session, name), json: session.json("Image"), text: formatImage }),
     );
 
   image
     .command("import <name> [source]")
+    .summary("Import an image from a URL, a file or the catalog")
     .description(
-      `get an image from https://..., from a file, from - (standard input), or by its name: ${[...KNOWN_IMAGES.keys()].join(", ")}`,
+      `Import an image from an HTTPS URL, a file, standard input (-) or the built-in catalog: ${[...KNOWN_IMAGES.keys()].join(", ")}.`,
     )
-    .option("--from-vm <vm>", "make it of the first disk of a VM that is off")
-    .option("--from-volume <volume>", "make it of another volume (roost volume list)")
-    .option("--for-all", "with these two: every vdc may use it, and not only that of the VM")
-    .option("--checksum <hex>", "sha256 or sha512 that it must have")
-    .option("--pool <pool>", "where to keep it (default: the pool default, or the only one)")
-    .option("--node <node>", "node that downloads it; the file is then one of that node (default: a file of this machine)")
+    .option("--from-vm <vm>", "Create the image from the first disk of a stopped VM")
+    .option("--from-volume <volume>", "Create the image from a volume")
+    .option("--for-all", "With --from-vm or --from-volume, share the image with all vdcs")
+    .option("--checksum <hex>", "Expected SHA-256 or SHA-512 checksum")
+    .option("--pool <pool>", 'Pool to store the image in (default: the pool named "default", or the only pool)')
+    .option("--node <node>", "Node that downloads the URL or has the file (default: upload the file from this machine)")
     .option(...WAIT)
+    .addHelpText(
+      "after",
+      `
+Examples:
+  roost image import debian --wait
+  roost image import ./appliance.qcow2 --wait
+  roost image import base https://example.org/base.qcow2 --checksum HEX
+  roost image import golden --from-vm web1
+`,
+    )
     .sessionAction(async (session, first: string, second: string | undefined, options: ImportOptions) => {
-      // A file or an address alone gives the image its name, too.
+      // A lone path or URL also provides the image name.
       const isSource = second === undefined && !KNOWN_IMAGES.has(first) && /\/|\.[a-z]/.test(first);
       const [name, source] = isSource ? [deriveImageName(basename(first)), first] : [first, second];
       const { wait = false } = options;
       if (options.fromVm !== undefined || options.fromVolume !== undefined) return await captureImage(session, name, source, options);
       if (source === undefined && !KNOWN_IMAGES.has(name))
-        throw invalid("source", `expected an address, a file or -; images with a known address are ${[...KNOWN_IMAGES.keys()].join(", ")}`);
+        throw invalid("source", `expected a URL, a file, - or a catalog image (${[...KNOWN_IMAGES.keys()].join(", ")})`);
       const from = await resolveSource(session, handlers, { name, source: source ?? name }, options);
       const { taskId, verification } = await session.call("ImageService", "ImportImage", { name, ...from, requestId: io.newId() });
       if (verification !== "") io.err(`${name}: ${verification}\n`);
@@ -159,7 +177,8 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
 
   image
     .command("download <name> [file]")
-    .description("write an image to a new file of this machine; - is standard output (default: NAME.qcow2 or NAME.raw)")
+    .summary("Download an image to a local file")
+    .description("Download an image to a new local file (default: NAME.qcow2 or NAME.raw), or - for standard output.")
     .sessionAction(async (session, name: string, path: string | undefined) => {
       const found = await getImage(session, name);
       if (path === "-") return await downloadImage(session, found, (bytes) => io.raw.write(bytes));
@@ -172,13 +191,13 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
         throw thrown;
       }
       await file.commit();
-      io.out(`${name}: written to ${target}\n`);
+      io.out(`${name}: saved to ${target}\n`);
     });
 
   image
     .command("delete <image...>")
     .alias("rm")
-    .description("delete images that no VM needs; asks before")
+    .description("Delete unused images")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
@@ -186,14 +205,14 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
       const images = await findAll(io, names, { what: "image", find, destroys: true });
       await confirm(
         io,
-        images.map((one) => `${one.name}: deleted for good; VMs that were made from it keep their disks`),
+        images.map((one) => `Image ${one.name} will be deleted permanently. VMs created from it keep their disks.`),
         "Delete?",
         yes,
       );
       await forEachRow(io, images, async ({ name }) => {
         const { taskIds } = await session.call("ImageService", "DeleteImage", { image: name, requestId: io.newId() });
         if (wait) for (const id of taskIds) await followTask(session, { id, name }, { onward: false });
-        io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskIds.join(", ")})`}\n`);
+        io.out(`${name}: ${wait ? "deleted" : `deleting (${taskIds.join(", ")})`}\n`);
       });
     });
 }

@@ -7,7 +7,7 @@ import { isHumanFormat, printValue } from "../../output/format.ts";
 export function addPoolVerbs(group: RoostCommand, io: Io): void {
   group
     .command("drivers")
-    .description("list the storage drivers and their settings")
+    .description("List storage drivers and their settings")
     .sessionAction(async ({ call, format, json }) => {
       const { drivers } = await call("PoolService", "ListPoolDrivers", {});
       if (!isHumanFormat(format)) return printValue(io, format, drivers.map(json("PoolDriver")));
@@ -21,11 +21,14 @@ export function addPoolVerbs(group: RoostCommand, io: Io): void {
     });
   group
     .command("take-over <pool>")
-    .description("let a node use the pool's directory as it is: a new disk, or one from a removed node or a deleted pool")
-    .option("--node <node>", "the node with the directory; not needed for a shared pool")
+    .summary("Adopt a pool's existing or replaced directory")
+    .description(
+      "Let a node use the pool's directory as it is, after you replaced a disk or reused the directory of a removed node or a deleted pool.",
+    )
+    .option("--node <node>", "Node that has the directory (not needed for a shared pool)")
     .sessionAction(async ({ call }, name: string, { node = "" }: { node?: string }) => {
       const { pool } = await call("PoolService", "TakeOverPool", { name, node, requestId: io.newId() });
       const missing = pool === null ? "" : listPoolProblems(pool).join("; ");
-      io.out(`${name}: ${missing === "" ? "all nodes have it" : `still missing on ${missing}`}\n`);
+      io.out(`${name}: ${missing === "" ? "available on all nodes" : `still unavailable on ${missing}`}\n`);
     });
 }

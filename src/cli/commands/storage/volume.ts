@@ -1,4 +1,4 @@
-/** roost volume …: the disks of VMs, and images for them. */
+/** roost volume. */
 import { resolve } from "node:path";
 import { formatBytes } from "../../../base/units.ts";
 import type { Volume__Output } from "../../../gen/roost/v1/volume.ts";
@@ -11,7 +11,7 @@ import type { Column } from "../../output/format.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 
-const WAIT = ["-w, --wait", "follow to the end, up to --timeout (default 5m)"] as const;
+const WAIT = ["-w, --wait", "Wait for completion, up to --timeout (default: 5m)"] as const;
 
 const COLUMNS: Column<Volume__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
@@ -37,7 +37,7 @@ export async function listVolumes({ call, consistency }: Session): Promise<Volum
 
 async function getVolume({ call, consistency }: Session, text: string): Promise<Volume__Output> {
   const { volume } = await call("VolumeService", "GetVolume", { volume: text, consistency });
-  if (volume === null) throw new Error("the answer has no volume");
+  if (volume === null) throw new Error("the response contains no volume");
   return volume;
 }
 
@@ -46,42 +46,46 @@ function formatVolume(volume: Volume__Output): string {
     ["Volume", volume.name],
     ["ID", volume.id],
     ["State", volume.state],
-    ["Size", volume.sizeBytes === 0 ? "not known yet" : formatBytes(volume.sizeBytes)],
+    ["Size", volume.sizeBytes === 0 ? "unknown" : formatBytes(volume.sizeBytes)],
     ["Format", volume.format],
-    ["On node", volume.node],
-    ["Disk of", volume.vm],
+    ["Node", volume.node],
+    ["VM", volume.vm],
     ["Used by", volume.vm === "" ? volume.usedBy.join(", ") : ""],
     ["Deleted with VM", volume.vm === "" || volume.state === "trash" ? "" : volume.standalone ? "no" : "yes"],
-    ["Second copy of", volume.copyOf],
+    ["Copy of", volume.copyOf],
     ["VDC", volume.vdc],
-    ["Copied from", volume.source],
+    ["Source", volume.source],
     ["Created", formatTime(volume.createdAtMs)],
   ]);
 }
 
 export function addVolumeCommands(program: RoostCommand, io: Io): void {
-  const volume = program.command("volume").description("the disks of VMs, and images for them (roost docs pools)");
+  const volume = program
+    .command("volume")
+    .summary("Manage VM disks and other volumes")
+    .description("Manage VM disks and other volumes in storage pools. See `roost docs pools`.");
 
   volume
     .command("list")
     .alias("ls")
-    .description("volumes, and the VMs that need them")
+    .description("List volumes and the VMs that use them")
     .sessionAction(async (session) => session.printList("Volume", await listVolumes(session), COLUMNS));
 
   volume
     .command("show <volume...>")
-    .description("all about volumes")
+    .description("Show the details of volumes")
     .sessionAction((session, names: string[]) =>
       showEach(session, names, { find: (name) => getVolume(session, name), json: session.json("Volume"), text: formatVolume }),
     );
 
   volume
     .command("import <pool/name> <source>")
+    .summary("Import a disk image into a pool")
     .description(
-      "copy an image into a pool, from a file of a node or from https://...; the end of the name, .raw or .qcow2, says which format it gets",
+      "Copy a disk image into a pool from an HTTPS URL or a file on a node. The name's extension, .raw or .qcow2, sets the volume's format.",
     )
-    .option("--node <node>", "node that has the file, or downloads it (default: the node that answers)")
-    .option("--checksum <hex>", "sha256 or sha512 that a download must have")
+    .option("--node <node>", "Node that has the file or downloads the URL (default: the node you are connected to)")
+    .option("--checksum <hex>", "Expected SHA-256 or SHA-512 checksum of the download")
     .option(...WAIT)
     .sessionAction(async (session, name: string, source: string, options: { node?: string; checksum?: string; wait?: boolean }) => {
       const { node = "", checksum = "", wait = false } = options;
@@ -92,27 +96,27 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
         const row = await getVolume(session, answer.volume?.id ?? name);
         return session.print(session.json("ImportVolumeResponse")({ ...answer, volume: row }));
       }
-      io.out(`${name}: ${wait ? "imported" : `import asked (${answer.taskId}); roost task watch ${answer.taskId} follows it`}\n`);
+      io.out(`${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${answer.taskId}\``}\n`);
     });
 
   volume
     .command("delete <volume...>")
     .alias("rm")
-    .description("delete the data of volumes that no VM needs; asks before")
+    .description("Delete unused volumes and their data")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
       const volumes = await findAll(io, names, { what: "volume", find: (name) => getVolume(session, name), destroys: true });
       await confirm(
         io,
-        volumes.map((one) => `${one.name}: its data are deleted for good`),
+        volumes.map((one) => `Volume ${one.name} and its data will be deleted permanently.`),
         "Delete?",
         yes,
       );
       await forEachRow(io, volumes, async ({ id, name }) => {
         const { taskId } = await session.call("VolumeService", "DeleteVolume", { volume: id, requestId: io.newId() });
         if (wait) await followTask(session, { id: taskId, name }, { onward: false });
-        io.out(`${name}: ${wait ? "deleted" : `deletion asked (${taskId})`}\n`);
+        io.out(`${name}: ${wait ? "deleted" : `deleting (${taskId})`}\n`);
       });
     });
 }
