@@ -227,7 +227,7 @@ t.test("no key gets into a file that others can read", async (t) => {
   t.match(await cli.run(["context", "issue"], { isWorldReadable: isOpenToOthers }), {
     code: 4,
     out: "",
-    err: /other users .* could read[^]*--out FILE/,
+    err: /world-readable[^]*--out FILE/,
   });
   t.match(await cli.run(["context", "issue", "--endpoint", "127.0.0.1:1", "--out", "/x/lab.yaml"], { isWorldReadable: isOpenToOthers }), {
     code: 0,
@@ -237,7 +237,10 @@ t.test("no key gets into a file that others can read", async (t) => {
   t.match(await cli.run(["vm", "list", "--context", "/x/lab.yaml"], { isWorldReadable: isOpenToOthers }), {
     err: /^warning: other users .* chmod 600 \/x\/lab.yaml$/m,
   });
-  t.match(await cli.run(["token", "create"], { isWorldReadable: isOpenToOthers }), { code: 0, err: /^warning: other users/m });
+  t.match(await cli.run(["token", "create"], { isWorldReadable: isOpenToOthers }), {
+    code: 0,
+    err: /^warning: the output file is world-readable/m,
+  });
 });
 
 t.test("down stops the local agent", async (t) => {
@@ -424,7 +427,7 @@ t.test("a parked node says until when", async (t) => {
   await store.propose({ type: "node.park", nodeId, durationMs: 600_000 }, { actor: `node:${nodeId}` });
   // 1,000 s and 600 s.
   t.match((await host.run(["node", "list"])).out, /^n1 +ready +\S+ .*\nn2 +ready, parked until 1970-01-01 00:26:40Z /m);
-  t.match((await host.run(["node", "show", "n2"])).out, /^Parked: +until 1970-01-01 00:26:40Z: a planned restart/m);
+  t.match((await host.run(["node", "show", "n2"])).out, /^Parked: +until 1970-01-01 00:26:40Z for a planned restart/m);
   const rows = async (): Promise<unknown> => JSON.parse((await host.run(["node", "list", "-o", "json"])).out);
   t.match(await rows(), [{ parkedUntilMs: 0 }, { parkedUntilMs: 1_600_000 }]);
   const { info, parkRevision } = store.view().nodes.get(nodeId)!;
@@ -455,7 +458,7 @@ t.test("doctor without an agent looks at the host itself", async (t) => {
   const alone = { env: { ROOST_SOCKET: `${cli.folder}/none.sock` } };
   t.match(await cli.run(["doctor"], alone), {
     code: 1,
-    err: /no agent runs here/,
+    err: /The agent is not running/,
     out: /! kvm: there is no \/dev\/kvm\n {2}switch on virtualization\n1 found on this host/,
   });
   t.match(await cli.run(["doctor", "--host", "--data", "/d", "-o", "json"]), { code: 1, out: /"code": "kvm"/ });
@@ -493,8 +496,8 @@ t.test("the whole cluster is shut down after a question, and taken back", async 
   t.match(await cli.run(["cluster", "shutdown"]), { code: 2, err: /--yes: is needed/ });
   t.match(await cli.run(["cluster", "shutdown", "--no-wait"], { ask: async () => "y" }), {
     code: 0,
-    out: /`roost cluster start` cancels it/,
+    out: /cancel with `roost cluster start`/,
   });
-  t.match((await cli.run(["cluster", "show"])).out, /Power: +all VMs are off/);
-  t.match(await cli.run(["cluster", "start"]), { code: 0, out: /0 VMs start/ });
+  t.match((await cli.run(["cluster", "show"])).out, /Power: +all VMs are stopped/);
+  t.match(await cli.run(["cluster", "start"]), { code: 0, out: /Starting 0 VMs/ });
 });

@@ -59,14 +59,14 @@ const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
   down: ["", /^Would stop the agent/],
   upgrade: ["new --all", /^Would upgrade n\d, n\d, n\d, in this order/],
   "state backup": ["out", /^Would write out/],
-  "cluster recover": ["--yes", /^With --yes/m],
+  "cluster recover": ["--yes", /^With `--yes`/m],
   "cluster shutdown": ["", /shut/],
   "cluster verify": ["", /^Would wait for the nodes/],
   "node disable": ["n2", /^node\.\S+ n2: /],
-  "node drain": ["n1 --wait", /^VM +WOULD.*\nweb +blocked/],
+  "node drain": ["n1 --wait", /^VM +ACTION.*\nweb +blocked/],
   "node fencing test": ["n2", /^Would query the fence devices/],
   "node set": ["n2 --address 10.0.0.9", /^Would change the address of n2/],
-  "node remove": ["n3", /n3/],
+  "node delete": ["n3", /n3/],
   "token create": ["", /^token\./],
   "vm create": ["-f db.yaml --wait", /^NAME.*\ndb /],
   "vm apply": ["-f db.yaml", /^db: would be created/],
@@ -77,7 +77,7 @@ const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
   "settings set": ["scheduler.enabled off", /scheduler\.enabled/],
   "user delete": ["ann", /ann/],
   "user token create": ["ci --user ann", /ann/],
-  "context issue": ["--user ann", /^Would sign a certificate/],
+  "context create": ["--user ann", /^Would sign a certificate/],
 };
 
 function guessArguments({ registeredArguments, options }: Command): string[] {

@@ -19,7 +19,7 @@ t.test("a cluster goes off and on", async (t) => {
   await writeFile(file, ["a", "b", "off"].map((name) => `name: ${name}\ncpus: 1\nmemory: 64MiB\n`).join("---\n"));
   await first.must("vm", "create", "-f", file, "--wait");
   await first.must("vm", "force-shutdown", "off", "--wait");
-  t.match(await first.must("cluster", "shutdown", "--yes"), /all VMs are off, and the agents stop/);
+  t.match(await first.must("cluster", "shutdown", "--yes"), /All VMs are stopped and the agents are exiting/);
   for (const host of all) t.equal(await host.waitForExit(), 0);
 
   for (const host of [third, second]) await host.up();

@@ -15,7 +15,7 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   const home = cluster.node((await cluster.vm("web")).node);
   await cluster.waitForMarks(home, "web");
   const drained = await cluster.roost(["node", "drain", home.name, "--wait"]);
-  t.match(drained.stderr, /roost vm move-disks web --pool shared[^]*does not get empty by waiting/);
+  t.match(drained.stderr, /roost vm move-disks web --pool shared[^]*the drain cannot finish/);
   await cluster.must(["node", "undrain", home.name]);
 
   await cluster.must(["vm", "force-shutdown", "web", "--wait"]);

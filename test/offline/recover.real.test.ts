@@ -147,9 +147,9 @@ t.test(
     await t.test("by rejoining they come back under their own name, even past the end of their certificates", async (t) => {
       await endCertificate(n2);
       await runsBesides(n2, "left");
-      t.match(await n2.must("cluster", "rejoin", n3.api), /does not know. They are ended when the node is back: left\./);
+      t.match(await n2.must("cluster", "rejoin", n3.api), /unknown to the cluster and will be stopped when the node rejoins: left\./);
       t.match((await n2.roost("cluster", "rejoin", n3.api, "--yes")).err, /the cluster does not know left, which run on n2/);
-      t.match(await n2.must("cluster", "rejoin", n3.api), `With --yes n2 goes from generation 1 to ${generation}`);
+      t.match(await n2.must("cluster", "rejoin", n3.api), `With \`--yes\`, n2 moves from generation 1 to ${generation}`);
       await n2.must("cluster", "rejoin", n3.api, "--yes", "--accept-loss");
       await n2.up();
       await n2.until(

@@ -24,7 +24,7 @@ t.test("an image is written whole or not at all", async (t) => {
   const checksum = createHash("sha256").update(IMAGE).digest("hex");
   t.match(await host.run(["image", "download", "debian"]), { code: 3 });
   await host.run(["image", "import", "debian", "https://example.org/debian.qcow2", "--checksum", checksum, "--wait"]);
-  t.match(await host.run(["image", "download", "debian"]), { code: 0, out: "debian: written to debian.raw\n" });
+  t.match(await host.run(["image", "download", "debian"]), { code: 0, out: "debian: saved to debian.raw\n" });
   t.same(asked, [0, 9], "after the break only the rest");
   t.equal(files.get("debian.raw"), IMAGE.toString());
 

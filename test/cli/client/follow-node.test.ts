@@ -38,18 +38,18 @@ t.test("a drain, until nothing is left", async (t) => {
     ["node", "drain", "n2", "--watch"],
     [
       ["0 VMs left\n", () => report(false, ["web"])],
-      ["web cannot leave", () => report(true, [])],
+      ["web cannot migrate", () => report(true, [])],
     ],
   );
-  t.same(watched, { code: 0, err: "n2: 0 VMs left\nn2: 0 VMs left\n  web cannot leave: its disks are local\n" });
+  t.same(watched, { code: 0, err: "n2: 0 VMs left\nn2: 0 VMs left\n  web cannot migrate: its disks are local\n" });
 
   await host.run(["node", "undrain", "n2"]);
   const ended = await told(host, ["node", "drain", "n2", "--watch"], [["0 VMs left\n", () => host.run(["node", "undrain", "n2"])]]);
   t.equal(ended.code, 8);
-  t.match(ended.err, /the drain of n2 has ended/);
+  t.match(ended.err, /the drain of n2 was cancelled/);
   const late = await told(host, ["node", "drain", "n2", "--watch", "--timeout", "1s"], []);
   t.equal(late.code, 8);
-  t.match(late.err, /n2 is not empty yet; the drain continues/);
+  t.match(late.err, /timed out waiting for n2 to drain; the drain continues/);
 });
 
 t.test("an attempt to fence, step by step", async (t) => {
@@ -88,11 +88,11 @@ t.test("an attempt to fence, step by step", async (t) => {
     host,
     ["node", "fence", "n2"],
     [
-      ["try 1 by n1\n", () => report(1, false)],
+      ["attempt 1, run by n1\n", () => report(1, false)],
       ["says on\n", () => tryIt()],
-      ["try 2 by n1\n", () => report(2, true)],
+      ["attempt 2, run by n1\n", () => report(2, true)],
     ],
   );
   t.equal(ran.code, 0);
-  t.match(ran.err, /^\+<s> n2: try 1 by n1\n\+<s> n2: n1: .*says on\n\+<s> n2: try 2 by n1\n$/);
+  t.match(ran.err, /^\+<s> n2: attempt 1, run by n1\n\+<s> n2: n1: .*says on\n\+<s> n2: attempt 2, run by n1\n$/);
 });

@@ -76,7 +76,7 @@ t.test("a script says --yes, a person is asked", async (t) => {
   t.equal((await cli.run(["vm", "delete", "web"], answering("y"))).code, 0);
   t.equal(asked.at(-1), "Delete it? roost vm undelete brings it back, for a while. [y/N] ");
   t.equal((await cli.run(["vm", "delete", "db", "--yes", "--wait"])).code, 0);
-  t.match(await cli.run(["node", "remove", "n2"]), { code: 2, err: /node n2 \(ready, follower\) is removed for good/ });
+  t.match(await cli.run(["node", "remove", "n2"]), { code: 2, err: /Node n2 \(ready, follower\) will be removed permanently/ });
 });
 
 t.test("the VM that was shown is the one that is deleted, whatever is called so by then", async (t) => {

@@ -22,14 +22,17 @@ t.test("a login makes a context, which is in use from then on", async (t) => {
   await host.run(["user", "create", "ann", "--role", "admin"]);
   t.match(await host.run(["user", "password", "ann"]), { code: 0 });
   const login = ["login", address, "--user", "ann"];
-  t.match(await host.run(login, elsewhere), { code: 2, err: /--fingerprint: expected/ });
+  t.match(await host.run(login, elsewhere), { code: 2, err: /--fingerprint: is required/ });
   t.match(await host.run([...login, "--fingerprint", "00"], elsewhere), { code: 7, err: /has the fingerprint [0-9a-f]{64}/ });
   const known = ["--fingerprint", fingerprint(cluster.ca.certificatePem)];
   const asked: string[] = [];
   const ask = async (question: string): Promise<string> => (asked.push(question), "n");
-  t.match(await host.run(login, { ...elsewhere, ask }), { code: 1, err: new RegExp(`has the CA ${known[1]}`) });
-  t.same(asked, ["Is it this one? [y/N] "]);
-  t.match(await host.run([...login, ...known], elsewhere), { code: 0, out: /^You are ann for 1[12]h.*; context ann@lab is in use$/m });
+  t.match(await host.run(login, { ...elsewhere, ask }), { code: 1, err: new RegExp(`The CA fingerprint of .* is ${known[1]}`) });
+  t.same(asked, ["Trust this cluster? [y/N] "]);
+  t.match(await host.run([...login, ...known], elsewhere), {
+    code: 0,
+    out: /^Logged in as ann for 1[12]h.*\. Switched to context ann@lab\.$/m,
+  });
   t.match(await host.run(["user", "list"], elsewhere), { code: 0, out: /^ann +admin/m });
 
   const set = ["user", "provider", "set", "--issuer", provider.issuer, "--client-id", "roost", "--scope", "openid profile groups"];
@@ -49,9 +52,9 @@ t.test("a login makes a context, which is in use from then on", async (t) => {
     void provider.browse(url, "olga").then((back) => fetch(back));
   };
   const answer = await host.run(["login", "--browser"], { ...elsewhere, err });
-  t.match(answer, { code: 0, out: /^You are olga/ });
+  t.match(answer, { code: 0, out: /^Logged in as olga/ });
   t.ok(isOpened);
-  t.match(await host.run(["user", "show"], elsewhere), { out: /May: +web=operator/ });
+  t.match(await host.run(["user", "show"], elsewhere), { out: /Roles: +web=operator/ });
   t.match(await host.run(["logout"], elsewhere), { code: 0 });
   t.match(await host.run(["vm", "list"], elsewhere), { code: 7, err: /your session has expired\nhint: log in again with `roost login`/ });
 });

@@ -30,13 +30,13 @@ t.test("the busiest come first, and a silent node is named", async (t) => {
   t.equal(
     out,
     [
-      "NODE  CPU  CPUS  MEMORY    OF      READ  WRITE    NET IN  NET OUT",
-      "n1    12%     2  100MiB  2GiB  1.5KiB/s   0B/s  1.9MiB/s    10B/s",
-      "not measured: n2: is unreachable",
+      "NODE  CPU  CPUS   MEMORY  TOTAL       READ  WRITE     NET IN  NET OUT",
+      "n1    12%     2  100 MiB  2 GiB  1.5 KiB/s  0 B/s  1.9 MiB/s   10 B/s",
+      "no data: n2: is unreachable",
       "",
-      "VM    ON  CPU  CPUS  MEMORY      OF      READ  WRITE    NET IN  NET OUT",
-      "busy  n1  99%     2  100MiB  128MiB  1.5KiB/s   0B/s  1.9MiB/s    10B/s",
-      "calm  n1   1%     2  100MiB  128MiB  1.5KiB/s   0B/s  1.9MiB/s    10B/s",
+      "VM    NODE  CPU  CPUS   MEMORY    TOTAL       READ  WRITE     NET IN  NET OUT",
+      "busy  n1    99%     2  100 MiB  128 MiB  1.5 KiB/s  0 B/s  1.9 MiB/s   10 B/s",
+      "calm  n1     1%     2  100 MiB  128 MiB  1.5 KiB/s  0 B/s  1.9 MiB/s   10 B/s",
       "",
     ].join("\n"),
   );

@@ -25,11 +25,11 @@ t.test("nodes and users change over while all runs; who was away needs a token",
   await n3.kill();
 
   const begun = await n1.roost("cluster", "rotate-ca", "--timeout", "4s");
-  t.match(begun.err, /n3 must learn to trust the new one/);
-  t.match(begun.out, /goes on by itself when n3 can be reached/);
+  t.match(begun.err, /waiting for n3 to trust the new CA/);
+  t.match(begun.out, /will continue when it can reach n3/);
   t.equal(await caOf(n2), old, "nobody uses the new one before all who are there trust it");
   await n3.up();
-  t.match(await n1.must("cluster", "rotate-ca", "--timeout", "60s"), /All nodes have certificates of the new CA/);
+  t.match(await n1.must("cluster", "rotate-ca", "--timeout", "60s"), /All nodes have certificates from the new CA/);
   const now = await caOf(n1);
   t.not(now, old);
   t.same([await caOf(n2), await caOf(n3)], [now, now]);

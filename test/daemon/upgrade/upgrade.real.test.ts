@@ -42,7 +42,7 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   t.equal(await readlink(`/proc/${second.pid}/exe`), installed);
   t.ok((await readFile(installed)).equals(await readFile(next)), "the new program is in the place of the earlier one");
   t.equal((JSON.parse(await n1.must("token", "list", "-o", "json")) as object[]).length, 1, "the cluster is the same");
-  t.match(await n1.must("upgrade", next), /had it already/);
+  t.match(await n1.must("upgrade", next), /already up to date/);
 
   // Killed when no agent runs: its successor starts one.
   const third = join(hosts.root, "third");
