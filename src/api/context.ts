@@ -167,7 +167,7 @@ export function timeLeftMs(context: CallContext): number {
   if (context.deadlineMs === Infinity) return DEFAULT_WAIT_MS;
   const all = context.deadlineMs - context.nowMs();
   const left = all - Math.min(REPLY_MARGIN_MAX_MS, all * REPLY_MARGIN_MAX_RATIO, Math.max(REPLY_MARGIN_MIN_MS, all / 10));
-  if (left <= 0) throw new RoostError({ kind: "timeout", what: "the call", afterMs: 0 }, "give it a longer --timeout");
+  if (left <= 0) throw new RoostError({ kind: "timeout", what: "the request", afterMs: 0 }, "increase `--timeout`");
   return Math.min(left, MAX_WAIT_MS);
 }
 
@@ -250,15 +250,15 @@ function checkRequestId(requestId: string, nowMs: number): void {
   if (time?.kind !== "caller") {
     throw invalid(
       "request_id",
-      `expected an id that contains the time when it was made (a UUIDv7 or TEXT@UNIX_MS), not ${JSON.stringify(requestId)}`,
-      "without the time, a late repeat could not be distinguished from a new request; with an empty id roost makes one",
+      `expected an ID that contains its creation time (a UUIDv7 or TEXT@UNIX_MS), not ${JSON.stringify(requestId)}`,
+      "use such an ID, or leave it empty to have one generated; the time is needed to tell a late retry from a new request",
     );
   }
   const aheadMs = time.madeMs - nowMs;
   if (aheadMs <= MAX_CLOCK_SKEW_MS) return;
   throw invalid(
     "request_id",
-    `was made ${formatDuration(Math.round(aheadMs / 1_000) * 1_000)} in the future by this node's clock (${new Date(nowMs).toISOString()})`,
-    "set the clock of the calling machine, or of this node: `timedatectl` says whether a clock is synchronised",
+    `is dated ${formatDuration(Math.round(aheadMs / 1_000) * 1_000)} in the future according to this node's clock (${new Date(nowMs).toISOString()})`,
+    "check with `timedatectl` that the clocks of the client and this node are synchronized",
   );
 }

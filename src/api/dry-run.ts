@@ -53,7 +53,7 @@ const STEPS: Readonly<Record<string, string>> = {
   sendAlert: "send a notification",
   stopAgent: "stop the agent",
   upload: "upload the file",
-  "upgrades.receive": "upload the program",
+  "upgrades.receive": "upload the binary",
 } satisfies Partial<Record<EffectPath, string>>;
 
 /**

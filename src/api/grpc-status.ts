@@ -2,6 +2,7 @@
 import grpc from "@grpc/grpc-js";
 import { describeError, type ErrorInfo, type RoostError, type Violation } from "../base/errors.ts";
 import { errorTrailers } from "../base/rpc/error-details.ts";
+import { formatCount } from "../base/text/plural.ts";
 
 export const GRPC_STATUS: Record<ErrorInfo["kind"], grpc.status> = {
   invalid: grpc.status.INVALID_ARGUMENT,
@@ -60,6 +61,6 @@ function truncateDetail(info: ErrorInfo): ErrorInfo {
     shown.push(short);
   }
   const rest = info.violations.length - shown.length;
-  if (rest > 0) shown.push({ field: "", message: `and ${rest} more faults` });
+  if (rest > 0) shown.push({ field: "", message: `and ${formatCount(rest, "more validation error")}` });
   return { kind: "invalid", violations: shown };
 }

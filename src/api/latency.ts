@@ -25,7 +25,7 @@ export const fsyncDuration = new Histogram({
 const apiCallDuration = new Histogram({
   ...common,
   name: "roost_api_call_duration_seconds",
-  help: "Time to answer an authorized unary API call, over gRPC or REST.",
+  help: "Time to serve an authorized unary API call, over gRPC or REST.",
   labelNames: ["method", "code"],
 });
 

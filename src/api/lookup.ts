@@ -49,7 +49,7 @@ export function findVolume(view: View, text: string, purpose: Purpose = "use"): 
   const named = [...view.volumes.values()].filter((volume) => volumeReference(volume) === text);
   if (named.length > 1) {
     const where = named.map(({ id, nodeId }) => `${id} on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`);
-    throw invalid("volume", `${named.length} nodes have a volume ${text}`, `give the id: ${where.join(", ")}`);
+    throw invalid("volume", `volume ${text} exists on ${named.length} nodes`, `specify it by ID: ${where.join(", ")}`);
   }
   const idByName = new Map([...view.volumes.values()].map((volume) => [volumeReference(volume), volume.id]));
   const volume = find(view.volumes, idByName, "volume", text);
@@ -81,14 +81,14 @@ export function findResource(kind: ResourceKind, rows: readonly ResourceRow[], t
     new Map(rows.map((one) => [qualifiedName(one), resourceKey(one)])),
     kindNoun(kind),
     text,
-    `roost ${kind.name} list shows them`,
+    `list them with \`roost ${kind.name} list\``,
   );
   if (purpose === "destroy") rejectShortPrefix(kindNoun(kind), text, { id: resourceKey(row), name: row.name });
   return row;
 }
 
 function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, string>, what: string, text: string, hint?: string): T {
-  if (text === "") throw invalid(what, `expected a name, an id or the beginning of an id`);
+  if (text === "") throw invalid(what, "expected a name, an ID or an ID prefix");
   const found = findRow(rows, idByName, text);
   switch (found.kind) {
     case "one":
@@ -96,8 +96,8 @@ function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, str
     case "many":
       throw invalid(
         what,
-        `${JSON.stringify(text)} is the beginning of ${found.ids.length} ids`,
-        `write more of it: ${found.ids.slice(0, 5).join(", ")}`,
+        `${JSON.stringify(text)} is ambiguous: it matches ${found.ids.length} IDs`,
+        `use a longer prefix: ${found.ids.slice(0, 5).join(", ")}`,
       );
     case "none": {
       const near = suggest(text, [...idByName.keys()]);
@@ -145,7 +145,7 @@ export function paginateByKey<T>(
 function parsePageToken(token: string): number {
   if (token === "") return -Infinity;
   const match = /^1:(-?\d{1,16})$/.exec(Buffer.from(token, "base64url").toString("utf8"));
-  if (match === null) throw invalid("page_token", "expected the next_page_token of an earlier answer");
+  if (match === null) throw invalid("page_token", "expected the next_page_token from a previous response");
   return Number(match[1]);
 }
 

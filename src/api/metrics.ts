@@ -76,29 +76,29 @@ function collectMetrics(measured: MetricsInput): Metric[] {
   return [
     gauge(
       "roost_build_info{version,node}",
-      "1; the version of roost is a label.",
+      "Always 1. The labels give the roost version and the node name.",
       one(1, { version: VERSION, node: node?.name ?? nodeId }),
     ),
-    gauge("roost_leader", "1 on the node that leads the cluster, 0 on the others.", one(leadership.leading ? 1 : 0)),
+    gauge("roost_leader", "1 if this node is the leader, otherwise 0.", one(leadership.leading ? 1 : 0)),
     gauge(
       "roost_leader_silence_seconds",
-      "How long this node has heard no leader; +Inf: never since its start.",
+      "Time since this node last heard from a leader. +Inf if it has not heard from one since it started.",
       one(leadership.silentMs / 1_000),
     ),
-    gauge("roost_raft_term", "Raft's term. It rises with each election.", one(leadership.term)),
-    gauge("roost_state_revision", "The newest change of the cluster's state that this node has.", one(view.index)),
+    gauge("roost_raft_term", "Current Raft term. It increases with each election.", one(leadership.term)),
+    gauge("roost_state_revision", "Latest revision of the cluster state on this node.", one(view.index)),
     gauge(
       "roost_node_certificate_expires_timestamp_seconds",
-      "When this node's certificate ends. It is renewed long before.",
+      "Expiry time of this node's certificate. It is renewed automatically well before then.",
       node?.info?.certificateEndsMs === undefined ? [] : one(node.info.certificateEndsMs / 1_000),
     ),
     ...poolMetrics(view, nodeId),
     ...nodeMetrics(measured.usage),
     ...vmMetrics(view, measured.usage),
     ...(leadership.leading ? [...clusterMetrics(view), ...haMetrics(view), ...schedulerMetrics(view)] : []),
-    counter("process_cpu_seconds_total", "CPU time of the agent.", one(process.cpuSeconds)),
-    gauge("process_resident_memory_bytes", "Memory of the agent.", one(process.memoryBytes)),
-    gauge("process_start_time_seconds", "When the agent started.", one(process.startedSeconds)),
+    counter("process_cpu_seconds_total", "CPU time used by the agent.", one(process.cpuSeconds)),
+    gauge("process_resident_memory_bytes", "Resident memory of the agent.", one(process.memoryBytes)),
+    gauge("process_start_time_seconds", "Start time of the agent, in seconds since the Unix epoch.", one(process.startedSeconds)),
   ];
 }
 
@@ -148,37 +148,37 @@ function usageCounters(of: string, whose: string, counted: readonly CounterSourc
   return [
     gauge(
       `roost_${of}_cpus${labelList}`,
-      `CPUs of ${whose}.`,
+      `Number of CPUs of ${whose}.`,
       samples(({ cpus }) => cpus),
     ),
     counter(
       `roost_${of}_cpu_seconds_total${labelList}`,
-      `CPU time that ${whose} has used.`,
+      `CPU time used by ${whose}.`,
       samples(({ cpuTimeNs }) => cpuTimeNs / 1e9),
     ),
     gauge(
       `roost_${of}_memory_used_bytes${labelList}`,
-      `Memory that ${whose} uses.`,
+      `Memory used by ${whose}.`,
       samples(({ memoryBytes }) => memoryBytes),
     ),
     counter(
       `roost_${of}_disk_read_bytes_total${labelList}`,
-      `What the disks of ${whose} have read.`,
+      `Bytes read from disk by ${whose}.`,
       samples(({ diskReadBytes }) => diskReadBytes),
     ),
     counter(
       `roost_${of}_disk_written_bytes_total${labelList}`,
-      `What the disks of ${whose} have written.`,
+      `Bytes written to disk by ${whose}.`,
       samples(({ diskWriteBytes }) => diskWriteBytes),
     ),
     counter(
       `roost_${of}_network_receive_bytes_total${labelList}`,
-      `What ${whose} has received.`,
+      `Network bytes received by ${whose}.`,
       samples(({ netRxBytes }) => netRxBytes),
     ),
     counter(
       `roost_${of}_network_transmit_bytes_total${labelList}`,
-      `What ${whose} has sent.`,
+      `Network bytes sent by ${whose}.`,
       samples(({ netTxBytes }) => netTxBytes),
     ),
   ];
@@ -188,7 +188,7 @@ function nodeMetrics(usage: MetricsInput["usage"]): Metric[] {
   const used = [usage.node()].filter((sample) => sample !== null);
   const size = gauge(
     "roost_node_memory_size_bytes",
-    "Memory of this node.",
+    "Total memory of this node.",
     used.map(({ total }) => ({ value: total.memoryTotalBytes })),
   );
   return [...usageCounters("node", "this node", used), size];
@@ -200,7 +200,7 @@ function vmMetrics(view: View, usage: MetricsInput["usage"]): Metric[] {
     return definition === undefined ? [] : [{ labels: { vm: definition.name, vdc: getVdcName(definition) }, total, definition }];
   });
   const sizes = here.map(({ labels, definition }) => ({ labels, value: definition.memoryMib * 2 ** 20 }));
-  return [...usageCounters("vm", "the VM", here), gauge("roost_vm_memory_size_bytes{vm,vdc}", "Memory that the VM's guest sees.", sizes)];
+  return [...usageCounters("vm", "the VM", here), gauge("roost_vm_memory_size_bytes{vm,vdc}", "Total memory visible to the guest.", sizes)];
 }
 
 function clusterMetrics(view: View): Metric[] {
@@ -212,22 +212,22 @@ function clusterMetrics(view: View): Metric[] {
   return [
     gauge(
       "roost_cluster_node_up{node}",
-      "1 if the leader hears the node.",
+      "1 if the leader can reach the node.",
       nodes.map((node) => ({ labels: { node: node.name }, value: isResponsive(node) ? 1 : 0 })),
     ),
-    gauge("roost_cluster_voters", "Nodes that vote.", [{ value: voters.length }]),
-    gauge("roost_cluster_voters_up", "Voters that the leader hears.", [{ value: voters.filter(isResponsive).length }]),
-    gauge("roost_cluster_nodes_tolerated", "How many nodes may fail at the same time by ha.tolerate.", [
+    gauge("roost_cluster_voters", "Number of voters.", [{ value: voters.length }]),
+    gauge("roost_cluster_voters_up", "Number of voters that the leader can reach.", [{ value: voters.filter(isResponsive).length }]),
+    gauge("roost_cluster_nodes_tolerated", "Number of simultaneous node failures to tolerate (ha.tolerate).", [
       { value: getSettings(view)["ha.tolerate"] },
     ]),
     gauge(
       "roost_state_backup_timestamp_seconds",
-      "When the newest scheduled state backup was made.",
+      "Time of the latest scheduled state backup.",
       backup === undefined ? [] : [{ value: backup.atMs / 1_000 }],
     ),
     gauge(
       "roost_cluster_alerts{code,severity}",
-      "Problems that last, by their kind.",
+      "Number of active alerts, by kind.",
       [...Map.groupBy(alerts, ({ code }) => code)].map(([code, of]) => {
         const severity = of.some((alert) => alert.severity === "error") ? "error" : "warning";
         return { labels: { code, severity }, value: of.length };
@@ -235,14 +235,14 @@ function clusterMetrics(view: View): Metric[] {
     ),
     gauge(
       "roost_cluster_vms{state}",
-      "VMs by their state.",
+      "Number of VMs, by state.",
       [...Map.groupBy(view.vms.values(), ({ state }) => state)]
         .map(([state, of]) => ({ labels: { state }, value: of.length }))
         .toSorted((a, b) => (a.labels.state < b.labels.state ? -1 : 1)),
     ),
     gauge(
       "roost_cluster_tasks{state}",
-      "Tasks that have not ended, by their state.",
+      "Number of unfinished tasks, by state.",
       // Also the states that no task has, or a quiet cluster's chart would say "no data".
       (["rolling-back", "running", "waiting"] as const).map((state) => ({
         labels: { state },
@@ -259,7 +259,7 @@ function haMetrics(view: View): Metric[] {
   return [
     gauge(
       "roost_cluster_vms_ha{verdict}",
-      "Running VMs by their HA verdict: protected, or the reason why not.",
+      "Number of running VMs, by HA verdict: protected, or the reason why not.",
       VERDICT_CODES.filter((code) => code !== "not-running").map((verdict) => ({ labels: { verdict }, value: count(verdict) })),
     ),
   ];
@@ -274,17 +274,17 @@ function schedulerMetrics(view: View): Metric[] {
   return [
     gauge(
       "roost_cluster_node_memory_promised_bytes{node}",
-      "Memory of the VMs that are placed on the node, and of those that others have made there.",
+      "Memory allocated to VMs on the node, including VMs that roost does not manage.",
       ofHosts(({ id, info }) => nodeUsage(usage, id).memoryMib + unmanagedUsage(info).memoryMib),
     ),
     gauge(
       "roost_cluster_node_memory_for_vms_bytes{node}",
-      "Memory of the node, less its reserve.",
+      "Memory available for VMs: the node's total minus its reserve.",
       ofHosts(({ info }) => (info === null ? 0 : info.memoryMib - info.reserveMib)),
     ),
     gauge(
       "roost_cluster_vms_refused{reason}",
-      "VMs that no node takes, by the nodes' reasons. A VM counts once for each reason.",
+      "Number of VMs that no node can run, by reason. A VM counts once for each reason.",
       [...Map.groupBy(refused, ({ code }) => code)].map(([reason, of]) => ({ labels: { reason }, value: of.length })),
     ),
   ];

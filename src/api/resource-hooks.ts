@@ -37,7 +37,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
       if (error === undefined) return findings.map(({ code, message }) => `${code}: ${message}`);
       throw precondition(
         `policies ${error.policies.map(({ name }) => name).join(", ")} ${error.message}`,
-        "disable or change any one of them",
+        "disable or change one of them",
       );
     },
     extend: (policy, view) => ({ violations: listPolicyViolations(view, policy) }),

@@ -182,7 +182,7 @@ function createGrpcServer(adapter: Adapter<CallContext>, health: Health, callers
   // A live migration has its own protocol, and uses the HTTP/2 stream directly.
   server.route(MIGRATION_METHOD, CALLER_QUOTA.pipe, (stream, info) => {
     const { identity, hooks } = adapter.createContext(info, null);
-    if (identity.kind !== "node") throw denied("only a node's agent sends VMs");
+    if (identity.kind !== "node") throw denied("only nodes can send a migrating VM");
     hooks.receiveMigration(identity.nodeId, stream);
     beginResponse(stream, () => null);
   });
@@ -222,7 +222,7 @@ function createAdapter(context: ServerContext, identify: (info: CallInfo) => Ide
       authorize(identity, info.path, context.store.view());
       if (identity.kind !== "user" || before.identity.kind !== "user") return;
       if (formatGrants(identity.grants) === formatGrants(before.identity.grants)) return;
-      throw denied(`the roles of ${identity.name} have changed`, "call again");
+      throw denied(`the roles of ${identity.name} have changed`, "retry the request");
     },
     toStatus(error: RoostError, info) {
       logCallError(context, error, info, identify);
@@ -235,7 +235,7 @@ function logCallError(context: ServerContext, error: RoostError, info: CallInfo,
   if (error.fault.kind === "denied") auditDenial(context, info, error, identify);
   if (error.fault.kind !== "internal") return;
   const cause = error.cause instanceof Error ? error.cause : error;
-  context.log.error("a call failed because of a bug", { path: info.path, reason: error.message, stack: cause.stack ?? "" });
+  context.log.error("API call failed with an internal error", { path: info.path, reason: error.message, stack: cause.stack ?? "" });
 }
 
 /** Rejects unauthenticated calls to non-public methods before dispatch, so new services are closed by default. */
@@ -243,7 +243,7 @@ function checkAuthenticated(info: CallInfo, identify: (info: CallInfo) => Identi
   if (isPublicMethod(info.path) || identify(info).kind !== "anonymous") return null;
   return {
     code: CODE.unauthenticated,
-    details: `${info.path} needs a certificate of this cluster that is good now, or a token: \`roost context issue\` prints one`,
+    details: `${info.path} requires a token or a valid certificate issued by this cluster; get one with \`roost context issue\``,
   };
 }
 

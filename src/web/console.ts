@@ -45,7 +45,7 @@ async function relay(
   { token, from, ticket }: { token: string | null; from: string; ticket: string },
 ): Promise<void> {
   const method = calls.methods.get(METHOD);
-  if (method?.kind !== "duplex") throw new Error(`there is no ${METHOD}`);
+  if (method?.kind !== "duplex") throw new Error(`unknown method ${METHOD}`);
   const gone = new AbortController();
   // After an illegal frame, `ws` closes the connection and delivers nothing more.
   browser.on("error", () => gone.abort()).once("close", () => gone.abort());

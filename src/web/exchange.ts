@@ -10,6 +10,7 @@ import { CALLER_QUOTA, type CallerQuota, quotaExceededError } from "../base/rpc/
 import { UNAUTHENTICATED } from "../base/rpc/connection-limits.ts";
 import { type CallInfo, MAX_REQUEST_BYTES } from "../base/rpc/grpc-call.ts";
 import type { RequestMemory } from "../base/rpc/request-memory.ts";
+import { formatBytes } from "../base/units.ts";
 
 const BODY_TIMEOUT_MS = 30_000;
 /** What a client can send before anybody reads it. */
@@ -82,7 +83,7 @@ export async function* readChunks(exchange: Exchange, pieceBytes: number): Async
       yield Buffer.concat(parts.splice(0));
     }
   } catch {
-    throw unavailable("the request broke off");
+    throw unavailable("the request was aborted");
   } finally {
     clearTimeout(late);
     request.resume();
@@ -91,17 +92,17 @@ export async function* readChunks(exchange: Exchange, pieceBytes: number): Async
 }
 
 function tooLargeError(maxBytes: number): RoostError {
-  return invalid("", `the body is larger than ${maxBytes} bytes`);
+  return invalid("", `the request body is larger than ${formatBytes(maxBytes)}`);
 }
 
 /** Resolves when there is room. It is free again when the answer has ended. */
 async function reserveMemory({ response, token, from, memory, signal }: Exchange, bytes: number): Promise<void> {
   // Its answer has ended already, so nothing would free the room.
-  if (signal.aborted) throw unavailable("the request broke off");
+  if (signal.aborted) throw unavailable("the request was aborted");
   await new Promise<void>((read, refuse) => {
     const request = { caller: token ?? from, bytes, aheadBytes: SMALL_BYTES, read };
     if (memory.acquire(request)) response.once("close", () => memory.release(request));
-    else refuse(new RoostError({ kind: "exhausted", reason: "too many large requests are under way" }, "send fewer at the same time"));
+    else refuse(new RoostError({ kind: "exhausted", reason: "too many large requests are in progress" }, "send fewer requests at a time"));
   });
 }
 
@@ -137,7 +138,7 @@ export function toCallInfo({ token, from, signal }: Pick<Exchange, "token" | "fr
 export async function callMethod<T>(calls: ApiDispatcher, exchange: Exchange, path: string, request: object): Promise<T> {
   const method = calls.methods.get(path);
   const info = toCallInfo(exchange, path);
-  if (method?.kind !== "unary") throw new Error(`${path} is no method with one answer`);
+  if (method?.kind !== "unary") throw new Error(`${path} is not a unary method`);
   try {
     // An empty message has the defaults of all fields.
     return (await method.call({ ...(method.decode(Buffer.alloc(0)) as object), ...request }, info)) as T;

@@ -22,7 +22,7 @@ export async function handleMetrics(calls: ApiDispatcher, exchange: Exchange): P
     });
     return sendJson(exchange, 200, listScrapeTargets(nodes));
   }
-  if (pathname !== METRICS_PATH) throw notFound("page", pathname, `${METRICS_PATH} and ${TARGETS_PATH} exist`);
+  if (pathname !== METRICS_PATH) throw notFound("page", pathname, `use ${METRICS_PATH} or ${TARGETS_PATH}`);
   const request = { node: searchParams.get("node") ?? "" };
   const { text } = await callMethod<{ text: string }>(calls, exchange, "/roost.v1.UsageService/GetMetrics", request);
   exchange.response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" }).end(text);

@@ -30,7 +30,7 @@ export function buildOpenApi(): object {
     info: {
       title: "roost",
       version: VERSION,
-      description: "The API of a roost cluster. Each method is also a call of gRPC, by the name of its operationId.",
+      description: "The REST API of a roost cluster. Every operation is also available over gRPC, under the name in its operationId.",
     },
     servers: [{ url: API_PREFIX }],
     security: [{ token: [] }, { session: [] }],
@@ -39,13 +39,13 @@ export function buildOpenApi(): object {
       schemas: { ...Object.fromEntries([...schemas].toSorted(([a], [b]) => (a < b ? -1 : 1))), Problem: PROBLEM },
       responses: {
         Problem: {
-          description: "Why it was not done.",
+          description: "The request failed.",
           content: { "application/problem+json": { schema: { $ref: "#/components/schemas/Problem" } } },
         },
       },
       securitySchemes: {
-        token: { type: "http", scheme: "bearer", description: "Of `roost user token create`, or the session of `POST /login`." },
-        session: { type: "apiKey", in: "cookie", name: "__Host-roost", description: "What a browser has after a login." },
+        token: { type: "http", scheme: "bearer", description: "An API token from `roost user token create`, or a session from `POST /login`." },
+        session: { type: "apiKey", in: "cookie", name: "__Host-roost", description: "The session cookie that a browser receives at login." },
       },
     },
   };
@@ -56,7 +56,7 @@ const SESSION_PATH = {
   post: {
     operationId: "BeginSession",
     tags: ["User"],
-    description: "Logs a browser in. The session is in a cookie that no script can read.",
+    description: "Logs a browser in and stores the session in an HttpOnly cookie.",
     requestBody: {
       required: true,
       content: {
@@ -84,7 +84,7 @@ const SESSION_PATH = {
   delete: {
     operationId: "ForgetSession",
     tags: ["User"],
-    description: "Takes the cookie away.",
+    description: "Logs a browser out and clears the session cookie.",
     responses: { "200": { description: "Done." }, default: { $ref: "#/components/responses/Problem" } },
   },
 };
@@ -93,7 +93,7 @@ function tusOperation(operationId: string, description: string, status: number, 
   return {
     operationId,
     tags: ["Image"],
-    description: `${description}\n\nThe protocol is tus ${TUS_VERSION}. ${describePermission(METHODS.ImageService.UploadImage)}`,
+    description: `${description}\n\nUses the tus ${TUS_VERSION} protocol. ${describePermission(METHODS.ImageService.UploadImage)}`,
     parameters: ["Tus-Resumable", ...headers].map((name) => ({ name, in: "header", required: true, schema: { type: "string" } })),
     responses: { [status]: { description: "Done." }, default: { $ref: "#/components/responses/Problem" } },
   };
@@ -101,16 +101,16 @@ function tusOperation(operationId: string, description: string, status: number, 
 
 const UPLOAD_PATHS = {
   "/image-uploads": {
-    post: tusOperation("BeginUpload", "Location says where the bytes go. Metadata: image or filename; checksum, pool, node.", 201, [
+    post: tusOperation("BeginUpload", "Starts an upload and returns its URL in the Location header. Metadata: image or filename; checksum, pool, node.", 201, [
       "Upload-Length",
       "Upload-Metadata",
     ]),
   },
   "/image-uploads/{upload}": {
     parameters: [{ name: "upload", in: "path", required: true, schema: { type: "string" } }],
-    head: tusOperation("GetUpload", "Upload-Offset says how many bytes have arrived.", 200, []),
+    head: tusOperation("GetUpload", "Returns the number of bytes received so far in the Upload-Offset header.", 200, []),
     patch: {
-      ...tusOperation("ContinueUpload", "After the last byte Roost-Task names the task that makes the image.", 204, ["Upload-Offset"]),
+      ...tusOperation("ContinueUpload", "Appends data to an upload. After the last byte, the Roost-Task header names the task that creates the image.", 204, ["Upload-Offset"]),
       requestBody: { content: { [TUS_CONTENT_TYPE]: {} } },
     },
   },
@@ -157,7 +157,7 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
     })),
     ...(hasBody(verb) ? [] : others.map((field) => queryParameter(field, schemas))),
     ...(verb === "GET" && !isFileStream(response) && !path.includes("/Watch") ? [FIELDS_PARAMETER] : []),
-    ...(isChange ? [{ name: "Idempotency-Key", in: "header", schema: { type: "string" }, description: "The same as requestId." }] : []),
+    ...(isChange ? [{ name: "Idempotency-Key", in: "header", schema: { type: "string" }, description: "Equivalent to requestId." }] : []),
   ];
   const body = objectSchema(hasBody(verb) ? others : [], "request", schemas);
   const comment = comments[`${service}.${name}`];
@@ -168,7 +168,7 @@ function operation({ name: operationId, verb, segments, path }: Route, schemas: 
     description: [
       comment,
       describePermission(rule),
-      supportsDryRun(`/roost.v1.${service}/${name}`) && "Put /dry-run before the path to see what would change.",
+      supportsDryRun(`/roost.v1.${service}/${name}`) && "Prefix the path with /dry-run to see what would change.",
     ]
       .filter(Boolean)
       .join("\n\n"),
@@ -193,14 +193,14 @@ function successResponse(path: string, response: protobuf.Type, schemas: Schemas
     path === EVENTS_PATH
       ? { type: "object", required: ["revision", "events"], properties: { revision: { type: "integer" }, events } }
       : schemaRef(response, "response", schemas);
-  return { description: "Server-sent events with such data.", content: { "text/event-stream": { schema } } };
+  return { description: "A stream of server-sent events. The data of each event has this schema.", content: { "text/event-stream": { schema } } };
 }
 
 function describePermission({ right, inVdc, open }: MethodRule): string {
-  if (open === true) return "Needs no login.";
-  if (right === "user") return "For every user.";
-  if (right === "self") return "For every user, but not with an API token.";
-  return `Needs the role ${right ?? "admin"}${inVdc === true ? ", in the cluster or in a vdc" : ""}.`;
+  if (open === true) return "Requires no authentication.";
+  if (right === "user") return "Available to all users.";
+  if (right === "self") return "Available to all users, but not with an API token.";
+  return `Requires the ${right ?? "admin"} role${inVdc === true ? ", in the cluster or in a vdc" : ""}.`;
 }
 
 function queryParameter(field: protobuf.Field, schemas: Schemas): object {

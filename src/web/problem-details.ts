@@ -19,19 +19,19 @@ const HTTP_STATUS: Record<ErrorInfo["kind"], number> = {
 };
 
 const TITLES: Record<ErrorInfo["kind"], string> = {
-  invalid: "The request is wrong",
-  "not-found": "There is no such thing",
-  exists: "The name is taken",
-  precondition: "This is not possible now",
-  exhausted: "A limit is reached",
-  unavailable: "The cluster cannot answer now",
-  timeout: "It took too long",
-  conflict: "Something else changed it at the same time",
-  denied: "You may not do this",
-  unsupported: "This is not supported",
-  expired: "The request is too old",
-  damaged: "Data are damaged",
-  internal: "A bug of roost",
+  invalid: "Invalid request",
+  "not-found": "Not found",
+  exists: "Already exists",
+  precondition: "Not possible in the current state",
+  exhausted: "Limit reached",
+  unavailable: "Cluster unavailable",
+  timeout: "Timed out",
+  conflict: "Conflicting change",
+  denied: "Access denied",
+  unsupported: "Not supported",
+  expired: "Request expired",
+  damaged: "Corrupt data",
+  internal: "Internal error",
 };
 
 /** An error for which a protocol demands another HTTP status than that of its kind. */

@@ -13,7 +13,7 @@ export function proxyToVoter(socket: Socket, [address, ...others]: readonly stri
   const target = parseAddress(address);
   if (target === null) return proxyToVoter(socket, others, answered);
   const voter = connect({ ...target, noDelay: true });
-  voter.setTimeout(CONNECT_TIMEOUT_MS, () => voter.destroy(new Error("no answer")));
+  voter.setTimeout(CONNECT_TIMEOUT_MS, () => voter.destroy(new Error("connection timed out")));
   const next = (): void => proxyToVoter(socket, others, answered);
   voter.once("error", next);
   socket.once("close", () => voter.destroy());

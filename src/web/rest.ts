@@ -28,10 +28,10 @@ async function buildRequest(exchange: Exchange, { route, fields }: RouteMatch, {
   const query = Object.fromEntries([...new Set(url.searchParams.keys())].map((key) => [key, queryValues(url.searchParams, key)]));
   const isInBody = hasBody(route.verb);
   if (isInBody && Object.keys(query).length > 0)
-    throw invalid(Object.keys(query)[0] ?? "", `${route.verb} takes this field in its body, not in the address`);
+    throw invalid(Object.keys(query)[0] ?? "", `${route.verb} expects this field in the request body, not in the query string`);
   const given: Record<string, unknown> = isInBody ? parseBody(await readBody(exchange)) : query;
   for (const [name, value] of Object.entries(fields))
-    if (given[name] !== undefined && given[name] !== value) throw invalid(name, `the address says ${JSON.stringify(value)}`);
+    if (given[name] !== undefined && given[name] !== value) throw invalid(name, `conflicts with ${JSON.stringify(value)} in the URL`);
   const id = request.headers["idempotency-key"];
   const once = typeof id === "string" && type.fields["requestId"] !== undefined ? { requestId: id } : {};
   const from = route.path === EVENTS_PATH ? resumeRevision(exchange) : null;
@@ -63,7 +63,7 @@ const OPENAPI_PATH = `${API_PREFIX}/openapi.json`;
 export async function handleRest(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   if (exchange.url.pathname === OPENAPI_PATH) {
     // Strangers could keep this process busy with it.
-    if (!exchange.isKnown) throw denied("the description of the API is for users", "send a token");
+    if (!exchange.isKnown) throw denied("the API description requires authentication", "send a bearer token");
     return sendJson(exchange, 200, (await import("./openapi.ts")).buildOpenApi());
   }
   const { pathname } = exchange.url;

@@ -42,7 +42,7 @@ export function findRoute(verb: string, pathname: string): RouteMatch {
   if (found !== undefined) return found;
   const others = here.map(({ route }) => route.verb).join(", ");
   if (others !== "") throw new MethodNotAllowedError(verb, pathname, others);
-  throw notFound("address", pathname, `${API_PREFIX}/openapi.json lists all`);
+  throw notFound("endpoint", pathname, `see ${API_PREFIX}/openapi.json for all endpoints`);
 }
 
 function matchSegments({ segments }: Route, given: readonly string[]): Record<string, string> | null {
@@ -61,7 +61,7 @@ function decodeSegment(text: string): string {
   try {
     return decodeURIComponent(text);
   } catch {
-    throw invalid("", `${text} in the address is no percent-encoded UTF-8`);
+    throw invalid("", `${text} in the URL is not valid percent-encoded UTF-8`);
   }
 }
 

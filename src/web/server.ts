@@ -248,7 +248,7 @@ async function dispatch(calls: ApiDispatcher, exchange: Exchange, { running, ca 
   const count = running.get(network) ?? 0;
   if (count >= UNAUTHENTICATED.callsAtOnce)
     throw new RoostError(
-      { kind: "exhausted", reason: "too many calls without a login are under way from your network" },
+      { kind: "exhausted", reason: "too many concurrent unauthenticated requests from your network" },
       "try again in a moment",
     );
   running.set(network, count + 1);
@@ -268,5 +268,5 @@ async function dispatch(calls: ApiDispatcher, exchange: Exchange, { running, ca 
 function rejectCrossOrigin({ request: { headers }, url }: Pick<Exchange, "request" | "url">): void {
   const { origin, "sec-fetch-site": site = "none" } = headers;
   if ((origin === undefined || origin === url.origin) && (site === "none" || site === "same-origin")) return;
-  throw denied(`pages of ${origin ?? "other sites"} may not call this cluster`);
+  throw denied(`cross-origin requests from ${origin ?? "other sites"} are not allowed`);
 }

@@ -38,7 +38,7 @@ export async function handleUpload(calls: ApiDispatcher, exchange: Exchange): Pr
   response.setHeader("cache-control", "no-store");
   if (verb === "OPTIONS") return void response.writeHead(204, { "tus-extension": "creation" }).end();
   if (request.headers["tus-resumable"] !== TUS_VERSION)
-    throw new HttpError(412, invalid("Tus-Resumable", `expected ${TUS_VERSION}`, "send the image with a client of the tus protocol"));
+    throw new HttpError(412, invalid("Tus-Resumable", `expected ${TUS_VERSION}`, "upload the image with a tus client"));
   if (url.pathname === UPLOADS_PATH || url.pathname === `${UPLOADS_PATH}/`) {
     if (verb !== "POST") throw new MethodNotAllowedError(verb, url.pathname, "POST, OPTIONS");
     return void response.writeHead(201, { location: url.origin + uploadUrl(await createUpload(calls, exchange)) }).end();
@@ -58,7 +58,7 @@ async function createUpload(calls: ApiDispatcher, exchange: Exchange): Promise<U
   const bytes = readLengthHeader(exchange, "Upload-Length");
   if (bytes === 0) throw invalid("Upload-Length", "expected an image, not an empty file");
   const { filename = "", image = deriveImageName(filename), checksum = "", pool = "", node = "" } = parseMetadata(exchange);
-  if (image === "") throw invalid("Upload-Metadata", "expected image, the name that it gets, or filename");
+  if (image === "") throw invalid("Upload-Metadata", "expected an image or filename key to name the image");
   const violations = validateChecksum(checksum);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   const request = { upload: newId(), image, bytes, checksum, pool, node };
@@ -73,10 +73,10 @@ async function receive(calls: ApiDispatcher, exchange: Exchange, upload: Upload,
   let offset = readLengthHeader(exchange, "Upload-Offset");
   const requireAt = (received: number): void => {
     if (received === offset) return;
-    throw new RoostError({ kind: "conflict", reason: `the upload has ${received} bytes, not ${offset}` }, "HEAD says where it goes on");
+    throw new RoostError({ kind: "conflict", reason: `the upload is at offset ${received}, not ${offset}` }, "send a HEAD request to get the offset to resume from");
   };
   const requireRoom = (bytes: number): void => {
-    if (offset + bytes > upload.bytes) throw new HttpError(413, invalid("", `the body goes beyond the upload's ${upload.bytes} bytes`));
+    if (offset + bytes > upload.bytes) throw new HttpError(413, invalid("", `the request body exceeds the upload length of ${upload.bytes} bytes`));
   };
   requireAt(before);
   requireRoom(Number(headers["content-length"] ?? 0));
@@ -143,6 +143,6 @@ function parseUploadUrl(pathname: string): Upload {
   const text = Buffer.from(pathname.slice(UPLOADS_PATH.length + 1), "base64url").toString("utf8");
   const [upload = "", image = "", bytes = "", checksum = "", pool = "", node] = text.split(" ");
   if (upload === "" || node === undefined || !LENGTH_PATTERN.test(bytes))
-    throw notFound("upload", pathname, `POST ${UPLOADS_PATH} begins one`);
+    throw notFound("upload", pathname, `start an upload with POST ${UPLOADS_PATH}`);
   return { upload, image, bytes: Number(bytes), checksum, pool, node };
 }

@@ -82,7 +82,7 @@ export function readDocPages(): Map<string, string> {
 export function readLicenses(): string {
   const file = typeof __ROOST_VERSION__ === "undefined" ? undefined : loadAssets().get(LICENSES_PATH);
   if (file !== undefined) return gunzipSync(file.body).toString("utf8");
-  throw notFound("file", LICENSES_PATH, "only the built program has it: npm run build");
+  throw notFound("file", LICENSES_PATH, "build it with `npm run build`; it is only included in the binary");
 }
 
 /** Answers with a file of the page. The browser keeps it, and asks each time whether it is still the same. */
@@ -109,6 +109,6 @@ function readBundle(): string {
   try {
     return readFileSync(join(import.meta.dirname, "../../dist", UI_BUNDLE), "utf8");
   } catch {
-    throw notFound("file", `dist/${UI_BUNDLE}`, "build the page: node scripts/ui.ts");
+    throw notFound("file", `dist/${UI_BUNDLE}`, "build the web UI with `node scripts/ui.ts`");
   }
 }

@@ -17,6 +17,6 @@ t.test("roost task start queues a job with its parameters, and refuses what the 
   t.equal(store.state.tasks.size, 1, "a dry run queues nothing");
   const { out } = await run("task start check-disks web disk=vda --wait -o json");
   t.match(JSON.parse(out), { action: "check-disks", state: "done", jobs: [{ paramsJson: '{"disk":"vda"}' }] });
-  t.match((await run("task start check-disks web size=1")).err, /no such parameter/);
+  t.match((await run("task start check-disks web size=1")).err, /unknown parameter/);
   t.match((await run("task start remove-volume web")).err, /there is no job "remove-volume"/);
 });

@@ -71,7 +71,7 @@ t.test("live migration", { skip: await labSkipReason() }, async (t) => {
     await cluster.must(["vm", "migrate", "wander", "--wait"]);
     const stays = await cluster.roost(["vm", "migrate", "wander", "--cold", "--node", other(await cluster.vm("wander"))]);
     t.not(stays.code, 0);
-    t.match(stays.stderr, /only a stopped VM can be moved with --cold/);
+    t.match(stays.stderr, /`--cold` requires a stopped VM/);
 
     await cluster.must(["vm", "pause", "wander", "--wait"]);
     for (const time of ["once", "twice"]) {

@@ -21,6 +21,7 @@ import type { Identity } from "../auth/authenticate.ts";
 import type { Failover as FailoverMessage, Setting as SettingMessage, Token as TokenMessage } from "../../gen/roost/v1/cluster.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
+import { formatDurationExact } from "../../base/units.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -75,10 +76,10 @@ function listRestartPending(view: View, { id, definition, nextDefinition }: Vm):
 
 function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnplugs = [] }: Vm): string[] {
   return [
-    ...detachedDevices.map((device) => `${device} is detached: the guest released it. If this persists, run roost vm restart ${name}`),
+    ...detachedDevices.map((device) => `${device} is detached because the guest released it. If this persists, run \`roost vm restart ${name}\``),
     ...pendingUnplugs.map(
       (device) =>
-        `unplug of ${device} is pending: the guest can still release it at any time, and the request cannot be withdrawn. To clear it, run roost vm shutdown ${name}, then roost vm start ${name}`,
+        `unplug of ${device} is pending: the guest can still release it at any time, and the request cannot be withdrawn. To clear it, run \`roost vm shutdown ${name}\`, then \`roost vm start ${name}\``,
     ),
   ];
 }
@@ -264,15 +265,15 @@ export function describeProof(view: View, proof: Proof): string {
   const node = nodeName(view, proof.nodeId);
   switch (proof.kind) {
     case "release":
-      return `${node} confirmed that the VM is gone (generation ${proof.generation})`;
+      return `${node} confirmed that the VM has stopped (generation ${proof.generation})`;
     case "expiry":
-      return `${node} was not acknowledged for ${Math.round(proof.sinceAckMs)} ms > granted ${proof.grantedMs} + margin ${proof.marginMs} (term ${proof.term})`;
+      return `the claims of ${node} expired: no heartbeat was acknowledged for ${formatDurationExact(Math.round(proof.sinceAckMs))} (limit ${formatDurationExact(proof.grantedMs)} plus ${formatDurationExact(proof.marginMs)} margin, term ${proof.term})`;
     case "fence":
       return proof.by === "power"
-        ? `${node} was off according to ${proof.device}, asked by ${nodeName(view, proof.observerId)} (attempt ${proof.attempt})`
+        ? `${proof.device} reported that ${node} is powered off (checked by ${nodeName(view, proof.observerId)}, attempt ${proof.attempt})`
         : `${node} was cut off from its disks by ${proof.device}`;
     case "operator":
-      return `${proof.user} says that ${node} is off`;
+      return `${proof.user} confirmed that ${node} is powered off`;
   }
 }
 

@@ -2,7 +2,8 @@
 import { capitalize } from "../../base/text/case.ts";
 import { parseImageName } from "../../model/storage/image-catalog.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
-import { formatDuration } from "../../base/units.ts";
+import { formatDuration, formatDurationExact } from "../../base/units.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
@@ -53,13 +54,13 @@ export function describeTask(view: View, task: Task, nowMs: number): TaskDescrip
 
 /** What is so when a job is undone. */
 const UNDO_LABELS: Partial<Record<JobName, string>> = {
-  place: "its claim is released",
-  configure: "the disks that it made are deleted",
-  "power-on": "nothing of its domain is left",
-  "copy-image": "the copy is deleted",
-  "copy-disks": "the VM has its old disks",
-  pause: "it runs again",
-  unpause: "it is paused again",
+  place: "claim released",
+  configure: "new disks deleted",
+  "power-on": "domain removed",
+  "copy-image": "copy deleted",
+  "copy-disks": "original disks still in use",
+  pause: "VM unpaused",
+  unpause: "VM paused again",
 };
 
 /** The node to which a job would be sent that never was. */
@@ -86,7 +87,7 @@ function listTaskWaits(view: View, task: Task, nowMs: number): Wait[] {
   const before = findBlockingTask(view, task);
   if (before !== undefined) {
     const whose = before.object.id === task.object.id ? `the same ${task.object.kind}` : `${before.object.kind} ${before.object.name}`;
-    const text = `${before.id} (${before.action} of ${whose}, ${before.state}) comes first`;
+    const text = `${before.id} (${before.action} of ${whose}, ${before.state}) must finish first`;
     return [{ path: "", kind: "turn", text, untilMs: 0, pool: "", place: 0 }];
   }
   return task.jobs.flatMap((job) => listJobWaits(view, task, job, nowMs));
@@ -103,31 +104,31 @@ function listJobWaits(view: View, task: Task, job: Job, nowMs: number): Wait[] {
       if (!canStartJob(task, job)) return [];
       if (job.name === "place") return placementWaits(findTaskVm(view, task), view, wait, nowMs);
       if (job.retryAtMs > nowMs)
-        return wait("back-off", `it is tried again${job.error === null ? "" : ` after: ${job.error.message}`}`, { untilMs: job.retryAtMs });
+        return wait("back-off", `retrying${job.error === null ? "" : ` after an error: ${job.error.message}`}`, { untilMs: job.retryAtMs });
       return (
         unreachableTargetWaits(view, task, job, wait, nowMs) ??
         slotWaits(view, task, job, wait, nowMs) ??
-        wait("worker", "it is about to be sent")
+        wait("worker", "the job is about to start")
       );
     }
     case "undo-waiting":
       if (!canUndoJob(task, job)) return [];
       if (job.retryAtMs > nowMs)
-        return wait("back-off", `its undo failed and is repeated${job.error === null ? "" : `: ${job.error.message}`}`, {
+        return wait("back-off", `rollback failed and will be retried${job.error === null ? "" : `: ${job.error.message}`}`, {
           untilMs: job.retryAtMs,
         });
       if (silent) return unreachableWaits(node, job, wait, nowMs);
-      return slotWaits(view, task, job, wait, nowMs) ?? wait("worker", "its undo is about to be sent");
+      return slotWaits(view, task, job, wait, nowMs) ?? wait("worker", "rollback is about to start");
     case "sent":
     case "undo-sent": {
       if (silent) return unreachableWaits(node, job, wait, nowMs);
       const limit = JOBS[job.name].limit;
       const untilMs = limit === null || job.sentAtMs === null ? 0 : job.sentAtMs + Number(getSettings(view)[limit]);
-      if (job.name === "wait-for-power-off") return wait("guest", "the guest was asked to power off and is given time", { untilMs });
+      if (job.name === "wait-for-power-off") return wait("guest", "the guest is shutting down", { untilMs });
       const forMs = job.sentAtMs === null ? 0 : Math.max(0, nowMs - job.sentAtMs);
       return wait(
         "worker",
-        `${nodeName(view, job.nodeId)} works on ${job.state === "sent" ? "it" : "its undo"} since ${formatDuration(forMs)}`,
+        `${nodeName(view, job.nodeId)} has been ${job.state === "sent" ? "running the job" : "rolling the job back"} for ${formatDuration(forMs)}`,
       );
     }
     default:
@@ -139,14 +140,14 @@ type WaitFactory = (kind: Wait["kind"], text: string, more?: Partial<Wait>) => W
 
 function placementWaits(vm: Vm | undefined, view: View, wait: WaitFactory, nowMs: number): Wait[] {
   if (vm === undefined) return [];
-  if (vm.desired.hold) return wait("scheduler", "it is held: the scheduler does not place it");
+  if (vm.desired.hold) return wait("scheduler", "the VM is on hold, so the scheduler skips it");
   if (vm.retryAtMs > nowMs)
-    return wait("back-off", `it is placed again${vm.reason === null ? "" : ` after: ${vm.reason}`}`, { untilMs: vm.retryAtMs });
+    return wait("back-off", `retrying placement${vm.reason === null ? "" : ` after an error: ${vm.reason}`}`, { untilMs: vm.retryAtMs });
   if (vm.state === "pending" && vm.desired.nodeId === null && getSettings(view)["scheduler.enabled"] === "off")
-    return wait("scheduler", "the scheduler is switched off (scheduler.enabled)");
-  if (vm.pendingReasons.length === 0) return wait("scheduler", "the scheduler will choose a node in a moment");
-  const reasons = vm.pendingReasons.map(({ nodes, code, detail }) => `${nodes} ${nodes === 1 ? "node" : "nodes"}: ${code} (${detail})`);
-  return wait("scheduler", `no node takes it: ${reasons.join("; ")}`);
+    return wait("scheduler", "the scheduler is disabled (scheduler.enabled)");
+  if (vm.pendingReasons.length === 0) return wait("scheduler", "the scheduler is choosing a node");
+  const reasons = vm.pendingReasons.map(({ nodes, code, detail }) => `${formatCount(nodes, "node")}: ${code} (${detail})`);
+  return wait("scheduler", `no node can run the VM: ${reasons.join("; ")}`);
 }
 
 function slotWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: number): Wait[] | null {
@@ -158,7 +159,7 @@ function slotWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: n
     // While a slot is free, the first job waits for no other.
     if (at === 0 && pool.holders.length < pool.limit) return null;
     const share = pool.vdc === "" ? "" : `, vdc ${pool.vdc}`;
-    const text = `place ${at + 1} of ${pool.waiting.length} for a slot of ${pool.connection}${share}: ${pool.holders.length} of ${pool.limit} taken`;
+    const text = `position ${at + 1} of ${pool.waiting.length} in the queue for ${pool.connection}${share} (${pool.holders.length} of ${formatCount(pool.limit, "slot")} in use)`;
     return wait("slot", text, { pool: pool.key, place: at + 1 });
   }
   return null;
@@ -171,7 +172,7 @@ function unreachableTargetWaits(view: View, task: Task, job: Job, wait: WaitFact
   if (node === undefined || isResponsive(node)) return null;
   return wait(
     "node",
-    `${node.name} is ${node.state} since ${formatDuration(Math.max(0, nowMs - node.stateSinceMs))}: it is sent when ${node.name} answers`,
+    `${node.name} has been ${node.state} for ${formatDuration(Math.max(0, nowMs - node.stateSinceMs))}; the job starts when ${node.name} responds`,
   );
 }
 
@@ -186,8 +187,8 @@ function getPoolViews(view: View, atMs: number): PoolView[] {
 
 function unreachableWaits(node: Node, job: Job, wait: WaitFactory, nowMs: number): Wait[] {
   const since = formatDuration(Math.max(0, nowMs - node.stateSinceMs));
-  const what = job.state === "undo-waiting" ? "its undo can run there only" : "it is not known what the node did";
-  return wait("node", `${node.name} is ${node.state} since ${since}: ${what}`);
+  const what = job.state === "undo-waiting" ? "the job can only be rolled back there" : "the outcome of the job is unknown";
+  return wait("node", `${node.name} has been ${node.state} for ${since}; ${what}`);
 }
 
 /** `configure on n2`. */
@@ -197,7 +198,7 @@ function jobLabel(view: View, job: Job): string {
 
 function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number): string {
   const culprit = task.jobs.find((job) => job.error !== null && !isUndoing(job)) ?? task.jobs.find((job) => job.error !== null);
-  const failure = task.error === null ? "" : `${culprit === undefined ? "it" : jobLabel(view, culprit)} failed: ${task.error.message}`;
+  const failure = task.error === null ? "" : `${culprit === undefined ? "the task" : jobLabel(view, culprit)} failed: ${task.error.message}`;
   const undone = task.jobs.filter((job) => job.state === "undone");
   const undoText = undone.toReversed().map((job) => `${job.name} (${UNDO_LABELS[job.name] ?? JOBS[job.name].undo ?? ""})`);
   const left = task.jobs.filter((job) => job.state === "undo-waiting" || job.state === "undo-sent");
@@ -208,11 +209,11 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
     case "waiting":
     case "running": {
       const sent = task.jobs.filter((job) => job.state === "sent");
-      if (task.cancel !== null) lines.push(`It is to end: ${resolveNodeNames(view, task.cancel.by)} asked for it.`);
-      if (failure !== "") lines.push(`${capitalize(failure)}; it is repeated until it succeeds, because it cannot be undone.`);
+      if (task.cancel !== null) lines.push(`Cancellation requested by ${resolveNodeNames(view, task.cancel.by)}.`);
+      if (failure !== "") lines.push(`${capitalize(failure)}. It cannot be rolled back, so it is retried until it succeeds.`);
       for (const job of sent)
-        lines.push(`${capitalize(jobLabel(view, job))} runs since ${formatDuration(Math.max(0, nowMs - (job.sentAtMs ?? nowMs)))}.`);
-      if (sent.length === 0 && waits[0] !== undefined) lines.push(`It waits: ${waits[0].text}.`);
+        lines.push(`${capitalize(jobLabel(view, job))} has been running for ${formatDuration(Math.max(0, nowMs - (job.sentAtMs ?? nowMs)))}.`);
+      if (sent.length === 0 && waits[0] !== undefined) lines.push(`Waiting: ${waits[0].text}.`);
       return lines.map(sanitize).join("\n");
     }
     case "rolling-back": {
@@ -221,13 +222,13 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
           ? `Cancelled by ${resolveNodeNames(view, task.cancel.by)}.`
           : `${capitalize(failure === "" ? "a job failed" : failure)}.`,
       );
-      if (undone.length > 0) lines.push(`Undone: ${undoText.join(", ")}.`);
+      if (undone.length > 0) lines.push(`Rolled back: ${undoText.join(", ")}.`);
       if (left.length > 0)
         lines.push(
-          `Still to undo: ${left
-            .toReversed()
-            .map((job) => `${jobLabel(view, job)} (${JOBS[job.name].undo ?? ""})`)
-            .join(", ")}.`,
+          `Still to roll back: ${left
+  .toReversed()
+  .map((job) => `${jobLabel(view, job)} (${JOBS[job.name].undo ?? ""})`)
+  .join(", ")}.`,
         );
       return lines.map(sanitize).join("\n");
     }
@@ -236,14 +237,14 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
       lines.push(
         task.state === "cancelled"
           ? `Cancelled by ${resolveNodeNames(view, task.cancel?.by ?? task.actor)}.`
-          : `${capitalize(failure === "" ? "it failed" : failure)}.`,
+          : `${capitalize(failure === "" ? "the task failed" : failure)}.`,
       );
-      lines.push(undone.length > 0 ? `Undone: ${undoText.join(", ")}.` : describeLeftovers(view, task));
+      lines.push(undone.length > 0 ? `Rolled back: ${undoText.join(", ")}.` : describeLeftovers(view, task));
       return lines.map(sanitize).join("\n");
     }
     case "unknown":
       lines.push(
-        `${capitalize(culprit === undefined ? "its job" : jobLabel(view, culprit))} had begun when its worker ended: it is not known whether it happened, and it is never repeated automatically.`,
+        `${capitalize(culprit === undefined ? "the job" : jobLabel(view, culprit))} was interrupted. It may or may not have taken effect, so it is not retried automatically.`,
       );
       return lines.map(sanitize).join("\n");
   }
@@ -251,24 +252,30 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
 
 /** What is left of what has no undo. */
 function describeLeftovers(view: View, task: Task): string {
-  if (task.action === "move-disks") return "The VM has its old disks. Copies that were made are deleted by tasks of their own.";
+  if (task.action === "move-disks") return "The VM still uses its original disks. Separate tasks delete any copies.";
   const job = findMigrationJob(task);
-  if (job === undefined) return "There was nothing to undo.";
+  if (job === undefined) return "Nothing had to be rolled back.";
   const to = nodeName(view, task.targetNodeId);
-  if (job.steps.some(({ name }) => name === STEPS.handedOver)) return `It had been handed over to ${to} before.`;
-  return `It stayed with ${nodeName(view, job.nodeId)}; what had arrived on ${to} is destroyed there.`;
+  if (job.steps.some(({ name }) => name === STEPS.handedOver)) return `The VM had already been handed over to ${to}.`;
+  return `The VM stayed on ${nodeName(view, job.nodeId)}; the partial copy on ${to} is discarded.`;
 }
 
 function isUndoing(job: Job): boolean {
   return job.state === "undo-waiting" || job.state === "undo-sent";
 }
 
-/** What somebody types, or waits for, to have the same done again. */
-export function retryCommand({ action, targetPool = "", object: { kind, name } }: Task): string {
-  if (action === "copy-image") return "wait a minute; a node that still needs the image then gets it by itself";
+/** How to retry the task, as an imperative. */
+function describeRetry(task: Task): string {
+  if (task.action === "copy-image") return "wait a minute; nodes that still need the image fetch it automatically";
+  const command = retryCommand(task);
+  return command === null ? "repeat the request" : `run \`${command}\``;
+}
+
+/** The command that retries the task, or null if no single command does. */
+export function retryCommand({ action, targetPool = "", object: { kind, name } }: Task): string | null {
   if (action === "move-disks") return formatDiskMoveCommand(name, targetPool, false);
   if (action === "reconfigure") return `roost vm restart ${name}`;
-  if (action === "update-devices" || action === "backup") return "repeat the request";
+  if (action === "copy-image" || action === "update-devices" || action === "backup") return null;
   if (Object.hasOwn(VM_JOBS, action)) return `roost task start ${action} ${name}`;
   const verb = ACTION_VERBS[action] ?? action;
   const image = kind === "volume" ? parseImageName(name) : null;
@@ -282,44 +289,44 @@ function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: 
     if (line !== "" && !advice.includes(line)) advice.push(line);
   };
   const { name } = task.object;
-  const again = retryCommand(task);
+  const retry = describeRetry(task);
   for (const error of [task.error, ...task.jobs.map((job) => job.error)]) {
     if (error === null || task.state === "done") continue;
     add(error.hint);
-    if (error.code === "disk-held") add("it continues as soon as the disk is free; the message names the node that holds it");
+    if (error.code === "disk-held") add("wait for the node named in the error to release the disk; the task then continues automatically");
     if (error.code === "timeout") {
       const limit = task.jobs.map((job) => JOBS[job.name].limit).find((key) => key !== null && error.message.includes(key));
       if (limit !== null && limit !== undefined)
-        add(`if it only needs more time: roost settings set ${limit} DURATION (now ${getSettings(view)[limit]}ms)`);
+        add(`if it just needs more time, run \`roost settings set ${limit} DURATION\` (currently ${formatDurationExact(Number(getSettings(view)[limit]))})`);
     }
   }
   for (const wait of waits) {
     const job = task.jobs.find(({ path }) => path === wait.path);
     const node = job === undefined ? "" : nodeName(view, job.nodeId ?? targetNodeId(view, task, job));
-    if (wait.kind === "node") add(`start ${node} again; or, if you have made sure that it is off: roost node fence ${node} --confirmed`);
+    if (wait.kind === "node") add(`bring ${node} back up; or, if you are sure that it is powered off, run \`roost node fence ${node} --confirmed\``);
     if (wait.kind === "node" && task.action === "move-disks")
-      add(`roost task cancel ${task.id} ends it now, and ${name} keeps its old disks`);
+      add(`to stop waiting, run \`roost task cancel ${task.id}\`; ${name} keeps its original disks`);
     if (wait.kind === "slot")
-      add(`roost limits explain ${task.id} shows the jobs before it; the setting openSession says how many slots there are`);
-    if (wait.kind === "scheduler") add(`roost explain ${name} --why-not all says what you would have to change`);
-    if (wait.kind === "turn") add(`roost task cancel ${wait.text.split(" ")[0] ?? ""} if it shall not wait for this task`);
+      add(`see which jobs are ahead with \`roost limits explain ${task.id}\`; the openSession setting controls the number of slots`);
+    if (wait.kind === "scheduler") add(`see what would have to change with \`roost explain ${name} --why-not all\``);
+    if (wait.kind === "turn") add(`to stop waiting, cancel the earlier task with \`roost task cancel ${wait.text.split(" ")[0] ?? ""}\``);
     if (wait.kind === "back-off" && job !== undefined && isUndoing(job))
-      add(`remove the cause on ${node} that the message names; the undo then continues by itself, and other tasks of ${name} wait for it`);
-    if (wait.kind === "guest") add(`roost vm force-shutdown ${name} ends it at once`);
+      add(`fix the error on ${node}; the rollback then continues automatically, and other tasks for ${name} wait until it finishes`);
+    if (wait.kind === "guest") add(`to stop the VM immediately, run \`roost vm force-shutdown ${name}\``);
   }
   switch (task.state) {
     case "failed":
       add(
         followedBy === ""
-          ? `when you have removed the cause: ${again}`
-          : `the next attempt is task ${followedBy}; roost task cancel ${followedBy} stops it`,
+          ? `fix the cause, then ${retry}`
+          : `task ${followedBy} is the next attempt; stop it with \`roost task cancel ${followedBy}\``,
       );
       break;
     case "unknown":
-      add(`look at the guest (roost vm show ${name}); if it is still necessary: ${again}`);
+      add(`check the guest with \`roost vm show ${name}\`; if necessary, ${retry}`);
       break;
     case "cancelled":
-      if (followedBy === "") add(`to do it after all: ${again}`);
+      if (followedBy === "") add(`to try again, ${retry}`);
       break;
     default:
   }

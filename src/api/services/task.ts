@@ -18,8 +18,8 @@ export function findTask(view: View, text: string): Task {
   const id = /^\d+$/.test(text) ? `t${text}` : text;
   const task = view.tasks.get(id);
   if (task !== undefined) return task;
-  if (!isTaskId(id)) throw invalid("task", `expected a task's id such as t12, not ${JSON.stringify(text)}`, "roost task list shows them");
-  throw notFound("task", text, "roost task list shows those that are kept (setting tasks.kept)");
+  if (!isTaskId(id)) throw invalid("task", `expected a task ID such as t12, not ${JSON.stringify(text)}`, "list tasks with `roost task list`");
+  throw notFound("task", text, "list tasks with `roost task list`; old tasks are deleted according to the tasks.kept setting");
 }
 
 function parseStates(texts: readonly string[]): ReadonlySet<TaskState> | null {
@@ -48,7 +48,7 @@ function parseParams(job: string, given: Readonly<Record<string, string>>): obje
   const declared = listParams(VM_JOBS[job]);
   const entries = Object.entries(given).map(([name, value]): [string, unknown] => {
     const form = declared.get(name);
-    if (form === undefined) throw invalid(`params.${name}`, "this job has no such parameter", "roost task start --help lists them");
+    if (form === undefined) throw invalid(`params.${name}`, "unknown parameter for this job", "see `roost task start --help`");
     try {
       return [name, validateSchema(form, value) === null ? value : JSON.parse(value)];
     } catch {

@@ -41,9 +41,9 @@ export function checkMacs(view: View, candidates: readonly VmCandidate[], done: 
       const rival = others.find((nic) => nic.bridge === bridge);
       const field = `${candidates.length === 1 ? "" : `definitions[${i}].`}nics[${index}].mac`;
       if (rival !== undefined)
-        violations.push({ field, message: `${mac} is the address of vm ${rival.vm} already; leave out mac to get another one` });
+        violations.push({ field, message: `${mac} is already used by VM ${rival.vm}; omit the MAC address to have one generated` });
       else if (others[0] !== undefined)
-        warnings.push(`${definition.name}: ${mac} is the address of vm ${others[0].vm}, too, on bridge ${others[0].bridge}`);
+        warnings.push(`${definition.name}: ${mac} is also used by VM ${others[0].vm}, on bridge ${others[0].bridge}`);
     });
   });
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, done);
@@ -53,11 +53,11 @@ export function checkMacs(view: View, candidates: readonly VmCandidate[], done: 
 /** If the name of a bridge is wrong, the VM waits for ever. If the bridge is made later, it does not. So this is a warning. */
 export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[]): string[] {
   const known = new Set([...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.bridges ?? []))));
-  const there = known.size === 0 ? "no node has any" : `there are ${[...known].toSorted().join(", ")}`;
+  const there = known.size === 0 ? "no node has any bridges" : `available bridges: ${[...known].toSorted().join(", ")}`;
   return candidates.flatMap(({ definition: { name, nics } }) =>
     [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))]
       .filter((bridge) => !known.has(bridge))
-      .map((bridge) => `${name}: no node has a bridge ${bridge}, so the VM waits until one has; ${there}`),
+      .map((bridge) => `${name}: no node has bridge ${bridge}, so the VM stays pending until one does; ${there}`),
   );
 }
 

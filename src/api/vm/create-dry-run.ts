@@ -46,7 +46,7 @@ export async function planCreate(context: CallContext, state: State, command: Co
         checks.forEach(({ vm, i }, at) => faults[i]?.push(...ignorePendingImages(state, nodeId, vm.definition, found[at])));
       } catch (thrown) {
         const names = checks.map(({ vm }) => vm.definition.name).join(", ");
-        unknown.push(`${node.name} could not look at the disks of ${names}: ${asRoostError(thrown).message}`);
+        unknown.push(`${node.name} could not check the disks of ${names}: ${asRoostError(thrown).message}`);
       }
     }),
   );

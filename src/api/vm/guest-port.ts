@@ -21,19 +21,19 @@ export async function connectToGuest(view: View, nodeId: string, vm: Vm, port: n
 /** A guest could name the address of a node, or of any other machine. So an address counts only if it leads to the VM's own NIC. */
 async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
   const { name, nics } = vm.definition;
-  let reason = `${name} is on a bridge of its host, and no guest agent has told its address`;
+  let reason = `${name} is on a host bridge, and no guest agent has reported its IP address`;
   for (const { ip, mac } of vm.guest?.addresses ?? []) {
     const nic = nics.find((one) => one.mac === mac);
     if (nic === undefined) continue;
     const before = await checkNeighbor(ip, nic);
-    reason = `${name} says that it has ${ip}, but ${before ?? "another machine has it"}`;
+    reason = `${name} reports the address ${ip}, but ${before ?? "another machine is using it"}`;
     if (before !== null) continue;
     const socket = await dial(vm, ip, port);
     // What the kernel knew may have been old.
     if ((await checkNeighbor(ip, nic).catch(String)) === null) return socket;
     socket.destroy();
   }
-  throw precondition(reason, `roost docs guests says what this needs; or use: roost vm console ${name}`);
+  throw precondition(reason, `see \`roost docs guests\` for the requirements, or use \`roost vm console ${name}\``);
 }
 
 /** The guest's address, if this node can reach it. Throws `precondition` with the reason if not. */
@@ -42,18 +42,18 @@ function getGuestAddress(view: View, nodeId: string, { definition: { name, nics 
   const network = nic?.network === undefined ? null : findNetworkByName(view, nic.network);
   if (nic?.ip === undefined || network === null) {
     throw precondition(
-      `${name} has no address that roost knows`,
-      `put it on a virtual network (roost network list), or use its serial console: roost vm console ${name}`,
+      `${name} has no known IP address`,
+      `attach it to a virtual network (see \`roost network list\`), or use \`roost vm console ${name}\``,
     );
   }
   const node = view.nodes.get(nodeId);
   const status = node?.info?.networks?.find(({ networkId }) => networkId === network.id);
   if (status?.mode === "bridged") return nic.ip;
   const reason =
-    status?.mode === "outgoing" ? "its VMs reach the world, and nobody reaches them" : (status?.problem ?? "it is not made yet");
+    status?.mode === "outgoing" ? "its VMs have outbound access only" : (status?.problem ?? "the network is not set up yet");
   throw new RoostError({
     kind: "precondition",
-    reason: `${node?.name ?? nodeId} has no way into network ${network.name}: ${reason}`,
+    reason: `${node?.name ?? nodeId} cannot reach network ${network.name}: ${reason}`,
     elsewhere: true,
   });
 }
@@ -67,12 +67,12 @@ function dial({ definition: { name } }: Vm, host: string, port: number): Promise
       socket.destroy();
       reject(
         precondition(
-          `${name} takes no connections at ${host}, port ${port}: ${reason}`,
-          `has it booted, and does a program listen there? \`roost vm console ${name}\` shows what it prints`,
+          `cannot connect to ${name} at ${host}, port ${port}: ${reason}`,
+          `check with \`roost vm console ${name}\` that the guest has booted and is listening on that port`,
         ),
       );
     };
-    socket.once("timeout", () => fail("no answer"));
+    socket.once("timeout", () => fail("connection timed out"));
     socket.once("error", (error) => fail(error.message));
     socket.once("connect", () => {
       socket.setTimeout(0);

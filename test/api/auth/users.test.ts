@@ -542,7 +542,7 @@ tap.test("the admin role alone gives no recovery key, which would reveal the CA 
   for (const admin of admins) t.match(await catchError(replace(admin, "0".repeat(64))), { kind: "denied", reason: /first recovery key/ });
   const first = await replace(root);
   for (const admin of admins) {
-    t.match(await catchError(replace(admin)), { kind: "denied", reason: /needs the current recovery key/ });
+    t.match(await catchError(replace(admin)), { kind: "denied", reason: /requires the current recovery key/ });
     t.match(await catchError(replace(admin, "0".repeat(64))), { kind: "invalid" });
   }
   t.not((await replace(byToken, first.recoveryKey)).recoveryKey, first.recoveryKey);

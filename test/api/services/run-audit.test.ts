@@ -71,8 +71,8 @@ await t.test("clocks are told apart, and whoever does not answer is named", asyn
     },
   ]);
   t.match(answer.warnings, [
-    /node n2 could not write 2 of its records/,
-    /node n3 did not answer, so its runs are missing here: no way to it/,
+    /node n2 failed to write 2 run records/,
+    /node n3 did not respond, so its runs are not included: no way to it/,
   ]);
 });
 
@@ -102,5 +102,5 @@ await t.test("a node gives only what touches the time asked about, by its own cl
 });
 
 await t.test("times that make no sense are refused", async (t) => {
-  await t.rejects(auditService.AuditRuns({ ...ask, fromMs: 10, toMs: 5 }, await context([], [])), /expected a time after from_ms/);
+  await t.rejects(auditService.AuditRuns({ ...ask, fromMs: 10, toMs: 5 }, await context([], [])), /expected an end time after the start time/);
 });

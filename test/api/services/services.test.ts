@@ -103,7 +103,7 @@ t.test("a plan says where VMs would go, why they would wait, and what their node
     "another node's question",
   );
   server.hooks.checkDisks = () => Promise.reject(new RoostError({ kind: "unavailable", reason: "not mounted" }));
-  t.match(await create(cluster, [], withDisk), { skippedChecks: [/n1 could not look at the disks of c: not mounted/] });
+  t.match(await create(cluster, [], withDisk), { skippedChecks: [/n1 could not check the disks of c: not mounted/] });
   t.equal(store.view().index, index, "nothing was created");
   t.equal((await create(cluster, [], now)).vms?.length, 2, "a pool that is away for a moment keeps nobody from it");
 });
@@ -528,7 +528,7 @@ t.test("a node named that cannot take the VM is refused at once with every reaso
   const refusal = (reason: RegExp): object => ({ kind: "precondition", reason });
   const start = (vm: string, node: string): Promise<unknown> => vmService.StartVm({ vm, node, force: true, requestId: "" }, cluster.as());
   await nodeService.DisableNode({ node: "n2", requestId: "" }, cluster.as());
-  const disabled = /^n2 cannot take vm a now: is disabled/;
+  const disabled = /^n2 cannot run VM a right now: is disabled/;
   t.match(await faultOf(create(cluster, ["a"], { node: "n2" })), refusal(disabled));
   t.match(await faultOf(create(cluster, ["a"], { node: "n2", dryRun: true })), refusal(disabled), "a plan says the same");
   t.equal(store.view().vms.size, 0, "nothing was created");
@@ -547,7 +547,7 @@ t.test("a node named that cannot take the VM is refused at once with every reaso
   const target = { kind: "nodes" as const, nodeIds: [store.origin] };
   const policy = { id: "p", name: "here", enabled: true, members: [vmId], strength: "must" as const, weight: 0, target };
   await store.propose({ type: "policy.create", policy }, { actor: "test" });
-  t.match(await faultOf(start("held", "n2")), refusal(/^n2 cannot take vm held now: policy here: must be on n1$/), "force passes no must");
+  t.match(await faultOf(start("held", "n2")), refusal(/^n2 cannot run VM held right now: policy here: must be on n1$/), "force passes no must");
   t.match(await start("held", "n1"), { vm: { state: "pending", hold: false, requestedNode: "n1" } });
   t.match(await start("held", ""), { vm: { state: "pending", requestedNode: "" } }, "the wish is taken back by asking without one");
 });

@@ -47,7 +47,7 @@ t.test("create answers with the tasks at once; each is watched to its end", asyn
   t.same(await watched(cluster, "1"), ["done"], "a number will do");
   const held = await vmService.CreateVm({ ...CREATE, hold: true, definitions: [definition("c")] } as never, cluster.as());
   const { task: waits } = await taskService.GetTask({ task: held.tasks?.[0] ?? "", consistency: "CONSISTENCY_STALE" }, cluster.as());
-  t.match(waits, { state: "waiting", waits: [{ path: "0", kind: "scheduler", text: "it is held: the scheduler does not place it" }] });
+  t.match(waits, { state: "waiting", waits: [{ path: "0", kind: "scheduler", text: "the VM is on hold, so the scheduler skips it" }] });
 });
 
 t.test("a repeated request has the task of the first", async (t) => {

@@ -22,12 +22,12 @@ t.test("an image comes from a path of the node or from an address, and whoever a
   const { store, importFrom } = await withPool();
   const sum = "ab".repeat(32);
   const wrong: [path: string, checksum: string, message: RegExp][] = [
-    ["debian.qcow2", "", /^path: expected the absolute path of an image on the node, .* or its address/],
-    ["ftp://example.org/debian.qcow2", "", /^path: expected the absolute path/],
+    ["debian.qcow2", "", /^path: expected an https:\/\/ URL or the absolute path of an image on the node/],
+    ["ftp://example.org/debian.qcow2", "", /^path: expected an https:\/\/ URL or the absolute path/],
     ["/srv/debian.qcow2", sum, /^checksum: expected none/],
-    ["https://", "", /^path: expected an address such as/],
-    ["https://me:secret@example.org/x", "abc", /^path: expected an address without a password.*; checksum: expected a sha256/],
-    ["http://example.org/debian.qcow2", "", /^checksum: expected one for an http:\/\/ address/],
+    ["https://", "", /^path: expected a URL such as/],
+    ["https://me:secret@example.org/x", "abc", /^path: the URL must not contain a password.*; checksum: expected a SHA-256/],
+    ["http://example.org/debian.qcow2", "", /^checksum: is required for an http:\/\/ URL/],
   ];
   for (const [path, checksum, message] of wrong) t.match((await errorOf(importFrom(path, checksum))).message, message, path);
   const { volume } = await importFrom("http://example.org/debian.qcow2", sum.toUpperCase());

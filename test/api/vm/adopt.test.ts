@@ -53,7 +53,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
         cluster.as(),
       ),
     );
-  t.match(await messageOf(adopt()), /vda: \/p\/sub\/old.qcow2 is in no pool of n1; .* roost pool create NAME --path \/p\/sub/);
+  t.match(await messageOf(adopt()), /vda: \/p\/sub\/old.qcow2 is not in any pool on n1; .*roost pool create NAME --path \/p\/sub/);
 
   await store.propose({ type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: false } }, { actor: "test" });
   const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 1, freeBytes: 1 }];
@@ -66,7 +66,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   t.match(await messageOf(adopt()), /has a backing file/);
   server.hooks.checkDisks = (asked) => Promise.resolve(asked.map(() => []));
 
-  t.match(await adopt({ dryRun: true }), { vm: { name: "old" }, notes: ["it will not have the empty drive sda any more", /stays on br0/] });
+  t.match(await adopt({ dryRun: true }), { vm: { name: "old" }, notes: ["the empty drive sda is not imported", /stays on host bridge br0/] });
   t.equal(store.view().vms.size, 0);
   await adopt();
   t.match(store.view().vms.get(ID), {
@@ -78,7 +78,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   t.match(await messageOf(adopt()), /VM "old" already exists/);
   const definition = asReceived({ ...store.view().vms.get(ID)!.definition, firmware: "uefi" });
   const change = vmService.UpdateVm({ vm: "old", definition, revision: 0, dryRun: false, force: false, requestId: "" }, cluster.as());
-  t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be given to an adopted VM/);
+  t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be set on an imported VM/);
 });
 
 t.test("what only its host has keeps a VM there", async (t) => {
@@ -86,7 +86,7 @@ t.test("what only its host has keeps a VM there", async (t) => {
   cluster.server.hooks.describeUnmanaged = () => Promise.resolve({ ...FOUND, disks: [], bound: ["its TPM"] });
   const request = { node: "n1", domain: ID, name: "old", dryRun: false, requestId: "" };
   t.match(await vmService.AdoptVm(request, cluster.as()), {
-    notes: [/stays on n1, and HA does not recover it: only that host has its TPM/, /./],
+    notes: [/is tied to n1 and cannot be recovered by HA, because only that host has its TPM/, /./],
   });
   const { definition } = cluster.store.view().vms.get(ID)!;
   t.match(definition, { requirements: 'name = "n1"', ha: { enabled: false } });

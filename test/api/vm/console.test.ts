@@ -184,7 +184,7 @@ t.test("a console follows the VM to another node, and ends with it", async (t) =
   await moveTo(null);
   t.equal(
     await console.until("[web is stopped]"),
-    "[web on n1]one\ntwo\n[web on n2]three\nfour\n[the last output of web on n2][web is stopped]",
+    "[web on n1]one\ntwo\n[web on n2]three\nfour\n[last output of web on n2][web is stopped]",
   );
   t.equal(await console.ended(), null);
 });
@@ -193,9 +193,9 @@ t.test("a stopped VM shows its last output", async (t) => {
   const { root, moveTo } = await world(t);
   await moveTo(1, "Kernel panic\n");
   await moveTo(null);
-  t.equal(await login(t, root, {}).until("stopped]"), "[the last output of web on n2]Kernel panic\n[web is stopped]");
+  t.equal(await login(t, root, {}).until("stopped]"), "[last output of web on n2]Kernel panic\n[web is stopped]");
   const last = login(t, root, { noFollow: true });
-  t.equal(await last.until("panic\n"), "[the last output of web on n2]Kernel panic\n");
+  t.equal(await last.until("panic\n"), "[last output of web on n2]Kernel panic\n");
   t.equal(await last.ended(), null);
 });
 
@@ -252,14 +252,14 @@ t.test("a port of the guest is reached from every node, with both directions ope
   t.teardown(() => echo.close());
   const { port } = echo.address() as { port: number };
   await moveTo(1);
-  t.match((await login(t, root, { kind: "tcp", port }).ended())?.message, /web has no address that roost knows/);
+  t.match((await login(t, root, { kind: "tcp", port }).ended())?.message, /web has no known IP address/);
   const { state } = cluster.store;
   const row = state.vms.get(vm.id)!;
   const network = { id: "net", name: "back", number: 1, base: "127.0.0.0", size: 9, prefix: 24, mtu: 1450, createdAtMs: 0, revision: 1 };
   state.write({ table: "networks", key: network.id, row: network });
   const nics = [{ network: "back", ip: "127.0.0.1", mac: "02:00:7f:00:00:01", bridge: "roost1", model: "virtio" as const }];
   state.write({ table: "vms", key: vm.id, row: { ...row, definition: { ...row.definition, nics } } });
-  t.match((await login(t, root, { kind: "tcp", port }).ended())?.message, /n1 has no way into network back/);
+  t.match((await login(t, root, { kind: "tcp", port }).ended())?.message, /n1 cannot reach network back/);
   const n1 = state.nodes.get(cluster.nodeIds[0]!)!;
   const networks = [{ networkId: "net", mode: "bridged" as const, problem: "" }];
   state.write({ table: "nodes", key: n1.id, row: { ...n1, info: { ...n1.info!, networks } } });
@@ -269,7 +269,7 @@ t.test("a port of the guest is reached from every node, with both directions ope
   echo.close();
   ssh.leave();
   t.equal(await ssh.ended(), null);
-  t.match((await login(t, root, { kind: "tcp", port: 1 }).ended())?.message, /web takes no connections at 127.0.0.1, port 1: /);
+  t.match((await login(t, root, { kind: "tcp", port: 1 }).ended())?.message, /cannot connect to web at 127.0.0.1, port 1: /);
 });
 
 for (const kind of ["serial", "vnc"])

@@ -102,7 +102,7 @@ t.test("a few characters of an id name nothing that is to end", async (t) => {
   const short = id.slice(0, 7);
   for (const verb of ["delete", "force-shutdown", "force-restart"]) {
     const ran = await cli.run(["vm", verb, short]);
-    t.match(ran, { code: 2, err: /is the beginning of \d ids/ }, verb);
+    t.match(ran, { code: 2, err: /is ambiguous: it matches \d IDs/ }, verb);
   }
   t.match(await cli.run(["vm", "force-shutdown", id.slice(0, 8)]), { code: 0 });
 });

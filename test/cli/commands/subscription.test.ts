@@ -34,7 +34,7 @@ t.test("each reader gets what the one before has not acknowledged, or hears what
   await run("subscription ack billing 1");
   t.same(await read(), []);
   t.same([store.state.index, store.state.audit.size], [index, audited], "a reader fills neither the log nor the audit log");
-  t.match((await run("subscription ack billing 99999")).err, /expected one that has happened/);
+  t.match((await run("subscription ack billing 99999")).err, /expected an existing revision/);
 
   await happens("c");
   const over = new AbortController();

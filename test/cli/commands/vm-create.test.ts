@@ -16,13 +16,13 @@ t.test("two VMs never get one MAC address on one network unseen; a bridge that n
   t.match(await create(["a", "br0", mac]), { code: 0, err: "" });
   t.match(await create(["b", "br0", "52:54:00:00:00:02"], ["c", "br0", mac]), {
     code: 2,
-    err: /^error: stdin:9:.*: nics\[0\].mac: 52:54:00:00:00:01 is the address of vm a already; leave out mac to get another one$/m,
+    err: /^error: stdin:9:.*: nics\[0\].mac: 52:54:00:00:00:01 is already used by VM a; omit the MAC address to have one generated$/m,
   });
   t.match(await create(["b", "br1", mac], ["c", "br1", mac]), { code: 2, err: /vm c already[^]*vm b already/ });
   t.equal(cli.cluster.store.view().vms.size, 1, "nothing was created");
   t.match(await create(["d", "br1", mac]), {
     code: 0,
-    err: `warning: d: ${mac} is the address of vm a, too, on bridge br0\nwarning: d: no node has a bridge br1, so the VM waits until one has; there are br0\n`,
+    err: `warning: d: ${mac} is also used by VM a, on bridge br0\nwarning: d: no node has bridge br1, so the VM stays pending until one does; available bridges: br0\n`,
   });
   await cli.run(["vm", "delete", "a", "d"]);
   t.match(await create(["a", "br0", mac]), { code: 0, err: "" }, "who is gone needs it no more");

@@ -63,14 +63,14 @@ const MIN_TOKEN_MS = 1_000;
 const MAX_USES = 1_000;
 
 function requireCluster(view: View): Cluster {
-  if (view.cluster === null) throw unavailable("the cluster's state is not here yet", "try again in a moment");
+  if (view.cluster === null) throw unavailable("this node has not loaded the cluster state yet", "try again in a moment");
   return view.cluster;
 }
 
 function validateJoin(request: JoinRequest__Output): void {
   const violations: Violation[] = [];
   if (request.tokenId === "" || request.tokenSecret === "")
-    violations.push({ field: "token", message: "expected the id and secret of a join token" });
+    violations.push({ field: "token", message: "expected the ID and secret of a join token" });
   if (!isValidName(request.nodeName)) violations.push({ field: "node_name", message: `expected ${NAME_RULE}` });
   if (parseAddress(request.apiAddress) === null) violations.push({ field: "api_address", message: "expected host:port" });
   if (parseAddress(request.peerAddress) === null) violations.push({ field: "peer_address", message: "expected host:port" });
@@ -90,8 +90,8 @@ function requireCertificateInvalid({ name, lapsed, info }: Node, cluster: Cluste
   const own = info?.cas?.own;
   if (lapsed !== undefined || (own !== undefined && !fingerprints(trustedCas(cluster)).includes(own))) return;
   throw denied(
-    `node ${name} has a certificate of the present CA, and gets no other for a token`,
-    `if it has lost it: roost node remove ${name} --dead, then join with an empty data folder`,
+    `node ${name} already has a valid certificate, so a join token cannot be used to get another`,
+    `if the certificate is lost, run \`roost node remove ${name} --dead\`, then join again with an empty data directory`,
   );
 }
 
@@ -100,7 +100,7 @@ function listLostAddresses(view: View): string[] {
   return [...view.nodes.values()].flatMap(({ name, state, info }) =>
     state === "removed" || info?.problems?.some((problem) => problem.startsWith(ADDRESS_LOST_PREFIX)) !== true
       ? []
-      : [`${name} cannot be reached at the address in this token: \`roost node set ${name} --address ADDRESS\`, then make another token`],
+      : [`${name} is not reachable at the address in this token; run \`roost node set ${name} --address ADDRESS\`, then create a new token`],
   );
 }
 
@@ -132,8 +132,8 @@ function requireTolerable(view: View, settings: Settings, key: SettingKey): void
   const [impossible] = checkTolerance(view, getToleranceGoal(settings), { first: true }).impossible;
   if (impossible === undefined) return;
   throw precondition(
-    `${key} ${settings[key]} is not possible: ${describeShortfall(view, impossible)}`,
-    "make room first; `roost ha show --tolerate N` says what prevents it",
+    `cannot set ${key} to ${settings[key]}: ${describeShortfall(view, impossible)}`,
+    "add or free capacity first; see what is missing with `roost ha show --tolerate N`",
   );
 }
 
@@ -227,7 +227,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       "",
     );
     const after = context.store.view();
-    context.log.info("node joins", { node: nodeId, name: request.nodeName, token: request.tokenId });
+    context.log.info("node is joining", { node: nodeId, name: request.nodeName, token: request.tokenId });
     return {
       clusterId: cluster.id,
       generation: cluster.generation,
@@ -245,7 +245,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
   async ConfirmJoin(request, context) {
     const { identity } = context;
     if (identity.kind !== "node" || identity.nodeId !== request.nodeId)
-      throw denied(`only node ${request.nodeId} itself may confirm its join, not ${actorName(identity)}`);
+      throw denied(`only node ${request.nodeId} can confirm its own join, not ${actorName(identity)}`);
     await propose(context, { type: "node.join-confirm", nodeId: request.nodeId }, "");
     return {};
   },
@@ -270,7 +270,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const shown = { tokenId, secretHash: hashSecret(tokenSecret) };
     requireScoped(view, requireUsable(view.tokens.get(tokenId), shown, context.nowMs()));
     const node = view.nodes.get(nodeId);
-    if (node === undefined) throw denied(`this cluster has no node ${nodeId}`);
+    if (node === undefined) throw denied(`node ${nodeId} is not a member of this cluster`);
     requireCertificateInvalid(node, state.cluster);
     // Signed before the token is used up, and handed out only after it.
     const signed = await signNodeCertificate(node, request.certificateRequest, state, stamp);
@@ -293,12 +293,12 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = requireCluster(view);
-    const tooEarly = checkFeatureLevel(view, LEVEL_5, "a join token with a zone or without a vote");
+    const tooEarly = checkFeatureLevel(view, LEVEL_5, "a join token for a zone or a non-voter");
     if (tooEarly !== null && (zone !== "" || voter === false)) throw tooEarly;
     // Below level 5, every join token allows voting.
     const mayVote = tooEarly !== null || (voter ?? lacksVoters(view));
     if (mayVote)
-      rejectApiToken(context.identity, "create a join token that allows voting", tooEarly === null ? "; or pass --no-voter" : "");
+      rejectApiToken(context.identity, "create a join token that allows voting", tooEarly === null ? "; or pass `--no-voter`" : "");
     const scope: TokenScope = { zone, voter: voter === true ? "yes" : mayVote ? "auto" : "no" };
     const nowMs = context.nowMs();
     const lastsMs = Math.min(ttlMs, computeExpiryMs(context, request.ttlMs, DEFAULT_TOKEN_MS) - nowMs);
@@ -312,8 +312,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const made = result.ids?.[0] ?? id;
     if (made !== id) {
       throw new RoostError(
-        { kind: "conflict", reason: `this request has already made token ${made}, and the text of a token is shown only once` },
-        `roost token revoke ${made}, then create another`,
+        { kind: "conflict", reason: `this request already created token ${made}, and its secret is shown only once` },
+        `revoke it with \`roost token revoke ${made}\`, then create a new one`,
       );
     }
     const after = context.store.view();
@@ -342,8 +342,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       (id) => id === request.id || (request.id.length >= MIN_DESTRUCTIVE_PREFIX && id.startsWith(request.id)),
     );
     const [id] = matches;
-    if (id === undefined) throw notFound("token", request.id, "roost token list shows them");
-    if (matches.length > 1) throw invalid("id", `${JSON.stringify(request.id)} is the beginning of ${matches.length} ids`);
+    if (id === undefined) throw notFound("token", request.id, "list join tokens with `roost token list`");
+    if (matches.length > 1) throw invalid("id", `${JSON.stringify(request.id)} is ambiguous: it matches ${matches.length} IDs`);
     await propose(context, { type: "token.revoke", id }, request.requestId);
     return {};
   },
@@ -372,11 +372,11 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       if (known) throw invalid("value", `expected ${parsed.expected} for ${request.key}, not ${JSON.stringify(request.value)}`);
       throw invalid(
         "key",
-        `there is no setting ${JSON.stringify(request.key)}${didYouMean(request.key, SETTING_KEYS)}`,
-        suggestSwappedKey(request.key) ?? "roost settings list shows them",
+        `unknown setting ${JSON.stringify(request.key)}${didYouMean(request.key, SETTING_KEYS)}`,
+        suggestSwappedKey(request.key) ?? "list settings with `roost settings list`",
       );
     }
-    if (parsed.key === "vm.sshKeys" && context.identity.kind === "user") requireStrongAuth(context.identity, "a key for all VMs", "recent");
+    if (parsed.key === "vm.sshKeys" && context.identity.kind === "user") requireStrongAuth(context.identity, "setting SSH keys for all VMs", "recent");
     const violation = vdc === "" ? null : validateVdcSetting(parsed.key, vdc);
     if (violation !== null) throw invalid(violation.field, violation.message);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -402,8 +402,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (request.profile !== "" && wanted === undefined) {
       throw invalid(
         "profile",
-        `there is no profile ${JSON.stringify(request.profile)}${didYouMean(request.profile, names)}`,
-        `there are ${names.join(", ")}`,
+        `unknown profile ${JSON.stringify(request.profile)}${didYouMean(request.profile, names)}`,
+        `choose one of ${names.join(", ")}`,
       );
     }
     let { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -425,7 +425,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
   async IssueCertificate(request, context) {
     const { ttlMs } = request;
     if (ttlMs !== 0 && (ttlMs < 60_000 || ttlMs > 5 * USER_TTL_MS))
-      throw invalid("ttl_ms", `expected 60000 to ${5 * USER_TTL_MS} (5 years)`);
+      throw invalid("ttl_ms", "expected 1m to 5 years");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = requireCluster(view);
     const subject = certificateSubject(context, view, request.user);
@@ -464,5 +464,5 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 /** Finds `openSession.libvirt` for `libvirt.openSession`, to tell the user how it is written; null for any other key. */
 function suggestSwappedKey(key: string): string | null {
   const [, base, kind] = /^((?:device\.|backup\.)?openSession)\.([a-z0-9-]+)$/.exec(key) ?? [];
-  return base === undefined || parseLimitKey(`${kind}.${base}`) === null ? null : `for one kind of driver it is ${kind}.${base}`;
+  return base === undefined || parseLimitKey(`${kind}.${base}`) === null ? null : `to set it for one driver type, use ${kind}.${base}`;
 }

@@ -22,7 +22,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
     if (!finish) {
       if (change === null) await beginRotation(context, cluster, requestId);
     } else if (change === null) {
-      throw precondition("the CA is not being replaced", "`roost cluster rotate-ca` begins");
+      throw precondition("no CA rotation is in progress", "start one with `roost cluster rotate-ca`");
     } else if (change.phase === "trust") {
       const command = buildCaIssueCommand(view, context.vault);
       if (command !== null) await propose(context, command, requestId);
@@ -30,7 +30,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
       const without = change.missing.map(({ id }) => id);
       // Whoever asks here would be cut off from its own cluster.
       if (without.includes(context.nodeId))
-        throw unavailable("the answering node has no certificate of the new CA yet", "try again in a moment");
+        throw unavailable("this node does not have a certificate from the new CA yet", "try again in a moment");
       await propose(context, { type: "ca.end", certificate: cluster.caCertificate, without }, requestId);
     }
     return { rotation: toCaChange(context.store.view()) };
@@ -40,8 +40,8 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (findCachedResult(context, view, requestId) !== null)
       throw new RoostError(
-        { kind: "conflict", reason: "this request has replaced the recovery key already, and it is shown only once" },
-        "ask for another one with a new request",
+        { kind: "conflict", reason: "this request already replaced the recovery key, which is shown only once" },
+        "create another with `roost cluster recovery-key new`",
       );
     const { cluster, keyring } = requireKeyring(view);
     const key = context.vault.requireKey(view);
@@ -70,8 +70,8 @@ function authorizeReplacement({ identity }: CallContext, cluster: Cluster, curre
   if (cluster.keyring?.recovery === undefined) throw denied("only root on a voter can create the first recovery key", asRoot);
   if (currentKey === "")
     throw denied(
-      "replacing the recovery key needs the current recovery key, or root on a voter",
-      `pass the current key with --current-key-file FILE, or ${asRoot}`,
+      "replacing the recovery key requires the current recovery key, or root on a voter",
+      `pass the current key with \`--current-key-file FILE\`, or ${asRoot}`,
     );
   openRecovery(cluster, currentKey);
 }
@@ -90,5 +90,5 @@ export function toCaChange(view: View): Sent<CaRotation> | null {
 function requireKeyring(view: View): { cluster: Cluster; keyring: Keyring } {
   const { cluster } = view;
   if (cluster?.keyring !== undefined) return { cluster, keyring: cluster.keyring };
-  throw unavailable("the cluster's secrets are not encrypted yet", "they are within seconds; try again");
+  throw unavailable("the cluster's secrets are not encrypted yet", "try again in a few seconds");
 }

@@ -38,7 +38,7 @@ export const stateMethods: Pick<
     const view = context.store.view();
     const last = found ?? getDigestVerdict(view);
     if (last === null || last.asked.revision !== index)
-      throw new RoostError({ kind: "conflict", reason: "another comparison was started meanwhile" }, "try again");
+      throw new RoostError({ kind: "conflict", reason: "another state comparison was started at the same time" }, "try again");
     return toVerifyResponse(view, last);
   },
 
@@ -47,7 +47,7 @@ export const stateMethods: Pick<
     const view = context.store.view();
     const tables = context.hooks.snapshotTables();
     const { cluster } = view;
-    if (cluster === null) throw unavailable("the cluster's state is not here yet", "try again in a moment");
+    if (cluster === null) throw unavailable("this node has not loaded the cluster state yet", "try again in a moment");
     const head = {
       clusterId: cluster.id,
       name: cluster.name,

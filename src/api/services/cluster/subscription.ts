@@ -11,7 +11,7 @@ export const subscriptionService: ServiceMethods<"SubscriptionService", CallCont
   async AcknowledgeEvents({ subscription: name, revision }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const subscription = findSubscription(context, view, name);
-    if (revision < 0 || revision > view.index) throw invalid("revision", `expected one that has happened: the newest is ${view.index}`);
+    if (revision < 0 || revision > view.index) throw invalid("revision", `expected an existing revision; the latest is ${view.index}`);
     // Each write is a new revision. A reader that acknowledges those, too, would write for ever.
     if (revision > subscription.acknowledged && subscriptionState(view, subscription) !== "current")
       await propose(context, { type: "subscription.acknowledge", key: resourceKey(subscription), revision }, "");
@@ -25,8 +25,8 @@ export function nextUnackedRevision(context: CallContext, view: View, name: stri
   if (subscriptionState(view, subscription) !== "overrun") return subscription.acknowledged + 1;
   const lost = view.events.from - 1;
   throw precondition(
-    `subscription ${name} has missed events: revisions ${subscription.acknowledged + 1} to ${lost} are no longer kept`,
-    `go on without them: roost subscription ack ${name} ${view.index}, and list the objects once to know their state; the setting state.eventsKept keeps more`,
+    `subscription ${name} has missed events: revisions ${subscription.acknowledged + 1} to ${lost} are no longer retained`,
+    `skip them with \`roost subscription ack ${name} ${view.index}\`, then list the objects to resynchronize; raise state.eventsKept to retain more`,
   );
 }
 

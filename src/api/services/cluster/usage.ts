@@ -2,6 +2,7 @@
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { formatDuration } from "../../../base/units.ts";
 import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../../gen/roost/v1/usage.ts";
 import { isResponsive, type Node } from "../../../model/node/node.ts";
 import { type Rates, resolutionMs, USAGE_RETENTION_MS } from "../../../model/health/usage.ts";
@@ -39,12 +40,12 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
 
   async GetUsageHistory(request, context) {
     const view = context.store.view();
-    if ((request.vm === "") === (request.node === "")) throw invalid("vm", "expected the name of a VM or of a node, and not both");
+    if ((request.vm === "") === (request.node === "")) throw invalid("vm", "expected either a VM or a node");
     const windowMs = request.windowMs === 0 ? HOUR_MS : request.windowMs;
-    if (windowMs < 0 || windowMs > USAGE_RETENTION_MS) throw invalid("window_ms", `expected up to ${USAGE_RETENTION_MS}, which is a day`);
+    if (windowMs < 0 || windowMs > USAGE_RETENTION_MS) throw invalid("window_ms", `expected at most ${formatDuration(USAGE_RETENTION_MS)}`);
     const vm = request.vm === "" ? null : findVm(view, request.vm);
     if (vm === null && visibleVdcs(context.identity) !== null)
-      requireRole(context.identity, view, { right: "viewer", scope: null, what: "looking at what a node uses" });
+      requireRole(context.identity, view, { right: "viewer", scope: null, what: "viewing node usage" });
     const own = (): GetUsageHistoryResponse => ({
       stepMs: resolutionMs(windowMs),
       points: context.hooks.usage

@@ -50,7 +50,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = findNode(view, request.node);
     const devices = (view.fencing.get(node.id)?.devices ?? []).map((device) => context.vault.openDevice(view, node.id, device));
-    if (devices.length === 0) throw precondition(`node ${node.name} has no fence device`, "`roost node fencing set` configures one");
+    if (devices.length === 0) throw precondition(`node ${node.name} has no fence device`, "add one with `roost node fencing set`");
     const requestedFrom = view.nodes.get(context.nodeId)?.name ?? context.nodeId;
     return { testedFrom: requestedFrom, devices: await Promise.all(devices.map((device) => testDevice(context, node, device))) };
   },
@@ -74,9 +74,9 @@ async function queryPower(context: CallContext, device: FenceDevice): Promise<"o
   const limitMs = Math.min(DEVICE_TIMEOUT_MS, device.timeoutMs, timeLeftMs(context));
   const controller = new AbortController();
   try {
-    return await withTimeout(context.hooks.fencing.power(device, controller.signal), limitMs, `asking ${device.agent} for the power state`);
+    return await withTimeout(context.hooks.fencing.power(device, controller.signal), limitMs, `querying the power state with ${device.agent}`);
   } finally {
-    controller.abort(new RoostError({ kind: "timeout", what: "asking for the power state", afterMs: limitMs }));
+    controller.abort(new RoostError({ kind: "timeout", what: "querying the power state", afterMs: limitMs }));
   }
 }
 
@@ -89,23 +89,23 @@ async function verifyDevice(context: CallContext, node: Node, device: FenceDevic
     power = await queryPower(context, device);
   } catch (error) {
     const { message, hint } = asRoostError(error);
-    const further = "--unchecked adds the device without asking it";
+    const skipHint = "pass `--unchecked` to add the device without testing it";
     throw new RoostError(
-      { kind: "precondition", reason: `the device does not work: ${message}` },
-      hint === undefined ? further : `${hint}; ${further}`,
+      { kind: "precondition", reason: `fence device test failed: ${message}` },
+      hint === undefined ? skipHint : `${hint}; ${skipHint}`,
       {
         cause: error,
       },
     );
   }
   const wrong = checkSameMachine(node, power);
-  if (wrong !== null) throw precondition(wrong, "check the address, the outlet and the system");
+  if (wrong !== null) throw precondition(wrong, "check the device's address, outlet and system ID");
 }
 
 /** If the device belongs to another machine, its proof would let VMs run twice. */
 function checkSameMachine(node: Node, power: "on" | "off"): string | null {
   if (power === "on" || !isResponsive(node)) return null;
-  return `the device says off, but node ${node.name} answers: the device belongs to another machine`;
+  return `the device reports power off, but node ${node.name} is responding, so the device controls a different machine`;
 }
 
 function fromMessage(message: FenceDevice__Output | null): FenceDevice {

@@ -52,7 +52,7 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
       const proof = { viewIndex: view.index, goal, evidence: tolerance.evidence };
       const violations = tolerance.verdict === "protected" ? validateToleranceProof(view, proof) : [];
       // The planner alone never decides that the cluster is safe.
-      if (violations.length > 0) throw new RoostError({ kind: "internal", reason: `the proof of N+k is wrong: ${violations[0]}` });
+      if (violations.length > 0) throw new RoostError({ kind: "internal", reason: `the N+k proof is invalid: ${violations[0]}` });
       const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
       const quorum = getQuorumStatus(view);
       const haEnabled = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
@@ -102,8 +102,8 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
   async ForecastHa(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const named = request.nodes.map((name) => findNode(view, name));
-    if (request.together && named.length === 0) throw invalid("nodes", "expected the names of the nodes that die together");
-    if (request.zone !== "" && named.length > 0) throw invalid("zone", "cannot be combined with nodes: a zone means all of its nodes");
+    if (request.together && named.length === 0) throw invalid("nodes", "expected the names of the nodes that fail together");
+    if (request.zone !== "" && named.length > 0) throw invalid("zone", "cannot be combined with nodes, because a zone already selects all of its nodes");
     const { leaderNodeId } = context.store.leadership();
     const answer = (lost: readonly Node[], zone: string | null): HaForecast =>
       toForecast(
@@ -132,7 +132,7 @@ function listScenarios(view: View, zone: string, named: readonly Node[], togethe
   const nodes = living.toSorted((a, b) => a.peerId - b.peerId);
   if (zone !== "") {
     const lost = nodes.filter((node) => node.zone === zone);
-    if (lost.length === 0) throw notFound("zone", zone, "`roost zone list` shows them");
+    if (lost.length === 0) throw notFound("zone", zone, "list zones with `roost zone list`");
     return [{ lost, zone }];
   }
   if (together) return [{ lost: [...named], zone: null }];

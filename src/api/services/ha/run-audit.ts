@@ -3,6 +3,7 @@ import { asRoostError, invalid } from "../../../base/errors.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { formatGeneration } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { AuditedRun as AuditedRunMessage, AuditedVm } from "../../../gen/roost/v1/audit.ts";
 import { type AuditedRun, auditRuns, type NodeRecords, type VmAudit } from "../../../ha/run-audit.ts";
 import type { Node } from "../../../model/node/node.ts";
@@ -35,7 +36,7 @@ export const auditService: ServiceMethods<"AuditService", CallContext> = {
 
   async AuditRuns(request, context) {
     const { fromMs, toMs } = request;
-    if (fromMs < 0 || toMs < 0 || (toMs !== 0 && toMs < fromMs)) throw invalid("to_ms", "expected a time after from_ms");
+    if (fromMs < 0 || toMs < 0 || (toMs !== 0 && toMs < fromMs)) throw invalid("to_ms", "expected an end time after the start time");
     // A stale read, because it is only needed for names, and the audit must work without a quorum.
     const view = context.store.view();
     const wanted = new Set(request.vms.map((text) => resolveVmId(view, text)));
@@ -133,8 +134,8 @@ function listUnverified(
 ): string[] {
   const unknown: string[] = [];
   for (const { node, records, problem } of responses) {
-    if (records === null) unknown.push(`node ${node.name} did not answer, so its runs are missing here: ${problem}`);
-    else if (records.lost > 0) unknown.push(`node ${node.name} could not write ${records.lost} of its records`);
+    if (records === null) unknown.push(`node ${node.name} did not respond, so its runs are not included: ${problem}`);
+    else if (records.lost > 0) unknown.push(`node ${node.name} failed to write ${formatCount(records.lost, "run record")}`);
   }
   const recorded = new Set(audits.flatMap(({ vmId, runs }) => runs.map((run) => `${vmId} ${run.nodeId} ${run.generation}`)));
   for (const vm of view.vms.values()) {

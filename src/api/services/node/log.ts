@@ -22,7 +22,7 @@ export const logMethods: Pick<ServiceMethods<"NodeService", CallContext>, "Watch
       yield* context.hooks.readLog({ lines, follow }, context.signal);
       return;
     }
-    if (view.nodes.get(context.nodeId)?.role !== "voter") throw voterRequiredError(view, context.nodeId, "it shows no log but its own");
+    if (view.nodes.get(context.nodeId)?.role !== "voter") throw voterRequiredError(view, context.nodeId, "it can only show its own log");
     const client = context.hooks.nodeClient(node.id, node.apiAddress);
     try {
       const limits = { signal: context.signal, timeoutMs: FOLLOW_TIMEOUT_MS };

@@ -6,6 +6,7 @@ import { formatList } from "../../../base/text/format-list.ts";
 import { withTimeout } from "../../../base/async/timeout.ts";
 import type { Change } from "../../../cluster/store.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { formatDuration } from "../../../base/units.ts";
 import { findClaim } from "../../../model/ha/claim.ts";
 import { legacyVmId } from "../../../model/storage/volume-names.ts";
 import type { View } from "../../../model/view.ts";
@@ -53,7 +54,7 @@ async function waitForRemoval(context: CallContext, nodeId: string): Promise<voi
   const { promise: over, resolve } = Promise.withResolvers<void>();
   const unsubscribe = store.subscribe(() => isOver() && resolve());
   // This is not an error, because the leader continues with the removal.
-  await withTimeout(over, REMOVAL_WAIT_MS, "Raft to let the node go").catch(() => {});
+  await withTimeout(over, REMOVAL_WAIT_MS, "removing the node from Raft").catch(() => {});
   unsubscribe();
 }
 
@@ -157,7 +158,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     changeNode(context, request, (nodeId) => ({
       type: "node.undrain",
       nodeId,
-      why: `ended by ${actorName(context.identity)}`,
+      why: `cancelled by ${actorName(context.identity)}`,
     })),
 
   async FenceNode(request, context) {
@@ -174,7 +175,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const { node } = await changeNode(
       context,
       request,
-      (nodeId) => ({ type: "fence.begin", nodeId, why: `ordered by ${user}`, auto: false }),
+      (nodeId) => ({ type: "fence.begin", nodeId, why: `requested by ${user}`, auto: false }),
       "destroy",
     );
     return { node, attempt: context.store.view().fencing.get(node.id ?? "")?.attempt?.id ?? 0 };
@@ -184,8 +185,8 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     if (request.confirmed && !request.dead) {
       throw invalid(
         "confirmed",
-        "is only allowed together with dead",
-        "a living node reports itself what runs there: remove it without --confirmed",
+        "can only be used with `--dead`",
+        "omit `--confirmed`; a running node reports its own VMs",
       );
     }
     const user = actorName(context.identity);
@@ -223,15 +224,15 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
   DescribeForeign: ({ name }, context) => context.hooks.describeUnmanaged(name),
 
   async StopAgent(request, context) {
-    if (request.parkMs < 0 || request.parkMs > MAX_PARK_MS) throw invalid("park_ms", `expected 0 to ${MAX_PARK_MS}`);
+    if (request.parkMs < 0 || request.parkMs > MAX_PARK_MS) throw invalid("park_ms", `expected at most ${formatDuration(MAX_PARK_MS)}`);
     if (request.withoutParking && request.parkMs !== 0) throw invalid("park_ms", "cannot be combined with without_parking");
     const parkMs = request.parkMs === 0 ? PARK_MS : request.parkMs;
     const parkedMs = request.withoutParking ? 0 : parkMs;
     const keptVms = listVmsWithDeadline(context.store.view(), context.nodeId);
     if (request.all && keptVms.length > 0)
       throw precondition(
-        `the keeper must stay because of the VMs under HA that run here: ${formatList(keptVms)}`,
-        "`roost node drain` moves them away; without --all the keeper stays as long as they need it",
+        `cannot stop the keeper while HA VMs are running on this node: ${formatList(keptVms)}`,
+        "migrate them with `roost node drain`, or omit `--all` to leave the keeper running",
       );
     const quorumEnds = checkSafeToStop(context.store.view().nodes.values(), context.nodeId) !== null;
     await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorName(context.identity) });

@@ -31,15 +31,15 @@ export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "S
     });
     const view = store.view();
     const node = view.nodes.get(nodeId);
-    if (node === undefined) throw unavailable("this node has no state of its cluster yet");
+    if (node === undefined) throw unavailable("this node has not loaded the cluster state yet");
     return { node: toNode(view, node, computeUsage(view), store.leadership().leaderNodeId) };
   },
 
   async ReachNode({ addresses }, context) {
     const { identity, store } = context;
-    if (identity.kind !== "node") throw denied("only nodes may ask this");
+    if (identity.kind !== "node") throw denied("only nodes can make this request");
     if (addresses.length > MAX_ADDRESSES || addresses.some((address) => parseAddress(address) === null))
-      throw invalid("addresses", `expected up to ${MAX_ADDRESSES}, each as host:port`);
+      throw invalid("addresses", `expected at most ${MAX_ADDRESSES} addresses in the form host:port`);
     const { cluster } = store.view();
     const ca = cluster === null ? "" : trustedCas(cluster);
     const there = await Promise.all(addresses.map((address) => identifyNode(address, ca, DIAL_TIMEOUT_MS)));
@@ -70,7 +70,7 @@ async function requireReachable({ hooks, nodeId, signal, store }: CallContext, {
         timeoutMs: PROBE_TIMEOUT_MS,
         signal,
       });
-      return unreachable.length === 0 ? [] : [`${node.name} does not reach it at ${unreachable.join(" and ")}`];
+      return unreachable.length === 0 ? [] : [`${node.name} cannot reach ${unreachable.join(" and ")}`];
     } catch {
       return [];
     }
@@ -78,7 +78,7 @@ async function requireReachable({ hooks, nodeId, signal, store }: CallContext, {
   const problems = (await Promise.all(probes)).flat();
   if (problems.length > 0)
     throw precondition(
-      `the other nodes could not reach this one any more: ${formatList(problems)}`,
-      "nothing was changed; check the address, and firewalls and routes between the nodes",
+      `this node would be unreachable at the new address: ${formatList(problems)}`,
+      "nothing was changed; check the address, and the firewalls and routes between the nodes",
     );
 }

@@ -12,7 +12,7 @@ export const upgradeMethods: Pick<ServiceMethods<"NodeService", CallContext>, "S
     requireRoot(context);
     requireHash(sha256);
     if (size < 1 || size > MAX_BINARY_BYTES) throw invalid("size", `expected 1 to ${MAX_BINARY_BYTES}`);
-    if (offset < 0 || offset + data.length > size) throw invalid("offset", "the part does not lie within the file");
+    if (offset < 0 || offset + data.length > size) throw invalid("offset", "the chunk extends past the end of the file");
     return { received: await context.hooks.upgrades.receive({ sha256, size, offset, data }) };
   },
   async UpgradeNode({ sha256, checksums, signature }, context) {
@@ -35,5 +35,5 @@ function requireHash(sha256: string): void {
  */
 function requireRoot({ identity }: CallContext): void {
   if (isHostRoot(identity)) return;
-  throw denied("a program for the hosts is accepted only from root on a node that votes", "run `roost upgrade` there, without a context");
+  throw denied("only root on a voter can upload an upgrade", "run `roost upgrade` as root on a voter, without a context");
 }

@@ -67,7 +67,7 @@ export const policyService: ServiceMethods<"PolicyService", CallContext> = {
       throw notFound(
         "zone",
         request.zone,
-        `no node is in it${didYouMean(request.zone, names)}; there are ${names.length === 0 ? "none" : names.join(", ")}; \`roost node set NODE --zone ${request.zone}\` puts a node into it`,
+        `no node is in this zone${didYouMean(request.zone, names)}; existing zones: ${names.length === 0 ? "none" : names.join(", ")}; add a node with \`roost node set NODE --zone ${request.zone}\``,
       );
     await propose(context, { type: "zone.set", zone: request.zone, role }, request.requestId);
     return { zone: toZone(context.store.view(), request.zone) };

@@ -47,7 +47,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const { view, info } = await readState(context, request.consistency);
     const state = asState(view);
     const { fromRevision: from, toRevision: to } = request;
-    if (from < 0 || to < 0) throw invalid("from_revision", "expected revisions");
+    if (from < 0 || to < 0) throw invalid("from_revision", "expected 0 or a revision");
     const settings = parseSettings(request.settings, "settings.");
     const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
     return { plans: plans.map((one) => toReplayedPlan(view, one)), oldestRevision: oldestHistoryIndex(state), read: info };
@@ -77,7 +77,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const violations: Violation[] = [];
     for (const [field, value] of Object.entries({ max_mib: maxMib, max_steps: maxSteps, min_gain: minGain ?? null })) {
       if (value !== null && !(Number.isFinite(value) && value >= 0))
-        violations.push({ field, message: `expected a number from 0, not ${value}` });
+        violations.push({ field, message: `expected a non-negative number, not ${value}` });
     }
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const { view, info } = await readState(context, consistency);

@@ -50,7 +50,7 @@ function toImage(view: View, name: string, copies: readonly Volume[]): Image {
 /** The name of an image may have a version in it: ubuntu-24.04. */
 function validateImageName(field: string, name: string): void {
   if (!isValidName(name.replaceAll(/(?<=\d)\.(?=\d)/g, "-")))
-    throw invalid(field, `expected ${NAME_RULE}; a dot may stand between two digits`);
+    throw invalid(field, `expected ${NAME_RULE}; dots are allowed between digits`);
 }
 
 function findImage(view: View, name: string): Volume[] {
@@ -58,8 +58,8 @@ function findImage(view: View, name: string): Volume[] {
   const copies = images.get(name);
   if (copies !== undefined) return copies;
   const hint = KNOWN_IMAGES.has(name)
-    ? `roost image import ${name} gets it`
-    : `roost image list shows them${didYouMean(name, [...images.keys()])}`;
+    ? `download it with \`roost image import ${name}\``
+    : `list images with \`roost image list\`${didYouMean(name, [...images.keys()])}`;
   throw notFound("image", name, hint);
 }
 
@@ -69,8 +69,8 @@ function defaultImagePool(view: View): string {
   if (usual !== null) return usual;
   const names = [...view.poolIdByName.keys()].toSorted();
   throw names.length === 0
-    ? invalid("pool", "there is no pool yet", "make one: roost pool create")
-    : invalid("pool", `expected one of ${names.join(", ")}`, "name it with --pool; all nodes can use an image in a shared pool");
+    ? invalid("pool", "no storage pool exists yet", "create one with `roost pool create`")
+    : invalid("pool", `expected one of ${names.join(", ")}`, "choose one with `--pool`; an image in a shared pool is available to all nodes");
 }
 
 /** Nodes that can read this copy. */
@@ -91,7 +91,7 @@ function chooseCopyNode(view: View, from: Volume, pool: string, ownId: string): 
   const able = listPoolNodes(view, from.pool).filter((id) => here.includes(id) && (home === null || id === home));
   const nodeId = able.includes(ownId) ? ownId : able[0];
   if (nodeId !== undefined) return { pool: name, nodeId };
-  throw precondition(`no node reaches ${volumeReference(from)} and pool ${name} now`, "roost pool list says why; --pool names another");
+  throw precondition(`no node can currently access both ${volumeReference(from)} and pool ${name}`, "check the pools with `roost pool list`, or choose another with `--pool`");
 }
 
 function listPoolNodes(view: View, pool: string): string[] {
@@ -106,14 +106,14 @@ function findBootDisk(view: View, name: string): Volume {
   const isSource = (volume: Volume): boolean => volumeReference(volume) === disk?.source;
   const volume = disk && (findAttachedVolume(view, id, disk) ?? [...view.volumes.values()].find(isSource));
   if (volume !== undefined) return volume;
-  throw precondition(`vm ${definition.name} has no disk`);
+  throw precondition(`VM ${definition.name} has no disks`);
 }
 
 /** For people, also when the VM is no more. */
 function describeVolume(view: View, volume: Volume): string {
   const vm = view.vms.get(volume.vmId ?? "");
   const disk = vm?.definition.disks.find((one) => findAttachedVolume(view, vm.id, one) === volume);
-  return vm === undefined || disk === undefined ? volumeReference(volume) : `disk ${disk.target} of vm ${vm.definition.name}`;
+  return vm === undefined || disk === undefined ? volumeReference(volume) : `disk ${disk.target} of VM ${vm.definition.name}`;
 }
 
 /** Where an image is to be made. Without a node it is the answering one, if that reaches the pool. */
@@ -143,9 +143,9 @@ function isWorker({ identity, store }: CallContext): boolean {
 function requireReader(context: CallContext, view: View, { image = "", vdc }: Volume): void {
   const { identity } = context;
   if (identity.kind !== "node") {
-    if (vdc !== DEFAULT_VDC) requireRole(identity, view, { right: "operator", scope: vdc, what: `a download of image ${image}` });
+    if (vdc !== DEFAULT_VDC) requireRole(identity, view, { right: "operator", scope: vdc, what: `downloading image ${image}` });
   } else if (isWorker(context) && !findImage(view, image).some(({ nodeId }) => nodeId === identity.nodeId))
-    throw denied(`node ${nodeName(view, identity.nodeId)} does not vote, and is to keep no copy of image ${image}`);
+    throw denied(`node ${nodeName(view, identity.nodeId)} is not a voter and has not been assigned a copy of image ${image}`);
 }
 
 export const imageService: ServiceMethods<"ImageService", CallContext> = {
@@ -177,7 +177,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
 
   async CaptureImage({ name, vm, volume, pool, allVdcs, requestId }, context) {
     validateImageName("name", name);
-    if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a vm or a volume");
+    if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a VM or a volume");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const from = vm === "" ? findVolume(view, volume) : findBootDisk(view, vm);
     const place = chooseCopyNode(view, from, pool, context.nodeId);
@@ -206,7 +206,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     if (nodeId === context.nodeId)
       return { receivedBytes: await context.hooks.upload({ pool, name: upload, offset, data }), node: node.name, pool };
     if (view.nodes.get(context.nodeId)?.role !== "voter")
-      throw voterRequiredError(view, context.nodeId, "it takes uploads only for itself");
+      throw voterRequiredError(view, context.nodeId, "it cannot forward uploads to other nodes");
     const client = context.hooks.nodeClient(nodeId, node.apiAddress);
     try {
       const request = { upload, image, offset, data, pool, node: nodeId };
@@ -228,11 +228,11 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     if (here !== undefined) return yield* context.hooks.readFile({ pool: here.volume.pool, file: here.volume.file, from }, context.signal);
     const there = found.find(({ node }) => isResponsive(node));
     // A node that was asked for its own copy asks no other one.
-    if (image === "") throw notFound("copy of an image on this node", id);
+    if (image === "") throw notFound("image copy on this node", id);
     if (there === undefined)
-      throw unavailable(`no node that answers has a whole copy of image ${image}`, "roost image list shows where it is");
+      throw unavailable(`no reachable node has a complete copy of image ${image}`, "see where it is stored with `roost image list`");
     if (view.nodes.get(context.nodeId)?.role !== "voter")
-      throw voterRequiredError(view, context.nodeId, "it sends only images that it has itself");
+      throw voterRequiredError(view, context.nodeId, "it can only serve images that it stores itself");
     const client = context.hooks.nodeClient(there.node.id, there.node.apiAddress);
     try {
       yield* client.watch("ImageService", "DownloadImage", { volume: there.volume.id, from }, { signal: context.signal });

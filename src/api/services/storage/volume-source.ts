@@ -15,7 +15,7 @@ export function parseVolumeSource(
 ): Pick<Volume, "source" | "checksum" | "vdc"> {
   validateSource(path, checksum);
   // A copy of the node's keys could be downloaded as an image.
-  if (isFile(path) && identity.kind === "user") requireStrongAuth(identity, "copying a file of a node", "recent");
+  if (isFile(path) && identity.kind === "user") requireStrongAuth(identity, "copying a file from a node", "recent");
   return { source: path, vdc: DEFAULT_VDC, ...(checksum === "" ? {} : { checksum: checksum.toLowerCase().replace(/^.*:/, "") }) };
 }
 
@@ -28,30 +28,30 @@ function validateSource(source: string, checksum: string): void {
   if (isFile(source) && (!source.startsWith("/") || source.length > MAX_SOURCE_LENGTH || !isPrintable(source)))
     violations.push({
       field: "path",
-      message: "expected the absolute path of an image on the node, such as /srv/debian-12.qcow2, or its address, https://...",
+      message: "expected an https:// URL or the absolute path of an image on the node, such as /srv/debian-12.qcow2",
     });
   if (isFile(source) && checksum !== "")
-    violations.push({ field: "checksum", message: "expected none: a file of a node is copied as it is" });
+    violations.push({ field: "checksum", message: "is not supported for a file on a node" });
   violations.push(...validateChecksum(checksum));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
 export function validateChecksum(checksum: string): Violation[] {
   if (checksum === "" || /^(?:(?:sha256:)?[0-9a-f]{64}|(?:sha512:)?[0-9a-f]{128})$/i.test(checksum)) return [];
-  return [{ field: "checksum", message: "expected a sha256 (64 hexadecimal digits) or a sha512 (128)" }];
+  return [{ field: "checksum", message: "expected a SHA-256 (64 hexadecimal digits) or SHA-512 (128 digits) checksum" }];
 }
 
 function validateUrl(address: string, checksum: string): Violation[] {
   if (address.length > MAX_SOURCE_LENGTH || !isPrintable(address) || !URL.canParse(address))
-    return [{ field: "path", message: "expected an address such as https://example.org/debian-13.qcow2" }];
+    return [{ field: "path", message: "expected a URL such as https://example.org/debian-13.qcow2" }];
   const { protocol, username, password } = new URL(address);
   const violations: Violation[] = [];
   if (username !== "" || password !== "")
-    violations.push({ field: "path", message: "expected an address without a password: everybody who may list volumes sees it" });
+    violations.push({ field: "path", message: "the URL must not contain a password, because anyone who can list volumes would see it" });
   if (protocol === "http:" && checksum === "")
     violations.push({
       field: "checksum",
-      message: "expected one for an http:// address: anybody on the way can change the image. Or use https://",
+      message: "is required for an http:// URL, because the image could be modified in transit; alternatively, use https://",
     });
   return violations;
 }

@@ -39,7 +39,7 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
 function parseNewReference(reference: string): { pool: string; file: string } {
   const { pool, file } = parseVolumeReference(reference);
   checkVolumeName(file);
-  if (isGeneratedFileName(file)) throw invalid("name", `names such as ${file} are for the disks of VMs`, "choose another name");
+  if (isGeneratedFileName(file)) throw invalid("name", `names like ${file} are reserved for VM disks`, "choose another name");
   return { pool, file };
 }
 

@@ -62,9 +62,9 @@ function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, nam
   const { cpus, memoryMib, arch, isLocalTime, nics, bound, hardware } = found;
   const violations: Violation[] = found.faults.map((message) => ({ field: found.name, message }));
   if (!isValidName(name))
-    violations.push({ field: "name", message: `expected ${NAME_RULE}, not ${JSON.stringify(name)}: choose one with --name` });
+    violations.push({ field: "name", message: `expected ${NAME_RULE}, not ${JSON.stringify(name)}; choose a name with \`--name\`` });
   if (cpus > VM_LIMITS.cpus || memoryMib > VM_LIMITS.memoryMib || hardware.length > MAX_HARDWARE_BYTES)
-    violations.push({ field: found.name, message: "is larger than a VM of roost can be" });
+    violations.push({ field: found.name, message: "exceeds the maximum VM size" });
   const disks = found.disks.flatMap(({ path, ...disk }): DiskDefinition[] => {
     const source = pathToReference(view, node, path);
     if (source !== null)
@@ -72,7 +72,7 @@ function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, nam
     const dir = path.slice(0, path.lastIndexOf("/"));
     violations.push({
       field: disk.target,
-      message: `${path} is in no pool of ${node.name}; to make one there: roost pool create NAME --path ${dir}`,
+      message: `${path} is not in any pool on ${node.name}; create one with \`roost pool create NAME --path ${dir}\``,
     });
     return [];
   });
@@ -105,11 +105,11 @@ function pathToReference(view: View, node: Node, path: string): { pool: string; 
 
 function listImportNotes({ bound, leftOut, nics }: UnmanagedDefinition, node: Node): string[] {
   return [
-    ...(bound.length === 0 ? [] : [`it stays on ${node.name}, and HA does not recover it: only that host has ${bound.join(", ")}`]),
-    ...leftOut.map((what) => `it will not have ${what} any more`),
+    ...(bound.length === 0 ? [] : [`the VM is tied to ${node.name} and cannot be recovered by HA, because only that host has ${bound.join(", ")}`]),
+    ...leftOut.map((what) => `${what} is not imported`),
     ...nics.map(
       ({ mac, bridge }) =>
-        `network card ${mac} stays on ${bridge}, a bridge of the host: roost gives it no address, and only nodes with that bridge take the VM`,
+        `NIC ${mac} stays on host bridge ${bridge}: roost does not assign it an IP address, and the VM can only run on nodes that have this bridge`,
     ),
   ];
 }

@@ -88,7 +88,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
 };
 
 function requireLogin({ identity }: CallContext, view: View, { definition }: Vm): void {
-  requireRole(identity, view, { right: "operator", scope: getVdcName(definition), what: `a login to ${definition.name}` });
+  requireRole(identity, view, { right: "operator", scope: getVdcName(definition), what: `logging in to ${definition.name}` });
 }
 
 async function readFirstRequest(typed: ConsoleInput, signal: AbortSignal): Promise<ConsoleTarget__Output> {
@@ -96,7 +96,7 @@ async function readFirstRequest(typed: ConsoleInput, signal: AbortSignal): Promi
     if (target !== null) return target;
     break;
   }
-  throw invalid("target", "expected in the first request: which VM, and what of it");
+  throw invalid("target", "is required in the first message, to select the VM and the console type");
 }
 
 interface Connection {
@@ -122,7 +122,7 @@ async function* streamSerial(
     const { name } = vm.definition;
     const nodeId = vm.claim?.nodeId ?? null;
     const isOver = target.noFollow || (nodeId === null && !STARTING_STATES.has(vm.state));
-    if (nodeId === null && !isOver) yield { status: `${name} is ${vm.state}: waiting until it runs` };
+    if (nodeId === null && !isOver) yield { status: `${name} is ${vm.state}; waiting for it to start` };
     const from = nodeId ?? (isOver ? lastNodeId(vm) : null);
     if (from !== null) {
       const left = new AbortController();
@@ -144,7 +144,7 @@ async function* streamSerial(
       } catch (thrown) {
         const error = asRoostError(thrown);
         if (isOver || error.fault.kind !== "unavailable") throw error;
-        yield { status: `${requireNode(view, from).name} does not answer: waiting for it, or until ${name} runs elsewhere` };
+        yield { status: `${requireNode(view, from).name} is not responding; waiting for it to return or for ${name} to start on another node` };
       } finally {
         stop();
       }
@@ -162,7 +162,7 @@ function lastNodeId(vm: Vm): string | null {
 
 function requireNode(view: View, nodeId: string): Node {
   const node = view.nodes.get(nodeId);
-  if (node === undefined) throw new RoostError({ kind: "internal", reason: `a VM is on a node that does not exist, ${nodeId}` });
+  if (node === undefined) throw new RoostError({ kind: "internal", reason: `the VM is assigned to unknown node ${nodeId}` });
   return node;
 }
 
@@ -171,7 +171,7 @@ async function* streamFromNode(context: CallContext, node: Node, vm: Vm, connect
   const { store, nodeId, hooks } = context;
   if (node.id === nodeId) return yield* streamLocal(context, vm, connection);
   const view = store.view();
-  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it shows consoles of its own VMs only");
+  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it can only open consoles of its own VMs");
   const client = hooks.nodeClient(node.id, node.apiAddress);
   const { target, typed, signal } = connection;
   try {
@@ -193,7 +193,7 @@ async function* streamLocal(context: CallContext, vm: Vm, { target, typed, signa
     return yield* pipeSocket(port, typed, signal);
   }
   if (!target.noFollow) return yield* withViewerUpdates(watcher, printed());
-  yield { status: `the last output of ${where}` };
+  yield { status: `last output of ${where}` };
   yield* printed();
 
   async function* printed(): AsyncGenerator<ConsoleOutput> {
@@ -224,7 +224,7 @@ async function* pipeSocket(socket: Duplex, typed: ConsoleInput, signal: AbortSig
     // The caller has sent something wrong.
     if (thrown instanceof RoostError) throw thrown;
     // The guest's side has reset the connection, as a program does that was ended.
-    if (!signal.aborted) throw unavailable(`the VM ended the connection: ${(thrown as Error).message}`);
+    if (!signal.aborted) throw unavailable(`the VM closed the connection: ${(thrown as Error).message}`);
   } finally {
     signal.removeEventListener("abort", end);
     end();
@@ -241,7 +241,7 @@ async function* waitForRunning(context: CallContext, vm: Vm, waitMs: number): As
   const found = withClaim(store.view());
   if (found !== null) return found;
   if (waitMs <= 0 || !STARTING_STATES.has(vm.state)) throw notRunningError(vm);
-  yield { status: `${vm.definition.name} is ${vm.state}: waiting` };
+  yield { status: `${vm.definition.name} is ${vm.state}; waiting` };
   const later = await waitForChange(store, { untilMs: nowMs() + waitMs, nowMs, signal }, withClaim);
   if (later === null) throw notRunningError(store.view().vms.get(vm.id) ?? vm);
   return later;
@@ -262,7 +262,7 @@ async function* dialGuest(
       if (signal.aborted || nowMs() >= untilMs || !store.view().vms.get(vm.id)?.claim) throw thrown;
       const reason = hasNoLease(vm)
         ? asRoostError(thrown).message
-        : `${vm.definition.name} takes no connections at port ${target.port} yet`;
+        : `${vm.definition.name} is not accepting connections on port ${target.port} yet`;
       if (reason !== lastSent) yield { status: `${reason}: waiting` };
       lastSent = reason;
       await setTimeout(RETRY_MS, undefined, { signal }).catch(() => {});
@@ -271,5 +271,5 @@ async function* dialGuest(
 }
 
 function notRunningError({ definition: { name }, state }: Vm): RoostError {
-  return precondition(`${name} is ${state}`, `roost vm start ${name}`);
+  return precondition(`VM ${name} is ${state}`, `start it with \`roost vm start ${name}\``);
 }

@@ -67,8 +67,8 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     const owner = place.vm.guest?.quiesced?.owner;
     if (context.identity.kind !== "node" && owner !== undefined && owner !== actorName(context.identity))
       throw precondition(
-        `${name} was quiesced by ${owner}, who may be copying its disks`,
-        `it goes on by itself; roost vm show ${name} says when`,
+        `VM ${name} was quiesced by ${owner}, who may be copying its disks`,
+        `wait until it thaws automatically; \`roost vm show ${name}\` shows when`,
       );
     const done = callGuest(context, place, {
       local: (guest) => guest.unquiesce(),
@@ -93,14 +93,14 @@ async function locateGuest(context: CallContext, reference: string): Promise<Gue
   if (context.identity.kind !== "node") requireRole(context.identity, view, { right: "operator", scope: getVdcName(vm.definition), what });
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
   if (node === undefined || !["running", "migrating", "shutdown"].includes(vm.state))
-    throw precondition(`${name} is ${vm.state}`, "its guest agent answers only while it runs");
+    throw precondition(`VM ${name} is ${vm.state}`, "the guest agent is only available while the VM is running");
   if (findDriver(node.info?.driver ?? "")?.hasGuestAgents === false) throw noGuestAgentError(node);
   return { vm, node };
 }
 
 function requireAccount({ definition: { name }, guest }: Vm, user: string): void {
-  if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected the name of an account in the guest, such as debian or Administrator");
-  if (guest?.quiesced !== undefined) throw precondition(`${name} is quiesced, and writes nothing`, `roost vm show ${name} says until when`);
+  if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected a user name in the guest, such as debian or Administrator");
+  if (guest?.quiesced !== undefined) throw precondition(`VM ${name} is quiesced, so its file systems cannot be written to`, `wait until it thaws; \`roost vm show ${name}\` shows when`);
 }
 
 interface GuestCall {
@@ -115,7 +115,7 @@ async function callGuest(context: CallContext, { vm, node }: GuestLocation, { lo
     return await local(hooks.guests.get(vm));
   }
   const view = store.view();
-  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it reaches the guests of its own VMs only");
+  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it can only reach the guest agents of its own VMs");
   const client = hooks.nodeClient(node.id, node.apiAddress);
   try {
     await remote(client, vm.id, { timeoutMs: timeLeftMs(context), signal });
@@ -125,5 +125,5 @@ async function callGuest(context: CallContext, { vm, node }: GuestLocation, { lo
 }
 
 function noGuestAgentError({ name }: Node): RoostError {
-  return precondition(`the hypervisor of ${name} has no guest agents`);
+  return precondition(`the hypervisor on ${name} does not support guest agents`);
 }

@@ -18,10 +18,10 @@ function findTrashed(view: View, text: string): TrashedVm {
   const named = all.filter(({ vm }) => vm.definition.name === text || vm.id === text);
   const found = named.length > 0 || text.length < MIN_DESTRUCTIVE_PREFIX ? named : all.filter(({ vm }) => vm.id.startsWith(text));
   const [first] = found;
-  if (first === undefined) throw notFound("deleted vm", text, "roost trash list shows those that can be brought back");
+  if (first === undefined) throw notFound("deleted VM", text, "list the VMs that can be restored with `roost trash list`");
   if (found.length === 1) return first;
   const which = found.toSorted((a, b) => b.atMs - a.atMs).map(({ vm, atMs }) => `${vm.id} (deleted ${new Date(atMs).toISOString()})`);
-  throw invalid("vm", `${found.length} deleted VMs were called ${text}`, `give the id: ${which.join(", ")}`);
+  throw invalid("vm", `${found.length} deleted VMs are named ${text}`, `specify one by ID: ${which.join(", ")}`);
 }
 
 function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {

@@ -30,7 +30,7 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   const vm = findVm(view, request.vm);
   const before = findCachedResult(context, view, request.requestId);
   if (before !== null) return { vm: toVm(view, vm, context.identity), task: before.taskIds?.[0] ?? "" };
-  if (request.definition === null) throw invalid("definition", "expected the whole definition that the VM shall have");
+  if (request.definition === null) throw invalid("definition", "expected the complete new definition of the VM");
 
   const candidate = { id: vm.id, definition: withReruns(vm, validateChange(view, vm, request.definition)) };
   const warnings = [
@@ -75,7 +75,7 @@ function rerunWarnings(vm: Vm, wanted: VmDefinition): string[] {
   if (!hasBooted || before === undefined || wanted.context === undefined || rerunCount(wanted) > rerunCount(vm.definition)) return [];
   const fields = diffFirstBootFields(before, wanted.context).join(", ");
   const { name } = wanted;
-  return fields === "" ? [] : [`${name}: cloud-init takes ${fields} at the first boot only; to repeat that: roost vm set ${name} --rerun`];
+  return fields === "" ? [] : [`${name}: cloud-init applies ${fields} only on first boot; to apply the change, run \`roost vm set ${name} --rerun\``];
 }
 
 /** A disk that cannot be made would keep the VM from starting again. */
@@ -121,9 +121,9 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
   if (vm.hardware !== undefined)
     for (const field of ["firmware", "tpm"] as const)
       if (received[field] !== "" && received[field] !== false)
-        own.push({ field, message: "cannot be given to an adopted VM, which keeps the machine that it had" });
+        own.push({ field, message: "cannot be set on an imported VM, which keeps its original machine configuration" });
   if (vm.hardware !== undefined && received.bootOrder.length > 0)
-    own.push({ field: "boot-order", message: "cannot be given to an adopted VM, which keeps the order that it had" });
+    own.push({ field: "boot-order", message: "cannot be set on an imported VM, which keeps its original boot order" });
   const fields = new Set(own.map(({ field }) => field));
   const validate = createViewValidator(view, null);
   const others = validate(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
@@ -144,7 +144,7 @@ function validateDiskIdentity(received: ReceivedDefinition, present: VmDefinitio
   return wanted.disks.flatMap((disk, i) => {
     const other = lost.find(({ source }) => isOwnDisk(disk) && disk.volumeId === undefined && source === disk.source);
     if (other === undefined || received.disks[i]?.target !== "") return [];
-    const message = `expected which disk this is: as ${disk.target} it would take ${other.target} away from the VM (roost vm export shows the targets)`;
+    const message = `is required here: treating this disk as ${disk.target} would remove ${other.target} from the VM (see the targets with \`roost vm export\`)`;
     return [{ field: `disks[${i}].target`, message }];
   });
 }

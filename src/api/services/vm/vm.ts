@@ -53,7 +53,7 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
   const definitions = applyPassword(request);
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
   if (definitions.length > MAX_BATCH)
-    throw invalid("definitions", `expected at most ${MAX_BATCH} definitions at once, not ${definitions.length}`);
+    throw invalid("definitions", `expected at most ${MAX_BATCH} definitions per request, not ${definitions.length}`);
   const violations: Violation[] = [];
   const candidates: VmCandidate[] = [];
   const firstWithName = new Map<string, number>();
@@ -69,7 +69,7 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
     };
     const other = firstWithName.get(input.name);
     if (other !== undefined && input.name !== "")
-      add({ field: "name", message: `${JSON.stringify(input.name)} is the name of definition ${other + 1} of this request already` });
+      add({ field: "name", message: `${JSON.stringify(input.name)} is already used by definition ${other + 1} in this request` });
     else firstWithName.set(input.name, i);
     const id = context.newId();
     const checked = validateDefinition(input, {
@@ -96,7 +96,7 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
     definitions.forEach((input, i) => {
       if (!view.vmIdByName.has(input.name)) return;
       const field = definitions.length === 1 ? "name" : `definitions[${i}].name`;
-      violations.push({ field, message: `a VM named ${JSON.stringify(input.name)} exists already` });
+      violations.push({ field, message: `a VM named ${JSON.stringify(input.name)} already exists` });
     });
   }
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was created");
@@ -108,8 +108,8 @@ function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boo
   const reasons = node === null || force ? [] : listUnmetPreferences(view, vm, node.id);
   if (reasons.length === 0 || node === null) return;
   throw precondition(
-    `${node.name} is not a node that vm ${vm.definition.name} prefers: ${reasons.join("; ")}`,
-    "--force uses the node nevertheless; a must policy always applies",
+    `${node.name} is not a preferred node for VM ${vm.definition.name}: ${reasons.join("; ")}`,
+    "pass `--force` to use the node anyway; \"must\" policies still apply",
   );
 }
 
@@ -120,10 +120,10 @@ function requirePlaceable(view: View, vm: Vm, node: Node | null, force: boolean)
   const isTied = vm.homeNodeId !== null && vm.homeNodeId !== node?.id && findLocalPool(view, vm.definition) !== null;
   if (node !== null && reasons.length > 0)
     throw precondition(
-      `${node.name} cannot take vm ${name} now: ${reasons.join("; ")}`,
+      `${node.name} cannot run VM ${name} right now: ${reasons.join("; ")}`,
       isTied
         ? localPoolHint(view, vm.definition, vm.desired.power === "on")
-        : "remove the reason, name another node, or leave out --node; --force does not help here",
+        : "fix the cause, choose another node, or omit `--node`; `--force` does not override this",
     );
   requirePreferencesMet(view, vm, node, force);
 }
@@ -160,11 +160,11 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   if (mode === "live" || (mode === "" && vm.claim !== null)) return await migrateLive(request, vm, view, context);
   if (vm.claim !== null) {
     throw precondition(
-      `vm ${vm.definition.name} is ${vm.state}: only a stopped VM can be moved with --cold`,
-      `without --cold it moves while it runs; or shut it down first: roost vm shutdown ${vm.definition.name} --wait`,
+      `VM ${vm.definition.name} is ${vm.state}, and \`--cold\` requires a stopped VM`,
+      `omit \`--cold\` to migrate it live, or stop it first with \`roost vm shutdown ${vm.definition.name} --wait\``,
     );
   }
-  if (request.node === "") throw invalid("node", "expected the node to which the stopped VM shall move");
+  if (request.node === "") throw invalid("node", "is required to migrate a stopped VM");
   const node = findNode(view, request.node);
   requirePreferencesMet(view, vm, node, request.force);
   await propose(context, { type: "vm.rehome", vmId: vm.id, nodeId: node.id }, request.requestId);
@@ -186,7 +186,7 @@ async function migrateLive(
   const reason = blocked[0]?.reasons.join("; ") ?? "";
   if (!isThere && move === undefined)
     throw precondition(
-      `vm ${vm.definition.name} cannot migrate: ${reason === "" ? "no node takes it" : reason}`,
+      `cannot migrate VM ${vm.definition.name}: ${reason === "" ? "no other node can run it" : reason}`,
       findLocalPool(view, vm.definition) === null ? undefined : localPoolHint(view, vm.definition, vm.desired.power === "on"),
     );
   if (!isThere && !request.force) await requireDisksInPlace(context, view, vm);
@@ -222,7 +222,7 @@ async function requestAction(
   else if (node !== null) requireOnNode(view, vm, vm.claim.nodeId, node);
   if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
   if (action === "unpause" && isStoppedBySignal(vm))
-    throw precondition(`vm ${vm.definition.name}: ${vm.reason ?? ""}`, "roost doctor shows the command");
+    throw precondition(`VM ${vm.definition.name}: ${vm.reason ?? ""}`, "run `roost doctor` to get the command that resumes it");
   // A held VM is `pending` already. The start releases it to the scheduler. A VM that waits for a node can be started again, to name another
   // node or to remove the wish for one.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
@@ -240,8 +240,8 @@ function requireOnNode(view: View, vm: Vm, hereId: string, wanted: Node): void {
   if (hereId === wanted.id) return;
   const { name } = vm.definition;
   throw precondition(
-    `vm ${name} is on ${view.nodes.get(hereId)?.name ?? hereId} already`,
-    `roost vm migrate ${name} --node ${wanted.name} moves it`,
+    `VM ${name} is already on ${view.nodes.get(hereId)?.name ?? hereId}`,
+    `migrate it with \`roost vm migrate ${name} --node ${wanted.name}\``,
   );
 }
 
@@ -421,7 +421,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   RestartVm: (request, context) => requestAction(context, request.vm, request.force ? "force-restart" : "restart", request.requestId),
 
   async ReplaceDisks(request, context) {
-    if (request.disks.length === 0) throw invalid("disks", "expected at least one disk", "vda, as `roost vm show` names it");
+    if (request.disks.length === 0) throw invalid("disks", "expected at least one disk", "use a disk name from `roost vm show`, such as vda");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, request.vm);
     await propose(context, { type: "vm.replace-disks", vmId: vm.id, targets: request.disks }, request.requestId);
@@ -429,7 +429,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   },
 
   async MoveDisks({ vm: name, pool, requestId }, context) {
-    if (pool === "") throw invalid("pool", "expected the pool to which the disks shall move", "roost pool list shows them");
+    if (pool === "") throw invalid("pool", "expected the pool to move the disks to", "list pools with `roost pool list`");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, name);
     const { taskIds } = await propose(context, { type: "vm.move-disks", vmId: vm.id, pool }, requestId);
@@ -439,7 +439,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   async *WatchVm(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const { id } = findVm(view, request.vm);
-    context.log.debug("watch begins", { vm: id, actor: actorName(context.identity) });
+    context.log.debug("watch started", { vm: id, actor: actorName(context.identity) });
     let last: Vm | null = null;
     for await (const now of watchChanges(context.store, [id], context.signal)) {
       const vm = now.vms.get(id);
