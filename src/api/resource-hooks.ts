@@ -35,10 +35,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
       const findings = policy.enabled ? lint(view, [policy]).findings : [];
       const error = findings.find(({ severity }) => severity === "error");
       if (error === undefined) return findings.map(({ code, message }) => `${code}: ${message}`);
-      throw precondition(
-        `policies ${error.policies.map(({ name }) => name).join(", ")} ${error.message}`,
-        "disable or change one of them",
-      );
+      throw precondition(`policies ${error.policies.map(({ name }) => name).join(", ")} ${error.message}`, "disable or change one of them");
     },
     extend: (policy, view) => ({ violations: listPolicyViolations(view, policy) }),
   },

@@ -44,8 +44,17 @@ export function buildOpenApi(): object {
         },
       },
       securitySchemes: {
-        token: { type: "http", scheme: "bearer", description: "An API token from `roost user token create`, or a session from `POST /login`." },
-        session: { type: "apiKey", in: "cookie", name: "__Host-roost", description: "The session cookie that a browser receives at login." },
+        token: {
+          type: "http",
+          scheme: "bearer",
+          description: "An API token from `roost user token create`, or a session from `POST /login`.",
+        },
+        session: {
+          type: "apiKey",
+          in: "cookie",
+          name: "__Host-roost",
+          description: "The session cookie that a browser receives at login.",
+        },
       },
     },
   };
@@ -101,16 +110,23 @@ function tusOperation(operationId: string, description: string, status: number, 
 
 const UPLOAD_PATHS = {
   "/image-uploads": {
-    post: tusOperation("BeginUpload", "Starts an upload and returns its URL in the Location header. Metadata: image or filename; checksum, pool, node.", 201, [
-      "Upload-Length",
-      "Upload-Metadata",
-    ]),
+    post: tusOperation(
+      "BeginUpload",
+      "Starts an upload and returns its URL in the Location header. Metadata: image or filename; checksum, pool, node.",
+      201,
+      ["Upload-Length", "Upload-Metadata"],
+    ),
   },
   "/image-uploads/{upload}": {
     parameters: [{ name: "upload", in: "path", required: true, schema: { type: "string" } }],
     head: tusOperation("GetUpload", "Returns the number of bytes received so far in the Upload-Offset header.", 200, []),
     patch: {
-      ...tusOperation("ContinueUpload", "Appends data to an upload. After the last byte, the Roost-Task header names the task that creates the image.", 204, ["Upload-Offset"]),
+      ...tusOperation(
+        "ContinueUpload",
+        "Appends data to an upload. After the last byte, the Roost-Task header names the task that creates the image.",
+        204,
+        ["Upload-Offset"],
+      ),
       requestBody: { content: { [TUS_CONTENT_TYPE]: {} } },
     },
   },
@@ -193,7 +209,10 @@ function successResponse(path: string, response: protobuf.Type, schemas: Schemas
     path === EVENTS_PATH
       ? { type: "object", required: ["revision", "events"], properties: { revision: { type: "integer" }, events } }
       : schemaRef(response, "response", schemas);
-  return { description: "A stream of server-sent events. The data of each event has this schema.", content: { "text/event-stream": { schema } } };
+  return {
+    description: "A stream of server-sent events. The data of each event has this schema.",
+    content: { "text/event-stream": { schema } },
+  };
 }
 
 function describePermission({ right, inVdc, open }: MethodRule): string {

@@ -73,10 +73,14 @@ async function receive(calls: ApiDispatcher, exchange: Exchange, upload: Upload,
   let offset = readLengthHeader(exchange, "Upload-Offset");
   const requireAt = (received: number): void => {
     if (received === offset) return;
-    throw new RoostError({ kind: "conflict", reason: `the upload is at offset ${received}, not ${offset}` }, "send a HEAD request to get the offset to resume from");
+    throw new RoostError(
+      { kind: "conflict", reason: `the upload is at offset ${received}, not ${offset}` },
+      "send a HEAD request to get the offset to resume from",
+    );
   };
   const requireRoom = (bytes: number): void => {
-    if (offset + bytes > upload.bytes) throw new HttpError(413, invalid("", `the request body exceeds the upload length of ${upload.bytes} bytes`));
+    if (offset + bytes > upload.bytes)
+      throw new HttpError(413, invalid("", `the request body exceeds the upload length of ${upload.bytes} bytes`));
   };
   requireAt(before);
   requireRoom(Number(headers["content-length"] ?? 0));

@@ -69,7 +69,8 @@ t.test("each method has a rule, and is open to those whom it names", async (t) =
         t.equal(said === null, mayBy(rule, role, how), `${path} by ${role ?? "nobody"}, ${how}`);
         if (said === null || right === "self") continue;
         t.ok(
-          said.includes(`needs ${right ?? "admin"} in the cluster`) && said.includes(`roost user set ann --role ${right ?? "admin"}`),
+          said.includes(`requires the ${right ?? "admin"} role in the cluster`) &&
+            said.includes(`roost user set ann --role ${right ?? "admin"}`),
           said,
         );
       }

@@ -185,7 +185,10 @@ t.test("placement, live", async (t) => {
     await must(["policy", "create", "rather-n3", "--rule", "prefer", "--label", "app=soft", "--nodes", "n3"]);
     await must(["vm", "create", "-f", "-", "--hold"], "name: soft\ncpus: 1\nmemory: 64MiB\nlabels: {app: soft}\n");
     const refused = await run(["vm", "deploy", "soft", "--node", "n1"]);
-    t.match(refused, { code: 4, err: /n1 is not a preferred node for VM soft: policy rather-n3: should be on n3, and there is room on n3/ });
+    t.match(refused, {
+      code: 4,
+      err: /n1 is not a preferred node for VM soft: policy rather-n3: should be on n3, and there is room on n3/,
+    });
     await must(["vm", "deploy", "soft", "--node", "n1", "--force", "--wait"]);
     t.equal((await vm("soft")).node, "n1");
     await must(["vm", "migrate", "soft", "--node", "n3", "--wait"]);

@@ -36,7 +36,7 @@ t.test("a node that does not vote passes browsers on, and never sees what they s
 t.test("strangers may log in, with small requests, few at the same time", async (t) => {
   const { call, login } = await startTestWeb(t, await testCluster());
   const large = { user: "ann", password: "x".repeat(UNAUTHENTICATED.requestBytes) };
-  t.match(await call("POST", "/v1/session", {}, large), { status: 400, body: { detail: /larger than 16384 bytes/ } });
+  t.match(await call("POST", "/v1/session", {}, large), { status: 400, body: { detail: /larger than 16 KiB/ } });
   t.match(await call("POST", "/v1/session", { cookie: await login() }, large), {
     status: 403,
     body: { detail: "incorrect user name or password" },

@@ -32,7 +32,7 @@ t.test("a link logs a browser in once", async (t) => {
   t.match(await call("GET", pathname), { status: 401, body: { detail: /already used/ } });
   t.match(await call("GET", "/login/guess", { accept: "text/html" }), {
     status: 401,
-    body: /^Access denied\n\nthis link was already used/,
+    body: /^Access denied\n\nthis login link was already used/,
   });
   const cookie = entered.headers["set-cookie"]![0]!.split(";")[0]!;
   t.match(await call("GET", "/v1/caller", { cookie }), { status: 200, body: { name: "root@n1", grants: { role: "admin" } } });
@@ -137,7 +137,10 @@ t.test("pages of other sites are refused, whatever cookie the browser sends", as
   const own = `https://127.0.0.1:${port}`;
   t.match(await call("GET", "/v1/vms", { cookie, origin: own, "sec-fetch-site": "same-origin" }), { status: 200 });
   for (const headers of [{ origin: "https://evil.example" }, { origin: "https://127.0.0.1:8006" }, { "sec-fetch-site": "same-site" }])
-    t.match(await call("GET", "/v1/vms", { cookie, ...headers }), { status: 403, body: { detail: /cross-origin requests .* are not allowed/ } });
+    t.match(await call("GET", "/v1/vms", { cookie, ...headers }), {
+      status: 403,
+      body: { detail: /cross-origin requests .* are not allowed/ },
+    });
 });
 
 t.test("a viewer is told which right is missing, and it is in the audit log", async (t) => {

@@ -61,7 +61,7 @@ t.test("what is wrong is refused with the status that the protocol says, and add
   const wrong = (detail: RegExp) => ({ status: 400, body: { detail } });
   t.match(await create({}), wrong(/expected an image or filename/));
   t.match(await create({ image: "../a b" }), wrong(/image: expected/));
-  t.match(await create({ image: "a", checksum: "abc" }), wrong(/sha256/));
+  t.match(await create({ image: "a", checksum: "abc" }), wrong(/SHA-256/));
   t.match(await create({ image: "a" }, -1), wrong(/Upload-Length/));
   t.match(await create({ image: "a" }, 0), wrong(/empty/));
   t.match(await create({}, 1, { "upload-metadata": "image a b" }), wrong(/BASE64/));

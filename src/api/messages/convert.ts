@@ -76,7 +76,9 @@ function listRestartPending(view: View, { id, definition, nextDefinition }: Vm):
 
 function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnplugs = [] }: Vm): string[] {
   return [
-    ...detachedDevices.map((device) => `${device} is detached because the guest released it. If this persists, run \`roost vm restart ${name}\``),
+    ...detachedDevices.map(
+      (device) => `${device} is detached because the guest released it. If this persists, run \`roost vm restart ${name}\``,
+    ),
     ...pendingUnplugs.map(
       (device) =>
         `unplug of ${device} is pending: the guest can still release it at any time, and the request cannot be withdrawn. To clear it, run \`roost vm shutdown ${name}\`, then \`roost vm start ${name}\``,

@@ -198,7 +198,8 @@ function jobLabel(view: View, job: Job): string {
 
 function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number): string {
   const culprit = task.jobs.find((job) => job.error !== null && !isUndoing(job)) ?? task.jobs.find((job) => job.error !== null);
-  const failure = task.error === null ? "" : `${culprit === undefined ? "the task" : jobLabel(view, culprit)} failed: ${task.error.message}`;
+  const failure =
+    task.error === null ? "" : `${culprit === undefined ? "the task" : jobLabel(view, culprit)} failed: ${task.error.message}`;
   const undone = task.jobs.filter((job) => job.state === "undone");
   const undoText = undone.toReversed().map((job) => `${job.name} (${UNDO_LABELS[job.name] ?? JOBS[job.name].undo ?? ""})`);
   const left = task.jobs.filter((job) => job.state === "undo-waiting" || job.state === "undo-sent");
@@ -212,7 +213,9 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
       if (task.cancel !== null) lines.push(`Cancellation requested by ${resolveNodeNames(view, task.cancel.by)}.`);
       if (failure !== "") lines.push(`${capitalize(failure)}. It cannot be rolled back, so it is retried until it succeeds.`);
       for (const job of sent)
-        lines.push(`${capitalize(jobLabel(view, job))} has been running for ${formatDuration(Math.max(0, nowMs - (job.sentAtMs ?? nowMs)))}.`);
+        lines.push(
+          `${capitalize(jobLabel(view, job))} has been running for ${formatDuration(Math.max(0, nowMs - (job.sentAtMs ?? nowMs)))}.`,
+        );
       if (sent.length === 0 && waits[0] !== undefined) lines.push(`Waiting: ${waits[0].text}.`);
       return lines.map(sanitize).join("\n");
     }
@@ -226,9 +229,9 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
       if (left.length > 0)
         lines.push(
           `Still to roll back: ${left
-  .toReversed()
-  .map((job) => `${jobLabel(view, job)} (${JOBS[job.name].undo ?? ""})`)
-  .join(", ")}.`,
+            .toReversed()
+            .map((job) => `${jobLabel(view, job)} (${JOBS[job.name].undo ?? ""})`)
+            .join(", ")}.`,
         );
       return lines.map(sanitize).join("\n");
     }
@@ -297,13 +300,16 @@ function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: 
     if (error.code === "timeout") {
       const limit = task.jobs.map((job) => JOBS[job.name].limit).find((key) => key !== null && error.message.includes(key));
       if (limit !== null && limit !== undefined)
-        add(`if it just needs more time, run \`roost settings set ${limit} DURATION\` (currently ${formatDurationExact(Number(getSettings(view)[limit]))})`);
+        add(
+          `if it just needs more time, run \`roost settings set ${limit} DURATION\` (currently ${formatDurationExact(Number(getSettings(view)[limit]))})`,
+        );
     }
   }
   for (const wait of waits) {
     const job = task.jobs.find(({ path }) => path === wait.path);
     const node = job === undefined ? "" : nodeName(view, job.nodeId ?? targetNodeId(view, task, job));
-    if (wait.kind === "node") add(`bring ${node} back up; or, if you are sure that it is powered off, run \`roost node fence ${node} --confirmed\``);
+    if (wait.kind === "node")
+      add(`bring ${node} back up; or, if you are sure that it is powered off, run \`roost node fence ${node} --confirmed\``);
     if (wait.kind === "node" && task.action === "move-disks")
       add(`to stop waiting, run \`roost task cancel ${task.id}\`; ${name} keeps its original disks`);
     if (wait.kind === "slot")

@@ -13,7 +13,8 @@ export function describeNodeWait(view: View, node: Node, nowMs: number): string 
   if (node.leftOut !== undefined) return checkExpirable(node) ?? "";
   if (node.removing !== undefined) return "the node to leave Raft and its claims to expire, before it is removed";
   if (node.state === "unreachable") return describeUnreachable(view, node, nowMs);
-  if (node.parkedMs > 0) return `a planned agent restart (parked for up to ${formatDuration(node.parkedMs)}); its VMs stay in place until then`;
+  if (node.parkedMs > 0)
+    return `a planned agent restart (parked for up to ${formatDuration(node.parkedMs)}); its VMs stay in place until then`;
   if (node.state === "not-ready") {
     const notReady = node.info?.notReady;
     const goOn = notReady?.blind === true ? "; its VMs keep running, and force-shutdown and delete still work" : "";

@@ -18,7 +18,8 @@ export function findTask(view: View, text: string): Task {
   const id = /^\d+$/.test(text) ? `t${text}` : text;
   const task = view.tasks.get(id);
   if (task !== undefined) return task;
-  if (!isTaskId(id)) throw invalid("task", `expected a task ID such as t12, not ${JSON.stringify(text)}`, "list tasks with `roost task list`");
+  if (!isTaskId(id))
+    throw invalid("task", `expected a task ID such as t12, not ${JSON.stringify(text)}`, "list tasks with `roost task list`");
   throw notFound("task", text, "list tasks with `roost task list`; old tasks are deleted according to the tasks.kept setting");
 }
 

@@ -49,8 +49,7 @@ function getGuestAddress(view: View, nodeId: string, { definition: { name, nics 
   const node = view.nodes.get(nodeId);
   const status = node?.info?.networks?.find(({ networkId }) => networkId === network.id);
   if (status?.mode === "bridged") return nic.ip;
-  const reason =
-    status?.mode === "outgoing" ? "its VMs have outbound access only" : (status?.problem ?? "the network is not set up yet");
+  const reason = status?.mode === "outgoing" ? "its VMs have outbound access only" : (status?.problem ?? "the network is not set up yet");
   throw new RoostError({
     kind: "precondition",
     reason: `${node?.name ?? nodeId} cannot reach network ${network.name}: ${reason}`,

@@ -46,7 +46,7 @@ t.test("logins, issued certificates and refused calls are noted with who and fro
   t.match(find("user.create"), [{ subject: "boss", from: "socket" }, { subject: "ann" }]);
   t.match(find("IssueCertificate"), [{ actor: "user:root@n1", subject: "ann", result: /^serial [0-9a-f]{32}$/, node: "n1" }]);
   t.match(find("DeletePool"), [{ actor: "user:ann", from, error: /requires the admin role/, result: "" }]);
-  t.match(find("ListVms"), [{ actor: "anonymous", from, error: /requires a token or a certificate/ }]);
+  t.match(find("ListVms"), [{ actor: "anonymous", from, error: /requires a token or a valid certificate/ }]);
   t.match(find("Login"), [
     { actor: "anonymous", subject: "ann", from, error: /incorrect user name or password/ },
     { actor: "anonymous", from, subject: "" },

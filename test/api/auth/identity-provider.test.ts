@@ -100,7 +100,7 @@ t.test("a login at the identity provider", async (t) => {
   });
 
   provider.people.set("mallory", { preferred_username: "alice", groups: ["staff"] });
-  t.match(await faultOf(login("mallory")), { kind: "denied", reason: /another user alice/ });
+  t.match(await faultOf(login("mallory")), { kind: "denied", reason: /different user named alice/ });
   provider.people.set("guest", { preferred_username: "guest", groups: [] });
   t.match(await faultOf(login("guest")), { kind: "denied", reason: /no rule grants guest a role/ });
   const { url } = await stranger.call("UserService", "BeginProviderLogin", begin, LIMITS);

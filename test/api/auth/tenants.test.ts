@@ -65,7 +65,7 @@ tap.test("no refusal tells him the name of another vdc's VM", async (t) => {
       ];
       for (const fault of faults) t.match(fault, { violations: [{ message: /is the address of another vdc's VM already/ }] });
     }
-  t.match(await catchError(stopped(root, { ...vm("hidden2", "hidden"), nics: [{ mac }] })), { violations: [{ message: /vm hidden1/ }] });
+  t.match(await catchError(stopped(root, { ...vm("hidden2", "hidden"), nics: [{ mac }] })), { violations: [{ message: /VM hidden1/ }] });
 });
 
 tap.test("he does not name an image before another tenant makes it, and his guest writes to no image", async (t) => {

@@ -116,7 +116,7 @@ tap.test("no request is from the future", async (t) => {
   const fault = await faultOf(alice.call("ClusterService", "CreateToken", { requestId }, LIMITS));
   t.match(fault, {
     kind: "invalid",
-    violations: [{ field: "request_id", message: /was made 1m in the future|was made 60 ?s in the future/ }],
+    violations: [{ field: "request_id", message: /is dated 1m in the future/ }],
   });
 });
 

@@ -129,7 +129,7 @@ t.test("a certificate of another CA is no certificate, however its owner insists
     const client = createClient({ endpoints: [address], tls: { ca: cluster.ca.certificatePem, cert: foreign.cert, key: foreign.key } });
     t.match(
       await faultOf(client.call("VmService", "ListVms", {}, LIMITS)),
-      { kind: "denied", reason: /requires a token or a certificate/ },
+      { kind: "denied", reason: /requires a token or a valid certificate/ },
       subject.kind,
     );
     client.close();
@@ -245,7 +245,7 @@ t.test("a node speaks as that node only", async (t) => {
   t.match(await faultOf(client.call("NodeService", "StopAgent", {}, LIMITS)), { kind: "denied" });
   t.match(await faultOf(client.call("ClusterService", "ConfirmJoin", { nodeId: "another" }, LIMITS)), {
     kind: "denied",
-    reason: /only node another itself/,
+    reason: /only node another can confirm/,
   });
 });
 

@@ -102,5 +102,8 @@ await t.test("a node gives only what touches the time asked about, by its own cl
 });
 
 await t.test("times that make no sense are refused", async (t) => {
-  await t.rejects(auditService.AuditRuns({ ...ask, fromMs: 10, toMs: 5 }, await context([], [])), /expected an end time after the start time/);
+  await t.rejects(
+    auditService.AuditRuns({ ...ask, fromMs: 10, toMs: 5 }, await context([], [])),
+    /expected an end time after the start time/,
+  );
 });

@@ -168,7 +168,7 @@ t.test("a plan of rebalancing, each step with its proof", async (t) => {
   t.match((await plan({})).steps?.[0], { limitVcpus: 8 });
   await cluster.as("n1", { type: "setting.update", key: "scheduler.cpuRatio", value: 0 });
   await t.rejects(plan({ maxMib: -1, minGain: Number.NaN }), {
-    message: "max_mib: expected a number from 0, not -1; min_gain: expected a number from 0, not NaN",
+    message: "max_mib: expected a non-negative number, not -1; min_gain: expected a non-negative number, not NaN",
   });
   t.same(
     [...cluster.store.state.vms.values()].map(({ claim }) => claim?.nodeId),

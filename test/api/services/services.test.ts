@@ -261,7 +261,7 @@ t.test("names, ids and beginnings of ids", async (t) => {
   t.equal(await get("aaaa2222-0000-4000-8000-000000000000"), "y");
   t.equal(await get("aaaa1"), "x");
   t.equal(await get("bbbb"), "bbbb", "a name comes before the beginning of an id");
-  t.match(await faultOf(get("aaaa")), { kind: "invalid", violations: [{ message: /beginning of 2 ids/ }] });
+  t.match(await faultOf(get("aaaa")), { kind: "invalid", violations: [{ message: /matches 2 IDs/ }] });
   t.match(await faultOf(get("aaa")), { kind: "not-found" }, "too short");
 
   // Of what is to end, four characters may as well be a misspelt name.
@@ -489,7 +489,7 @@ t.test("an agent that stops says for which VMs its keeper has to stay, and does 
   t.match(await nodeService.StopAgent({ ...request, all: false }, cluster.as()), { haVms: ["a", "b"] });
   t.match(await faultOf(nodeService.StopAgent({ ...request, all: true }, cluster.as())), {
     kind: "precondition",
-    reason: /VMs under HA that run here: a, b$/,
+    reason: /HA VMs are running on this node: a, b$/,
   });
   t.equal(cluster.stops.length, 1);
 });
@@ -547,7 +547,11 @@ t.test("a node named that cannot take the VM is refused at once with every reaso
   const target = { kind: "nodes" as const, nodeIds: [store.origin] };
   const policy = { id: "p", name: "here", enabled: true, members: [vmId], strength: "must" as const, weight: 0, target };
   await store.propose({ type: "policy.create", policy }, { actor: "test" });
-  t.match(await faultOf(start("held", "n2")), refusal(/^n2 cannot run VM held right now: policy here: must be on n1$/), "force passes no must");
+  t.match(
+    await faultOf(start("held", "n2")),
+    refusal(/^n2 cannot run VM held right now: policy here: must be on n1$/),
+    "force passes no must",
+  );
   t.match(await start("held", "n1"), { vm: { state: "pending", hold: false, requestedNode: "n1" } });
   t.match(await start("held", ""), { vm: { state: "pending", requestedNode: "" } }, "the wish is taken back by asking without one");
 });
@@ -557,7 +561,7 @@ t.test("whoever starts a VM on another node than it is on is told what moves it"
   await create(cluster, ["a"]);
   await place(cluster, cluster.store.view().vmIdByName.get("a") ?? "", cluster.nodeIds[0] ?? "");
   const start = (node: string): Promise<unknown> => vmService.StartVm({ vm: "a", node, force: false, requestId: "" }, cluster.as());
-  t.match(await faultOf(start("n2")), { kind: "precondition", reason: "vm a is on n1 already" });
+  t.match(await faultOf(start("n2")), { kind: "precondition", reason: "VM a is already on n1" });
   t.match(await start("n1"), { vm: { node: "n1" } });
   t.match(await start(""), { vm: { node: "n1" } });
 });

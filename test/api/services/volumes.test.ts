@@ -24,7 +24,7 @@ t.test("an image comes from a path of the node or from an address, and whoever a
   const wrong: [path: string, checksum: string, message: RegExp][] = [
     ["debian.qcow2", "", /^path: expected an https:\/\/ URL or the absolute path of an image on the node/],
     ["ftp://example.org/debian.qcow2", "", /^path: expected an https:\/\/ URL or the absolute path/],
-    ["/srv/debian.qcow2", sum, /^checksum: expected none/],
+    ["/srv/debian.qcow2", sum, /^checksum: is not supported/],
     ["https://", "", /^path: expected a URL such as/],
     ["https://me:secret@example.org/x", "abc", /^path: the URL must not contain a password.*; checksum: expected a SHA-256/],
     ["http://example.org/debian.qcow2", "", /^checksum: is required for an http:\/\/ URL/],

@@ -58,7 +58,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   await store.propose({ type: "pool.create", pool: { id: "p", name: "p", kind: "dir", path: "/p", shared: false } }, { actor: "test" });
   const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 1, freeBytes: 1 }];
   await store.propose({ type: "node.info", nodeId, info: nodeInfo({ pools }) }, { actor: "test" });
-  t.match(await messageOf(adopt({ name: "" })), /name: expected .* not "Old": choose one with --name/);
+  t.match(await messageOf(adopt({ name: "" })), /name: expected .* not "Old"; choose a name with `--name`/);
   server.hooks.describeUnmanaged = () => Promise.resolve({ ...FOUND, faults: ["disk vdb is no file"] });
   t.match(await messageOf(adopt()), /Old: disk vdb is no file/);
   server.hooks.describeUnmanaged = () => Promise.resolve(FOUND);
@@ -66,7 +66,10 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   t.match(await messageOf(adopt()), /has a backing file/);
   server.hooks.checkDisks = (asked) => Promise.resolve(asked.map(() => []));
 
-  t.match(await adopt({ dryRun: true }), { vm: { name: "old" }, notes: ["the empty drive sda is not imported", /stays on host bridge br0/] });
+  t.match(await adopt({ dryRun: true }), {
+    vm: { name: "old" },
+    notes: ["the empty drive sda is not imported", /stays on host bridge br0/],
+  });
   t.equal(store.view().vms.size, 0);
   await adopt();
   t.match(store.view().vms.get(ID), {

@@ -231,7 +231,7 @@ t.test("only operators log in, and nobody stays who has lost the right", async (
 
 t.test("the screen of a VM on another node", async (t) => {
   const { root, moveTo } = await world(t);
-  t.match((await login(t, root, { kind: "vnc" }).ended())?.fault, { kind: "precondition", reason: /^web is / });
+  t.match((await login(t, root, { kind: "vnc" }).ended())?.fault, { kind: "precondition", reason: /^VM web is / });
   await moveTo(1);
   t.equal(await login(t, root, { kind: "vnc" }).until("RFB 003.008\n"), "[web on n2]RFB 003.008\n");
 });

@@ -69,7 +69,7 @@ t.test("only who has quiesced a guest lets it go on before its time", async (t) 
 t.test("other user-data needs a rerun, and a file without the number does not take that back", async (t) => {
   const change = (context: Context): Promise<{ warnings: string[] }> =>
     root.call("VmService", "UpdateVm", { vm: "web", definition: { ...web, context } }, LIMITS);
-  t.match((await change({ userData: "#!/bin/a" })).warnings, [/takes user-data .* roost vm set web --rerun/]);
+  t.match((await change({ userData: "#!/bin/a" })).warnings, [/applies user-data .*roost vm set web --rerun/]);
   t.same((await change({ userData: "#!/bin/b", reruns: 1 })).warnings, []);
   t.match(await change({ userData: "#!/bin/c" }), {
     vm: { nextDefinition: { context: { reruns: 1 } }, restartPendingFields: ["context"] },

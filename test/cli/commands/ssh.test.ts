@@ -117,7 +117,7 @@ t.test("a VNC viewer of this machine reaches the screen", async (t) => {
   const { state } = cluster.store;
   const [vm] = state.vms.values();
   const claim = { nodeId: cluster.nodeIds[0]!, generation: 1, deadline: null } as never;
-  t.match((await host.run(["vm", "vnc", "web"])).err, /error: web is pending\nhint: roost vm start web/);
+  t.match((await host.run(["vm", "vnc", "web"])).err, /error: VM web is pending\nhint: start it with `roost vm start web`/);
   state.write({ table: "vms", key: vm!.id, row: { ...vm!, state: "running", claim } });
   cluster.server.hooks.consoles = { ...cluster.server.hooks.consoles, screen: async () => greeting() };
   const interrupt = new AbortController();

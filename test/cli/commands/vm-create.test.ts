@@ -18,7 +18,7 @@ t.test("two VMs never get one MAC address on one network unseen; a bridge that n
     code: 2,
     err: /^error: stdin:9:.*: nics\[0\].mac: 52:54:00:00:00:01 is already used by VM a; omit the MAC address to have one generated$/m,
   });
-  t.match(await create(["b", "br1", mac], ["c", "br1", mac]), { code: 2, err: /vm c already[^]*vm b already/ });
+  t.match(await create(["b", "br1", mac], ["c", "br1", mac]), { code: 2, err: /used by VM c[^]*used by VM b/ });
   t.equal(cli.cluster.store.view().vms.size, 1, "nothing was created");
   t.match(await create(["d", "br1", mac]), {
     code: 0,

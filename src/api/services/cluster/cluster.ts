@@ -100,7 +100,9 @@ function listLostAddresses(view: View): string[] {
   return [...view.nodes.values()].flatMap(({ name, state, info }) =>
     state === "removed" || info?.problems?.some((problem) => problem.startsWith(ADDRESS_LOST_PREFIX)) !== true
       ? []
-      : [`${name} is not reachable at the address in this token; run \`roost node set ${name} --address ADDRESS\`, then create a new token`],
+      : [
+          `${name} is not reachable at the address in this token; run \`roost node set ${name} --address ADDRESS\`, then create a new token`,
+        ],
   );
 }
 
@@ -376,7 +378,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
         suggestSwappedKey(request.key) ?? "list settings with `roost settings list`",
       );
     }
-    if (parsed.key === "vm.sshKeys" && context.identity.kind === "user") requireStrongAuth(context.identity, "setting SSH keys for all VMs", "recent");
+    if (parsed.key === "vm.sshKeys" && context.identity.kind === "user")
+      requireStrongAuth(context.identity, "setting SSH keys for all VMs", "recent");
     const violation = vdc === "" ? null : validateVdcSetting(parsed.key, vdc);
     if (violation !== null) throw invalid(violation.field, violation.message);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -424,8 +427,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async IssueCertificate(request, context) {
     const { ttlMs } = request;
-    if (ttlMs !== 0 && (ttlMs < 60_000 || ttlMs > 5 * USER_TTL_MS))
-      throw invalid("ttl_ms", "expected 1m to 5 years");
+    if (ttlMs !== 0 && (ttlMs < 60_000 || ttlMs > 5 * USER_TTL_MS)) throw invalid("ttl_ms", "expected 1m to 5 years");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = requireCluster(view);
     const subject = certificateSubject(context, view, request.user);

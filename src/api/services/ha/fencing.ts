@@ -74,7 +74,11 @@ async function queryPower(context: CallContext, device: FenceDevice): Promise<"o
   const limitMs = Math.min(DEVICE_TIMEOUT_MS, device.timeoutMs, timeLeftMs(context));
   const controller = new AbortController();
   try {
-    return await withTimeout(context.hooks.fencing.power(device, controller.signal), limitMs, `querying the power state with ${device.agent}`);
+    return await withTimeout(
+      context.hooks.fencing.power(device, controller.signal),
+      limitMs,
+      `querying the power state with ${device.agent}`,
+    );
   } finally {
     controller.abort(new RoostError({ kind: "timeout", what: "querying the power state", afterMs: limitMs }));
   }

@@ -103,7 +103,8 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
     const { view, info } = await readState(context, request.consistency);
     const named = request.nodes.map((name) => findNode(view, name));
     if (request.together && named.length === 0) throw invalid("nodes", "expected the names of the nodes that fail together");
-    if (request.zone !== "" && named.length > 0) throw invalid("zone", "cannot be combined with nodes, because a zone already selects all of its nodes");
+    if (request.zone !== "" && named.length > 0)
+      throw invalid("zone", "cannot be combined with nodes, because a zone already selects all of its nodes");
     const { leaderNodeId } = context.store.leadership();
     const answer = (lost: readonly Node[], zone: string | null): HaForecast =>
       toForecast(

@@ -183,11 +183,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
 
   async RemoveNode(request, context) {
     if (request.confirmed && !request.dead) {
-      throw invalid(
-        "confirmed",
-        "can only be used with `--dead`",
-        "omit `--confirmed`; a running node reports its own VMs",
-      );
+      throw invalid("confirmed", "can only be used with `--dead`", "omit `--confirmed`; a running node reports its own VMs");
     }
     const user = actorName(context.identity);
     const answer = await changeNode(

@@ -70,7 +70,11 @@ function defaultImagePool(view: View): string {
   const names = [...view.poolIdByName.keys()].toSorted();
   throw names.length === 0
     ? invalid("pool", "no storage pool exists yet", "create one with `roost pool create`")
-    : invalid("pool", `expected one of ${names.join(", ")}`, "choose one with `--pool`; an image in a shared pool is available to all nodes");
+    : invalid(
+        "pool",
+        `expected one of ${names.join(", ")}`,
+        "choose one with `--pool`; an image in a shared pool is available to all nodes",
+      );
 }
 
 /** Nodes that can read this copy. */
@@ -91,7 +95,10 @@ function chooseCopyNode(view: View, from: Volume, pool: string, ownId: string): 
   const able = listPoolNodes(view, from.pool).filter((id) => here.includes(id) && (home === null || id === home));
   const nodeId = able.includes(ownId) ? ownId : able[0];
   if (nodeId !== undefined) return { pool: name, nodeId };
-  throw precondition(`no node can currently access both ${volumeReference(from)} and pool ${name}`, "check the pools with `roost pool list`, or choose another with `--pool`");
+  throw precondition(
+    `no node can currently access both ${volumeReference(from)} and pool ${name}`,
+    "check the pools with `roost pool list`, or choose another with `--pool`",
+  );
 }
 
 function listPoolNodes(view: View, pool: string): string[] {

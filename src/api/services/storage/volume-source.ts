@@ -30,8 +30,7 @@ function validateSource(source: string, checksum: string): void {
       field: "path",
       message: "expected an https:// URL or the absolute path of an image on the node, such as /srv/debian-12.qcow2",
     });
-  if (isFile(source) && checksum !== "")
-    violations.push({ field: "checksum", message: "is not supported for a file on a node" });
+  if (isFile(source) && checksum !== "") violations.push({ field: "checksum", message: "is not supported for a file on a node" });
   violations.push(...validateChecksum(checksum));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }

@@ -105,7 +105,9 @@ function pathToReference(view: View, node: Node, path: string): { pool: string; 
 
 function listImportNotes({ bound, leftOut, nics }: UnmanagedDefinition, node: Node): string[] {
   return [
-    ...(bound.length === 0 ? [] : [`the VM is tied to ${node.name} and cannot be recovered by HA, because only that host has ${bound.join(", ")}`]),
+    ...(bound.length === 0
+      ? []
+      : [`the VM is tied to ${node.name} and cannot be recovered by HA, because only that host has ${bound.join(", ")}`]),
     ...leftOut.map((what) => `${what} is not imported`),
     ...nics.map(
       ({ mac, bridge }) =>

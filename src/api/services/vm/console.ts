@@ -144,7 +144,9 @@ async function* streamSerial(
       } catch (thrown) {
         const error = asRoostError(thrown);
         if (isOver || error.fault.kind !== "unavailable") throw error;
-        yield { status: `${requireNode(view, from).name} is not responding; waiting for it to return or for ${name} to start on another node` };
+        yield {
+          status: `${requireNode(view, from).name} is not responding; waiting for it to return or for ${name} to start on another node`,
+        };
       } finally {
         stop();
       }

@@ -100,7 +100,11 @@ async function locateGuest(context: CallContext, reference: string): Promise<Gue
 
 function requireAccount({ definition: { name }, guest }: Vm, user: string): void {
   if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected a user name in the guest, such as debian or Administrator");
-  if (guest?.quiesced !== undefined) throw precondition(`VM ${name} is quiesced, so its file systems cannot be written to`, `wait until it thaws; \`roost vm show ${name}\` shows when`);
+  if (guest?.quiesced !== undefined)
+    throw precondition(
+      `VM ${name} is quiesced, so its file systems cannot be written to`,
+      `wait until it thaws; \`roost vm show ${name}\` shows when`,
+    );
 }
 
 interface GuestCall {

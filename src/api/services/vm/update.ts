@@ -75,7 +75,9 @@ function rerunWarnings(vm: Vm, wanted: VmDefinition): string[] {
   if (!hasBooted || before === undefined || wanted.context === undefined || rerunCount(wanted) > rerunCount(vm.definition)) return [];
   const fields = diffFirstBootFields(before, wanted.context).join(", ");
   const { name } = wanted;
-  return fields === "" ? [] : [`${name}: cloud-init applies ${fields} only on first boot; to apply the change, run \`roost vm set ${name} --rerun\``];
+  return fields === ""
+    ? []
+    : [`${name}: cloud-init applies ${fields} only on first boot; to apply the change, run \`roost vm set ${name} --rerun\``];
 }
 
 /** A disk that cannot be made would keep the VM from starting again. */

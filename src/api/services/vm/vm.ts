@@ -109,7 +109,7 @@ function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boo
   if (reasons.length === 0 || node === null) return;
   throw precondition(
     `${node.name} is not a preferred node for VM ${vm.definition.name}: ${reasons.join("; ")}`,
-    "pass `--force` to use the node anyway; \"must\" policies still apply",
+    'pass `--force` to use the node anyway; "must" policies still apply',
   );
 }
 
@@ -421,7 +421,8 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   RestartVm: (request, context) => requestAction(context, request.vm, request.force ? "force-restart" : "restart", request.requestId),
 
   async ReplaceDisks(request, context) {
-    if (request.disks.length === 0) throw invalid("disks", "expected at least one disk", "use a disk name from `roost vm show`, such as vda");
+    if (request.disks.length === 0)
+      throw invalid("disks", "expected at least one disk", "use a disk name from `roost vm show`, such as vda");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, request.vm);
     await propose(context, { type: "vm.replace-disks", vmId: vm.id, targets: request.disks }, request.requestId);
