@@ -84,6 +84,7 @@ const PAGES: readonly Page[] = [
   { path: "/users", entry: "Access", name: "Users", key: "u", keywords: "roles tokens permissions", isVisible: isAdmin, view: lazyView("Users") },
   { path: "/vdcs", entry: "Access", name: "Virtual datacenters", keywords: "vdcs quotas tenants", view: lazyView("Vdcs") },
   { path: "/settings", entry: "Settings", name: "Cluster settings", keywords: "configuration options", isVisible: canViewCluster, view: lazyView("Settings") },
+  { path: "/account", name: "Account settings", keywords: "password two-factor 2fa totp tokens", view: lazyView("Account") },
   { path: "/resources", entry: "Settings", name: "All resources", view: lazyView("Resources") },
   { path: "/resources/:name", entry: "Settings", view: lazyView("Resources") },
 ];

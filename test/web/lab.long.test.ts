@@ -237,7 +237,6 @@ await t.test("the command of each form is one that roost takes", async (t) => {
     ["/vms/picky", "Change", { description: "it's <b>$(mine)", labels: "a=1, b=2" }, "it's <b>$(mine)"],
     ["/vms/picky", "Change disks and network cards", { addDisk: "2MiB" }, "2 MiB in pool"],
     ["/vdcs", "Create vdc", { name: "shop", maxMemoryMib: "2GiB" }, "of 2 GiB"],
-    ["/users", "Add a user", { name: "vera", vdcs: "shop=operator" }, "viewer, operator of shop"],
     ["/nodes/n2", "Edit node", { labels: "rack=r1" }, "rack=r1"],
     ["/policies", "Create policy", { name: "apart", members: "web1, web2", rule: "prefer", place: "different-nodes" }, "different nodes"],
     [
@@ -267,8 +266,10 @@ await t.test(
   "a viewer has no delete, his call is refused with the right that it needs, and the audit tells; other sites are refused",
   async (t) => {
     const password = "a long enough password";
+    await shell("roost user create vera --role viewer --vdc shop=operator");
     await open("/users?q=vera");
-    await press("Password");
+    await press("Actions for vera");
+    await press("Set password");
     await submitForm(page, { password });
     const { page: hers } = await newTab(browser, origin);
     await hers.goto(`${origin}/vms/web1`);
@@ -362,7 +363,7 @@ await t.test("the agent that serves the page is killed: the page says so, and ha
   await happens("cut-1");
   await sees("cut-1");
   await n1.kill("agent");
-  await timed("the page says that its node does not answer", 6_000, () => sees("does not answer"));
+  await timed("the page offers the other nodes", 6_000, () => sees("Continue on n2"));
   await happens("cut-2");
   await n1.startAgent();
   await page.waitForSelector(".st:text-is('Live')");

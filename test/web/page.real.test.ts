@@ -35,6 +35,7 @@ const PATHS = [
   "/create",
   "/policies",
   "/users",
+  "/account",
   "/settings",
   "/tasks",
   "/tasks/t1",

@@ -1,11 +1,11 @@
-/** The REST API, which is all that the page uses (docs/reference/rest.md). */
+/** The REST client. The web UI uses no other API (docs/reference/rest.md). */
 
 const BASE = "/v1";
 
-/** Why the API did not do what was asked: in words, with the way out, and with the faults of single fields. */
+/** A failed request, with the server's message, its hint, and the validation errors of individual fields. */
 export class ApiError extends Error {
   readonly status: number;
-  /** For programs: `CONFLICT`. */
+  /** The machine-readable kind, such as `CONFLICT`. */
   readonly reason: string;
   readonly hint: string;
   readonly fields: readonly { field: string; message: string }[];
@@ -18,7 +18,7 @@ export class ApiError extends Error {
     this.fields = violations;
   }
 
-  /** There was no answer, or one of a node that cannot do it now. */
+  /** The node did not respond, or is temporarily unable to serve the request. */
   get isTransient(): boolean {
     return [0, 503, 504].includes(this.status);
   }
@@ -31,7 +31,7 @@ interface Problem {
   violations?: { field: string; message: string }[];
 }
 
-/** What has no consistency to choose: the caller is who he is, and the doctor and the measurements ask the nodes themselves, users and settings are always the newest. */
+/** These endpoints reject the `consistency` parameter: they query the nodes directly, or always read the latest state. */
 const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
   "/caller",
   "/doctor",
@@ -42,7 +42,7 @@ const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
   "/audit/entries",
 ]);
 
-/** Reads from the answering node's copy of the state. So the page also works where there is no majority. */
+/** Reads from the serving node's copy of the state, so the web UI keeps working without a quorum. */
 export function read<T>(path: string, query: Record<string, string> = {}, signal: AbortSignal | null = null): Promise<T> {
   const all = new URLSearchParams({
     ...(WITHOUT_CONSISTENCY.has(path.split("?", 1)[0] ?? "") ? {} : { consistency: "stale" }),
@@ -51,21 +51,21 @@ export function read<T>(path: string, query: Record<string, string> = {}, signal
   return send<T>("GET", all === "" ? path : `${path}${path.includes("?") ? "&" : "?"}${all}`, undefined, signal);
 }
 
-/** @throws Refusal also when no node answers (status 0) */
+/** @throws ApiError with status 0 if the node does not respond */
 export async function send<T>(method: string, path: string, body?: object, signal: AbortSignal | null = null): Promise<T> {
   const content = body === undefined ? {} : { body: JSON.stringify(body), headers: { "content-type": "application/json" } };
   const answer = await request(path, { method, signal, ...content });
   return (await answer.json().catch(throwUnreachable)) as T;
 }
 
-/** For what is no JSON. Throws as `send` does. */
+/** For bodies that are not JSON. Throws like `send`. */
 export async function request(path: string, content: RequestInit): Promise<Response> {
   const answer = await fetch(BASE + path, content).catch(throwUnreachable);
   if (answer.ok) return answer;
-  const { detail = `The answer has status ${answer.status}.`, ...more } = (await answer.json().catch(() => ({}))) as Problem;
+  const { detail = `The server responded with status ${answer.status}.`, ...more } = (await answer.json().catch(() => ({}))) as Problem;
   throw new ApiError(answer.status, detail, more);
 }
 
 function throwUnreachable(): never {
-  throw new ApiError(0, "The node that serves this page does not answer.", { hint: "Open the page on another node." });
+  throw new ApiError(0, "The node that serves the web UI is not responding.", { hint: "Try again, or open the web UI on another node." });
 }

@@ -4,18 +4,18 @@ import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
 
 export type Event = Event__Output;
 
-/** The server says every 2 s that it is there. After this silence the connection counts as cut, even if it is still open. */
+/** The server sends a heartbeat every 2s. After this long without one, the connection is considered lost even if it is still open. */
 const IDLE_TIMEOUT_MS = 5_000;
 const RETRY_MS = 500;
-/** A node that is alone still answers, but its state grows old. */
+/** An isolated node still responds, but its state becomes stale. */
 const STALE_MS = 5_000;
 
-/** Whether the node answers, and the time (wall clock, ms) of the state that the page shows. */
+/** Whether the node responds, and when the displayed state was last known to be current (wall clock, ms). */
 export const link = signal<{ connected: boolean; knownMs: number }>({ connected: true, knownMs: Date.now() });
-/** The page shows the cluster as it is now. */
+/** The displayed state is current. */
 export const isLive = computed(() => link.value.connected && Date.now() - link.value.knownMs < STALE_MS);
 
-/** What is in the stream: the events of one revision, a revision up to which everything was sent, or the age of the node's state. */
+/** A stream message: the events of one revision, a revision up to which all events were sent, or the age of the node's state. */
 interface Message {
   revision?: number;
   events?: Event[];
@@ -24,25 +24,25 @@ interface Message {
 
 export interface EventHandlers {
   onEvent: (event: Event) => void;
-  /** The session is over: the user has to log in again. */
+  /** The session has expired or was revoked. */
   onLogout: () => void;
-  /** The page was away for so long that the next events are no longer kept. Reads everything again, and returns its revision. */
+  /** Called when the missed events are no longer retained. Reloads everything and returns its revision. */
   resync: () => Promise<number>;
 }
 
 let lastRevision = 0;
 
-/** Up to this revision the page has heard of everything. */
+/** The revision up to which all events have been received. */
 export function latestRevision(): number {
   return lastRevision;
 }
 
-/** Hands on all events after `revision`, until the user is logged out. */
+/** Delivers every event after `revision`, until the session ends. */
 export async function followEvents(revision: number, { onEvent, onLogout, resync }: EventHandlers): Promise<void> {
   lastRevision = revision;
   const heard = ({ revision: upTo, events = [], ageMs }: Message): void => {
     if (upTo !== undefined) lastRevision = Math.max(lastRevision, upTo);
-    // -1: the node has just started, and does not know yet.
+    // -1: the node has just started and does not know the age yet.
     if (ageMs !== undefined) link.value = { connected: true, knownMs: ageMs < 0 ? link.value.knownMs : Date.now() - ageMs };
     events.forEach(onEvent);
   };
@@ -60,7 +60,7 @@ export async function followEvents(revision: number, { onEvent, onLogout, resync
           heard(message);
         }
     } catch {
-      // Cut off, or silent for too long. The frame says so, and it is tried again.
+      // The connection broke or timed out. The layout shows a banner while this loop retries.
     }
     clearTimeout(timer);
     link.value = { ...link.value, connected: false };
@@ -68,7 +68,7 @@ export async function followEvents(revision: number, { onEvent, onLogout, resync
   }
 }
 
-/** The events from a revision on that have happened so far. Throws if they are no longer kept. */
+/** Returns the past events from a revision onward. Throws if they are no longer retained. */
 export async function eventsSince(revision: number): Promise<Event[]> {
   const answer = await fetch(`/v1/events?fromRevision=${revision}&noFollow=true&consistency=stale`);
   if (!answer.ok || answer.body === null) throw new Error(answer.statusText);

@@ -8,6 +8,7 @@ import type { ListNodesResponse__Output, Node__Output } from "../../gen/roost/v1
 import type { ListVmsResponse__Output, Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { read, ApiError, send } from "./api.ts";
 import { type Event, followEvents, isLive } from "./event-stream.ts";
+import { acceptHandover, HANDOVER_REFRESH_MS, loadHandoverLinks } from "./handover.ts";
 import { byName } from "../format/text.ts";
 
 export type Vm = Vm__Output;
@@ -17,42 +18,42 @@ const ROW = ["id", "name", "state", "stateSinceMs", "desired", "node", "reason",
 const ROW_DEFINITION = ["cpus", "memoryMib", "vdc", "labels", "protected"] as const;
 const ROW_FIELDS = [...ROW, "addresses.ip", ...ROW_DEFINITION.map((field) => `definition.${field}`)].map((field) => `vms.${field}`);
 
-/** What lists and maps show of a VM. The page knows this of every VM, and reads the rest when it is needed: that is five times as much. */
+/** The fields that lists and maps show. They are loaded for every VM; the full VM is five times larger and is fetched on demand. */
 export interface VmRow extends Pick<Vm, (typeof ROW)[number]> {
   addresses: readonly { ip: string }[];
   definition: Pick<NonNullable<Vm["definition"]>, (typeof ROW_DEFINITION)[number]> | null;
 }
 
-/** By id, in the order of their names. It always has all of them, so that no total is wrong. */
+/** By id, sorted by name. It is never partial, so totals are always correct. */
 export const vms = signal<ReadonlyMap<string, VmRow>>(new Map());
 export const vmsByName = computed(() => new Map([...vms.value.values()].map((vm) => [vm.name, vm])));
-/** By the name of their node, the largest first. */
+/** By node name, largest VM first. */
 export const vmsByNode = computed(() => {
   const groups = Map.groupBy(vms.value.values(), (vm) => vm.node);
   groups.delete("");
   for (const group of groups.values()) group.sort((a, b) => (b.definition?.memoryMib ?? 0) - (a.definition?.memoryMib ?? 0));
   return groups;
 });
-/** Without those that were removed, by name. */
+/** Sorted by name, excluding removed nodes. */
 export const nodes = signal<readonly Node[]>([]);
 export const cluster = signal<GetClusterResponse__Output | null>(null);
 export const caller = signal<GetCallerResponse__Output | null>(null);
-/** loading until all of the above is there; out: the user has to log in. */
+/** `loading` until the signals above are filled. `out`: the user must log in. */
 export const phase = signal<"loading" | "out" | "ready">("loading");
-/** Why the page could not begin yet. */
+/** Why the initial load is failing. */
 export const problem = signal<ApiError | null>(null);
 
-/** Nothing can be changed without a majority. Every button that writes says this in place of its action. */
+/** Changes need a quorum. Without one, every button that writes is blocked and says why. */
 export const hasQuorum = computed(() => cluster.value?.hasQuorum !== false);
 
-/** Whether the user has a role in a vdc, or (null) in the whole cluster. The API checks it again. */
+/** Whether the user has the role in a vdc, or cluster-wide if `vdc` is null. Only for display: the API enforces it. */
 export function hasRole(role: Role, vdc: string | null): boolean {
   const { role: whole = "", vdcs = {} } = caller.value?.grants ?? {};
   const has = (given: string | undefined): boolean => ROLES.indexOf(given as Role) >= ROLES.indexOf(role);
   return has(whole) || (vdc !== null && has(vdcs[vdc]));
 }
 
-/** In the whole cluster, or in one vdc at least. */
+/** Cluster-wide, or in at least one vdc. */
 export function hasRoleAnywhere(role: Role): boolean {
   return [null, ...Object.keys(caller.value?.grants?.vdcs ?? {})].some((vdc) => hasRole(role, vdc));
 }
@@ -65,12 +66,12 @@ export async function fetchVm({ id }: VmRow): Promise<Vm> {
   return (await read<{ vm: Vm }>(`/vms/${id}`)).vm;
 }
 
-/** At most this many changed VMs are asked for in one request, because addresses must not be too long. */
+/** The most VM ids in one request, to keep the URL short. */
 const BATCH_SIZE = 200;
-/** If more have changed, the whole list is read. */
+/** If more VMs have changed, the whole list is reloaded. */
 const MAX_CHANGED = 2_000;
 const RETRY_MS = 1_000;
-/** Changes within this time are read together. */
+/** Changes within this interval are fetched together. */
 const COALESCE_MS = 150;
 /** Each fetch is followed by a pause of this multiple of its duration, so that constant changes cannot overload the node. */
 const PAUSE_FACTOR = { first: 3, most: 12 };
@@ -79,14 +80,15 @@ const MAX_PAUSE_MS = 30_000;
 type Listener = (event: Event) => void;
 const listeners = new Set<Listener>();
 
-/** Tells every new event, until the function that it returns is called. */
+/** Subscribes to new events. Returns a function that unsubscribes. */
 export function listen(listener: Listener): () => void {
   listeners.add(listener);
   return () => void listeners.delete(listener);
 }
 
-/** Reads everything, then follows the events until the user is logged out. */
+/** Loads the state, then follows events until the session ends. */
 export async function start(): Promise<void> {
+  await acceptHandover();
   const revision = await initialLoad();
   if (revision === null) return logOut();
   phase.value = "ready";
@@ -94,14 +96,19 @@ export async function start(): Promise<void> {
   listeners.add(reloadOn(loadNodes, (event) => /^(node|vm|cluster)\b/.test(event.kind)));
   const askCluster = coalesce(loadCluster);
   listeners.add((event) => void (/^(node|cluster)\b/.test(event.kind) && askCluster()));
-  // Without a majority there are no events that could tell of it.
+  // No event reports the loss of quorum, because events need one.
   isLive.subscribe(askCluster);
   setInterval(() => void ((!isLive.value || !hasQuorum.value) && askCluster()), 2 * RETRY_MS);
+  const refreshHandover = coalesce(loadHandoverLinks);
+  listeners.add((event) => void (/^(node|cluster)\b/.test(event.kind) && refreshHandover()));
+  isLive.subscribe(refreshHandover);
+  const handoverTimer = setInterval(refreshHandover, HANDOVER_REFRESH_MS);
   const dispatch = (event: Event): void => listeners.forEach((listener) => listener(event));
   await followEvents(revision, { onEvent: dispatch, resync, onLogout: logOut });
+  clearInterval(handoverTimer);
 }
 
-/** What pages read beside the signals. */
+/** The refresh functions of the active `useLoader` hooks. */
 const refreshers = new Set<() => void>();
 
 /** Events were missed, so anything may have changed. */
@@ -111,7 +118,7 @@ async function resync(): Promise<number> {
   return revision;
 }
 
-/** Tries until the node answers. Returns the revision of what was read; null: the user has to log in. */
+/** Retries until the node responds. Returns the loaded revision, or null if the user must log in. */
 async function initialLoad(): Promise<number | null> {
   for (;;) {
     try {
@@ -130,13 +137,13 @@ function logOut(): void {
   phase.value = "out";
 }
 
-/** Returns the revision from which on events may say something new. */
+/** Returns the revision from which to follow events. */
 async function loadAll(): Promise<number> {
   const [revision] = await Promise.all([loadVms(), loadNodes(), loadCluster()]);
   return revision;
 }
 
-/** Whoever works in single vdcs only sees neither nodes nor the cluster. */
+/** Users who only have roles in vdcs see neither the nodes nor the cluster. */
 export function canViewCluster(): boolean {
   return hasRole("viewer", null);
 }
@@ -152,20 +159,20 @@ async function loadCluster(): Promise<void> {
   cluster.value = await read<GetClusterResponse__Output>("/cluster");
 }
 
-/** Returns the revision of the state that the list shows. */
+/** Returns the revision of the loaded list. */
 async function loadVms(): Promise<number> {
   const { rows, revision } = await readVms([]);
   storeVms(rows);
   return revision;
 }
 
-/** @param ids empty: all */
+/** @param ids empty for all VMs */
 function readVms(ids: readonly string[]): Promise<{ rows: VmRow[]; revision: number }> {
   const query = [`fields=${ROW_FIELDS.join()},nextPageToken,read`, ...ids.map((id) => `ids=${id}`)].join("&");
   return readAll(`/vms?${query}`, (page: ListVmsResponse__Output) => page.vms);
 }
 
-/** Sorting is quick when nearly all are in order already. */
+/** Sorting on every update is cheap, because the rows are almost in order. */
 function storeVms(rows: VmRow[]): void {
   vms.value = new Map(rows.sort(byName).map((vm) => [vm.id, vm]));
 }
@@ -175,7 +182,7 @@ interface Page {
   read: { revision: number } | null;
 }
 
-/** All pages of a list, with the revision of the first: events after it may concern any of them. */
+/** Fetches every page of a list. Returns the first page's revision, because later events may affect any row. */
 export async function readAll<P extends Page, Row>(path: string, rowsOf: (page: P) => Row[]): Promise<{ rows: Row[]; revision: number }> {
   const first = await read<P>(path);
   const rows = [...rowsOf(first)];
@@ -186,7 +193,7 @@ export async function readAll<P extends Page, Row>(path: string, rowsOf: (page: 
   return { rows, revision: first.read?.revision ?? 0 };
 }
 
-/** Reads the VMs again of which events tell. */
+/** Returns a listener that refetches the VMs that events mention. */
 function createVmRefresher(): Listener {
   const changed = new Set<string>();
   const loadThese = async (ids: readonly string[]): Promise<void> => {
@@ -207,7 +214,7 @@ function createVmRefresher(): Listener {
     try {
       await loadThese(ids);
     } catch (error) {
-      // Their events do not come again.
+      // Their events are not repeated, so remember them for the retry.
       for (const id of ids) changed.add(id);
       throw error;
     }
@@ -220,7 +227,7 @@ function createVmRefresher(): Listener {
   };
 }
 
-/** The id of the VM that an event is about; null: it is about none. */
+/** The id of the VM that an event concerns, or null. */
 export function eventVmId({ kind, subjectId, objectId }: Event): string | null {
   if (kind.startsWith("vm.")) return subjectId;
   return vms.value.has(objectId) ? objectId : null;
@@ -239,7 +246,7 @@ export function coalesce(load: () => Promise<unknown>): () => void {
   let busy = false;
   const run = async (): Promise<void> => {
     busy = true;
-    // The other events of the same message come first.
+    // Let the other events of the same message arrive first.
     await Promise.resolve();
     for (let rest = PAUSE_FACTOR.first; isRequested; rest = Math.min(PAUSE_FACTOR.most, rest + 1)) {
       isRequested = false;
@@ -260,30 +267,30 @@ export function coalesce(load: () => Promise<unknown>): () => void {
   };
 }
 
-/** In place of a kind of event, for what changes without one: measurements and progress. */
+/** A refresh trigger for data that changes without events, such as measurements and progress. */
 export const PERIODIC = "time";
 const POLL_MS = 5_000;
 
-/** The events after which something is read again: the beginning of their kind, or a test. */
+/** The events that trigger a refetch: prefixes of their kind, or predicates. */
 type RefreshTriggers = readonly (string | ((event: Event) => boolean))[];
 
-/** What one page needs beside the signals above. */
+/** Data that one page needs in addition to the signals above. */
 export interface QueryResult<T> {
   value: T | null;
   error: ApiError | null;
 }
 
 /**
- * Reads `path` for as long as the component is shown, and again after each event whose kind begins with one of `kinds` (`vm`, `node`, `task`). An empty
- * path reads nothing.
- * @param question for previews, which are read by POST
+ * Fetches `path` while the component is mounted, and again after each event whose kind starts with one of `kinds` (`vm`, `node`, `task`). An empty
+ * path fetches nothing.
+ * @param question the request body of a preview, which uses POST
  */
 export function useQuery<T>(path: string, kinds: RefreshTriggers, question?: object): ReadonlySignal<QueryResult<T>> {
   const key = question === undefined || path === "" ? path : `${path} ${JSON.stringify(question)}`;
   return useLoader(key, kinds, (left) => (question === undefined ? read<T>(path, {}, left) : send<T>("POST", path, question, left)));
 }
 
-/** The same for what takes several requests. It begins anew when `key` changes. `left` tells the node that nobody waits for the answer any more. */
+/** Like `useQuery`, for data that takes several requests. It restarts when `key` changes. `left` aborts when the result is no longer needed. */
 export function useLoader<T>(key: string, kinds: RefreshTriggers, load: (left: AbortSignal) => Promise<T>): ReadonlySignal<QueryResult<T>> {
   const reading = useMemo(() => signal<QueryResult<T>>({ value: null, error: null }), [key]);
   useEffect(() => {

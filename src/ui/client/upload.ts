@@ -1,7 +1,7 @@
-/** Sends an image file by the tus protocol (docs/how-to/images.md). After a break it goes on, also if the page was closed and the same file is given again. */
+/** Uploads an image with the tus protocol (docs/how-to/images.md). An interrupted upload resumes, even after a reload, if the same file is selected. */
 import { ApiError, request } from "./api.ts";
 
-/** The page learns after each piece how far the upload is. */
+/** Progress is reported after each chunk. */
 const CHUNK_BYTES = 4 * 2 ** 20;
 const RETRY_MS = 1_000;
 const TIMEOUT_MS = 300_000;
@@ -13,11 +13,11 @@ export async function upload(
   about: { image: string; checksum: string; pool: string },
   sent: (bytes: number) => void,
 ): Promise<string> {
-  // To read the whole file for a checksum would take too long.
+  // A checksum of the whole file would take too long.
   const key = `upload ${JSON.stringify([file.name, file.size, file.lastModified, about])}`;
   const path = localStorage.getItem(key) ?? (await createUpload(file, about));
   localStorage.setItem(key, path);
-  /** null: the node has to be asked. */
+  /** Null until the node has reported how much it has received. */
   let offset: number | null = null;
   let movedMs = Date.now();
   for (;;) {
@@ -31,11 +31,11 @@ export async function upload(
       return headers.get("roost-task") ?? "";
     } catch (thrown) {
       if (!(thrown instanceof ApiError) || Date.now() - movedMs > TIMEOUT_MS) throw thrown;
-      // A piece from before the break may have arrived late.
+      // A chunk sent before the interruption may have arrived late.
       const passes = thrown.reason === "CONFLICT" || thrown.isTransient;
       if (!passes && offset === null) {
         localStorage.removeItem(key);
-        // The answer to HEAD has no text. This one says why.
+        // A HEAD response has no body. This request fails with the reason.
         await createUpload(file, about);
       }
       if (!passes) throw thrown;

@@ -1,58 +1,47 @@
-/** Forms about users. */
+/** Forms for users and their credentials. Adding a user has its own dialog (ui/pages/access/add-user.tsx). */
+import type { ListVdcsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
-import { formatCommand } from "../format/shell-commands.ts";
+import { read } from "../client/api.ts";
 import { caller } from "../client/store.ts";
-import { deleteForm, diffPairs, form, type Form, parsePairs, formatPairs } from "./form.ts";
+import { ROLE_LABELS } from "../format/roles.ts";
+import { formatCommand } from "../format/shell-commands.ts";
+import { confirmForm, deleteForm, form, type Form, type FormField, formatPairs } from "./form.ts";
 
-const ROLE = {
-  label: "Role in the whole cluster",
-  options: { viewer: "viewer: looks", operator: "operator: runs VMs", admin: "admin: does everything", none: "none" },
-};
-const VDCS = { label: "Roles in single vdcs", placeholder: "shop=operator, lab=viewer", isWide: true, faults: /vdc/ } as const;
 const DAY_MS = 86_400_000;
 
-export function createUser(isFirst: boolean): Form {
-  return form({
-    title: "Add a user",
-    about: "You are asked for a password next. A user for a program needs only a token.",
-    verb: "Add the user",
-    fields: { name: { label: "Name", isNeeded: true }, role: { ...ROLE, value: isFirst ? "admin" : "viewer" }, vdcs: VDCS },
-    call: ({ name, role, vdcs }) => ({
-      method: "POST",
-      path: "/users",
-      body: { name, grants: { role: role === "none" ? "" : role, vdcs: parsePairs("vdcs", vdcs) } },
-    }),
-    command: ({ name, role, vdcs }) =>
-      formatCommand(["user", "create", name], { role: role !== "none" && role, vdc: formatPairs(parsePairs("vdcs", vdcs)) }),
-    next: ({ user }: { user: User__Output }) => setPassword(user),
-  });
+function roleField(label: string, role = ""): FormField {
+  return { label, options: { none: "None", ...ROLE_LABELS }, value: role || "none" };
 }
 
-export function changeRoles({ id, name, grants }: User__Output): Form {
+export async function changeRoles({ id, name, grants }: User__Output): Promise<Form> {
   const before = grants?.vdcs ?? {};
-  const changed = (text: string): Record<string, string> => {
-    const { set, removed } = diffPairs("vdcs", before, text);
-    return { ...set, ...Object.fromEntries(removed.map((vdc) => [vdc, "none"])) };
-  };
-  return form({
-    title: `Roles of ${name}`,
-    about: "They hold from the user's next call on.",
-    verb: "Change the roles",
+  const { vdcs: all } = await read<ListVdcsResponse__Output>("/vdcs");
+  const vdcs = [...new Set([...all.map((vdc) => vdc.name), ...Object.keys(before)])];
+  const listChanges = (values: Record<string, string>): Record<string, string> =>
+    Object.fromEntries(vdcs.map((vdc) => [vdc, values[`vdc-${vdc}`] ?? "none"] as const).filter(([vdc, role]) => role !== (before[vdc] ?? "none")));
+  return {
+    title: `Edit roles of ${name}`,
+    about: "Changes take effect immediately. A role in a vdc adds to the cluster role.",
+    verb: "Save roles",
     edits: true,
-    fields: { role: { ...ROLE, value: grants?.role || "none" }, vdcs: { ...VDCS, value: formatPairs(before).join(", ") } },
-    call: ({ role, vdcs }) => ({ method: "PATCH", path: `/users/${id}`, body: { grants: { role, vdcs: changed(vdcs) } } }),
-    command: ({ role, vdcs }) => formatCommand(["user", "set", name], { role, vdc: formatPairs(changed(vdcs)) }),
-  });
+    fields: {
+      role: { ...roleField("Cluster role", grants?.role), isWide: true },
+      ...Object.fromEntries(vdcs.map((vdc) => [`vdc-${vdc}`, roleField(`Role in vdc ${vdc}`, before[vdc])])),
+    },
+    call: (values) => ({ method: "PATCH", path: `/users/${id}`, body: { grants: { role: values["role"], vdcs: listChanges(values) } } }),
+    command: (values) => formatCommand(["user", "set", name], { role: values["role"] ?? "", vdc: formatPairs(listChanges(values)) }),
+  };
 }
 
 export function setPassword({ id, name, hasPassword }: User__Output): Form {
-  const needsOld = hasPassword && name === caller.value?.name;
+  const isOwn = name === caller.value?.name;
+  const needsOld = hasPassword && isOwn;
   return {
-    title: `Password of ${name}`,
-    about: "It is for this page and for roost login.",
-    verb: "Set the password",
+    title: needsOld ? "Change your password" : `Set password for ${name}`,
+    about: `Use at least 10 characters. ${isOwn ? "You" : "They"} will be logged out everywhere.`,
+    verb: needsOld ? "Change password" : "Set password",
     fields: {
-      ...(needsOld ? { oldPassword: { label: "Old password", isSecret: true, isNeeded: true, faults: /old/ } } : {}),
+      ...(needsOld ? { oldPassword: { label: "Current password", isSecret: true, isNeeded: true, faults: /old/ } } : {}),
       password: { label: "New password", isSecret: true, isNeeded: true },
     },
     call: (body) => ({ method: "PUT", path: `/users/${id}/password`, body }),
@@ -61,43 +50,56 @@ export function setPassword({ id, name, hasPassword }: User__Output): Form {
   };
 }
 
+export function resetTwoFactor({ id, name }: User__Output): Form {
+  return {
+    ...confirmForm(
+      `Reset two-factor for ${name}`,
+      `${name} will be able to log in with only a password until they set it up again. Make sure that the request really came from them.`,
+      { method: "POST", path: `/users/${id}/totp/disable`, body: {} },
+      ["user", "totp", "disable", name],
+    ),
+    verb: "Reset two-factor",
+    isFinal: true,
+  };
+}
+
 export function createToken(user: User__Output): Form {
   return form({
-    title: `A token for ${user.name}`,
-    about: "With it a program has the user's roles.",
-    verb: "Make the token",
+    title: `Create API token for ${user.name}`,
+    about: "A script that uses the token has the same roles as the user.",
+    verb: "Create token",
     fields: {
       name: { label: "Name", placeholder: "deploy", isNeeded: true },
       days: {
-        label: "Good for",
+        label: "Expires after",
         value: "",
-        options: { "": "90 days, or as long as you may give", 1: "1 day", 30: "30 days", 365: "1 year" },
+        options: { "": "Default (up to 90 days)", 1: "1 day", 30: "30 days", 365: "1 year" },
         faults: /ttl/,
       },
     },
     call: ({ name, days }) => ({ method: "POST", path: `/users/${user.id}/tokens`, body: { name, ttlMs: Number(days) * DAY_MS } }),
     command: ({ name, days }) => formatCommand(["user", "token", "create", name], { user: user.name, ttl: days !== "" && `${days}d` }),
     oneTimeSecret: ({ token, info }: CreateUserTokenResponse__Output) => ({
-      about: `It is shown only this once, and is good until ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
+      about: `Copy the token now; it is not shown again. It expires on ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
       text: token,
     }),
   });
 }
 
 export function revokeAccess({ id, name, tokens }: User__Output): Form {
-  // No token has this name.
+  // Not a valid token name, so it cannot collide with one.
   const all = "*";
   return form({
-    title: `Revoke what ${name} has`,
-    about: "Whoever uses it is refused from then on. The user stays, and can log in again.",
-    verb: "Revoke it",
+    title: `Revoke credentials of ${name}`,
+    about: "Revoked credentials stop working immediately. The account and its roles remain.",
+    verb: "Revoke",
     isFinal: true,
     fields: {
       what: {
-        label: "What",
+        label: "Credentials",
         options: {
-          ...Object.fromEntries(tokens.map((token) => [token.name, `the token ${token.name}`])),
-          [all]: "all sessions, tokens and certificates",
+          ...Object.fromEntries(tokens.map((token) => [token.name, `API token ${token.name}`])),
+          [all]: "All: password, two-factor, sessions, tokens and certificates",
         },
         isWide: true,
       },
@@ -110,9 +112,5 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
 }
 
 export function deleteUser({ id, name }: User__Output): Form {
-  return deleteForm(`user ${name}`, "The user's sessions, tokens and certificates end. VMs stay.", `/users/${id}`, [
-    "user",
-    "delete",
-    name,
-  ]);
+  return deleteForm(`user ${name}`, "All their credentials are revoked. Their VMs are not affected.", `/users/${id}`, ["user", "delete", name]);
 }

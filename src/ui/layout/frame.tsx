@@ -4,10 +4,11 @@ import { useEffect, useRef } from "preact/hooks";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { AccountMenu } from "./account-menu.tsx";
+import { OtherNodes } from "./other-nodes.tsx";
 import { KeyboardShortcuts } from "./shortcuts.tsx";
 import { entryPages, loadLazyPages, matchPage, type Page, sidebarGroups } from "../pages.tsx";
 import { openForm } from "../components/form/button.tsx";
-import { clock, DocsLink } from "../components/basics.tsx";
+import { clock, DocsLink, Since } from "../components/basics.tsx";
 import { path } from "../router.ts";
 import { openSearch, Search } from "./search.tsx";
 import { cluster, hasQuorum, nodes, canViewCluster, useQuery } from "../client/store.ts";
@@ -147,11 +148,14 @@ function DataAge(): JSX.Element {
 function OfflineBanner(): JSX.Element | null {
   const now = clock.value;
   const { connected, knownMs } = link.value;
-  if (isLive.value || now - knownMs < STALE_MS || !hasQuorum.value) return null;
+  if (isLive.value || now - knownMs < STALE_MS) return null;
   return (
     <p class="note" role="status">
-      <b class="st wait">{connected ? `${location.hostname} is cut off from the cluster.` : `${location.hostname} does not answer.`}</b>{" "}
-      What you see is {formatAge(now - knownMs)} old. The page goes on by itself when the node is back. Every other voter serves it, too.
+      <b class="st wait">
+        {location.hostname} is {connected ? "cut off from the cluster" : "not responding"}.
+      </b>{" "}
+      The data on this page is <Since ms={knownMs} /> old. It updates automatically when the node is back.
+      <OtherNodes />
     </p>
   );
 }

@@ -1,6 +1,6 @@
-/** Who comes without a session logs in here. */
+/** The login page, and its form, which dialogs also use when they need a recent login. */
 import { useSignal } from "@preact/signals";
-import type { JSX } from "preact";
+import type { ComponentChildren, JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import type { GetLoginMethodsResponse__Output } from "../../gen/roost/v1/user.ts";
 import { ApiError, send } from "../client/api.ts";
@@ -8,52 +8,83 @@ import { Code, ErrorMessage } from "../components/basics.tsx";
 import { TextField } from "../components/form/fields.tsx";
 
 export function Login(): JSX.Element {
-  const user = useSignal("");
-  const password = useSignal("");
-  const refusal = useSignal<ApiError | null>(null);
-  /** The identity provider's URL; empty: there is none. */
-  const provider = useSignal("");
-  useEffect(() => {
-    const ask = async (): Promise<void> => {
-      const ways = await send<GetLoginMethodsResponse__Output>("GET", "/login").catch(() => null);
-      provider.value = ways?.provider ?? "";
-    };
-    void ask();
-  }, []);
-  const logIn = async (): Promise<void> => {
-    try {
-      await send("POST", "/session", { user: user.value, password: password.value });
-      location.reload();
-    } catch (error) {
-      if (error instanceof ApiError) refusal.value = error;
-    }
-  };
   return (
     <main class="alone stack gap">
       <h1>Log in to roost</h1>
-      <ErrorMessage what="You are not logged in." error={refusal.value} />
-      <form
-        class="stack"
-        onSubmit={(event) => {
-          event.preventDefault();
-          void logIn();
-        }}
-      >
-        <TextField id="user" label="User" autocomplete="username" required value={user} />
-        <TextField id="password" label="Password" isSecret autocomplete="current-password" required value={password} />
-        <div class="acts">
-          <button class="main">Log in</button>
-          {provider.value !== "" && (
-            <a href="/login/provider" target="_self">
-              Log in at {new URL(provider.value).host}
-            </a>
-          )}
-        </div>
-      </form>
+      <LoginForm onSuccess={() => location.reload()} />
       <div class="stack">
-        <p class="soft">Without a password: run this where you use roost, and open its link.</p>
+        <p class="soft">No password? Run this command on a node to get a login link.</p>
         <Code text="roost ui" />
       </div>
     </main>
+  );
+}
+
+interface LoginFormProps {
+  initialUser?: string;
+  onSuccess: () => void;
+  /** More buttons. */
+  children?: ComponentChildren;
+}
+
+export function LoginForm({ initialUser = "", onSuccess, children }: LoginFormProps): JSX.Element {
+  const user = useSignal(initialUser);
+  const password = useSignal("");
+  const code = useSignal("");
+  const needsCode = useSignal(false);
+  const isBusy = useSignal(false);
+  const error = useSignal<ApiError | null>(null);
+  /** The identity provider's URL; empty if none is configured. */
+  const provider = useSignal("");
+  useEffect(() => {
+    const load = async (): Promise<void> => {
+      const methods = await send<GetLoginMethodsResponse__Output>("GET", "/login").catch(() => null);
+      provider.value = methods?.provider ?? "";
+    };
+    void load();
+  }, []);
+  useEffect(() => document.getElementById("code")?.focus(), [needsCode.value]);
+  const logIn = async (): Promise<void> => {
+    isBusy.value = true;
+    error.value = null;
+    try {
+      await send("POST", "/session", { user: user.value.trim(), password: password.value, code: code.value });
+      onSuccess();
+    } catch (thrown) {
+      if (!(thrown instanceof ApiError)) throw thrown;
+      if (thrown.fields.some(({ field }) => field === "code")) needsCode.value = true;
+      else error.value = thrown;
+      code.value = "";
+    } finally {
+      isBusy.value = false;
+    }
+  };
+  return (
+    <form
+      class="stack"
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (!isBusy.value) void logIn();
+      }}
+    >
+      <ErrorMessage what="Login failed." error={error.value} />
+      <TextField id="user" label="User name" autocomplete="username" required value={user} />
+      <TextField id="password" label="Password" isSecret autocomplete="current-password" required value={password} />
+      {needsCode.value && (
+        <>
+          <TextField id="code" label="Authentication code" autocomplete="one-time-code" value={code} />
+          <p class="small">Enter the code from your authenticator app, or one of your recovery codes.</p>
+        </>
+      )}
+      <div class="acts">
+        <button class="main">{isBusy.value ? "Logging in…" : "Log in"}</button>
+        {children}
+        {provider.value !== "" && (
+          <a href="/login/provider" target="_self">
+            Log in with {new URL(provider.value).host}
+          </a>
+        )}
+      </div>
+    </form>
   );
 }

@@ -54,7 +54,7 @@ const ACTIONS: readonly SearchAction[] = [
   { name: "Create placement policy", href: "/policies", isAllowed: isOperator, form: (forms) => forms.createResource("policy") },
   { name: "Create alert receiver", href: "/alerts", isAllowed: isAdmin, form: (forms) => forms.createResource("receiver") },
   { name: "Create vdc", href: "/vdcs", isAllowed: isAdmin, form: (forms) => forms.createResource("vdc") },
-  { name: "Add user", href: "/users", isAllowed: isAdmin },
+  { name: "Add user", href: "/users?add=user", isAllowed: isAdmin },
 ];
 
 /** Returns the items whose name contains the text. Names that start with it come first. */

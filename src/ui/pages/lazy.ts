@@ -1,4 +1,5 @@
 /** Pages that are loaded after the first render, to keep the initial download small. */
+export { Account } from "./access/account.tsx";
 export { Alerts } from "./alerts.tsx";
 export { Audit } from "./access/audit-log.tsx";
 export { CreateVm } from "./vm/create.tsx";

@@ -1,66 +1,75 @@
-/** Who may do what. */
+/** The list of users, with their roles and credentials. */
 import type { JSX } from "preact";
 import type { ListUsersResponse__Output, User__Output } from "../../../gen/roost/v1/user.ts";
-import { FormButton, DeleteButton } from "../../components/form/button.tsx";
+import { caller, useQuery } from "../../client/store.ts";
+import { Action, DocsLink } from "../../components/basics.tsx";
+import { FormButton } from "../../components/form/button.tsx";
+import { Menu } from "../../components/menu.tsx";
 import { Table } from "../../components/table.tsx";
-import { useQuery } from "../../client/store.ts";
+import { formatRoles } from "../../format/roles.ts";
 import { pluralize } from "../../format/text.ts";
+import { query, updateQuery } from "../../router.ts";
+import { AddUserDialog } from "./add-user.tsx";
 
-function formatRoles({ grants }: User__Output): string {
-  const inVdcs = Object.entries(grants?.vdcs ?? {}).map(([vdc, role]) => `${role} of ${vdc}`);
-  return [grants?.role, ...inVdcs].filter(Boolean).join(", ") || "none";
-}
-
-function formatLoginMethods({ hasPassword, tokens }: User__Output): string {
-  return (
-    [...(hasPassword ? ["password"] : []), ...(tokens.length > 0 ? [pluralize(tokens.length, "token")] : [])].join(", ") || "certificate"
-  );
+/** The cluster does not record which certificates it has issued, so they cannot be listed. */
+function formatCredentials({ hasPassword, hasTotp, tokens }: User__Output): string {
+  const all = [hasPassword && "password", hasTotp && "two-factor", tokens.length > 0 && pluralize(tokens.length, "API token")];
+  return all.filter(Boolean).join(", ") || "–";
 }
 
 export function Users(): JSX.Element {
   const { value, error } = useQuery<ListUsersResponse__Output>("/users", ["user"]).value;
-  const isFirst = value?.users.length === 0;
+  const isEmpty = value?.users.length === 0;
   return (
     <>
       <div class="head">
         <div>
-          <h1>{value === null ? "Users" : isFirst ? "There is no user yet." : `${pluralize(value.users.length, "user")}.`}</h1>
-          {isFirst && (
+          <h1>{value === null ? "Users" : isEmpty ? "No users yet" : pluralize(value.users.length, "user")}</h1>
+          {isEmpty && (
             <p class="soft">
-              Until there is one, everybody with a certificate of the cluster may do everything. The first has to be an admin.
+              Until you add a user, anyone with a cluster certificate has full access. <DocsLink page="how-to/access" />
             </p>
           )}
         </div>
-        <FormButton kind="main" role="admin" form={(forms) => forms.createUser(isFirst)}>
-          Add a user
-        </FormButton>
+        <Action kind="main" role="admin" onClick={() => updateQuery({ add: "user" })}>
+          Add user
+        </Action>
       </div>
+      {query.value.has("add") && <AddUserDialog onClose={() => updateQuery({ add: null })} />}
       <Table
         rows={value?.users}
         error={error}
         rowKey={({ id }) => id}
-        searchTerms={(user) => [user.name, user.description, formatRoles(user)]}
+        searchTerms={({ name, description, grants }) => [name, description, formatRoles(grants)]}
         columns={[
           ["Name", ({ name, description }) => <span title={description}>{name}</span>],
-          ["Roles", formatRoles, "text"],
-          ["Logs in by", formatLoginMethods, "lo"],
+          ["Roles", ({ grants }) => formatRoles(grants), "text"],
+          ["Credentials", formatCredentials, "lo"],
         ]}
         actions={(user) => (
-          <>
-            <FormButton role="admin" form={(forms) => forms.createToken(user)}>
-              New token
+          <Menu label="Actions" subject={user.name}>
+            <FormButton role="admin" form={(forms) => forms.changeRoles(user)}>
+              Edit roles
             </FormButton>
             <FormButton role="admin" form={(forms) => forms.setPassword(user)}>
-              Password
+              Set password
             </FormButton>
-            <FormButton role="admin" form={(forms) => forms.changeRoles(user)}>
-              Roles
+            <FormButton role="admin" form={(forms) => forms.createToken(user)}>
+              Create API token
             </FormButton>
+            <hr />
+            {user.hasTotp && user.name !== caller.value?.name && (
+              <FormButton role="admin" form={(forms) => forms.resetTwoFactor(user)}>
+                Reset two-factor
+              </FormButton>
+            )}
             <FormButton role="admin" form={(forms) => forms.revokeAccess(user)}>
-              Revoke
+              Revoke credentials
             </FormButton>
-            <DeleteButton what={`user ${user.name}`} role="admin" form={(forms) => forms.deleteUser(user)} />
-          </>
+            <FormButton role="admin" form={(forms) => forms.deleteUser(user)}>
+              Delete user
+            </FormButton>
+          </Menu>
         )}
       />
     </>

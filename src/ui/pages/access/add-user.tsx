@@ -1,0 +1,200 @@
+/** Adds a user with a role and a password, and ends with the message to send them. In a cluster without users it also creates the admin's own account. */
+import { useSignal } from "@preact/signals";
+import type { JSX } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import type { ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
+import type { GetCallerResponse__Output } from "../../../gen/roost/v1/user.ts";
+import { isRoot } from "../../../model/access/user.ts";
+import { ApiError, read, send } from "../../client/api.ts";
+import { caller, cluster, useQuery } from "../../client/store.ts";
+import { Code, ErrorMessage, Prose, Skeleton } from "../../components/basics.tsx";
+import { Field, TextField } from "../../components/form/fields.tsx";
+import { ROLE_LABELS } from "../../format/roles.ts";
+import { LoginForm } from "../../layout/login.tsx";
+import { buildInvitation, generatePassword } from "../../view-models/invitation.ts";
+
+interface Created {
+  /** The admin's own new account; empty if they had one. */
+  ownName: string;
+  /** Null if the admin only created their own account. */
+  user: { name: string; password: string } | null;
+}
+
+export function AddUserDialog({ onClose }: { onClose: () => void }): JSX.Element {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+  const created = useSignal<Created | null>(null);
+  const loggedInAgain = useSignal(false);
+  // The session's age and the list of voters may have changed since the page loaded.
+  const { value: current, error } = useQuery<GetCallerResponse__Output>("/caller", []).value;
+  const closeButton = (
+    <button type="button" onClick={() => dialog.current?.close()}>
+      {created.value === null ? "Cancel" : "Done"}
+    </button>
+  );
+  const renderStep = (): JSX.Element => {
+    if (current === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not check your session." error={error} />;
+    if (created.value !== null) return <Invitation {...created.value} caller={current} closeButton={closeButton} />;
+    if (current.needsRecentLogin && !loggedInAgain.value)
+      return <Reauthenticate caller={current} onSuccess={() => (loggedInAgain.value = true)} closeButton={closeButton} />;
+    return <UserForm caller={current} onCreated={(result) => (created.value = result)} closeButton={closeButton} />;
+  };
+  return (
+    <dialog ref={dialog} aria-labelledby="add-user-title" onClose={onClose}>
+      <div class="stack">
+        <h2 id="add-user-title">Add user</h2>
+        {renderStep()}
+      </div>
+    </dialog>
+  );
+}
+
+interface StepProps {
+  caller: GetCallerResponse__Output;
+  closeButton: JSX.Element;
+}
+
+function Reauthenticate({ caller: { name, hasUsers }, onSuccess, closeButton }: StepProps & { onSuccess: () => void }): JSX.Element {
+  const reload = async (): Promise<void> => {
+    caller.value = await read<GetCallerResponse__Output>("/caller");
+    onSuccess();
+  };
+  return (
+    <>
+      <p>
+        For security, adding a user needs a login from the last 15 minutes. {hasUsers ? "Log in again, or get" : "Get"} a new login link
+        with <code>roost ui</code>.
+      </p>
+      {hasUsers ? (
+        <LoginForm initialUser={isRoot(name) ? "" : name} onSuccess={() => void reload()}>
+          {closeButton}
+        </LoginForm>
+      ) : (
+        <div class="acts">{closeButton}</div>
+      )}
+    </>
+  );
+}
+
+function UserForm({ caller: self, onCreated, closeButton }: StepProps & { onCreated: (created: Created) => void }): JSX.Element {
+  const ownName = useSignal(isRoot(self.name) ? "" : self.name);
+  const ownPassword = useSignal("");
+  const repeatedPassword = useSignal("");
+  const isOwnCreated = useSignal(false);
+  const name = useSignal("");
+  const role = useSignal("operator");
+  const vdc = useSignal("");
+  const isBusy = useSignal(false);
+  /** `prefix` is that of the ids of the fields that were sent. */
+  const failure = useSignal<{ prefix: string; error: ApiError } | null>(null);
+  const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs ?? [];
+  const needsOwnAccount = !self.hasUsers && !isOwnCreated.value;
+  useLayoutEffect(() => document.getElementById(needsOwnAccount ? "own-name" : "form-name")?.focus(), []);
+
+  const create = async (prefix: string, body: object): Promise<boolean> => {
+    try {
+      await send("POST", "/users", body);
+      return true;
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      failure.value = { prefix, error };
+      return false;
+    }
+  };
+  const submit = async (): Promise<void> => {
+    failure.value = null;
+    if (needsOwnAccount) {
+      if (ownPassword.value !== repeatedPassword.value) {
+        const violations = [{ field: "repeated", message: "the passwords do not match" }];
+        failure.value = { prefix: "own", error: new ApiError(400, "", { violations }) };
+        return;
+      }
+      isOwnCreated.value = await create("own", { name: ownName.value.trim(), grants: { role: "admin" }, password: ownPassword.value });
+      if (!isOwnCreated.value) return;
+    }
+    const user = name.value.trim() === "" ? null : { name: name.value.trim(), password: generatePassword() };
+    const grants = vdc.value === "" ? { role: role.value } : { vdcs: { [vdc.value]: role.value } };
+    if (user === null || (await create("form", { ...user, grants })))
+      onCreated({ ownName: isOwnCreated.value ? ownName.value.trim() : "", user });
+  };
+  const { prefix, error = null } = failure.value ?? {};
+  const violations = error?.reason === "EXISTS" ? [{ field: "name", message: error.message }] : (error?.fields ?? []);
+  const fieldProps = (id: string): { id: string; error: string | undefined } => ({
+    id,
+    error: violations.find(({ field }) => `${prefix}-${field}` === id)?.message,
+  });
+  return (
+    <form
+      class="stack"
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (isBusy.value) return;
+        isBusy.value = true;
+        void submit().finally(() => (isBusy.value = false));
+      }}
+    >
+      {needsOwnAccount && (
+        <>
+          <p class="soft">The first user must be an admin, so this also creates your own account.</p>
+          <div class="even gapped">
+            <div class="field wide">
+              <TextField {...fieldProps("own-name")} label="Your user name" autocomplete="username" required value={ownName} />
+            </div>
+            <TextField {...fieldProps("own-password")} label="Your password" isSecret autocomplete="new-password" required value={ownPassword} />
+            <TextField {...fieldProps("own-repeated")} label="Confirm password" isSecret autocomplete="new-password" required value={repeatedPassword} />
+          </div>
+        </>
+      )}
+      {isOwnCreated.value && <p class="soft">Your admin account {ownName.value} was created.</p>}
+      <TextField {...fieldProps("form-name")} label={self.hasUsers ? "User name" : "Colleague's user name (optional)"} required={self.hasUsers} value={name} />
+      <div class="even gapped">
+        <Field id="form-role" label="Role">
+          <select id="form-role" value={role.value} onChange={(event) => (role.value = event.currentTarget.value)}>
+            {Object.entries(ROLE_LABELS).map(([key, label]) => (
+              <option key={key} value={key}>
+                {label}
+              </option>
+            ))}
+          </select>
+        </Field>
+        <Field id="form-vdc" label="Scope">
+          <select id="form-vdc" value={vdc.value} onChange={(event) => (vdc.value = event.currentTarget.value)}>
+            <option value="">Entire cluster</option>
+            {vdcs.map((one) => (
+              <option key={one.name} value={one.name}>
+                Only vdc {one.name}
+              </option>
+            ))}
+          </select>
+        </Field>
+      </div>
+      <p class="small">roost generates their password and shows you the login details to send them.</p>
+      {violations.length === 0 && <ErrorMessage what="Could not add the user." error={error} />}
+      <div class="acts">
+        <button class="main">Add user</button>
+        {closeButton}
+      </div>
+    </form>
+  );
+}
+
+function Invitation({ ownName, user, caller: { clusterName, endpoints }, closeButton }: StepProps & Created): JSX.Element {
+  const voters = endpoints.filter(({ voter }) => voter).map(({ address }) => address);
+  const facts = { clusterName, origin: location.origin, voters, caFingerprint: cluster.value?.caFingerprint ?? "" };
+  const invitation = user && buildInvitation({ ...facts, user: user.name, password: user.password });
+  return (
+    <>
+      <div class="stack" role="status">
+        {ownName !== "" && <p>Your admin account {ownName} is ready. Use it the next time you log in.</p>}
+        {user !== null && <p>Send these login details to {user.name} over a private channel. The password is shown only once.</p>}
+      </div>
+      {invitation?.isLocalOnly === true && (
+        <p class="note">
+          <Prose text="This cluster has only loopback addresses, so other machines cannot reach it. Give a node a reachable address with `roost node set NODE --address IP`, or use an SSH tunnel" />
+        </p>
+      )}
+      {invitation !== null && <Code text={invitation.text} />}
+      <div class="acts">{closeButton}</div>
+    </>
+  );
+}
