@@ -314,7 +314,13 @@ const CASES: Record<string, Case> = {
   resetTwoFactor: {
     before() {
       const { id: userId, revision: ifRevision } = state.users.get(state.userIdByName.get("bob")!)!;
-      return lead({ type: "user.enable-totp", userId, ifRevision, totp: { secret: "", lastStep: 0, recoveryHashes: [] }, keepSession: null });
+      return lead({
+        type: "user.enable-totp",
+        userId,
+        ifRevision,
+        totp: { secret: "", lastStep: 0, recoveryHashes: [] },
+        keepSession: null,
+      });
     },
     at: "/users",
     press: ["Actions for bob", "Reset two-factor"],

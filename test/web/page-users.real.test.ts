@@ -88,7 +88,12 @@ t.test("root adds the first colleague in one dialog, and later another one witho
   const { page } = await site.open({ width: 390, dark: true });
   await page.goto(`${site.origin}/users`);
   await page.click("main button:text-is('Add user')");
-  for (const [id, text] of Object.entries({ "own-name": "ada", "own-password": PASSWORD, "own-repeated": PASSWORD, "form-name": "No Name" }))
+  for (const [id, text] of Object.entries({
+    "own-name": "ada",
+    "own-password": PASSWORD,
+    "own-repeated": PASSWORD,
+    "form-name": "No Name",
+  }))
     await page.fill(`#${id}`, text);
   t.same(await findA11yProblems(page), []);
   await page.click("dialog button.main");
@@ -121,7 +126,10 @@ t.test("root adds the first colleague in one dialog, and later another one witho
 
 t.test("a user sets up two-factor authentication, logs in with it, and disables it", async (t) => {
   await web.closeAll();
-  await userService.CreateUser({ name: "tom", description: "", grants: { role: "", vdcs: { web: "viewer" } }, password: PASSWORD, requestId: "" }, cluster.as());
+  await userService.CreateUser(
+    { name: "tom", description: "", grants: { role: "", vdcs: { web: "viewer" } }, password: PASSWORD, requestId: "" },
+    cluster.as(),
+  );
   const { page } = await web.open({ width: 390, dark: true }, false);
   await page.goto(`${web.origin}/account`);
   await logIn(page, "tom", PASSWORD);

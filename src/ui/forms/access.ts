@@ -18,7 +18,9 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
   const { vdcs: all } = await read<ListVdcsResponse__Output>("/vdcs");
   const vdcs = [...new Set([...all.map((vdc) => vdc.name), ...Object.keys(before)])];
   const listChanges = (values: Record<string, string>): Record<string, string> =>
-    Object.fromEntries(vdcs.map((vdc) => [vdc, values[`vdc-${vdc}`] ?? "none"] as const).filter(([vdc, role]) => role !== (before[vdc] ?? "none")));
+    Object.fromEntries(
+      vdcs.map((vdc) => [vdc, values[`vdc-${vdc}`] ?? "none"] as const).filter(([vdc, role]) => role !== (before[vdc] ?? "none")),
+    );
   return {
     title: `Edit roles of ${name}`,
     about: "Changes take effect immediately. A role in a vdc adds to the cluster role.",
@@ -112,5 +114,9 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
 }
 
 export function deleteUser({ id, name }: User__Output): Form {
-  return deleteForm(`user ${name}`, "All their credentials are revoked. Their VMs are not affected.", `/users/${id}`, ["user", "delete", name]);
+  return deleteForm(`user ${name}`, "All their credentials are revoked. Their VMs are not affected.", `/users/${id}`, [
+    "user",
+    "delete",
+    name,
+  ]);
 }

@@ -140,13 +140,32 @@ function UserForm({ caller: self, onCreated, closeButton }: StepProps & { onCrea
             <div class="field wide">
               <TextField {...fieldProps("own-name")} label="Your user name" autocomplete="username" required value={ownName} />
             </div>
-            <TextField {...fieldProps("own-password")} label="Your password" isSecret autocomplete="new-password" required value={ownPassword} />
-            <TextField {...fieldProps("own-repeated")} label="Confirm password" isSecret autocomplete="new-password" required value={repeatedPassword} />
+            <TextField
+              {...fieldProps("own-password")}
+              label="Your password"
+              isSecret
+              autocomplete="new-password"
+              required
+              value={ownPassword}
+            />
+            <TextField
+              {...fieldProps("own-repeated")}
+              label="Confirm password"
+              isSecret
+              autocomplete="new-password"
+              required
+              value={repeatedPassword}
+            />
           </div>
         </>
       )}
       {isOwnCreated.value && <p class="soft">Your admin account {ownName.value} was created.</p>}
-      <TextField {...fieldProps("form-name")} label={self.hasUsers ? "User name" : "Colleague's user name (optional)"} required={self.hasUsers} value={name} />
+      <TextField
+        {...fieldProps("form-name")}
+        label={self.hasUsers ? "User name" : "Colleague's user name (optional)"}
+        required={self.hasUsers}
+        value={name}
+      />
       <div class="even gapped">
         <Field id="form-role" label="Role">
           <select id="form-role" value={role.value} onChange={(event) => (role.value = event.currentTarget.value)}>

@@ -61,10 +61,17 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
       )}
       {current.kind === "enable" && (
         <>
-          <p>Scan the QR code with your authenticator app, or enter the setup key below it. Enabling two-factor ends your other sessions.</p>
+          <p>
+            Scan the QR code with your authenticator app, or enter the setup key below it. Enabling two-factor ends your other sessions.
+          </p>
           <img src={current.qrCodeUrl} width={200} height={200} alt="QR code for your authenticator app" />
           <Code text={current.secret} />
-          <ConfirmForm verb="Enable" codeLabel="Code from the app" onSubmit={(proof) => enable({ ...proof, secret: current.secret })} onCancel={showStatus} />
+          <ConfirmForm
+            verb="Enable"
+            codeLabel="Code from the app"
+            onSubmit={(proof) => enable({ ...proof, secret: current.secret })}
+            onCancel={showStatus}
+          />
         </>
       )}
       {current.kind === "recovery-codes" && (
@@ -81,7 +88,9 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
           </div>
         </>
       )}
-      {current.kind === "disable" && <ConfirmForm verb="Disable" codeLabel="Authentication code or recovery code" onSubmit={disable} onCancel={showStatus} />}
+      {current.kind === "disable" && (
+        <ConfirmForm verb="Disable" codeLabel="Authentication code or recovery code" onSubmit={disable} onCancel={showStatus} />
+      )}
     </section>
   );
 }
@@ -103,7 +112,9 @@ function ConfirmForm({ verb, codeLabel, onSubmit, onCancel }: ConfirmFormProps):
       class="stack"
       onSubmit={(event) => {
         event.preventDefault();
-        void run(`Could not ${verb.toLowerCase()} two-factor authentication.`, () => onSubmit({ password: password.value, code: code.value }));
+        void run(`Could not ${verb.toLowerCase()} two-factor authentication.`, () =>
+          onSubmit({ password: password.value, code: code.value }),
+        );
       }}
     >
       <div class="even gapped">
