@@ -157,11 +157,11 @@ export class Agent {
     this.#hypervisor.start();
     this.#every(this.#options.pollMs ?? POLL_MS, () => {
       this.requestReconcile();
-      this.#background("reporting the node's information", () => this.reportInfo());
+      this.#background("reporting node information", () => this.reportInfo());
     });
-    this.#every(KEEPER_CHECK_MS, () => this.#background("looking after the keeper", () => this.#checkKeeper()));
-    this.#background("looking after the keeper", () => this.#checkKeeper());
-    this.#background("reading the claims", () => this.#refresh());
+    this.#every(KEEPER_CHECK_MS, () => this.#background("checking the keeper", () => this.#checkKeeper()));
+    this.#background("checking the keeper", () => this.#checkKeeper());
+    this.#background("reading claims", () => this.#refresh());
   }
 
   /** Stops looking, and waits for the present plans. The VMs stay as they are, and the keeper goes on. */
@@ -212,7 +212,7 @@ export class Agent {
     const domains = (await this.#hypervisor.list()).filter(({ state }) => state === "running" || state === "paused");
     for (const { vmId } of domains) this.#stoppedForShutdown.add(vmId);
     await this.#hypervisor.withSession((call) =>
-      Promise.allSettled(domains.map((domain) => call("ending a VM, because the host shuts down", (session) => session[how](domain)))),
+      Promise.allSettled(domains.map((domain) => call("stopping a VM for host shutdown", (session) => session[how](domain)))),
     );
     return domains.length;
   }
@@ -264,7 +264,7 @@ export class Agent {
       try {
         await this.#reconcileOnce();
       } catch (error) {
-        this.#log.warn("the node could not be looked at; trying again", { reason: asRoostError(error).message });
+        this.#log.warn("failed to reconcile the node; retrying", { reason: asRoostError(error).message });
         this.#reconcileAfter(RETRY_MS);
         return;
       }
@@ -363,7 +363,7 @@ export class Agent {
       if (cancel !== null) executor.submit(cancel);
       const claim = view.vms.get(vmId)?.claim ?? null;
       const held = claim?.nodeId === nodeId && claim.generation === plan.generation;
-      if (plan.goal === "job" && !mine && !held) executor.drop(vmId, "its claim has ended");
+      if (plan.goal === "job" && !mine && !held) executor.drop(vmId, "its claim has expired");
     }
     return jobs;
   }
@@ -385,12 +385,12 @@ export class Agent {
   /** Tells the cluster that VMs can no longer be started here, or can be again. */
   #onReadiness(): void {
     const { notReady } = this.#hypervisor;
-    if (notReady === null) this.#log.info("VMs can be started again");
-    else this.#log.error("no VM can be started here", { reason: notReady.why });
+    if (notReady === null) this.#log.info("node can start VMs again");
+    else this.#log.error("node cannot start VMs", { reason: notReady.why });
     // Work that has failed may succeed now.
     this.#cache.retryNow();
     if (notReady?.blind === true) this.#executor?.interrupt(({ goal }) => goal === "emigrate" || goal === "immigrate");
-    this.#background("reporting the node's information", () => this.reportInfo());
+    this.#background("reporting node information", () => this.reportInfo());
     this.requestReconcile();
   }
 
@@ -492,9 +492,9 @@ export class Agent {
       const isForHost = event.cause === "host" || this.#stoppedForShutdown.has(vmId);
       const cause = isForHost ? "host" : event.cause === "unknown" ? "crashed" : event.cause;
       this.#cache.recordGone({ vmId, generation }, { kind: "gone", cause, detail });
-      if (event.cause === "host") this.#background("asking whether the host shuts down", async () => void (await this.checkHostShutdown()));
+      if (event.cause === "host") this.#background("checking for a host shutdown", async () => void (await this.checkHostShutdown()));
     }
-    if (event.kind === "disconnected") this.#log.warn("the hypervisor is not reachable", { reason: event.reason });
+    if (event.kind === "disconnected") this.#log.warn("hypervisor is unreachable", { reason: event.reason });
     else this.requestReconcile();
   }
 
@@ -509,7 +509,7 @@ export class Agent {
         const reason = asRoostError(error).message;
         // Log each reason once, although its number of seconds grows. A node that a recover left out waits for ever.
         const kind = reason.replaceAll(/\d+/g, "");
-        if (kind !== lastReported) this.#log.info("waiting until the cluster can say which VMs this node may run", { reason });
+        if (kind !== lastReported) this.#log.info("waiting for the cluster to confirm which VMs this node may run", { reason });
         lastReported = kind;
         this.requestReconcile(); // what matches the claims as last known is registered meanwhile
         await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
@@ -520,7 +520,7 @@ export class Agent {
 
   async #checkKeeper(): Promise<void> {
     const status = await this.#keeperSupervisor.check();
-    if (status !== null) this.#background("reporting the node's information", () => this.#hello.reportKeeper(status));
+    if (status !== null) this.#background("reporting node information", () => this.#hello.reportKeeper(status));
   }
 
   #background(what: string, work: () => Promise<void>): void {

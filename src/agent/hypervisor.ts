@@ -86,7 +86,7 @@ export class Hypervisor {
     const isDirect = how === "direct" || this.#notReady?.blind === true;
     const { signal } = this.#reachable;
     const coming = driver.login(isDirect ? "direct" : undefined);
-    const inTime = withTimeout(coming, CALL_TIMEOUT_MS, "logging in to the hypervisor", clock);
+    const inTime = withTimeout(coming, CALL_TIMEOUT_MS, "connecting to the hypervisor", clock);
     try {
       return isDirect ? await inTime : abortableSession(signal, await abortable(inTime, signal));
     } catch (error) {
@@ -102,7 +102,7 @@ export class Hypervisor {
     try {
       return await run((what, call) => withTimeout(call(session), CALL_TIMEOUT_MS, what, clock));
     } finally {
-      await withTimeout(session.logout(), CALL_TIMEOUT_MS, "logging out of the hypervisor", clock);
+      await withTimeout(session.logout(), CALL_TIMEOUT_MS, "disconnecting from the hypervisor", clock);
     }
   }
 
@@ -137,11 +137,11 @@ export class Hypervisor {
     const { driver, clock } = this.#deps;
     const coming = driver.login().then((session) => session.logout());
     try {
-      await withTimeout(coming, SESSION_TIMEOUT_MS, "logging in to the hypervisor", clock);
+      await withTimeout(coming, SESSION_TIMEOUT_MS, "connecting to the hypervisor", clock);
       this.#sessionFailed = false;
       return null;
     } catch (error) {
-      return { why: `the hypervisor has no session for the agent: ${asRoostError(error).message}`, blind: true };
+      return { why: `cannot open a hypervisor session: ${asRoostError(error).message}`, blind: true };
     }
   }
 

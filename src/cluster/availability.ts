@@ -4,6 +4,7 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { RoostError } from "../base/errors.ts";
+import { formatDuration } from "../base/units.ts";
 import type { Membership } from "../model/cluster/membership.ts";
 import { type Node, nodeRemovedError } from "../model/node/node.ts";
 
@@ -63,13 +64,13 @@ export class Availability {
   checkAvailable(nodes: ReadonlyMap<string, Node>, membership: Membership): RoostError | null {
     const own = nodes.get(this.#nodeId);
     if (this.#removedBy !== null || own?.state === "removed") {
-      return nodeRemovedError(own?.name ?? this.#nodeId, own?.state === "removed" ? own.stateWhy : "another node says so");
+      return nodeRemovedError(own?.name ?? this.#nodeId, own?.state === "removed" ? own.stateWhy : "as reported by another node");
     }
     const silentMs = this.#leaderlessSinceMs === null ? 0 : this.#clock.monotonicMs() - this.#leaderlessSinceMs;
     if (silentMs <= MAX_LEADERLESS_ELECTIONS * this.#electionMs) return null;
     if (this.leftOut !== null) return this.unavailableError("nothing was changed", nodes, membership);
     return new RoostError(
-      { kind: "unavailable", reason: `no leader for ${Math.round(silentMs / 1_000)} s: nothing was changed` },
+      { kind: "unavailable", reason: `no leader for ${formatDuration(Math.round(silentMs / 1_000) * 1_000)}: nothing was changed` },
       this.#describeMissingNodes(nodes, membership),
     );
   }
@@ -79,7 +80,7 @@ export class Availability {
     if (this.leftOut !== null) {
       return new RoostError(
         { kind: "unavailable", reason: `the cluster was recovered without this node (generation ${this.leftOut}): ${what}` },
-        "ask another node; to bring this one back: roost cluster rejoin ADDRESS, or join again with a token",
+        "use another node; to bring this one back, run `roost cluster rejoin ADDRESS` or join again with a token",
       );
     }
     const reason = this.#leaderlessSinceMs === null ? what : `no leader: ${what}`;
@@ -94,6 +95,6 @@ export class Availability {
         .map(({ id, name }) => (id === this.#nodeId ? `${name} (this node)` : name))
         .toSorted()
         .join(", ") || "none";
-    return `a majority of the voters must be up and reach each other; up: ${list(rows.filter(reached))}; not reached: ${list(rows.filter((node) => !reached(node)))}; until then VMs under HA are frozen, or ended; --stale reads the state of this node; if the others are lost for good, see roost help cluster recover`;
+    return `restore quorum: a majority of the voters must be up and connected (up: ${list(rows.filter(reached))}; unreachable: ${list(rows.filter((node) => !reached(node)))}). Until then, HA VMs are frozen or stopped. Use \`--stale\` to read this node's copy of the state. If the other voters are permanently lost, see \`roost help cluster recover\``;
   }
 }

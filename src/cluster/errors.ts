@@ -8,24 +8,24 @@ import type { CommandResult, Outcome } from "../state/outcome.ts";
  */
 export const OUTCOME_LOST: Outcome = {
   ok: false,
-  fault: { kind: "unavailable", reason: "this node fell far behind meanwhile, and whether the change took effect is not known here" },
-  hint: "look whether the change was made; if not, ask again",
+  fault: { kind: "unavailable", reason: "this node fell too far behind to know whether the change took effect" },
+  hint: "check whether the change was made, and try again if not",
 };
 
 export function stoppingError(): RoostError {
-  return new RoostError({ kind: "unavailable", reason: "this node's agent is stopping" }, "ask another node");
+  return new RoostError({ kind: "unavailable", reason: "this node's agent is stopping" }, "use another node");
 }
 
 export function overloadedError(limit: number, what: string): RoostError {
   return new RoostError(
-    { kind: "exhausted", reason: `${limit} ${what} are waiting on this node` },
-    "try again in a moment, or ask another node",
+    { kind: "exhausted", reason: `too many ${what} are pending on this node (${limit})` },
+    "try again in a moment, or use another node",
   );
 }
 
 /** Logged with an error's stack. The simulator fails when it sees this text. */
-export const APPLY_FAILED_MESSAGE = "a command could not be applied";
-export const REMOVED_MESSAGE = "this node was removed from the cluster: `roost join` makes this host a new node";
+export const APPLY_FAILED_MESSAGE = "failed to apply a command";
+export const REMOVED_MESSAGE = "this node was removed from the cluster; run `roost join` to add this host as a new node";
 
 /** Answers a request that was applied before. */
 export function replayOutcome(outcome: Outcome): Promise<CommandResult> {

@@ -48,7 +48,7 @@ function runService(store: Store, service: LeaderService, { clock, log }: { cloc
         await service.run(term);
       } while (again && !stopped && store.leadership().leading);
     } catch (thrown) {
-      log.warn(`${service.name} failed, will run again`, { error: asRoostError(thrown).message });
+      log.warn(`${service.name} failed; will retry`, { error: asRoostError(thrown).message });
     } finally {
       running = false;
     }

@@ -385,9 +385,9 @@ export class Replica implements Store {
   }
 
   #onLeaderChange({ leaderPeerId, term }: ConsensusStatus): void {
-    if (leaderPeerId === 0) return this.#effects.log.info("no leader is known", { term });
+    if (leaderPeerId === 0) return this.#effects.log.info("no leader", { term });
     const leader = [...this.#state.nodes.values()].find(({ peerId }) => peerId === leaderPeerId)?.name ?? leaderPeerId;
-    this.#effects.log.info("a leader is known", { leader, term });
+    this.#effects.log.info("leader elected", { leader, term });
     this.#proposals.retryAll();
   }
 
@@ -478,7 +478,7 @@ export class Replica implements Store {
       this.#unavailableError("the change was not confirmed in time; it may still take effect"),
     );
     const nowMs = inVain ? Infinity : this.#effects.clock.monotonicMs();
-    this.#reads.sweep(nowMs, () => this.#unavailableError("no quorum confirmed that this node's state is current"));
+    this.#reads.sweep(nowMs, () => this.#unavailableError("a quorum did not confirm that this node's state is current"));
   }
 
   #unavailableError(what: string): RoostError {
@@ -499,7 +499,7 @@ export class Replica implements Store {
         listener(change);
       } catch (thrown) {
         // Other nodes write to the state. A row that made a listener throw would otherwise end every agent, again after each restart.
-        this.#effects.log.error("a state listener failed", { stack: thrown instanceof Error ? thrown.stack : String(thrown) });
+        this.#effects.log.error("state listener failed", { stack: thrown instanceof Error ? thrown.stack : String(thrown) });
       }
     }
   }

@@ -74,7 +74,7 @@ export class AuditFile {
       await appendFile(path, text, { mode: 0o600 });
       await chmod(path, 0o600);
     } catch (thrown) {
-      this.#log.warn("the notes for the audit log could not be written", { reason: asRoostError(thrown).message });
+      this.#log.warn("failed to write the audit log", { reason: asRoostError(thrown).message });
     }
   }
 }

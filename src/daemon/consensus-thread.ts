@@ -42,7 +42,9 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
     // Heartbeats wait for nobody.
     raiseThreadPriority();
   } catch (thrown) {
-    log.debug("no right to a higher priority: this thread shares its cores with all others", { error: asRoostError(thrown).message });
+    log.debug("not permitted to raise the consensus thread's priority; running at normal priority", {
+      error: asRoostError(thrown).message,
+    });
   }
   const fatal = (error: unknown): void => {
     // Thrown outside of any promise. So it ends this thread with an error, and the main thread then ends the process.

@@ -75,7 +75,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   // This node's own work. The API serves before the agent starts, because other nodes may call this one as soon as it is ready.
   const hypervisor = await openHypervisor(context, replica, bootClock);
   await setDataDirPermissions(config.data).catch((error: unknown) =>
-    log.error("QEMU may not reach the pools in the data folder", { reason: asRoostError(error).message }),
+    log.error("QEMU may be unable to access pools in the data directory", { reason: asRoostError(error).message }),
   );
   const networks = await startNetworks(context, replica, consensus.removed);
   const agent = await openAgent(context, { replica, keeper, hypervisor, serialLogs, networks, bootId: bootClock.bootId });
@@ -96,7 +96,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   startCertificateRenewal(context, replica, ready);
   startStateBackups(context, replica, ready);
   purgeClearText(context, replica);
-  maintainNodeKey(context, replica, () => void agent.report("the node's key"));
+  maintainNodeKey(context, replica, () => void agent.report("the node key"));
   stopping.onStop(syncIdentity(replica, identity, (changes) => void updateIdentity(config.data, changes).catch(fatal)));
   stopOnClusterShutdown(context, replica, agent.run);
   stopOnRemoval(context, consensus.removed, agent.agent).catch(fatal);

@@ -33,7 +33,7 @@ export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, 
   const unwatch = store.subscribe(({ view }) => {
     if (stopping.isStopping || !shouldStopWithCluster(view, { nodeId: identity.nodeId, run })) return;
     unwatch();
-    log.info("the cluster is shut down: this agent ends");
+    log.info("cluster is shutting down; stopping the agent");
     void stopping.stopAfter(store.leadership().leading ? LEADER_LINGER_MS : LINGER_MS);
   });
   stopping.onStop(unwatch);
@@ -89,10 +89,10 @@ export async function prepareShutdown({ nodeId, parkMs, store, park, checkHostSh
   }
   if (!held().some((vmId) => store.view().vms.get(vmId)?.claim?.deadline === true)) return;
   try {
-    await withTimeout(park(parkMs), PARK_TIMEOUT_MS, "recording that this agent will be back", clock);
-    log.info("VMs under HA wait here for another agent", { forMs: parkMs });
+    await withTimeout(park(parkMs), PARK_TIMEOUT_MS, "recording the planned agent restart", clock);
+    log.info("node parked; HA VMs keep running until the agent returns", { forMs: parkMs });
   } catch (thrown) {
-    log.warn("the cluster could not record that this agent will be back: its VMs under HA end with their claims", {
+    log.warn("failed to park the node; its HA VMs will be stopped when their claims expire", {
       reason: asRoostError(thrown).message,
     });
   }

@@ -27,5 +27,5 @@ export async function* readImage(
       client.close();
     }
   }
-  throw unavailable(`no node that has image ${image} answers now`);
+  throw unavailable(`no node that has image ${image} is reachable`);
 }

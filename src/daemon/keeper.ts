@@ -25,7 +25,7 @@ export async function keeperMain(words: readonly string[]): Promise<number> {
     // On a busy host, too, it has only half a second to freeze VMs, and as long to end them.
     raiseThreadPriority();
   } catch (error) {
-    log.info("the keeper has no priority over other processes", { reason: asRoostError(error).message });
+    log.info("failed to raise the keeper's priority", { reason: asRoostError(error).message });
   }
   const running = await runKeeper({ dataDir, guardian, killLeadMs, ...(claimMs === null ? {} : { claimMs: Number(claimMs) }) }, { log });
   process.on("SIGTERM", () => running.shutdown()).on("SIGINT", () => running.shutdown());

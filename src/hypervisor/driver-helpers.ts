@@ -33,7 +33,7 @@ export class SessionCounter {
   /** Takes a place. The returned function gives it back, and further calls of it do nothing. Throws `exhausted` at the limit. */
   acquire(): () => void {
     if (this.used >= this.limit) {
-      throw new RoostError({ kind: "exhausted", reason: `${this.limit} hypervisor sessions are in use already` });
+      throw new RoostError({ kind: "exhausted", reason: `all ${this.limit} hypervisor sessions are in use` });
     }
     this.used++;
     let held = true;

@@ -58,8 +58,8 @@ export function checkDriverSwitch({ driver, data }: Pick<NodeConfig, "driver" | 
   const previous = findDriver(before ?? "");
   if (previous === undefined || previous === DRIVERS["simulated"] || previous === findDriver(driver)) return;
   throw new RoostError(
-    { kind: "precondition", reason: `the node in ${data} runs its VMs by ${before}, and the ${driver} driver would not see them` },
-    `start it with --driver ${before}; to try the ${driver} driver, create another node with its own --data directory`,
+    { kind: "precondition", reason: `the node in ${data} uses the ${before} driver, and the ${driver} driver would not see its VMs` },
+    `start it with \`--driver ${before}\`; to try the ${driver} driver, create another node with its own \`--data\` directory`,
   );
 }
 

@@ -26,9 +26,12 @@ export interface GuestAgents {
 }
 
 const FAILURES = {
-  absent: ["no guest agent runs in the VM", "wait until it has booted, or install qemu-guest-agent in it (roost docs guests)"],
-  silent: ["the guest agent does not answer", "it may still do what was asked; `roost vm console` shows what the guest prints"],
-  refused: ["the guest agent refused", undefined],
+  absent: [
+    "the guest agent is not running in the VM",
+    "wait for the VM to boot, or install qemu-guest-agent in it (see `roost docs guests`)",
+  ],
+  silent: ["the guest agent is not responding", "check the guest with `roost vm console`; the request may still take effect"],
+  refused: ["the guest agent rejected the request", undefined],
 } as const;
 
 export class GuestAgentError extends RoostError {

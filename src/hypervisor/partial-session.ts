@@ -8,7 +8,7 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
   return {
     ...core,
     ...(consoles ?? { openSerial: refuse("a serial console"), openScreen: refuse("a screen") }),
-    ...(hotplug ?? { plug: refuse("hot plug"), unplug: refuse("hot unplug"), grow: refuse("growing a disk in use") }),
+    ...(hotplug ?? { plug: refuse("hot plug"), unplug: refuse("hot unplug"), grow: refuse("online disk resizing") }),
     ...(migration ?? { migrateOut: refuse("live migration"), migrateIn: refuse("live migration") }),
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
@@ -17,7 +17,7 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
 }
 
 function unsupported(what: string): () => Promise<never> {
-  return () => Promise.reject(new RoostError({ kind: "unsupported", what: `with this node's driver, ${what}` }));
+  return () => Promise.reject(new RoostError({ kind: "unsupported", what: `${what} on this node's hypervisor` }));
 }
 
 export interface DirectHost {
@@ -32,7 +32,7 @@ export interface DirectHost {
 /** The session for the time in which the hypervisor's daemon does not answer (`Driver.login`). It uses only what the host itself can see and end. */
 export function directSession(host: DirectHost, release: () => void): Session {
   const unavailable = (): Promise<never> =>
-    Promise.reject(new RoostError({ kind: "unavailable", reason: "the hypervisor's daemon does not answer" }));
+    Promise.reject(new RoostError({ kind: "unavailable", reason: "the hypervisor daemon is not responding" }));
   const core: CoreSession = {
     list: () => host.list(),
     state: async ({ vmId, generation }) =>

@@ -16,24 +16,24 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
   const violations: Violation[] = [];
   const report = (field: string, message: string): void => void violations.push({ field, message });
   const text = (field: string, value: string): void => {
-    if (CONTROL.test(value)) report(field, "holds a control character");
+    if (CONTROL.test(value)) report(field, "contains a control character");
   };
   const path = (field: string, value: string): void => {
     text(field, value);
     if (!value.startsWith("/")) report(field, `expected an absolute path, got ${JSON.stringify(value)}`);
   };
   if (!UUID.test(spec.vmId)) report("vmId", `expected a lower-case UUID, got ${JSON.stringify(spec.vmId)}`);
-  if (!Number.isSafeInteger(spec.generation) || spec.generation < 0) report("generation", "expected a whole number from 0");
+  if (!Number.isSafeInteger(spec.generation) || spec.generation < 0) report("generation", "expected a non-negative integer");
   if (spec.clusterId === "") report("clusterId", "is empty");
   text("clusterId", spec.clusterId);
   if (spec.name === "") report("name", "is empty");
   text("name", spec.name);
-  if (!Number.isSafeInteger(spec.cpus) || spec.cpus < 1) report("cpus", "expected a whole number from 1");
-  if (!Number.isSafeInteger(spec.memoryMib) || spec.memoryMib < 1) report("memoryMib", "expected a whole number of MiB from 1");
+  if (!Number.isSafeInteger(spec.cpus) || spec.cpus < 1) report("cpus", "expected a positive integer");
+  if (!Number.isSafeInteger(spec.memoryMib) || spec.memoryMib < 1) report("memoryMib", "expected a positive whole number of MiB");
   const placement = spec.cpuPlacement ?? null;
   if (placement !== null) {
     if (placement.cpus.length === 0 || placement.cpus.some((cpu) => !Number.isSafeInteger(cpu) || cpu < 0))
-      report("cpuPlacement.cpus", "expected numbers of logical CPUs");
+      report("cpuPlacement.cpus", "expected logical CPU numbers");
     if (placement.kind === "pinned" && placement.cpus.length !== spec.cpus)
       report("cpuPlacement.cpus", `expected one CPU for each of ${spec.cpus} vCPUs, got ${placement.cpus.length}`);
   }
@@ -57,16 +57,17 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
       text(`${field}.source.name`, source.name);
       if (source.hosts.length === 0) report(`${field}.source.hosts`, "expected at least one host");
     } else path(`${field}.source.path`, source.path);
-    if (!TARGET[disk.bus].test(disk.target)) report(`${field}.target`, `${JSON.stringify(disk.target)} is no target on bus ${disk.bus}`);
-    if (targets.has(disk.target)) report(`${field}.target`, `${disk.target} is taken by an earlier disk`);
+    if (!TARGET[disk.bus].test(disk.target))
+      report(`${field}.target`, `${JSON.stringify(disk.target)} is not a valid target on bus ${disk.bus}`);
+    if (targets.has(disk.target)) report(`${field}.target`, `${disk.target} is already used by another disk`);
     targets.add(disk.target);
-    if (disk.device === "cdrom" && disk.bus === "virtio") report(`${field}.bus`, "a cdrom needs bus sata, scsi or ide");
+    if (disk.device === "cdrom" && disk.bus === "virtio") report(`${field}.bus`, "a CD-ROM requires bus sata, scsi or ide");
   }
   const macs = new Set<string>();
   for (const [index, nic] of spec.nics.entries()) {
     const field = `nics[${index}]`;
     if (!MAC.test(nic.mac)) report(`${field}.mac`, `expected six lower-case hex pairs, got ${JSON.stringify(nic.mac)}`);
-    if (macs.has(nic.mac)) report(`${field}.mac`, `${nic.mac} is taken by an earlier nic`);
+    if (macs.has(nic.mac)) report(`${field}.mac`, `${nic.mac} is already used by another NIC`);
     macs.add(nic.mac);
     if (nic.bridge === null) continue;
     if (nic.bridge === "") report(`${field}.bridge`, "is empty");

@@ -16,11 +16,12 @@ export async function removeStaleNetworks(): Promise<string[]> {
   const nodes = await readdir(RUN_DIR).catch(() => []);
   if (nodes.length === 0) return [];
   const interfaces = await readdir("/sys/class/net").catch(() => []);
-  if (interfaces.some((name) => GUEST_PORT.test(name))) return ["virtual networks stay for the VMs that run, until the host's next boot"];
+  if (interfaces.some((name) => GUEST_PORT.test(name)))
+    return ["Kept the virtual networks for running VMs; they disappear at the next boot"];
   for (const node of nodes) {
     const fabric = new LinuxFabric(join(RUN_DIR, node, "networks"), { clock: systemClock, log: silentLogger });
     await fabric.apply({ networks: [], nics: [], underlay: { own: "", others: [] } }, true);
   }
   await rm(RUN_DIR, { recursive: true, force: true });
-  return ["virtual networks: taken off this host"];
+  return ["Removed the virtual networks from this host"];
 }

@@ -124,7 +124,7 @@ export const outboundOnlyFabric: Fabric = {
             : [
                 [
                   id,
-                  `this node may make no bridges, so it cannot put VMs on ${lan.bridge}; run it as root, as the only node of its host, and not at a loopback address`,
+                  `this node cannot create bridges, so it cannot attach VMs to ${lan.bridge}; run it as root, as the only node on its host, and on a non-loopback address`,
                 ],
               ],
         ),

@@ -28,7 +28,7 @@ export async function findBlockingFirewalls(nft: (...words: string[]) => Promise
     if (rules.replaceAll(/chain (?:FORWARD|DOCKER-USER) \{.*?^\t\}/gms, "").includes('"roost')) continue;
     const [name, commands] = openPortsHint(table, dropping, rules);
     found.push({
-      what: `${name} has no rules for roost, so it may cut this host off from other nodes, and its VMs from DHCP and DNS`,
+      what: `${name} has no rules for roost, so it may block traffic from other nodes, and DHCP and DNS for VMs`,
       do: commands,
     });
   }
@@ -65,5 +65,5 @@ function openPortsHint(
   const lines = dropping.flatMap(({ chain, hook }) =>
     (hook === "input" ? input : ['iifname "roost*"', 'oifname "roost*"']).map((pass) => `insert rule ${table} ${chain} ${pass} accept`),
   );
-  return [`the table ${table} of nftables`, `nft '${lines.join("; ")}'   # and add them to /etc/nftables.conf for the next boot`];
+  return [`the nftables table ${table}`, `nft '${lines.join("; ")}'   # and add them to /etc/nftables.conf for the next boot`];
 }

@@ -103,12 +103,13 @@ function pairSteps(network: LocalNetwork, lan: Lan): string[] {
 export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]): LinkCommands | string {
   const there = new Map(links.map((link) => [link.ifname, link]));
   const host = there.get(lan.bridge);
-  if (host === undefined) return `this node has no bridge ${lan.bridge}; make it in the host's network settings (roost docs networks)`;
+  if (host === undefined)
+    return `bridge ${lan.bridge} does not exist on this node; create it in the host's network configuration (see \`roost docs networks\`)`;
   if (host.linkinfo?.info_kind !== "bridge")
-    return `${lan.bridge} is no bridge, and roost changes no interface of the host; make a bridge over it (roost docs networks)`;
+    return `${lan.bridge} is not a bridge, and roost does not reconfigure host interfaces; create a bridge on top of it (see \`roost docs networks\`)`;
   const { mtu = network.mtu } = host;
   if (mtu < network.mtu)
-    return `${lan.bridge} takes packets of ${mtu} bytes, not ${network.mtu}; raise its MTU, or make the network with --mtu ${mtu}`;
+    return `${lan.bridge} has MTU ${mtu}, but the network requires ${network.mtu}; raise its MTU, or create the network with \`--mtu ${mtu}\``;
   const { bridge, hostPort, uplink, vlan } = interfaceNames(network);
   const inner = lan.vlan === undefined ? uplink : vlan;
   const ip = [
@@ -131,7 +132,7 @@ export function checkMtu({ lan, mtu }: LocalNetwork, { own, others }: NodeNetwor
   const nic = links.find(({ addr_info = [] }) => addr_info.some(({ local }) => local === own));
   const needed = mtu + VXLAN_OVERHEAD_BYTES;
   if (lan !== undefined || others.length === 0 || nic?.mtu === undefined || nic.mtu >= needed) return null;
-  return `${nic.ifname} takes packets of ${nic.mtu} bytes and VXLAN needs ${needed}, so large packets from other nodes are lost; raise its MTU, or use a network with --mtu ${nic.mtu - VXLAN_OVERHEAD_BYTES}`;
+  return `${nic.ifname} has MTU ${nic.mtu}, but VXLAN requires ${needed}, so large packets from other nodes are dropped; raise its MTU, or use a network with \`--mtu ${nic.mtu - VXLAN_OVERHEAD_BYTES}\``;
 }
 
 function bridgeSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {

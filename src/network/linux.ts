@@ -39,7 +39,7 @@ const MAX_OUTPUT_BYTES = 64 * 2 ** 20;
 
 const UNGUARDED_WARNING =
   "VMs would be unfiltered after `nft flush ruleset` while the agent is stopped, because the guard table could not be created; " +
-  "it needs Linux 5.12 and nftables 0.9.9 or later";
+  "it requires Linux 5.12 and nftables 0.9.9 or later";
 
 interface AppliedNetworks {
   /** Ids of the networks whose bridges are there. */
@@ -102,14 +102,14 @@ export class LinuxFabric implements Fabric {
   async watch(changed: () => void, signal: AbortSignal): Promise<void> {
     const [program, ...args] = [...this.#enter, "nft", "monitor", "chains"];
     await watchRules(streamLines(program, args, signal), this.#clock, changed).catch((thrown: unknown) =>
-      this.#log.warn("changes of the host's firewall are noticed only twice a minute", { reason: describeProblem(thrown) }),
+      this.#log.warn("cannot monitor the host firewall; checking it every 30s instead", { reason: describeProblem(thrown) }),
     );
   }
 
   async #checkFirewalls(): Promise<void> {
     // A table may go while it is read. The next look comes soon.
     const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(() => []);
-    this.#firewallWarnings = closed.map((one) => `${one.what}; type: ${one.do}`).join("; ");
+    this.#firewallWarnings = closed.map((one) => `${one.what}; to fix this, run: ${one.do}`).join("; ");
   }
 
   async #serve({ networks }: NodeNetworks, made: AppliedNetworks): Promise<ReadonlyMap<string, string>> {
@@ -164,7 +164,7 @@ export class LinuxFabric implements Fabric {
       if (taken.length > 0)
         this.warnings.set(
           network.id,
-          `${formatList(taken)} is not forwarded here, because a program of the host listens there; choose another port`,
+          `cannot forward ${formatList(taken)} on this node: already in use by a process on the host; choose another port`,
         );
       return { ...network, forwards: forwards.filter((forward) => !used.has(formatPort(forward))) };
     });
@@ -187,7 +187,10 @@ export class LinuxFabric implements Fabric {
       const steps = lanSteps(network, network.lan, (links ??= await this.#links()));
       const why = typeof steps === "string" ? steps : await this.#runBatch(steps).then(() => null, describeProblem);
       if (why !== null)
-        problems.set(network.id, why.includes("Unknown device type") ? "this node's kernel has no VLANs; try modprobe 8021q" : why);
+        problems.set(
+          network.id,
+          why.includes("Unknown device type") ? "this node's kernel does not support VLANs; try `modprobe 8021q`" : why,
+        );
     }
   }
 
@@ -229,14 +232,14 @@ export class LinuxFabric implements Fabric {
     if (networks.length === 0) return void (await this.#run(["sh", "-e"], hostRollbackScript(this.#savedSettingsPath)));
     const allowed = await this.#run(["sh", "-e"], hostSetupScript(networks, this.#savedSettingsPath));
     if (allowed !== "")
-      this.#log.info("the host's firewall dropped packets of VMs: rules that accept them were added", { chain: allowed.split("\n")[0] });
+      this.#log.info("host firewall was dropping VM traffic; added rules to accept it", { chain: allowed.split("\n")[0] });
   }
 
   async #run([program = "", ...args]: readonly string[], input?: string): Promise<string> {
     const [first = "", ...rest] = [...this.#enter, program, ...args];
     const packageName = findPackage(program);
     const options = {
-      what: `making networks (${program})`,
+      what: `configuring networks (${program})`,
       timeoutMs: TIMEOUT_MS,
       maxBytes: MAX_OUTPUT_BYTES,
       ...(packageName === undefined ? {} : { package: packageName }),
@@ -249,14 +252,14 @@ export class LinuxFabric implements Fabric {
 function checkRouteConflict({ subnet }: LocalNetwork, routes: readonly Route[]): string | null {
   const block = parseCidr(subnet);
   const rival = routes.find((route) => block !== null && rangesOverlap(route, block));
-  return rival === undefined ? null : `${subnet} overlaps ${formatRoute(rival)}, which this node reaches by ${rival.interface}`;
+  return rival === undefined ? null : `${subnet} overlaps the route to ${formatRoute(rival)} via ${rival.interface} on this node`;
 }
 
 /** What went wrong, with what to do, for people. */
 function describeProblem(thrown: unknown): string {
   // The last line of nft only underlines a word. Its first two say what is wrong, and in which rule.
   const [, why, rule] = /^\S+ Error: (.*)\n\s*(.{1,120})/m.exec(thrown instanceof ProgramError ? thrown.stderr : "") ?? [];
-  if (why !== undefined) return `nftables refused "${rule}": ${why}`;
+  if (why !== undefined) return `nftables rejected "${rule}": ${why}`;
   const { message, hint } = asRoostError(thrown);
   return hint === undefined ? message : `${message}; ${hint}`;
 }

@@ -13,11 +13,11 @@ export async function checkNeighbor(ip: string, { bridge, mac }: { bridge: strin
   const route = await queryFirst<{ type?: string; dev?: string; gateway?: string; via?: object }>(["route", "get", ip]);
   if (route?.type !== undefined) return `it is a ${route.type} address of the node`;
   if (route?.dev !== bridge || route.gateway !== undefined || route.via !== undefined)
-    return `the node has no address of that subnet on ${bridge}`;
+    return `the node has no address in that subnet on ${bridge}`;
   for (let tries = 1; ; tries++) {
     const found = (await queryFirst<{ lladdr?: string }>(["neighbour", "show", "to", ip, "dev", bridge]))?.lladdr;
     if (found === mac) return null;
-    if (tries === MAX_ATTEMPTS) return found === undefined ? "nobody answers there" : "another machine has it";
+    if (tries === MAX_ATTEMPTS) return found === undefined ? "nothing responds at that address" : "another machine is using it";
     await triggerArp(ip);
     await setTimeout(RETRY_MS);
   }

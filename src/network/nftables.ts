@@ -98,13 +98,13 @@ ${nftSet(
     type filter hook postrouting priority -299; policy accept;
     oifname "rg*" meta mark set ${FILTERED_MARK}
   }
-  # A VM sends by its own addresses only.
+  # Anti-spoofing: a VM may only send from its own addresses.
   chain from_guest {
     iifname . ether saddr != @guest_macs drop
-    # It enters no other VLAN, and is nobody's DHCP server.
+    # No VLAN hopping, and no rogue DHCP server.
     ether type { 0x8100, 0x88a8 } drop
     udp dport 68 drop
-    # By these a hypervisor tells where a VM has moved to.
+    # The hypervisor announces a migrated VM with RARP.
     ether type 0x8035 accept
     arp saddr ip 0.0.0.0 accept
     ether type arp iifname . arp saddr ip @guest_ips accept
@@ -112,19 +112,19 @@ ${nftSet(
     ether type ip iifname . ip saddr @guest_ips accept
     drop
   }
-  # Every node has the gateway's address, and answers its own VMs. What others' VMs ask it is dropped here and not before it is sent: by the first
-  # frame to everybody the nodes learn where a VM runs now.
+  # Every node has the gateway address and serves only its own VMs. Requests from remote VMs are dropped on arrival, not at the sender, because
+  # the nodes learn a VM's location from its first broadcast.
   chain from_nodes {
     ether saddr @gateway_macs drop
     arp daddr ip @gateways drop
     udp dport { 67, 68 } drop
   }
-  # The LAN has its own DHCP server, and the VMs have theirs. Neither hears the clients of the other.
+  # Keep the LAN's DHCP and the VMs' DHCP apart.
   chain lan_border {
     ether type { 0x8100, 0x88a8 } drop
     udp dport { 67, 68 } drop
   }
-  # On the bridge of a LAN the node is only the VMs' DHCP server. Else it would be a way around the LAN's router.
+  # On a LAN bridge the node only serves DHCP to VMs. Anything more would bypass the LAN's router.
   chain input {
     type filter hook input priority 0; policy accept;
     iifname @lan_guests ip daddr 255.255.255.255 udp dport 67 accept
@@ -136,8 +136,8 @@ ${nftSet(
 ${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
     oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quote(port)} jump to_${port}`).join("")}
   }
-${closed.map(guestChain).join("")}  # What goes on, or answers, may always come. Not every kernel keeps connections of bridges in mind, so each packet is judged by itself: a TCP
-  # connection begins with SYN alone, and answers to UDP go to the ports from which programs ask.
+${closed.map(guestChain).join("")}  # Always accept replies and established traffic. Not every kernel has bridge conntrack, so the rules are stateless: only a bare SYN
+  # opens a TCP connection, and UDP replies go to ephemeral ports.
   chain answers {
     meta mark ${HOST_MARK} accept
     ether type arp accept
@@ -225,18 +225,18 @@ ${restrictionChains(restricted)}  chain output {
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
     ${DROP_UNBRIDGED}
-    # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes believe.
+    # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes trust.
     iifname @bridges udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ether daddr @bridge_macs drop
     iifname @owns udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } drop
-    # Below a VLAN the node would hear the LAN's broadcasts a second time.
+    # Otherwise the node would receive the LAN's broadcasts twice when a VLAN is used.
     iifname @uplinks drop
-    # With br_netfilter, which Docker loads, a packet that the node has routed comes here again while it crosses the bridge. NAT would take it
-    # for another connection, and change its port.
+    # With br_netfilter, which Docker loads, a routed packet passes here again as it crosses the bridge. NAT would treat it
+    # as a new connection and rewrite its port.
     iifname @bridges ether daddr != @bridge_macs notrack
   }
   chain input {
     type filter hook input priority -10; policy accept;
-    # The id of a VXLAN is 24 bits, 32 after the end of the UDP header.
+    # The VNI is 24 bits long and starts 32 bits after the UDP header.
     udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ip saddr != @nodes drop
     iifname @bridges jump guest_to_host
     iifname @owns jump guest_to_host
@@ -299,7 +299,7 @@ function forwardChains(forwards: readonly LocalForward[]): string {
   );
   return `  chain forwards {
 ${rules.join("")}  }
-${hooks.join("")}  # The VM may run on another node. Its answers come back here only if they go to this node's own address.
+${hooks.join("")}  # The VM may run on another node. Masquerade so that its replies return through this one.
   chain forwards_postrouting {
     type nat hook postrouting priority 99; policy accept;
     ct status dnat ip daddr @subnets masquerade

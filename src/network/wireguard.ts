@@ -86,5 +86,5 @@ export class Wireguard {
 }
 
 function notInstalledError(name: string): RoostError {
-  return precondition("this node has no WireGuard, so its VMs reach no other node", `apt install ${name}`);
+  return precondition("WireGuard is not installed on this node, so its VMs cannot reach other nodes", `run \`apt install ${name}\``);
 }

@@ -40,7 +40,7 @@ export class ByteWriter {
 
   /** Returns the reserved bytes and what was written. */
   finish(): Uint8Array {
-    if (this.at > this.buffer.length) throw new AssertionError("a buffer was sized too small");
+    if (this.at > this.buffer.length) throw new AssertionError("buffer overflow while encoding");
     return new Uint8Array(this.buffer.buffer, this.buffer.byteOffset, this.at);
   }
 }
@@ -65,7 +65,7 @@ export class ByteReader {
 
   byte(): number {
     const byte = this.buffer[this.at];
-    if (byte === undefined) throw this.corruptionError("it ends too early");
+    if (byte === undefined) throw this.corruptionError("unexpected end of data");
     this.at++;
     return byte;
   }
@@ -84,13 +84,13 @@ export class ByteReader {
       }
       scale *= 128;
     }
-    throw this.corruptionError("a number is malformed");
+    throw this.corruptionError("malformed number");
   }
 
   /** A count of things that take at least one byte each. */
   count(): number {
     const count = this.varint();
-    if (count > this.remaining) throw this.corruptionError("a count is larger than the data");
+    if (count > this.remaining) throw this.corruptionError("count exceeds the remaining data");
     return count;
   }
 
@@ -103,7 +103,7 @@ export class ByteReader {
   }
 
   end(): void {
-    if (this.remaining !== 0) throw this.corruptionError("it has bytes left over");
+    if (this.remaining !== 0) throw this.corruptionError("trailing bytes");
   }
 
   corruptionError(detail: string): RoostError {

@@ -57,7 +57,7 @@ const MAX_VARINT = 8;
 export function encodeMessage(m: Message, reserve = 0): Uint8Array {
   const type = TYPE_NUMBERS.get(m.type);
   if (type === undefined || m.responses.length > 0 || isLocalThread(m.to) || isLocalThread(m.from)) {
-    throw new AssertionError(`${m.type} stays within its peer`);
+    throw new AssertionError(`${m.type} is a local message and cannot be encoded`);
   }
   let fields = 0;
   if (m.term !== 0) fields |= TERM;
@@ -93,9 +93,9 @@ export function encodeMessage(m: Message, reserve = 0): Uint8Array {
 export function decodeMessage(bytes: Uint8Array): Message {
   const input = new ByteReader(bytes, "a Raft message");
   const type = TYPES[input.byte()] ?? null;
-  if (type === null) throw input.corruptionError("its type is unknown");
+  if (type === null) throw input.corruptionError("unknown type");
   const fields = input.varint();
-  if (fields > ALL_FIELDS) throw input.corruptionError("it has unknown fields");
+  if (fields > ALL_FIELDS) throw input.corruptionError("unknown fields");
   const m = newMessage(type, input.varint(), input.varint());
   if ((fields & TERM) !== 0) m.term = readNonZero(input);
   if ((fields & LOG_TERM) !== 0) m.logTerm = readNonZero(input);
@@ -106,7 +106,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
   if ((fields & CONTEXT) !== 0) m.context = readNonZero(input);
   if ((fields & ENTRIES) !== 0) {
     m.entries = readEntries(input, m.logTerm, m.index);
-    if (m.entries.length === 0) throw input.corruptionError("it says it has entries");
+    if (m.entries.length === 0) throw input.corruptionError("empty entry list");
   }
   if ((fields & CHECKPOINT) !== 0) m.checkpoint = readCheckpoint(input);
   input.end();
@@ -115,7 +115,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
 
 function readNonZero(input: ByteReader): number {
   const value = input.varint();
-  if (value === 0) throw input.corruptionError("a field that is there is 0");
+  if (value === 0) throw input.corruptionError("a present field is 0");
   return value;
 }
 
@@ -155,10 +155,10 @@ export function readEntries(input: ByteReader, term: number, index: number): Ent
   for (let i = 0; i < count; i++) {
     const head = input.byte();
     const kind = KINDS[head & 7];
-    if (kind === undefined || head >= 32) throw input.corruptionError("an entry is of unknown kind");
+    if (kind === undefined || head >= 32) throw input.corruptionError("unknown entry kind");
     if ((head & SAME_TERM) === 0) lastTerm = input.varint();
     lastIndex = (head & NEXT_INDEX) === 0 ? input.varint() : lastIndex + 1;
-    if (lastIndex > Number.MAX_SAFE_INTEGER) throw input.corruptionError("an index is too large");
+    if (lastIndex > Number.MAX_SAFE_INTEGER) throw input.corruptionError("index too large");
     entries.push({ term: lastTerm, index: lastIndex, kind, data: input.bytes() });
   }
   return entries;
@@ -184,7 +184,7 @@ export function readConfState(input: ByteReader): ConfState {
   const learners = ids();
   const learnersNext = ids();
   const autoLeave = input.byte();
-  if (autoLeave > 1) throw input.corruptionError("a membership is malformed");
+  if (autoLeave > 1) throw input.corruptionError("malformed membership");
   return { voters, outgoing, learners, learnersNext, autoLeave: autoLeave === 1 };
 }
 

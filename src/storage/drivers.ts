@@ -22,10 +22,11 @@ export function validatePoolSettings(kind: string, settings: Settings, secrets: 
   const names = Object.keys(driver.settings);
   const violations = Object.keys({ ...settings, ...secrets })
     .filter((name) => !names.includes(name))
-    .map((name) => ({ field: name, message: `the ${kind} driver has no such setting; it takes ${names.join(", ")}` }));
+    .map((name) => ({ field: name, message: `unknown setting for the ${kind} driver; valid settings: ${names.join(", ")}` }));
   for (const [name, { isOptional, isSecret = false, validate }] of Object.entries(driver.settings)) {
     const [own, other] = isSecret ? [secrets[name], settings[name]] : [settings[name], secrets[name]];
-    if (other !== undefined) violations.push({ field: name, message: isSecret ? "is a secret: set it in the secrets" : "is not a secret" });
+    if (other !== undefined)
+      violations.push({ field: name, message: isSecret ? "is a secret and must be passed as one" : "is not a secret" });
     else if (own === undefined ? isOptional !== true : own !== stored[name]) {
       const message = validate(own ?? "");
       if (message !== null) violations.push({ field: name, message });

@@ -12,8 +12,8 @@ export function checkFileName(name: string): void {
   if (segments.length > MAX_DEPTH || !segments.every((segment) => SEGMENT.test(segment))) {
     throw invalid(
       "name",
-      `${JSON.stringify(name)} is no name of a file in a pool`,
-      `use letters, digits and . _ + @ = -, none beginning with a dot, and at most ${MAX_DEPTH - 1} folders: images/alpine.qcow2`,
+      `${JSON.stringify(name)} is not a valid file name in a pool`,
+      `use letters, digits and . _ + @ = -, with no leading dots and at most ${MAX_DEPTH - 1} directory levels, such as images/alpine.qcow2`,
     );
   }
 }
@@ -21,14 +21,15 @@ export function checkFileName(name: string): void {
 /** Volumes that roost makes are directly in the pool's directory. Throws `invalid`. */
 export function checkVolumeName(name: string): void {
   checkFileName(name);
-  if (name.includes("/")) throw invalid("name", `${JSON.stringify(name)}: volumes are made at the top of a pool, not in a folder`);
+  if (name.includes("/"))
+    throw invalid("name", `${JSON.stringify(name)}: volumes must be created at the top level of a pool, not in a subdirectory`);
 }
 
 /** Divides `POOL/FILE` into its parts. Throws `invalid` on `name`. */
 export function parseVolumeReference(reference: string): { pool: string; file: string } {
   const slash = reference.indexOf("/");
   if (slash <= 0 || slash === reference.length - 1) {
-    throw invalid("name", `${JSON.stringify(reference)} is no volume reference`, "write POOL/FILE: default/alpine.qcow2");
+    throw invalid("name", `${JSON.stringify(reference)} is not a valid volume reference`, "use POOL/FILE, such as default/alpine.qcow2");
   }
   const file = reference.slice(slash + 1);
   checkFileName(file);

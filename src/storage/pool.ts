@@ -212,12 +212,12 @@ export const MAX_LISTED_VOLUMES = 10_000;
 
 /** For operations that a driver does not support. */
 export function unsupportedError(pool: Pool, operation: string): RoostError {
-  return new RoostError({ kind: "unsupported", what: `${operation} in pool ${JSON.stringify(pool.name)} (kind ${pool.kind})` });
+  return new RoostError({ kind: "unsupported", what: `${operation} in pool ${JSON.stringify(pool.name)} (${pool.kind} driver)` });
 }
 
 /** Throws `invalid` on `sizeBytes` if no disk can have this size. */
 export function checkSize(sizeBytes: number): void {
   if (!Number.isSafeInteger(sizeBytes) || sizeBytes <= 0 || sizeBytes % 512 !== 0) {
-    throw invalid("sizeBytes", `${sizeBytes} is no disk size`, "give a positive number of bytes that is a multiple of 512");
+    throw invalid("sizeBytes", `${sizeBytes} is not a valid disk size`, "use a positive multiple of 512 bytes");
   }
 }

@@ -211,7 +211,7 @@ for (const action of ["restart", "force-restart"] as const) {
       await reaches(ID, "running");
       driver.injectFault({ operation, at, fail: new RoostError({ kind: "timeout", what: "it", afterMs: 1 }) });
       const { id } = await desire(ID, action);
-      t.match(await task(id, ended), { state: "unknown", error: { code: "unknown", message: /it is not known whether it happened/ } });
+      t.match(await task(id, ended), { state: "unknown", error: { code: "unknown", message: /may or may not have taken effect/ } });
       await new Promise((resolve) => setTimeout(resolve, 30)); // the late effect
       t.equal(driver.countEffects(operation, ID), at === "before" ? 0 : 1);
       t.equal(store.view().vms.get(ID)?.state, "running");

@@ -34,8 +34,8 @@ t.test("a daemon that dies takes no VM along: they are unknown until it is back,
   await create(ID);
   await reaches(ID, "running");
   driver.disconnect("killed");
-  t.match(await node("not-ready"), { stateWhy: "the simulated hypervisor does not answer" });
-  t.match(store.view().vms.get(ID), { state: "unknown", reason: /does not answer on n1; its process is there/ });
+  t.match(await node("not-ready"), { stateWhy: "the simulated hypervisor is not responding" });
+  t.match(store.view().vms.get(ID), { state: "unknown", reason: /is not responding on n1; its process is there/ });
   driver.reconnect();
   await node("ready");
   await reaches(ID, "running");
@@ -65,14 +65,14 @@ t.test("a start that meets a daemon which hangs is given back, and counts as no 
     failures: 0,
     retryAtMs: 0,
     claim: null,
-    reason: /could not start: the simulated hypervisor does not/,
+    reason: /could not start: the simulated hypervisor is not/,
   });
   t.equal(keeper.state.vms.size, 0, "nothing is left at the keeper");
   const refused = await store.propose(
     { type: "vm.place", placements: [{ vmId: ID, nodeId: "n1", generation: 1 + 2 ** 32 }], rejections: [] },
     { actor: "test" },
   );
-  t.match(refused.refused?.[0]?.detail, /is not ready \(the simulated hypervisor does not answer\)/, "and it does not land here again");
+  t.match(refused.refused?.[0]?.detail, /is not ready \(the simulated hypervisor is not responding\)/, "and it does not land here again");
   driver.reconnect();
   await node("ready");
   await place(ID);
@@ -117,7 +117,7 @@ t.test("a node on which every start fails says so, and is ready again when one s
   driver.injectFault({ operation: "start", times: Infinity, fail });
   await create(ID);
   await reaches(ID, "pending");
-  t.match(await node("not-ready"), { stateWhy: "no VM can be started: no space left in /run" });
+  t.match(await node("not-ready"), { stateWhy: "cannot start VMs: no space left in /run" });
   t.equal(store.view().vms.get(ID)?.failures, 1);
   driver.clearFaults();
   await node("ready");
@@ -145,7 +145,7 @@ t.test("an agent that starts while the daemon is away joins in all the same, as 
   const again = make();
   again.start();
   await again.ready;
-  t.match(store.view().nodes.get("n1"), { state: "not-ready", stateWhy: "the simulated hypervisor does not answer" });
+  t.match(store.view().nodes.get("n1"), { state: "not-ready", stateWhy: "the simulated hypervisor is not responding" });
   t.equal(store.view().vms.get(ID)?.state, "unknown");
   driver.reconnect();
   await reaches(ID, "running");

@@ -33,7 +33,7 @@ t.test("elections are waited for, anything longer is refused", (t) => {
   time.nowMs += 1;
   availability.setReachable([2]);
   const refusal = availability.checkAvailable(nodes(), membership);
-  t.match(refusal?.fault, { kind: "unavailable", reason: /no leader for 4 s: nothing was changed/ });
+  t.match(refusal?.fault, { kind: "unavailable", reason: /no leader for 4s: nothing was changed/ });
   t.match(refusal?.hint, /up: n1 \(this node\), n2; not reached: n3/);
   availability.setLeaderKnown(true);
   t.equal(availability.checkAvailable(nodes(), membership), null);

@@ -361,7 +361,7 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       await harness.guestReady(spec);
       await harness.panic(spec);
       await log.gone(spec);
-      t.match(log.events.at(-1), { kind: "gone", cause: "crashed", detail: "the guest's kernel panicked" });
+      t.match(log.events.at(-1), { kind: "gone", cause: "crashed", detail: "the guest kernel panicked" });
       log.stop();
     });
 
@@ -424,7 +424,7 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       t.equal(await driver.check("start"), null, "an empty domain can be started, and is gone again");
       const restart = await harness.killDaemon();
       await log.has("disconnected");
-      t.match(await driver.check("ask"), { why: /does not answer/, blind: true });
+      t.match(await driver.check("ask"), { why: /is not responding/, blind: true });
       const direct = await driver.login("direct");
       t.match(await direct.state(spec), { vmId: spec.vmId, generation: spec.generation, state: "unseen" });
       t.equal((await faultOf(direct.resume(spec))).kind, "unavailable");

@@ -120,7 +120,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
     (await n1.roost("node", "fencing", "set", "n2", "--agent", "fence_ipmilan", "--option", "sudo_path=/bin/id", "--unchecked")).err,
     /sudo_path.*not one of the options/,
   );
-  t.match((await n1.roost("image", "import", "a", "/etc/passwd", "--node", "n1", "--wait")).err, /none of the folders/);
+  t.match((await n1.roost("image", "import", "a", "/etc/passwd", "--node", "n1", "--wait")).err, /outside the directories/);
   const overlay = join(hosts.root, "overlay.qcow2");
   spawnSync("qemu-img", ["create", "-f", "qcow2", "-F", "raw", "-b", "/etc/passwd", overlay]);
   t.match((await n1.roost("image", "import", "b", overlay)).err, /backing file/);

@@ -32,7 +32,7 @@ t.test("a Debian guest", { skip: await labSkipReason(), timeout: ALL_MS }, async
   t.equal(await ssh("whoami", "ben"), "debian", "another key");
   await patiently("vm keys web1 - --remove", `${(await readFile(`${keyOf("ben")}.pub`, "utf8")).trim()} another comment`);
   await t.rejects(ssh("true", "ben"), /Permission denied/, "and taken away");
-  await t.rejects(roost(`vm keys web1 ${keyOf("ben")}.pub -l nobody-here`), /the guest agent refused: .*nobody-here/);
+  await t.rejects(roost(`vm keys web1 ${keyOf("ben")}.pub -l nobody-here`), /the guest agent rejected the request: .*nobody-here/);
 
   await ssh("sudo date -s 2001-06-01");
   await roost("vm pause web1 --wait");
@@ -53,10 +53,10 @@ t.test("a Debian guest", { skip: await labSkipReason(), timeout: ALL_MS }, async
   await waitForAgent(n2);
   await until("the end of its time", async () => (await row()).quiescedBy === "");
   t.match(await fileSystems(), "thawed", "the deadline outlives agent and libvirtd");
-  await t.rejects(roost("vm unquiesce web1"), /do not trust a copy/);
+  await t.rejects(roost("vm unquiesce web1"), /discard any copy/);
 
   await ssh("sudo date -s 2001-06-01; sudo pkill -STOP qemu-ga");
-  await t.rejects(roost("vm password web1", "x"), /does not answer/, "an agent that hangs");
+  await t.rejects(roost("vm password web1", "x"), /is not responding/, "an agent that hangs");
   // n1 is the only voter. So n2 has no quorum, and nobody ends its claim.
   await n1.pause("agent");
   await until("the freeze", async () => cluster.hasNoRunningGuests(n2));

@@ -93,7 +93,7 @@ t.test("what ends a node's VMs", { skip: await labSkipReason() }, async (t) => {
       async () => {
         const words = await cluster.roost(["vm", "show", vm.name, "-o", "json"]);
         const tasks = await cluster.roost(["events", "-o", "json"]);
-        return /is held/.exec(`${words.stdout}${tasks.stdout}`) === null ? null : words.stdout;
+        return /is locked/.exec(`${words.stdout}${tasks.stdout}`) === null ? null : words.stdout;
       },
       SOON_MS,
       { everyMs: 300 },

@@ -43,7 +43,7 @@ t.test("beside the firewalls of hosts", async (t) => {
 
   t.notMatch(await h1.type("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519 && roost up 2>&1"), /no rules/, "Docker needs nothing");
   await t.rejects(h2.type(`echo ${await h1.type("roost token create")} | roost join`), {
-    message: /warning: firewalld has no rules for roost.*is a firewall in the way/s,
+    message: /warning: firewalld has no rules for roost.*check that no firewall blocks/s,
   });
   t.match(await obey(h2), /^firewalld/);
   await h1.until("roost node list | grep 'h2 *ready'");

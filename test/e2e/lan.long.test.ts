@@ -42,7 +42,7 @@ t.test("guests that are reached from outside of the cluster", { skip: await labS
   await cluster.must(create, definition("desk", "{network: office, script: label}"));
   await login("desk", `${lab.subnet}.200`, 22);
   t.match(await n1.must("ip link"), "desk-office", "the script ran at the start");
-  await t.rejects(roost("vm migrate desk --node n2 --wait"), /label: there is no such file/);
+  await t.rejects(roost("vm migrate desk --node n2 --wait"), /label: no such file/);
   await script(n2.dataDir);
   await roost("vm migrate desk --node n2 --wait");
   t.match(await n2.must("ip link"), "desk-office", "and at the move");

@@ -35,7 +35,7 @@ t.test("from the one file", async (t) => {
   const [host] = (await hostsFor(t, 1)).hosts as [DebianHost];
   await host.type("mount -t tmpfs -o noexec tmpfs /tmp");
   const before = (await host.type(STATE)).split("\n");
-  t.match(await host.type("/srv/shared/program install"), /to refuse this: systemctl mask roost-watchdog/);
+  t.match(await host.type("/srv/shared/program install"), /to opt out, run `systemctl mask roost-watchdog/);
   await t.resolves(host.type("systemctl mask roost-watchdog && systemctl unmask roost-watchdog"), "the watchdog can be refused");
   await t.resolves(host.type("roost up"), "a temporary folder in which no program runs is no obstacle");
   await host.type(`${IMPORT} && ${CREATE} v1`);
@@ -44,7 +44,7 @@ t.test("from the one file", async (t) => {
   await host.type("systemctl kill --kill-whom=main --signal=KILL libvirtd");
   await t.resolves(host.until("roost vm pause v1 --wait && roost vm unpause v1 --wait"), "a libvirtd that died comes back");
   await host.type("systemctl stop 'libvirtd*'");
-  await host.until("roost node list | grep 'not ready: libvirtd does not answer'");
+  await host.until("roost node list | grep 'not ready: libvirtd is not responding'");
   t.match(await host.type("roost vm list"), /v1 +unknown/, "without libvirtd nobody knows what a VM does");
   await host.type("systemctl start libvirtd");
   await host.until("roost vm list | grep 'v1 *running'");
@@ -54,12 +54,12 @@ t.test("from the one file", async (t) => {
   await host.type(`mkdir ${late} && printf '[Service]\\nExecStartPre=test -e /run/go\\n' >${late}/late.conf && sync`);
   await host.cutPower();
   await host.boot();
-  await t.resolves(host.until("roost node list | grep 'not ready: libvirtd does not answer'"), "the agent starts without libvirtd");
+  await t.resolves(host.until("roost node list | grep 'not ready: libvirtd is not responding'"), "the agent starts without libvirtd");
   t.notMatch(await host.type("roost vm list"), /running/);
   await host.type(`rm -r ${late} && systemctl daemon-reload && systemctl reset-failed && systemctl enable --now libvirtd`);
   await t.resolves(host.until("roost vm list | grep 'v1 *running' && pgrep qemu"), "and starts the VM when libvirtd comes");
 
-  t.match(await host.type("roost uninstall"), /virtual networks stay for the VMs that run/);
+  t.match(await host.type("roost uninstall"), /Kept the virtual networks for running VMs/);
   await host.type("pgrep qemu && /srv/shared/program install && roost up && roost vm force-shutdown v1 --wait");
   const told = await host.type("roost uninstall");
   const after = (await host.type(STATE)).split("\n");
@@ -78,7 +78,7 @@ t.test("without the right to make bridges", async (t) => {
   const [host] = (await hostsFor(t, 1)).hosts as [DebianHost];
   await host.type("useradd --create-home ann");
   const asAnn = "su ann -c 'export ROOST_DATA=~/data ROOST_ETC=~/etc; /srv/shared/program up && /srv/shared/program down --all' 2>&1";
-  t.match(await host.type(asAnn), /warning: the node is not ready yet: .* from users other than root/);
+  t.match(await host.type(asAnn), /warning: the node is not ready yet: .* for non-root users/);
 
   const folder = "/etc/systemd/system/roost.service.d";
   await host.type(`mkdir ${folder} && printf '[Service]\\nCapabilityBoundingSet=~CAP_NET_ADMIN\\n' >${folder}/less.conf`);
@@ -123,9 +123,9 @@ t.test("upgrades of three hosts", async (t) => {
   await h1.until("roost node list -o wide | grep 'h1 .* 90.0.0 '");
 
   const ends = await broken("91.0.0", "sleep 2; echo error: out of order >&2; exit 1");
-  await t.rejects(h1.type(`roost upgrade --all ${ends}`), { message: /has ended: out of order; the earlier program .* runs again/ });
+  await t.rejects(h1.type(`roost upgrade --all ${ends}`), { message: /exited: out of order; rolled back to the previous version/ });
   const hangs = await broken("92.0.0", 'trap "" TERM; exec sleep 3600');
-  await t.rejects(h1.type(`roost upgrade --all ${hangs}`), { message: /timed out after .* the earlier program .* runs again/ });
+  await t.rejects(h1.type(`roost upgrade --all ${hangs}`), { message: /timed out after .* rolled back to the previous version/ });
   t.equal(await upgraded(), "h1", "each node has the program that it had");
 
   await h1.type(`roost upgrade --all ${next}`);

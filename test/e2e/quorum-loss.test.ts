@@ -97,7 +97,7 @@ t.test("nodes that come back after somebody gave them up", { skip: refused }, as
         async (saw) => {
           const shown = (await cluster.roost(["vm", "show", "kept", "-o", "json"])).stdout;
           saw(shown);
-          return /is held/.test(`${shown}${(await cluster.roost(["events", "-o", "json"])).stdout}`);
+          return /is locked/.test(`${shown}${(await cluster.roost(["events", "-o", "json"])).stdout}`);
         },
         SOON_MS,
         { everyMs: 300 },

@@ -42,7 +42,7 @@ t.test("installed as any service of Debian", async (t) => {
     );
 
   await apt("install", "--no-install-recommends", "/root/roost.deb");
-  t.match(await roost("up"), /cluster with one node is up/);
+  t.match(await roost("up"), /single-node cluster is up/);
 
   // QEMU is not root here, as it is in a lab.
   await roost("image", "import", "tiny", "/srv/shared/guest.raw", "--wait");

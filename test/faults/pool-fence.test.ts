@@ -17,7 +17,7 @@ async function startVm() {
 
 const FAULTS = {
   fails: [() => Promise.reject(new Error("no monitor is reachable")), /pool images could not fence .*no monitor is reachable/],
-  hangs: [() => new Promise<never>(() => {}), /pool images could not fence .*took longer/],
+  hangs: [() => new Promise<never>(() => {}), /pool images could not fence .*timed out/],
 } as const;
 
 for (const [how, [fault, reason]] of Object.entries(FAULTS)) {

@@ -32,7 +32,7 @@ t.test("the simulated driver is taken only by name, whatever answers on the host
 });
 
 t.test("a node with real VMs is not started with the driver that would not see them", (t) => {
-  t.throws(() => checkDriverSwitch(config({ driver: "simulated" }), "libvirt"), /runs its VMs by libvirt/);
+  t.throws(() => checkDriverSwitch(config({ driver: "simulated" }), "libvirt"), /uses the libvirt driver/);
   for (const [driver, before] of [
     ["simulated", undefined],
     ["simulated", "simulated"],
@@ -45,7 +45,10 @@ t.test("a node with real VMs is not started with the driver that would not see t
 
 t.test("what a host lacks is named, with the line that installs it", async (t) => {
   const on = (...paths: string[]): string | null => describeMissingHypervisor(config({}), (path) => paths.includes(path));
-  t.match(on(), /has no libvirt and no QEMU \(\/usr\/bin\/qemu-system-x86_64\)\n {2}install it: {2}apt install libvirt-daemon-system /);
+  t.match(
+    on(),
+    /missing libvirt and QEMU \(\/usr\/bin\/qemu-system-x86_64\)\n {2}On Debian or Ubuntu, run `apt install libvirt-daemon-system /,
+  );
   t.match(on("/usr/bin/qemu-system-x86_64"), /has no libvirt\n/);
   t.match(on("/usr/sbin/libvirtd"), /has no QEMU/);
   t.equal(on("/usr/sbin/virtqemud", "/usr/bin/qemu-system-x86_64"), null, "its daemon may come later");

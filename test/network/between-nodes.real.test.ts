@@ -38,7 +38,7 @@ t.test("two VMs on two hosts", async (t) => {
 
   t.test("a node whose NIC is too small for the network says so", async (t) => {
     await hosts.ip("h2", "link set eth0 mtu 1499");
-    t.match(await site.apply(), [/^h2 inner: eth0 takes packets of 1499 bytes and VXLAN needs 1500.*--mtu 1449$/]);
+    t.match(await site.apply(), [/^h2 inner: eth0 has MTU 1499, but VXLAN requires 1500.*--mtu 1449`$/]);
     await hosts.ip("h2", "link set eth0 mtu 1500");
     t.same(await site.apply(), []);
   });

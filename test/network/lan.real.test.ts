@@ -13,7 +13,7 @@ t.test("a network on the hosts' bridge", async (t) => {
   log.ok({ type: "network.create", network: { ...OFFICE, lan: { bridge: "br0" } } });
   log.ok({ type: "network.create", network: INNER });
   await hosts.ip("h2", "link add name br0 type veth peer name other");
-  t.match(await site.apply(), [/^h1 office: this node has no bridge br0; make it/, /^h2 office: br0 is no bridge/]);
+  t.match(await site.apply(), [/^h1 office: bridge br0 does not exist on this node; create it/, /^h2 office: br0 is not a bridge/]);
   await hosts.ip("h2", "link delete br0");
   for (const i of [1, 2]) {
     // A bridge would take a lower MAC address or MTU from a new port.

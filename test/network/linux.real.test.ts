@@ -139,7 +139,7 @@ t.test("guests on three hosts", async (t) => {
       own: "10.50.255.253",
     };
     const problems = await fabrics[0]?.apply({ ...now, networks: [...now.networks, second] }, true);
-    t.same([...(problems ?? [])], [["second", "10.50.0.0/16 overlaps 10.0.0.0/8, which this node reaches by eth0"]]);
+    t.same([...(problems ?? [])], [["second", "10.50.0.0/16 overlaps the route to 10.0.0.0/8 via eth0 on this node"]]);
     t.ok(await hosts.canReach("g1", GUESTS.g2.ip));
     await hosts.ip("h1", "route delete 10.0.0.0/8 dev eth0");
   });

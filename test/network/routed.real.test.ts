@@ -95,7 +95,7 @@ t.test("a network with its own gateway and DNS", async (t) => {
 
   t.test("a program of the host keeps its port", async (t) => {
     await site.serve(t, "h2", 8_080);
-    t.match(await forward(8_080, 22), [/^h2 inner: 8080\/tcp is not forwarded here/]);
+    t.match(await forward(8_080, 22), [/^h2 inner: cannot forward 8080\/tcp on this node/]);
     t.same([await site.ask("lan", "10.99.0.1", 8_080), await site.ask("lan", "10.99.0.2", 8_080)], ["web", "h2"]);
     log.ok({ type: "resource.delete", kind: "port-forward", key: "tcp-8080" });
     t.same(await site.apply(), []);

@@ -58,7 +58,7 @@ await t.test("a new driver needs one line in the table, and its secret settings 
 
   t.match(await catchError(create({ settings: { monitor: "m1", key: "hunter2" }, path: "/srv" })), {
     violations: [
-      { field: "path", message: "the memory driver has no such setting; it takes monitors, key" },
+      { field: "path", message: "unknown setting for the memory driver; valid settings: monitors, key" },
       { field: "monitor" },
       { field: "monitors", message: "expected HOST,…" },
       { field: "key", message: /is a secret/ },

@@ -70,7 +70,7 @@ export class Guest {
     if (nowMs >= Math.max(hold.endsMs, this.#unquiesceMs)) {
       this.#enqueue(() => this.#thaw(hold, hold.outcome === "failed" ? "failed" : "expired")).catch((thrown: unknown) => {
         this.#unquiesceMs = this.#pollDelayMs(hold.endsMs);
-        this.#deps.log.warn("a guest may still be quiesced", { vm: vm.definition.name, reason: asRoostError(thrown).message });
+        this.#deps.log.warn("guest may still be quiesced", { vm: vm.definition.name, reason: asRoostError(thrown).message });
       });
     }
     return null;
@@ -130,7 +130,10 @@ export class Guest {
 
   async #enqueue<T>(work: (vm: Vm) => Promise<T>): Promise<T> {
     if (this.#queued >= MAX_QUEUED)
-      throw new RoostError({ kind: "exhausted", reason: `${MAX_QUEUED} calls wait for this guest agent already` }, "try it again");
+      throw new RoostError(
+        { kind: "exhausted", reason: `${MAX_QUEUED} requests are already queued for this guest agent` },
+        "try again in a moment",
+      );
     this.#queued++;
     const done = this.#queueTail.then(() => {
       const vm = this.#deps.view().vms.get(this.ref.vmId);
@@ -147,10 +150,10 @@ export class Guest {
     if (lateMs === null || this.#nowMs - lateMs > CLOCK_SYNC_WINDOW_MS) return;
     try {
       await agents.setClock(this.ref);
-      log.info("a guest's clock was set after its pause", { vm: name });
+      log.info("synchronized the guest clock after a pause", { vm: name });
     } catch (error) {
       if (!(error instanceof GuestAgentError) || error.trouble !== "refused") throw error;
-      log.warn("a guest's clock may be late after its pause", { vm: name, reason: error.message });
+      log.warn("failed to synchronize the guest clock after a pause", { vm: name, reason: error.message });
     }
     // It may have stood still again meanwhile.
     if (this.#clockStaleSinceMs === lateMs) this.#clockStaleSinceMs = null;
@@ -201,11 +204,11 @@ function pauseFingerprint({ frozen, history }: Vm): string {
 
 function notQuiescedError({ definition: { name } }: Vm): RoostError {
   return new RoostError(
-    { kind: "precondition", reason: `${name} is not quiesced` },
-    "if you had asked for it, it has ended before: do not trust a copy that was made meanwhile, and give --for more time",
+    { kind: "precondition", reason: `VM ${name} is not quiesced` },
+    "if you quiesced it, it thawed early: discard any copy taken since, and retry with a longer `--for`",
   );
 }
 
 export function vmGoneError(): RoostError {
-  return new RoostError({ kind: "unavailable", reason: "the VM has left this node" });
+  return new RoostError({ kind: "unavailable", reason: "the VM is no longer on this node" });
 }

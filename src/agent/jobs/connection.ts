@@ -20,7 +20,7 @@ async function callDriver({ task, job, drivers, signal, step, clock, log }: JobC
   } finally {
     // The driver keeps counting a session that does not end. The job's outcome does not depend on it.
     await withTimeout(session.logout(), SESSION_TIMEOUT_MS, `logging out of ${pool} ${driver.name}`, clock).catch((thrown: unknown) =>
-      log.warn("could not end a session", { name: driver.name, reason: asRoostError(thrown).message }),
+      log.warn("failed to close a session", { name: driver.name, reason: asRoostError(thrown).message }),
     );
   }
 }

@@ -19,11 +19,11 @@ import { type JobHandler, requireVm } from "./handler.ts";
 
 export const copyDisksJob: JobHandler<"copy-disks"> = {
   async run(context, { pool }) {
-    const target = requirePool(context.pools, pool, "for the copies");
+    const target = requirePool(context.pools, pool, "target of the move");
     return { copied: await copyDisks(context.view(), requireVm(context), context.job.generation, target, context) };
   },
   async undo(context, { pool }) {
-    const target = requirePool(context.pools, pool, "for the copies");
+    const target = requirePool(context.pools, pool, "target of the move");
     const { id } = requireVm(context);
     await deleteCopies(id, context.job.generation, target, context);
     await unmarkIfUnused(context.view(), id, target);
@@ -67,7 +67,7 @@ export async function copyDisks(
       {
         signal: call.signal,
         compare: true,
-        progress: (done, total) => call.progress?.({ what: `copy of ${what}`, done, total, unit: "bytes" }),
+        progress: (done, total) => call.progress?.({ what: `copying ${what}`, done, total, unit: "bytes" }),
         confirm: async (stamp) => {
           making[name] = stamp;
           const { volumes = [] } = (await to.marks.read(owner, generation)) ?? {};
@@ -88,8 +88,8 @@ function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): b
 
 function fileExistsError({ pool }: StoragePool, name: string): RoostError {
   return new RoostError(
-    { kind: "precondition", reason: `${poolLocation(pool)}/${name} exists already, and this move has not made it` },
-    "look whether somebody needs its data, then delete or rename that file",
+    { kind: "precondition", reason: `${poolLocation(pool)}/${name} already exists and was not created by this move` },
+    "check whether its data is still needed, then delete or rename the file",
   );
 }
 

@@ -105,7 +105,7 @@ export class PoolManager {
       this.#provisioned.set(pool.pool.id, { bytes, atMs: nowMs });
       return { ...status, promisedBytes: bytes };
     } catch (error) {
-      this.#log.debug("the volumes of a pool could not be counted", { pool: pool.pool.name, reason: asRoostError(error).message });
+      this.#log.debug("failed to count a pool's volumes", { pool: pool.pool.name, reason: asRoostError(error).message });
       return status;
     }
   }

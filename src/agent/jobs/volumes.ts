@@ -84,7 +84,7 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
     {
       signal: call.signal,
       confirm: (stamp) => pool.marks.record(owner, GENERATION, { volumes: [], making: { [file]: stamp } }),
-      progress: (done, total) => call.progress?.({ what: `copy of ${source} to ${at}`, done, total, unit: "bytes" }),
+      progress: (done, total) => call.progress?.({ what: `copying ${source} to ${at}`, done, total, unit: "bytes" }),
     },
   );
   call.step?.(STEPS.copyFinished, `${at}, ${formatBytes(made.allocatedBytes)}`);
@@ -99,7 +99,7 @@ async function fetchSource(volume: Volume, pool: StoragePool, call: Call): Promi
   if (captured !== null) return await requireUnusedVolume(captured.reference, call);
   const upload = parseUploadSource(source);
   if (upload === null) return await call.openHostImage(source);
-  if (pool.uploads === undefined) throw unsupportedError(pool.pool, "an upload");
+  if (pool.uploads === undefined) throw unsupportedError(pool.pool, "uploading");
   return await pool.uploads.get(upload.name, { bytes: upload.bytes, checksum }, call);
 }
 
@@ -120,12 +120,12 @@ async function deleteStagedSource(volume: Volume, pool: StoragePool): Promise<vo
 
 /** After a crash it goes on where it stopped. */
 async function download(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeLocation> {
-  if (pool.downloads === undefined) throw unsupportedError(pool.pool, "a download");
+  if (pool.downloads === undefined) throw unsupportedError(pool.pool, "downloading");
   const { source: url, checksum = null, image = "" } = volume;
   const what = volume.copy === true ? `image ${image}` : url;
   const options: CreateVolumeOptions = {
     signal: call.signal,
-    progress: (done, total) => call.progress?.({ what: `download of ${what}`, done, total, unit: "bytes" }),
+    progress: (done, total) => call.progress?.({ what: `downloading ${what}`, done, total, unit: "bytes" }),
   };
   const at =
     volume.copy === true
@@ -165,6 +165,6 @@ async function readMetadata(volume: Volume, pool: StoragePool, { format, sizeByt
   if (volume.image === undefined || volume.checksum !== undefined) return { format, sizeBytes };
   const at = await pool.attach(volume.file, { format, exclusive: false }, call);
   if (at.kind === "network") return { format, sizeBytes };
-  const checksum = await computeChecksum(at.path, "sha256", `making the checksum of ${volumeReference(volume)}`, call);
+  const checksum = await computeChecksum(at.path, "sha256", `computing the checksum of ${volumeReference(volume)}`, call);
   return { format, sizeBytes, checksum };
 }

@@ -137,7 +137,7 @@ export class JobWorker {
   async #withJobTimeout<T>({ job, abort }: ActiveJob, done: Promise<T>): Promise<T> {
     const setting = JOBS[job.name].limit ?? "vm.operationTimeoutMs";
     const limitMs = Number(getSettings(this.#store.view())[setting]);
-    const what = `${job.state === "undo-sent" ? "the undo of " : ""}${job.name}`;
+    const what = `${job.state === "undo-sent" ? "the rollback of " : ""}${job.name}`;
     try {
       return await withTimeout(done, limitMs, what, this.#effects.clock);
     } catch (thrown) {
@@ -163,7 +163,7 @@ export class JobWorker {
         this.#store
           .propose({ type: "task.progress", ...key, nodeId: this.#nodeId, steps: [...steps], progress }, { actor: `node:${this.#nodeId}` })
           // This is only information. The answer contains everything important.
-          .catch((thrown: unknown) => log.debug("the progress of a job could not be reported", { reason: asRoostError(thrown).message }));
+          .catch((thrown: unknown) => log.debug("failed to report job progress", { reason: asRoostError(thrown).message }));
       });
     };
     again();
@@ -181,7 +181,7 @@ export class JobWorker {
       } catch (thrown) {
         const { fault } = asRoostError(thrown);
         if (!isRetryable(fault)) {
-          this.#effects.log.debug("an answer came too late", { task: task.id, path, reason: asRoostError(thrown).message });
+          this.#effects.log.debug("job result arrived too late", { task: task.id, path, reason: asRoostError(thrown).message });
           return;
         }
         await new Promise<void>((resolve) => this.#effects.clock.after(REPORT_RETRY_MS, resolve));

@@ -21,7 +21,7 @@ export function openBootClock(procPath = "/proc"): BootClock {
     nowMs: () => {
       const text = readFileSync(`${procPath}/uptime`, "latin1");
       const nowMs = Math.round(Number(text.slice(0, text.indexOf(" "))) * 1_000);
-      if (!Number.isFinite(nowMs) || nowMs <= 0) throw new Error(`${procPath}/uptime says ${JSON.stringify(text)}`);
+      if (!Number.isFinite(nowMs) || nowMs <= 0) throw new Error(`unexpected contents of ${procPath}/uptime: ${JSON.stringify(text)}`);
       return nowMs;
     },
   };

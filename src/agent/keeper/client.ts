@@ -1,6 +1,7 @@
 /** Keeper client for any thread. It reconnects on the next call but never retries; after an error the caller may safely resend. */
 import { createConnection, type Socket } from "node:net";
 import { RoostError } from "../../base/errors.ts";
+import { formatDurationExact } from "../../base/units.ts";
 import {
   type Beat,
   type KeeperRequest,
@@ -110,15 +111,15 @@ export class KeeperClient implements Keeper {
   #call(request: KeeperRequest): Promise<KeeperResponse> {
     return new Promise((resolve, reject) => {
       if (this.#pending.size >= MAX_PENDING) {
-        reject(new RoostError({ kind: "exhausted", reason: `${MAX_PENDING} calls to the keeper wait for an answer` }));
+        reject(new RoostError({ kind: "exhausted", reason: `${MAX_PENDING} calls to the keeper are already pending` }));
         return;
       }
       const id = ++this.#lastId;
       // A keeper that does not answer in time is stuck; the next call opens a fresh connection.
       const timer = setTimeout(() => {
         this.#pending.delete(id);
-        reject(new RoostError({ kind: "timeout", what: `the keeper's answer to ${request.op}`, afterMs: this.#timeoutMs }));
-        this.#disconnect(`no answer to ${request.op} within ${this.#timeoutMs} ms`);
+        reject(new RoostError({ kind: "timeout", what: `keeper request ${request.op}`, afterMs: this.#timeoutMs }));
+        this.#disconnect(`no response to ${request.op} within ${formatDurationExact(this.#timeoutMs)}`);
       }, this.#timeoutMs);
       this.#pending.set(id, { resolve, reject, timer });
       // While the socket still connects, it keeps what is written to it.
@@ -156,7 +157,7 @@ export class KeeperClient implements Keeper {
     socket?.destroy();
     for (const waiting of this.#pending.values()) {
       clearTimeout(waiting.timer);
-      waiting.reject(new RoostError({ kind: "unavailable", reason: `the keeper on ${this.#path} cannot be reached: ${reason}` }));
+      waiting.reject(new RoostError({ kind: "unavailable", reason: `cannot reach the keeper at ${this.#path}: ${reason}` }));
     }
     this.#pending.clear();
   }
@@ -168,6 +169,6 @@ function toReply(answer: KeeperResponse): KeeperReply {
 }
 
 function unexpectedReplyError(answer: KeeperResponse): RoostError {
-  const reason = answer.ok ? "the keeper's answer has the wrong shape" : `the keeper refused: ${answer.detail}`;
+  const reason = answer.ok ? "malformed response from the keeper" : `the keeper rejected the request: ${answer.detail}`;
   return new RoostError({ kind: "internal", reason });
 }

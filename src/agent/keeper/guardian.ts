@@ -91,12 +91,12 @@ export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guar
     const timeoutMs = readTimeoutMs(sysDir);
     if (timeoutMs !== null && timeoutMs <= maxTimeoutMs) return new Watchdog({ device, sysDir, timeoutMs, inherited, file, nowMs, log });
     log.error(
-      "NO GUARDIAN: the watchdog's time-out is unknown or longer than a claim allows, so VMs of this node are not recovered by expiry",
+      "NO GUARDIAN: the watchdog timeout is unknown or longer than a claim allows, so this node's VMs cannot fail over when their claims expire",
       {
         device,
         timeoutMs,
         atMostMs: maxTimeoutMs,
-        todo: "make it shorter (modprobe softdog soft_margin=3) and restart the keeper",
+        todo: "shorten the timeout (`modprobe softdog soft_margin=3`) and restart the keeper",
       },
     );
   }
@@ -152,14 +152,11 @@ class PolledGuardian implements Guardian {
     const isPolled = this.#isPolled();
     if (isPolled === this.#lastLogged) return;
     this.#lastLogged = isPolled;
-    if (isPolled) return this.#log.info("the guardian is there", { file: this.#feedPath });
-    this.#log.error(
-      "NO GUARDIAN: no program that reads the feed file holds a lock on it, so VMs of this node are not recovered by expiry",
-      {
-        file: this.#feedPath,
-        todo: "let the host's init or service manager read the file every 50 ms and hold a shared flock on it, or use a watchdog (--guardian watchdog)",
-      },
-    );
+    if (isPolled) return this.#log.info("guardian is active", { file: this.#feedPath });
+    this.#log.error("NO GUARDIAN: no process holds a lock on the feed file, so this node's VMs cannot fail over when their claims expire", {
+      file: this.#feedPath,
+      todo: "have the host's init or service manager read the file every 50ms while holding a shared flock on it, or use `--guardian watchdog`",
+    });
   }
 
   #isPolled(): boolean {

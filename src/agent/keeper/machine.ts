@@ -23,6 +23,7 @@ import {
 } from "./protocol.ts";
 import { type Acknowledgement, isRecoveredSince, type VmGeneration } from "../../model/ha/heartbeat.ts";
 import type { FreezeResult } from "../../hypervisor/process/freeze.ts";
+import { formatDurationExact } from "../../base/units.ts";
 
 /** Heartbeats whose mint time is remembered. At the shortest interval (100 ms) they cover acknowledgements that take up to 25 s. */
 const MAX_TRACKED_BEATS = 256;
@@ -352,13 +353,18 @@ function beat(state: KeeperState, nowMs: number): HandleResult {
 
 function acknowledge(state: KeeperState, ack: Acknowledgement, nowMs: number): HandleResult {
   if (ack.bootId !== state.bootId || ack.nonce !== state.nonce)
-    return reject(state, "stranger", "acknowledges a heartbeat of another boot or keeper");
+    return reject(state, "stranger", "the acknowledged heartbeat is from a different boot or keeper");
   const mintedAtMs = state.mints.get(ack.seq);
-  if (mintedAtMs === undefined) return reject(state, "unknown-seq", `heartbeat ${ack.seq} was not minted here lately`);
-  if (ack.grantedMs > MAX_GRANTED_MS) return reject(state, "invalid", `grants ${ack.grantedMs} ms, more than ${MAX_GRANTED_MS}`);
+  if (mintedAtMs === undefined) return reject(state, "unknown-seq", `heartbeat ${ack.seq} was not recently issued by this keeper`);
+  if (ack.grantedMs > MAX_GRANTED_MS)
+    return reject(
+      state,
+      "invalid",
+      `a grant of ${formatDurationExact(ack.grantedMs)} exceeds the limit of ${formatDurationExact(MAX_GRANTED_MS)}`,
+    );
   // Without the newer claim set, the longer deadline would also apply to generations that the cluster has placed elsewhere.
   if (ack.claimRevision > state.claimRevision && ack.claims === null) {
-    return reject(state, "claims-missing", `names claim set ${ack.claimRevision}, only ${state.claimRevision} is known`);
+    return reject(state, "claims-missing", `refers to claim set ${ack.claimRevision}, but the latest known is ${state.claimRevision}`);
   }
   let next = state;
   if (ack.claims !== null && ack.claimRevision > state.claimRevision) {
@@ -380,16 +386,17 @@ function acknowledge(state: KeeperState, ack: Acknowledgement, nowMs: number): H
 
 function register(state: KeeperState, request: Registration, nowMs: number): HandleResult {
   const { vmId, generation } = request;
-  if ((state.dead.get(vmId) ?? -1) >= generation) return reject(state, "dead", `generation ${generation} ran out here`);
+  if ((state.dead.get(vmId) ?? -1) >= generation) return reject(state, "dead", `generation ${generation} has expired on this node`);
   if (request.revision <= state.claimRevision && state.claims.get(vmId) !== generation) {
-    return reject(state, "left-out", `claim set ${state.claimRevision} does not have generation ${generation}`);
+    return reject(state, "left-out", `claim set ${state.claimRevision} does not include generation ${generation}`);
   }
   if (request.deadline && nowMs >= deadlineMs(state) - state.killLeadMs)
-    return reject(state, "expired", "the node holds no acknowledged time");
+    return reject(state, "expired", "the node has no valid heartbeat acknowledgement");
   const here = state.vms.get(vmId);
   if (here !== undefined && here.generation !== generation)
     return reject(state, "busy", `generation ${here.generation} is still registered`);
-  if (here === undefined && state.vms.size >= MAX_REGISTERED) return reject(state, "limit", `${MAX_REGISTERED} VMs are registered`);
+  if (here === undefined && state.vms.size >= MAX_REGISTERED)
+    return reject(state, "limit", `the limit of ${MAX_REGISTERED} registered VMs has been reached`);
   const { revision, deadline, recipe } = request;
   const fresh: TrackedVm = {
     vmId,
@@ -418,14 +425,14 @@ function confirm(state: KeeperState, request: VmGeneration): HandleResult {
     return reject(state, "not-registered", `generation ${request.generation} is not registered`);
   if (vm.phase === "live") return acceptWithDeadline(state);
   if (vm.phase === "dying" || vm.phase === "gone")
-    return reject(state, "dead", `generation ${request.generation} ${vm.why === "left-out" ? "was left out of the claim set" : "ran out"}`);
-  return reject(state, "frozen", "it is frozen until the node holds acknowledged time again");
+    return reject(state, "dead", `generation ${request.generation} ${vm.why === "left-out" ? "is not in the claim set" : "has expired"}`);
+  return reject(state, "frozen", "the VM is frozen until the node's heartbeats are acknowledged again");
 }
 
 function unregister(state: KeeperState, request: VmGeneration): HandleResult {
   const vm = state.vms.get(request.vmId);
   if (vm === undefined || vm.generation !== request.generation) return accept(state);
-  if (vm.phase === "dying") return reject(state, "not-gone", "it is being killed and was not seen gone yet");
+  if (vm.phase === "dying") return reject(state, "not-gone", "the VM is being killed and has not exited yet");
   const vms = new Map(state.vms);
   vms.delete(request.vmId);
   return accept({ ...state, vms });
@@ -433,20 +440,25 @@ function unregister(state: KeeperState, request: VmGeneration): HandleResult {
 
 function park(state: KeeperState, { seq, durationMs }: { seq: number; durationMs: number }, nowMs: number): HandleResult {
   const mintedAtMs = state.mints.get(seq);
-  if (mintedAtMs === undefined) return reject(state, "unknown-seq", `heartbeat ${seq} was not minted here lately`);
-  if (durationMs > MAX_PARK_MS) return reject(state, "invalid", `parks for ${durationMs} ms, more than ${MAX_PARK_MS}`);
+  if (mintedAtMs === undefined) return reject(state, "unknown-seq", `heartbeat ${seq} was not recently issued by this keeper`);
+  if (durationMs > MAX_PARK_MS)
+    return reject(
+      state,
+      "invalid",
+      `parking for ${formatDurationExact(durationMs)} exceeds the limit of ${formatDurationExact(MAX_PARK_MS)}`,
+    );
   // The hello that followed may have ended this park in the cluster, although the agent passes it on only now.
-  if (seq <= state.unparkedSeq) return reject(state, "unparked", `the node has given up its parks since heartbeat ${seq}`);
+  if (seq <= state.unparkedSeq) return reject(state, "unparked", `the node was unparked after heartbeat ${seq}`);
   // The cluster may have given them to other nodes since. Only an acknowledgement shows that it has not.
   if (nowMs >= deadlineMs(state) && [...state.vms.values()].some((vm) => vm.phase === "frozen"))
-    return reject(state, "expired", "the time of frozen VMs is over, and a park does not bring it back");
+    return reject(state, "expired", "the deadline of the frozen VMs has passed, and parking cannot extend it");
   return acceptWithDeadline({ ...state, parkedMs: Math.max(state.parkedMs, mintedAtMs + durationMs) });
 }
 
 function unpark(state: KeeperState, nowMs: number): HandleResult {
   const needed = [...state.vms.values()].some((vm) => vm.deadline && mayBeRunning(vm)) || state.inheritedMs > 0;
   if (needed && state.ackedMs - state.killLeadMs < nowMs + UNPARK_SLACK_MS) {
-    return reject(state, "expired", "no acknowledged time to fall back to yet; ask again after the next acknowledgement");
+    return reject(state, "expired", "no valid heartbeat acknowledgement to fall back on yet; retry after the next one");
   }
   return acceptWithDeadline({ ...state, parkedMs: 0, unparkedSeq: state.seq });
 }

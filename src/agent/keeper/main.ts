@@ -165,7 +165,7 @@ class Keeper {
     });
     chmodSync(this.#socketPath, 0o600);
     this.#socketInode = statSync(this.#socketPath).ino;
-    this.#server.on("error", (error) => this.#log.error("the keeper's socket failed", { reason: error.message }));
+    this.#server.on("error", (error) => this.#log.error("keeper socket error", { reason: error.message }));
     if (this.#guardian.pet !== undefined) this.#petTimer = setInterval(() => this.#pet(), this.#guardian.petMs);
     this.#pidTimer = setInterval(() => this.#refreshPids(), PID_REFRESH_MS);
     this.#log.info("keeper started", {
@@ -177,7 +177,7 @@ class Keeper {
   }
 
   shutdown(): void {
-    this.#log.info("told to end: the keeper stays as long as a VM here has a deadline", { deadlineMs: deadlineMs(this.#state) });
+    this.#log.info("shutdown requested; the keeper keeps running while any VM has a deadline", { deadlineMs: deadlineMs(this.#state) });
     this.#step({ kind: "request", request: { op: "shutdown" } });
   }
 
@@ -198,7 +198,7 @@ class Keeper {
     try {
       this.#guardian.pet?.();
     } catch (error) {
-      this.#log.error("the guardian could not be fed; it will reset the host", { reason: asRoostError(error).message });
+      this.#log.error("failed to feed the guardian; it will reset the host", { reason: asRoostError(error).message });
     }
   }
 
@@ -206,7 +206,7 @@ class Keeper {
   #refreshPids(): void {
     if (![...this.#state.vms.values()].some(({ recipe }) => "processMark" in recipe)) return;
     refreshProcesses().catch((error: unknown) =>
-      this.#log.warn("the host's processes could not be looked at", { reason: asRoostError(error).message }),
+      this.#log.warn("failed to scan the host's processes", { reason: asRoostError(error).message }),
     );
   }
 
@@ -226,7 +226,7 @@ class Keeper {
         this.#state = { ...this.#state, fed: before.fed };
         const earlier = effect.feed.armed && before.fed.armed && effect.feed.deadlineMs < before.fed.deadlineMs;
         if (answer?.ok === true && effect.feed.armed && (earlier || !before.fed.armed))
-          answer = { ok: false, reason: "guardian", detail: "the guardian's feed could not be written" };
+          answer = { ok: false, reason: "guardian", detail: "failed to write the guardian's feed" };
       }
     }
     if (!this.#closed) {
@@ -241,7 +241,7 @@ class Keeper {
     this.#step({ kind: "tick" });
     // Another keeper has taken over the socket. If this one has no VMs, it leaves: two keepers would contradict each other.
     if (this.#state.vms.size === 0 && !this.#ownsSocket()) {
-      this.#log.warn("another keeper has taken over; leaving");
+      this.#log.warn("another keeper has taken over; exiting");
       this.close();
     }
   }
@@ -259,7 +259,7 @@ class Keeper {
       this.#guardian.feed(feed);
       return true;
     } catch (error) {
-      this.#log.error("the guardian's feed could not be written", { reason: asRoostError(error).message });
+      this.#log.error("failed to write the guardian's feed", { reason: asRoostError(error).message });
       return false;
     }
   }
@@ -273,13 +273,13 @@ class Keeper {
         void this.#freeze(effect);
         return;
       case "fenced":
-        this.#log.warn("ending a VM", { vmId: effect.vmId, generation: effect.generation, why: effect.why });
+        this.#log.warn("killing VM", { vmId: effect.vmId, generation: effect.generation, why: effect.why });
         return;
       case "overdue":
-        this.#log.error("a VM could not be ended before its deadline; only a reset of this host can end it, or its last writes", {
+        this.#log.error("failed to kill a VM before its deadline; only a host reset can stop it and its pending writes", {
           vmId: effect.vmId,
           generation: effect.generation,
-          guardian: this.#guardian.name ?? "none: nothing resets this host",
+          guardian: this.#guardian.name ?? "none: nothing will reset this host",
         });
         this.#runs.record({ op: "overdue", vmId: effect.vmId, generation: effect.generation, ...this.#now() });
         return;
@@ -295,7 +295,7 @@ class Keeper {
       if (!this.#closed) this.#step({ kind: "killed", vmId, generation, gone });
     };
     this.#domains.kill(effect.recipe, again).then(ended, (error: unknown) => {
-      this.#log.error("a VM could not be ended; trying again", { vmId, generation, reason: asRoostError(error).message });
+      this.#log.error("failed to kill a VM; retrying", { vmId, generation, reason: asRoostError(error).message });
       ended(false);
     });
   }
@@ -304,7 +304,7 @@ class Keeper {
     const startedMs = performance.now();
     const result = await this.#domains.freeze(recipe);
     const tookMs = Math.round(performance.now() - startedMs);
-    this.#log.warn("no acknowledged time is left: a VM was to stand still", { vmId, generation, outcome: result.outcome, tookMs });
+    this.#log.warn("heartbeats are no longer acknowledged; tried to freeze a VM", { vmId, generation, outcome: result.outcome, tookMs });
     if (result.outcome === "frozen") this.#runs.record({ op: "paused", vmId, generation, ...this.#now() });
     if (!this.#closed) this.#step({ kind: "froze", vmId, generation, ...result });
   }
@@ -318,18 +318,18 @@ class Keeper {
     if (run) this.#runs.record({ op: "begin", vmId, generation, ...this.#now() });
     this.#domains.thaw(recipe, run).then(
       () => {
-        this.#log.info("time is acknowledged again: a VM goes on", { vmId, generation });
+        this.#log.info("heartbeats are acknowledged again; thawed a VM", { vmId, generation });
         thawed("runs");
       },
       (error: unknown) => {
-        this.#log.error("a frozen VM could not go on and is ended", { vmId, generation, reason: asRoostError(error).message });
+        this.#log.error("failed to thaw a VM; killing it", { vmId, generation, reason: asRoostError(error).message });
         thawed("failed");
       },
     );
   }
 
   #recordEnd(vmId: string, generation: number): void {
-    this.#runs.record({ op: "end", vmId, generation, how: "ended by the keeper", ...this.#now() });
+    this.#runs.record({ op: "end", vmId, generation, how: "killed by the keeper", ...this.#now() });
   }
 
   #now(): Stamp {
@@ -342,10 +342,10 @@ class Keeper {
     socket.on("data", (chunk: Buffer) => {
       const error = reader.push(chunk);
       if (error === null) return;
-      this.#log.warn("closing a connection", { reason: error });
+      this.#log.warn("closing connection", { reason: error });
       socket.destroy();
     });
-    socket.on("error", (error) => this.#log.debug("a connection failed", { reason: error.message }));
+    socket.on("error", (error) => this.#log.debug("connection error", { reason: error.message }));
     socket.on("close", () => this.#connections.delete(socket));
   }
 
@@ -354,7 +354,7 @@ class Keeper {
     const id = frame !== null && typeof frame === "object" && typeof frame.id === "number" ? frame.id : 0;
     const request = parseRequest(frame?.request);
     let answer: KeeperResponse;
-    if (request === null) answer = { ok: false, reason: "invalid", detail: "not a request of this protocol" };
+    if (request === null) answer = { ok: false, reason: "invalid", detail: "malformed request" };
     else if (request.op === "list") {
       this.#step({ kind: "tick" });
       answer = { ok: true, status: keeperStatus(this.#state, this.#clock.nowMs(), { pid: process.pid, guardian: this.#guardian.name }) };

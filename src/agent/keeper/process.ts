@@ -64,7 +64,7 @@ export function killStaleKeeper(dataDir: string, log: Logger): void {
   const match = /^(\d+) (\d+)\n?$/.exec(text);
   const pid = Number(match?.[1]);
   if (match === null || pid === process.pid || readStartTicks(pid) !== match[2]) return;
-  log.warn("killing a keeper that does not answer", { pid });
+  log.warn("killing unresponsive keeper", { pid });
   try {
     process.kill(pid, "SIGKILL");
   } catch (error) {
@@ -108,6 +108,6 @@ export async function ensureKeeper(options: SpawnOptions): Promise<"kept" | "sta
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
   const ended = keeper.exitReason();
-  if (ended !== null) throw new RoostError({ kind: "unavailable", reason: `the keeper ${ended}` }, `its log is ${paths.log}`);
+  if (ended !== null) throw new RoostError({ kind: "unavailable", reason: `the keeper ${ended}` }, `see the log: ${paths.log}`);
   throw new RoostError({ kind: "timeout", what: "starting the keeper", afterMs: options.timeoutMs });
 }

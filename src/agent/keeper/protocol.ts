@@ -6,6 +6,7 @@
 import type { KillRecipe } from "../../hypervisor/driver.ts";
 import type { Acknowledgement, Heartbeat, VmGeneration } from "../../model/ha/heartbeat.ts";
 import type { DeadlineRules } from "../../model/ha/quorum-loss.ts";
+import { formatBytes } from "../../base/units.ts";
 
 /** A longer line closes the connection, on both sides. 1,000 claims take about 100 KiB. */
 export const MAX_LINE_BYTES = 4 * 1024 * 1024;
@@ -215,17 +216,17 @@ export class LineReader {
       rest = rest.subarray(end + 1);
       this.#parts = [];
       this.#bytes = 0;
-      if (line.length > MAX_LINE_BYTES) return `a line of more than ${MAX_LINE_BYTES} bytes`;
+      if (line.length > MAX_LINE_BYTES) return `line is longer than ${formatBytes(MAX_LINE_BYTES)}`;
       let value: unknown;
       try {
         value = JSON.parse(line.toString("utf8"));
       } catch {
-        return "a line that is not JSON";
+        return "line is not valid JSON";
       }
       this.#onValue(value);
     }
     this.#parts.push(rest);
     this.#bytes += rest.length;
-    return this.#bytes > MAX_LINE_BYTES ? `a line of more than ${MAX_LINE_BYTES} bytes` : null;
+    return this.#bytes > MAX_LINE_BYTES ? `line is longer than ${formatBytes(MAX_LINE_BYTES)}` : null;
   }
 }

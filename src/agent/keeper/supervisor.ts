@@ -73,12 +73,12 @@ export class KeeperSupervisor {
 
   async #restore(): Promise<void> {
     const { ensureKeeper, requestReconcile, log } = this.#deps;
-    log.warn("the keeper does not answer; starting another");
+    log.warn("keeper is not responding; starting a new one");
     try {
       await ensureKeeper();
       requestReconcile();
     } catch (error) {
-      log.error("no keeper could be started", { reason: asRoostError(error).message });
+      log.error("failed to start the keeper", { reason: asRoostError(error).message });
       await this.#enforceDeadline();
     }
   }
@@ -95,11 +95,11 @@ export class KeeperSupervisor {
       (domain) => domain.clusterId === cluster?.id && vms.get(domain.vmId)?.claim?.deadline !== false,
     );
     if (domains.length === 0) return;
-    log.error("the deadline passed without a keeper: ending its VMs", { vms: domains.length });
+    log.error("deadline passed without a keeper; killing its VMs", { vms: domains.length });
     const ends = await hypervisor.withSession((call) =>
-      Promise.allSettled(domains.map((domain) => call("ending a domain", (session) => session.destroy(domain)))),
+      Promise.allSettled(domains.map((domain) => call("destroying a domain", (session) => session.destroy(domain)))),
     );
     for (const end of ends)
-      if (end.status === "rejected") log.error("a domain could not be ended", { reason: asRoostError(end.reason).message });
+      if (end.status === "rejected") log.error("failed to destroy a domain", { reason: asRoostError(end.reason).message });
   }
 }

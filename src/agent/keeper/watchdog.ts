@@ -70,7 +70,7 @@ export class Watchdog {
     if (before.armed && this.#resetAtMs <= feed.deadlineMs) return;
     // Only a pet arms the device, because the last one was a `V`. One that is armed keeps the earlier deadline, so that no pet follows after it.
     if (!before.armed) this.feed(before);
-    throw new Error(`the watchdog would act at ${this.#resetAtMs}, after ${feed.deadlineMs}`);
+    throw new Error(`the watchdog would fire at ${this.#resetAtMs}, after the deadline ${feed.deadlineMs}`);
   }
 
   /** False if the device cannot be opened, or if a pet would let the host live past the deadline. */
@@ -87,7 +87,7 @@ export class Watchdog {
     if (isLast) this.#release();
     this.#resetAtMs = nowMs() + timeoutMs;
     this.#stopsAtClose = isLast && readAttribute(this.#options.sysDir, "state") === "inactive";
-    if (this.#stopsAtClose) this.#fail("its driver stops it when the keeper ends");
+    if (this.#stopsAtClose) this.#fail("its driver disarms it when the keeper exits");
     return true;
   }
 
@@ -103,7 +103,7 @@ export class Watchdog {
       return fd;
     } catch (error) {
       const isTaken = (error as NodeJS.ErrnoException).code === "EBUSY";
-      this.#fail(isTaken ? "another program has it, such as systemd with RuntimeWatchdogSec" : asRoostError(error).message);
+      this.#fail(isTaken ? "it is in use by another process, such as systemd with RuntimeWatchdogSec" : asRoostError(error).message);
       return null;
     }
   }
@@ -117,7 +117,7 @@ export class Watchdog {
     const { device, log } = this.#options;
     this.#resetAtMs = null;
     if (reason !== this.#lastLogged)
-      log.error("NO GUARDIAN: the watchdog cannot be used, so VMs of this node are not recovered by expiry", { device, reason });
+      log.error("NO GUARDIAN: the watchdog is unusable, so this node's VMs cannot fail over when their claims expire", { device, reason });
     this.#lastLogged = reason;
   }
 }

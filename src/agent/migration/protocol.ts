@@ -55,16 +55,16 @@ export class MigrationWire {
     };
     stream.on("data", (chunk: Buffer) => {
       const messages = reader.push(chunk);
-      if (!Array.isArray(messages)) return this.close(`the other node sent something that is not a migration: ${messages.details}`);
+      if (!Array.isArray(messages)) return this.close(`the other node sent an invalid migration stream: ${messages.details}`);
       for (const message of messages) {
         const error = this.#onFrame(message);
         if (error !== null) return this.close(error);
       }
     });
-    stream.on("error", (error: Error) => lost(`the connection to the other node broke: ${error.message}`));
-    stream.once("close", () => lost("the other node ended the connection"));
+    stream.on("error", (error: Error) => lost(`lost the connection to the other node: ${error.message}`));
+    stream.once("close", () => lost("the other node closed the connection"));
     // If one direction has ended, the connection is useless. Both sides keep theirs open until the end.
-    stream.once("end", () => lost("the other node ended the connection"));
+    stream.once("end", () => lost("the other node closed the connection"));
   }
 
   send(word: WireMessage): void {
@@ -73,13 +73,14 @@ export class MigrationWire {
 
   /** Returns the next message, which must be `expected`. Throws the peer's error, `unavailable` if it is gone, or `timeout`. */
   async receive<S extends WireMessage["say"]>(expected: S, limitMs: number): Promise<Extract<WireMessage, { say: S }>> {
-    const word = await withTimeout(this.#next(), limitMs, `waiting for the other node's ${expected}`);
+    const word = await withTimeout(this.#next(), limitMs, `waiting for "${expected}" from the other node`);
     if (word.say === "failed") throw new RoostError(word.fault);
-    if (word.say !== expected) throw new RoostError({ kind: "internal", reason: `the other node says ${word.say}, not ${expected}` });
+    if (word.say !== expected)
+      throw new RoostError({ kind: "internal", reason: `expected "${expected}" from the other node, got "${word.say}"` });
     return word as Extract<WireMessage, { say: S }>;
   }
 
-  close(reason = "closed here"): void {
+  close(reason = "closed by this node"): void {
     if (!this.closed.aborted) this.#closed.abort(new RoostError({ kind: "unavailable", reason }));
     this.#wake();
     this.body.destroy();
@@ -107,11 +108,11 @@ export class MigrationWire {
       this.body.push(null);
       return null;
     }
-    if (this.#inbox.length >= MAX_QUEUED_MESSAGES) return "the other node's message is too long";
+    if (this.#inbox.length >= MAX_QUEUED_MESSAGES) return "the other node sent a message that is too long";
     try {
       this.#inbox.push(JSON.parse(rest.toString()) as WireMessage);
     } catch {
-      return "the other node's message cannot be read";
+      return "the other node sent a malformed message";
     }
     this.#wake();
     return null;

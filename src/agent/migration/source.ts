@@ -49,7 +49,8 @@ export async function sendMigration(
   const settings = getSettings(view);
   const { migration } = vm;
   const target = view.nodes.get(migration?.claim.nodeId ?? "");
-  if (migration === undefined || target === undefined) throw new RoostError({ kind: "conflict", reason: "there is no migration any more" });
+  if (migration === undefined || target === undefined)
+    throw new RoostError({ kind: "conflict", reason: "the migration is no longer in progress" });
   const log = deps.log.child("migration", { vmId: vm.id, to: target.name });
   const timeoutMs = settings["vm.migrateTimeoutMs"];
   const late = AbortSignal.timeout(timeoutMs);
@@ -125,13 +126,13 @@ function reportProgress(deps: SourceDeps, vmId: string, progress: JobProgress, l
   if (task === undefined || job?.nodeId !== nodeId) return;
   const { path, attempt } = job;
   deps.propose({ type: "task.progress", taskId: task.id, path, attempt, nodeId, steps: [], progress }).catch((error: unknown) => {
-    log.debug("the progress was not told", { reason: asRoostError(error).message });
+    log.debug("failed to report migration progress", { reason: asRoostError(error).message });
   });
 }
 
 /** A guest that writes makes more to send, so the percentage may fall. */
 function toJobProgress({ sentBytes, leftBytes }: PushProgress, target: string): JobProgress {
-  return { what: `memory to ${target}`, done: sentBytes, total: sentBytes + leftBytes, unit: "bytes" };
+  return { what: `copying memory to ${target}`, done: sentBytes, total: sentBytes + leftBytes, unit: "bytes" };
 }
 
 /** Uses this node's own certificate, and expects the certificate of exactly the target. */
@@ -171,7 +172,7 @@ async function connect(
   const refused = (answer: IncomingHttpHeaders): void => {
     const status = answer["grpc-status"];
     if (status !== undefined && status !== "0")
-      wire.close(`the target refused: ${decodeURIComponent(String(answer["grpc-message"] ?? status))}`);
+      wire.close(`the target rejected the migration: ${decodeURIComponent(String(answer["grpc-message"] ?? status))}`);
   };
   stream.once("response", refused);
   stream.once("trailers", refused);

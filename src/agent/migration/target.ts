@@ -50,7 +50,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
       migration?.phase === "incoming" &&
       migration.claim.nodeId === deps.nodeId &&
       migration.claim.generation === generation;
-    if (!wanted) throw new RoostError({ kind: "conflict", reason: "the cluster's state has no such migration to this node" });
+    if (!wanted) throw new RoostError({ kind: "conflict", reason: "the cluster state has no such migration to this node" });
     const ref = { vmId, generation };
     const log = deps.log.child("migration", { vmId, from: caller });
     const timeoutMs = getSettings(view)["vm.migrateTimeoutMs"];
@@ -74,12 +74,12 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
           if (spec.serialLogPath !== null) {
             const before = Buffer.concat([Buffer.from(printed, "base64"), MIGRATED_BANNER]);
             await appendFile(spec.serialLogPath, before).catch((thrown: unknown) =>
-              log.warn("what the guest has printed before could not be kept", { reason: asRoostError(thrown).message }),
+              log.warn("failed to carry over the serial console log", { reason: asRoostError(thrown).message }),
             );
           }
           await immigration.complete(Buffer.from(receipt, "base64"));
           wire.send({ say: "complete" });
-          log.info("the guest has arrived, and waits for the hand-over");
+          log.info("VM received; waiting for the handover");
           // The VM's row says which node has it, and this ends the wait. If the source has gone, the next look finds out.
           if (!ended.aborted) await once(ended, "abort");
           await carried;
@@ -87,15 +87,15 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
           await immigration.close();
         }
       } catch (error) {
-        log.warn("a VM could not be received", { reason: asRoostError(error).message });
+        log.warn("incoming migration failed", { reason: asRoostError(error).message });
         fail(error);
       } finally {
         wire.close();
       }
     });
-    if (!taken) throw new RoostError({ kind: "conflict", reason: "this node has other work to do for the VM first" });
+    if (!taken) throw new RoostError({ kind: "conflict", reason: "this node is busy with another operation on the VM" });
   } catch (error) {
-    deps.log.warn("a migration was refused", { from: caller, reason: asRoostError(error).message });
+    deps.log.warn("rejected an incoming migration", { from: caller, reason: asRoostError(error).message });
     fail(error);
   }
 }

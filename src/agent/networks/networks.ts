@@ -180,7 +180,7 @@ export class NetworkReconciler {
     const statuses = wanted.networks.map(({ id, own, lan }): NetworkStatus => {
       const problem =
         problems.get(id) ??
-        (own === null && lan === undefined && fabric.mode === "bridged" ? "the subnet has no address left for this node" : "");
+        (own === null && lan === undefined && fabric.mode === "bridged" ? "the subnet has no free address for this node" : "");
       if (problem === "") this.#usable.add(id);
       return {
         networkId: id,
@@ -193,7 +193,7 @@ export class NetworkReconciler {
     if (JSON.stringify(statuses) === JSON.stringify(this.#statuses) && fabric.wireguardKey === this.#ownKey) return;
     this.#ownKey = fabric.wireguardKey;
     this.#statuses = statuses;
-    for (const { networkId, problem } of statuses) if (problem !== "") log.warn("a network is not as it should be", { networkId, problem });
+    for (const { networkId, problem } of statuses) if (problem !== "") log.warn("network has a problem", { networkId, problem });
     this.#notifyChange();
   }
 
@@ -213,7 +213,9 @@ export class NetworkReconciler {
     const [own = ""] = await ipOf(wanted.underlay.own);
     const others = (await Promise.all(wanted.underlay.others.map(ipOf))).flat();
     const reason =
-      unknown.length === 0 ? "" : `VMs on other nodes may not be reached, for their addresses are not known (${unknown.join("; ")})`;
+      unknown.length === 0
+        ? ""
+        : `VMs on other nodes may be unreachable, because the addresses of those nodes could not be resolved (${unknown.join("; ")})`;
     const peers = (wanted.tunnel?.peers ?? []).flatMap((peer) => {
       const host = this.#addresses.get(peer.host)?.[0];
       return host === undefined ? [] : [{ ...peer, host }];

@@ -22,9 +22,10 @@ export function createNicUpHook(dir: string): NicUpHook {
     for (const { script, mac, ip = "", network = "" } of nics) {
       if (script === undefined) continue;
       const path = join(dir, script);
-      const refusal = (reason: string): RoostError => precondition(`the script of NIC ${mac}: ${reason}`, `check ${path} on the node`);
+      const refusal = (reason: string): RoostError =>
+        precondition(`cannot run the script of NIC ${mac}: ${reason}`, `check ${path} on the node`);
       const file = isScriptName(script) ? await stat(path).catch(() => null) : null;
-      const why = file === null ? "there is no such file" : checkTrustedFile(file);
+      const why = file === null ? "no such file" : checkTrustedFile(file);
       if (why !== null) throw refusal(`${path}: ${why}`);
       const made = (await devices()).nics.find((nic) => nic.mac === mac);
       const env = {

@@ -66,7 +66,7 @@ export class ProbeRunner {
       this.#current = found;
       if (differs && this.#running) changed();
     } catch (error) {
-      log.warn("the probes could not be run", { folder: this.#dir, reason: asRoostError(error).message });
+      log.warn("failed to run probes", { folder: this.#dir, reason: asRoostError(error).message });
     }
     if (this.#running) this.#cancel = clock.after(INTERVAL_MS, () => void this.#runOnce());
   }
@@ -113,8 +113,8 @@ function parseOutput(file: string, text: string, values: Map<string, { value: st
       problems.push(`${file}: line ${i + 1} is not KEY=VALUE: ${JSON.stringify(trimmed.slice(0, 60))}`);
     else if (value.length > MAX_VALUE_LENGTH)
       problems.push(`${file}: line ${i + 1}: the value of ${key} is longer than ${MAX_VALUE_LENGTH} characters`);
-    else if (values.has(key)) problems.push(`${file}: line ${i + 1}: ${key} was printed by ${values.get(key)?.file ?? ""} already`);
-    else if (values.size >= MAX_VALUES) problems.push(`${file}: line ${i + 1}: there are ${MAX_VALUES} values already, ${key} is left out`);
+    else if (values.has(key)) problems.push(`${file}: line ${i + 1}: ${key} was already set by ${values.get(key)?.file ?? ""}`);
+    else if (values.size >= MAX_VALUES) problems.push(`${file}: line ${i + 1}: ignoring ${key}, because the limit is ${MAX_VALUES} values`);
     else values.set(key, { value, file });
   }
 }
@@ -128,7 +128,7 @@ async function listExecutables(dir: string, problems: string[]): Promise<string[
     if (row === null || !row.isFile() || (row.mode & 0o111) === 0) continue;
     const reason = checkTrustedFile(row);
     if (reason !== null) problems.push(`${name}: ${reason}`);
-    else if (found.length >= MAX_FILES) problems.push(`${name}: there are ${MAX_FILES} probes already: not run`);
+    else if (found.length >= MAX_FILES) problems.push(`${name}: skipped, because the limit is ${MAX_FILES} probes`);
     else found.push(name);
   }
   return found;

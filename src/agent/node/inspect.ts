@@ -25,7 +25,7 @@ export async function inspectNode({ nodeId, driver, silence = null, keeper, pool
   const sessions = driver?.sessions() ?? 0;
   const [domains, kept, stored, detached] = await Promise.all([
     silence === null ? tryInspect([], "listing domains", () => listDomains(driver)) : { value: [], problem: silence },
-    tryInspect([], "asking the keeper", async () => (await keeper.list()).vms),
+    tryInspect([], "querying the keeper", async () => (await keeper.list()).vms),
     tryInspect({ volumes: [], missingPools: [] }, "listing volumes", async () => listVolumes(isFull ? await pools() : [])),
     tryInspect([], "checking disk files", () => listDetachedDisks(silence === null ? driver : null, onlyVmId)),
   ]);

@@ -43,8 +43,8 @@ export class RunLog {
   /** Resolves when the record is on the disk, or the disk is too slow for this. */
   async sync(record: RunRecord): Promise<void> {
     const written = new Promise<void>((resolve) => this.#add(record, resolve));
-    await withTimeout(written, SYNC_TIMEOUT_MS, "writing a run down").catch((thrown: unknown) =>
-      this.#options.log.warn("the record of a run is not on the disk yet; the VM starts nevertheless", {
+    await withTimeout(written, SYNC_TIMEOUT_MS, "writing a run record").catch((thrown: unknown) =>
+      this.#options.log.warn("run record is not on disk yet; starting the VM anyway", {
         reason: asRoostError(thrown).message,
       }),
     );
@@ -57,7 +57,7 @@ export class RunLog {
   }
 
   async close(): Promise<void> {
-    await withTimeout(this.#writing ?? Promise.resolve(), SYNC_TIMEOUT_MS, "writing runs down").catch(() => {});
+    await withTimeout(this.#writing ?? Promise.resolve(), SYNC_TIMEOUT_MS, "flushing run records").catch(() => {});
     await this.#file?.close();
     this.#file = null;
   }
@@ -84,7 +84,7 @@ export class RunLog {
         this.#lost -= lost;
       } catch (thrown) {
         this.#lost += batch.length;
-        this.#options.log.warn("the records of runs could not be written", { reason: asRoostError(thrown).message, records: batch.length });
+        this.#options.log.warn("failed to write run records", { reason: asRoostError(thrown).message, records: batch.length });
         await this.#file?.close().catch(() => {});
         this.#file = null;
       }

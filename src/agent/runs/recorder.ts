@@ -91,7 +91,7 @@ export class RunRecorder {
       },
       destroy: async (ref) => {
         await session.destroy(ref);
-        this.#onEnd(ref, "ended by the agent");
+        this.#onEnd(ref, "stopped by the agent");
       },
       migrateOut: async (ref) => {
         const emigration = await session.migrateOut(ref);
@@ -157,7 +157,7 @@ export class RunRecorder {
     for (const [key, atMs] of this.#endedAt) if (requestedMs - atMs > LIST_TIMEOUT_MS) this.#endedAt.delete(key);
     // A VM that started while the list was made may be missing in it.
     for (const [key, run] of this.#open)
-      if (!there.has(key) && Math.max(run.begin.bootMs, run.seenMs ?? 0) < requestedMs) this.#onEnd(run, "found gone");
+      if (!there.has(key) && Math.max(run.begin.bootMs, run.seenMs ?? 0) < requestedMs) this.#onEnd(run, "disappeared");
   }
 
   /** @param atMs a time when it certainly ran, bootMs */
@@ -180,7 +180,7 @@ export class RunRecorder {
   /** Durably records that the VM is paused for handover, before anyone is notified. A rollback starts a new run. */
   async #onMigratedOut(ref: DomainRef, movedTo: number): Promise<void> {
     this.#migratedOut.add(runKey(ref));
-    const record = this.#close(ref, "moved on by live migration", movedTo);
+    const record = this.#close(ref, "live migrated", movedTo);
     if (record !== null) await this.#log.sync(record);
   }
 
@@ -224,10 +224,10 @@ export class RunRecorder {
 const LIST_TIMEOUT_MS = 60_000;
 
 const END_REASONS = {
-  shutdown: "powered off by its guest",
-  host: "ended by its host",
-  destroyed: "ended by force",
-  crashed: "its emulator crashed or was killed",
+  shutdown: "shut down by the guest",
+  host: "stopped by the host",
+  destroyed: "forced off",
+  crashed: "hypervisor process crashed or was killed",
   unknown: "ended",
 } as const;
 

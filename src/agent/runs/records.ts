@@ -111,7 +111,7 @@ export function buildRuns(files: readonly (readonly RunRecord[])[], now: Stamp, 
       return { ...base, sureToMs, toMs: wallOf(end.pausedAt ?? end.at) + TICK_MS, ended: end.how, hostWentDown: false };
     if (one.from.bootId === now.bootId) return { ...base, sureToMs, toMs: null, ended: "", hostWentDown: false };
     const next = boots[boots.findIndex((boot) => boot.bootId === one.from.bootId) + 1] ?? now;
-    return { ...base, sureToMs, toMs: wallOf(next), ended: "its host went down", hostWentDown: true };
+    return { ...base, sureToMs, toMs: wallOf(next), ended: "host went down", hostWentDown: true };
   });
   return { runs, sinceMs: all[0] === undefined ? 0 : wallOf(all[0]), lost };
 }

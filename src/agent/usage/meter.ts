@@ -123,7 +123,7 @@ export class UsageMeter implements UsageSource {
     } catch (thrown) {
       // What was true then is not now.
       this.#vms = new Map();
-      if (!this.#isFailing) log.debug("the hypervisor does not say what its VMs use", { reason: asRoostError(thrown).message });
+      if (!this.#isFailing) log.debug("failed to read VM usage from the hypervisor", { reason: asRoostError(thrown).message });
       this.#isFailing = true;
       return;
     }
@@ -157,13 +157,13 @@ export class UsageMeter implements UsageSource {
 
 async function readStats(driver: Pick<Driver, "login">, clock: Clock): Promise<DomainStats[]> {
   const coming = driver.login();
-  const session = await withTimeout(coming, STATS_TIMEOUT_MS, "logging in to the hypervisor", clock).catch((thrown: unknown) => {
+  const session = await withTimeout(coming, STATS_TIMEOUT_MS, "connecting to the hypervisor", clock).catch((thrown: unknown) => {
     // A session that comes later must not stay open.
     coming.then((late) => late.logout()).catch(() => {});
     throw thrown;
   });
   try {
-    return await withTimeout(session.stats(), STATS_TIMEOUT_MS, "asking what VMs use", clock);
+    return await withTimeout(session.stats(), STATS_TIMEOUT_MS, "reading VM usage", clock);
   } finally {
     await session.logout();
   }

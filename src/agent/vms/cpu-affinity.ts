@@ -100,13 +100,13 @@ export class CpuConfiner {
     try {
       await this.#deps.hypervisor.withSession(async (call) => {
         for (const { vmId, generation, vcpus, cpus } of wishes) {
-          await call("confining a domain", (session) => session.confine({ vmId, generation }, { vcpus, cpus }));
+          await call("setting CPU affinity", (session) => session.confine({ vmId, generation }, { vcpus, cpus }));
           this.#applied.set(`${vmId} ${generation}`, cpus.join());
         }
       });
     } catch (error) {
       // The VM may have ended meanwhile. The next look finds what is left to do.
-      this.#deps.log.warn("a VM could not be kept off CPUs that belong to others", { reason: asRoostError(error).message });
+      this.#deps.log.warn("failed to move a VM off CPUs that are dedicated to other VMs", { reason: asRoostError(error).message });
     }
   }
 }

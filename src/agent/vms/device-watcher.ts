@@ -59,7 +59,7 @@ export class DeviceWatcher {
         if (!(await this.#report(vm))) continue;
       } catch (error) {
         this.#checked.delete(vm.id);
-        log.info("could not report the devices of a VM", { vmId: vm.id, reason: asRoostError(error).message });
+        log.info("failed to report a VM's devices", { vmId: vm.id, reason: asRoostError(error).message });
       }
       this.#notBeforeMs.set(vm.id, clock.monotonicMs() + BACKOFF_MS);
       scheduleCheck(BACKOFF_MS + 5);
@@ -86,7 +86,7 @@ export class DeviceWatcher {
   async #report(vm: Vm): Promise<boolean> {
     const ref = { vmId: vm.id, generation: vm.claim?.generation ?? 0 };
     const { disks, nics, layout } = await this.#deps.hypervisor.withSession((call) =>
-      call("reading the devices of a domain", async (session) => ({
+      call("reading the domain's devices", async (session) => ({
         ...(await session.devices(ref)),
         layout: await session.layout?.(ref),
       })),

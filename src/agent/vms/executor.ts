@@ -72,7 +72,7 @@ export class Executor {
       // Other plans are ignored. The VM is looked at again when the present plan ends.
       if (plan.goal !== "end" && plan.goal !== "leftover" && plan.goal !== "cancel") return;
       work.next = plan;
-      work.abort.abort(new RoostError({ kind: "conflict", reason: `overtaken: ${plan.goal}` }));
+      work.abort.abort(new RoostError({ kind: "conflict", reason: `superseded by ${plan.goal}` }));
       return;
     }
     this.#queue.set(plan.vmId, plan);
@@ -91,7 +91,7 @@ export class Executor {
   /** Ends work that is no longer wanted. The next look decides what follows. */
   interrupt(unwanted: (plan: Plan) => boolean): void {
     for (const work of this.#active.values()) {
-      if (unwanted(work.plan)) work.abort.abort(new RoostError({ kind: "conflict", reason: `${work.plan.goal} is over` }));
+      if (unwanted(work.plan)) work.abort.abort(new RoostError({ kind: "conflict", reason: `${work.plan.goal} is no longer needed` }));
     }
   }
 
@@ -107,7 +107,7 @@ export class Executor {
     this.#queue.clear();
     for (const work of this.#active.values()) {
       work.next = null;
-      work.abort.abort(new RoostError({ kind: "unavailable", reason: "the agent stops" }));
+      work.abort.abort(new RoostError({ kind: "unavailable", reason: "the agent is stopping" }));
     }
     if (this.#active.size > 0) await new Promise<void>((resolve) => this.#idle.push(resolve));
   }
@@ -144,8 +144,8 @@ export class Executor {
     } catch (error) {
       const reason = asRoostError(error).message;
       // Each migration ends in this way on its source.
-      if (work.abort.signal.aborted) log.info("a plan was stopped", { reason });
-      else log.warn("a plan failed", { reason });
+      if (work.abort.signal.aborted) log.info("plan aborted", { reason });
+      else log.warn("plan failed", { reason });
       if (plan.job !== null && !work.abort.signal.aborted) {
         cache.trackJob(plan, plan.job).lastProblem = reason;
         cache.step(plan, plan.job, STEPS.waits, reason);
@@ -154,7 +154,9 @@ export class Executor {
       if (work.next === null) cache.retryLater(plan);
     }
     stopReporting();
-    await operations.close().catch((error: unknown) => log.warn("logging out failed", { reason: asRoostError(error).message }));
+    await operations
+      .close()
+      .catch((error: unknown) => log.warn("failed to close the hypervisor session", { reason: asRoostError(error).message }));
     this.#active.delete(plan.vmId);
     if (work.next !== null && !this.#stopped) this.#queue.set(plan.vmId, work.next);
     this.#startQueued();
@@ -176,7 +178,7 @@ export class Executor {
         if (action.op === "push") return await this.#onMigrationFailed(work, operations, error, log);
         // Another plan replaces this one, or the agent stops. The next plan, or the next agent, continues from what it finds.
         if (work.abort.signal.aborted && !(error instanceof ClaimLostError)) throw error;
-        log.warn("could not be done", { op: action.op, reason: asRoostError(error).message });
+        log.warn("operation failed", { op: action.op, reason: asRoostError(error).message });
         await this.#onFailure(plan, action, operations, error);
         return;
       }
@@ -186,7 +188,7 @@ export class Executor {
   /** The source keeps its VM and the cluster notifies the target. Skipped on shutdown, and after an abort, which already did so. */
   async #onMigrationFailed(work: ActivePlan, operations: Operations, error: unknown, log: Logger): Promise<void> {
     const { message } = asRoostError(error);
-    log.warn("a VM was not migrated", { reason: message });
+    log.warn("migration failed", { reason: message });
     if (!work.abort.signal.aborted) await operations.run({ op: "report", observed: { kind: "not-migrated", detail: message } });
   }
 
@@ -251,7 +253,7 @@ export class Executor {
       await reporter.progress(job, unreportedSteps(record), record.progress);
       record.toldSteps = count;
     } catch (error) {
-      log.debug("the progress of a job could not be reported", { reason: asRoostError(error).message });
+      log.debug("failed to report job progress", { reason: asRoostError(error).message });
     }
   }
 }
@@ -303,7 +305,7 @@ function isTransient(action: Action, error: unknown, acted: boolean): boolean {
 function toTaskError(job: DispatchedJob, thrown: unknown, acted: boolean): TaskError {
   const error = asRoostError(thrown);
   if (acted && (error instanceof JobTimeoutError || isRetryable(error.fault)))
-    return { ...OUTCOME_UNKNOWN, message: `${error.message}: it is not known whether it happened, and it is not repeated` };
+    return { ...OUTCOME_UNKNOWN, message: `${error.message}; the operation may or may not have taken effect, so it is not retried` };
   if (error instanceof JobTimeoutError) return jobTimeoutError(job, error.fault.kind === "timeout" ? error.fault.what : error.message);
   if (error instanceof DiskLostError) return { code: "disk-lost", message: error.message, hint: error.hint ?? "" };
   if (error instanceof DiskLockedError) return { code: "disk-held", message: error.message, hint: error.hint ?? "" };

@@ -68,7 +68,7 @@ export interface OperationDeps {
 
 type VolumeRunner = <T>(what: string, run: (call: VolumeCall) => Promise<T>) => Promise<T>;
 
-const NOT_WHILE_RUNNING: ErrorInfo = { kind: "precondition", reason: "this cannot be changed while the VM runs" };
+const NOT_WHILE_RUNNING: ErrorInfo = { kind: "precondition", reason: "this cannot be changed while the VM is running" };
 
 /** Time limit for operations that belong to no job, or that must finish in any case. */
 export const SHORT_TIMEOUT_MS = 15_000;
@@ -80,7 +80,7 @@ const DESTROY_TIMEOUT_MS = 5_000;
 export class KeeperRejectedError extends RoostError {
   readonly reply: KeeperReply & { ok: false };
   constructor(reply: KeeperReply & { ok: false }) {
-    super({ kind: "conflict", reason: `the keeper refused: ${reply.detail}` });
+    super({ kind: "conflict", reason: `the keeper rejected the request: ${reply.detail}` });
     this.reply = reply;
   }
 }
@@ -126,7 +126,7 @@ export class Operations {
     const { job } = this.#plan;
     const limit: Timeout = always || job === null ? SHORT_TIMEOUT_MS : "job";
     const awaitReport = (what: Promise<void>): Promise<void> =>
-      this.#withTimeout("telling the cluster", SHORT_TIMEOUT_MS, null, () => what);
+      this.#withTimeout("reporting to the cluster", SHORT_TIMEOUT_MS, null, () => what);
     const hypervisor = async (what: string, run: (session: Session) => Promise<void>): Promise<void> => {
       await this.#withTimeout(what, limit, always ? null : this.#signal, async () => run(await this.session()));
     };
@@ -145,11 +145,11 @@ export class Operations {
       case "prepare-devices":
         return await this.#prepareDevices(onVolumes);
       case "plug":
-        return await hypervisor("changing its devices", (session) => this.#hotplug(session));
+        return await hypervisor("updating devices", (session) => this.#hotplug(session));
       case "clean-made":
         await volumes.detach(ref);
-        await onVolumes("taking disks back", (call) => volumes.rollbackPrepare(this.#requireVm(), call));
-        return this.#step(STEPS.disksDeleted, "those made by this start");
+        await onVolumes("rolling back disks", (call) => volumes.rollbackPrepare(this.#requireVm(), call));
+        return this.#step(STEPS.disksDeleted, "disks created by this start");
       case "clean-disks": {
         const vm = this.#deps.view().vms.get(ref.vmId);
         if (vm !== undefined) await onVolumes("deleting disks", (call) => volumes.clean(vm, call));
@@ -166,7 +166,7 @@ export class Operations {
         return this.#step(STEPS.registered, "");
       }
       case "begin":
-        if (job === null) throw new RoostError({ kind: "internal", reason: "there is no job to begin" });
+        if (job === null) throw new RoostError({ kind: "internal", reason: "no job to start" });
         await awaitReport(reporter.begin(job));
         return this.#step(STEPS.begun, "");
       case "define": {
@@ -182,7 +182,7 @@ export class Operations {
           throw error;
         }
         if (this.#deps.nicsUp !== undefined)
-          await hypervisor("running the scripts of its NICs", (session) => this.#nicsUp(session, this.#requireVm().definition.nics));
+          await hypervisor("running NIC scripts", (session) => this.#nicsUp(session, this.#requireVm().definition.nics));
         return this.#step(STEPS.startedPaused, "");
       case "confirm":
         this.#requireVm();
@@ -221,13 +221,13 @@ export class Operations {
       case "destroy": {
         const was = await this.#destroy(limit, always ? null : this.#signal);
         const disks = this.#sharedDisks();
-        await this.#withTimeout("waiting for its last writes", limit, always ? null : this.#signal, () => volumes.waitForWrites(disks));
+        await this.#withTimeout("waiting for pending writes", limit, always ? null : this.#signal, () => volumes.waitForWrites(disks));
         cache.entry(ref).ended = true;
         if (was) this.#step(STEPS.ended, "");
         return;
       }
       case "undefine":
-        await hypervisor("forgetting the domain", (session) => session.undefine(ref));
+        await hypervisor("undefining the domain", (session) => session.undefine(ref));
         return await volumes.detach(ref);
       case "unregister":
         await this.#callKeeper(keeper.unregister(ref));
@@ -240,7 +240,7 @@ export class Operations {
       case "report":
         return await awaitReport(reporter.report(ref.vmId, ref.generation, action.observed));
       case "answer":
-        if (job === null) throw new RoostError({ kind: "internal", reason: "there is no job to answer" });
+        if (job === null) throw new RoostError({ kind: "internal", reason: "no job to report on" });
         return await awaitReport(reporter.finish(job, action.error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
     }
   }
@@ -265,7 +265,7 @@ export class Operations {
     const changes = await this.#deviceChanges(session);
     const { removedDisks, removedNics, grownDisks, addedNics, left } = changes;
     const { endangered, blocked, pending } = planUnplugs(this.#requireVm(), await session.devices(ref), changes);
-    const reason = `a hot plug now would make the guest release ${endangered.join(", ")}, whose cancelled removal is still pending`;
+    const reason = `hot plugging now would make the guest release ${endangered.join(", ")}, whose cancelled removal is still pending`;
     const change = (name: string, step: string, work: () => Promise<void>): Promise<void> =>
       this.#tryOrSkip(name, async () => {
         if (blocked.includes(name)) throw new RoostError({ kind: "precondition", reason });
@@ -332,12 +332,12 @@ export class Operations {
       return status !== null && status.state !== "defined";
     };
     try {
-      return await this.#withTimeout("ending the domain", DESTROY_TIMEOUT_MS, signal, async () => end(await this.session()));
+      return await this.#withTimeout("destroying the domain", DESTROY_TIMEOUT_MS, signal, async () => end(await this.session()));
     } catch (error) {
       if (signal?.aborted === true || !isRetryable(asRoostError(error).fault)) throw error;
       const session = await this.#deps.hypervisor.login("direct");
       try {
-        return await this.#withTimeout("ending the domain's process", limit, signal, () => end(session));
+        return await this.#withTimeout("killing the domain's process", limit, signal, () => end(session));
       } finally {
         await session.logout();
       }
@@ -349,7 +349,7 @@ export class Operations {
     this.#migration?.over();
     const session = await this.#session?.catch(() => null);
     this.#session = null;
-    if (session) await this.#withTimeout("logging out of the hypervisor", SHORT_TIMEOUT_MS, null, () => session.logout());
+    if (session) await this.#withTimeout("disconnecting from the hypervisor", SHORT_TIMEOUT_MS, null, () => session.logout());
   }
 
   async session(): Promise<Session> {
@@ -386,7 +386,7 @@ export class Operations {
     const vm = this.#deps.view().vms.get(vmId);
     const held = vm === undefined ? null : findClaim(vm, this.#deps.nodeId);
     if (held?.generation === generation) return held;
-    throw new ClaimLostError({ kind: "conflict", reason: `generation ${generation} is no longer this node's` });
+    throw new ClaimLostError({ kind: "conflict", reason: `generation ${generation} no longer belongs to this node` });
   }
 
   /** The VM's row, if this node still has the claim of this generation. An incoming claim does not count. */
@@ -400,7 +400,8 @@ export class Operations {
   }
 
   #spec(vm: Vm): DomainSpec {
-    if (this.#attachments === null) throw new RoostError({ kind: "internal", reason: "a domain is defined before its disks are prepared" });
+    if (this.#attachments === null)
+      throw new RoostError({ kind: "internal", reason: "cannot define a domain before its disks are prepared" });
     return buildDomainSpec(vm, this.ref, this.#attachments, this.#deps);
   }
 

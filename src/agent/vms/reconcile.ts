@@ -14,6 +14,7 @@ import type { Claim, Migration, Vm, VmState } from "../../model/vm/vm.ts";
 import type { VmObservation } from "../../state/vm/commands.ts";
 import type { RegisteredVm } from "../keeper/protocol.ts";
 import type { Action, DispatchedJob, Goal, Plan, ReconcileInput, VmCacheEntry } from "./plan.ts";
+import { formatDurationExact } from "../../base/units.ts";
 
 /** A guest may ignore the power button while it boots. It is asked again after this time. */
 export const SHUTDOWN_RETRY_MS = 15_000;
@@ -24,7 +25,7 @@ export function jobId({ taskId, path, attempt }: JobKey): string {
 
 /** For people: `power-on`, `undo of configure`. */
 export function formatJob({ name, undo }: Pick<DispatchedJob, "name" | "undo">): string {
-  return undo ? `undo of ${name}` : name;
+  return undo ? `rollback of ${name}` : name;
 }
 
 /** Returns the plans for all VMs that need something, at most one for each. */
@@ -89,13 +90,13 @@ function findJobFailure(job: DispatchedJob, memory: VmCacheEntry | null, nowMs: 
 
 /** The error of a job that took longer than its setting allows. */
 export function jobTimeoutError(job: DispatchedJob, lastProblem: string): TaskError {
-  const limit = `${job.limitMs} ms (setting ${job.setting})`;
+  const limit = `${formatDurationExact(job.limitMs)} (setting ${job.setting})`;
   if (job.name === "wait-for-power-off") {
-    const hint = "force-shutdown ends it without asking the guest; if the guest needs longer, raise the setting and shut down again";
+    const hint = "force it off with `roost vm force-shutdown`, or raise the setting and try again if the guest needs longer";
     return { code: "timeout", message: `the guest did not shut down within ${limit}`, hint };
   }
-  const last = lastProblem === "" ? "" : `; at last: ${lastProblem}`;
-  return { code: "timeout", message: `${formatJob(job)} took longer than ${limit}${last}`, hint: "" };
+  const last = lastProblem === "" ? "" : `; last error: ${lastProblem}`;
+  return { code: "timeout", message: `${formatJob(job)} timed out after ${limit}${last}`, hint: "" };
 }
 
 function planVm(vmId: string, domain: DomainStatus | null, input: ReconcileInput): Plan | null {
@@ -159,7 +160,7 @@ function planIncoming(
   if (!input.fresh) return null;
   const ended = domain === null && kept !== null && kept.phase !== "live";
   if (migration.phase === "aborting" || ended) {
-    const detail = ended ? "its deadline passed on the target node" : "";
+    const detail = ended ? "its claim expired on the target node" : "";
     return plan("end", [...TEARDOWN, { op: "report", observed: { kind: "incoming-gone", detail } }]);
   }
   if (domain === null && kept === null) return null; // the source has not come yet
@@ -175,7 +176,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
   });
   if (kept !== null && kept.phase !== "live") return gone({ kind: "gone", cause: "fenced", detail: END_REASONS[kept.why] });
   const ended = (otherwise: VmObservation & { kind: "gone" }): Plan => gone(memory?.gone ?? otherwise);
-  const crashed = (): Plan => ended({ kind: "gone", cause: "crashed", detail: "its domain is gone" });
+  const crashed = (): Plan => ended({ kind: "gone", cause: "crashed", detail: "its domain disappeared" });
   if (job === null) {
     switch (vm.state) {
       case "prolog":
@@ -246,11 +247,11 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
 }
 
 const END_REASONS: Record<RegisteredVm["why"], string> = {
-  "": "its process ended while it was frozen",
-  deadline: "its deadline passed without an acknowledgement",
-  "left-out": "it was left out of the node's claims",
-  "frozen-too-long": "it had been frozen for longer than ha.freezeMs",
-  "not-thawed": "it could not go on after it had been frozen",
+  "": "its process exited while it was frozen",
+  deadline: "its claim expired without being renewed",
+  "left-out": "the node no longer holds its claim",
+  "frozen-too-long": "it was frozen for longer than ha.freezeMs",
+  "not-thawed": "it could not be thawed",
   recovered: "it was frozen when the cluster was recovered, and its disks may have changed since",
 };
 
@@ -305,7 +306,7 @@ function planWithDomain(
   if (kept === null || kept.generation !== claim.generation) {
     if (domain !== "paused" || stoppedBy !== "freeze") return { ...plan("adopt", [{ op: "register" }]), job: null };
     // An earlier keeper froze it, and nobody knows when.
-    const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "it was frozen, and its keeper has ended since" };
+    const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "the keeper exited while the VM was frozen" };
     return input.fresh ? { ...plan("end", [...TEARDOWN, { op: "report", observed }]), job: null } : null;
   }
   if (!input.fresh) return null;
@@ -322,7 +323,7 @@ function planWithDomain(
       // The complete guest had arrived, but the source does not answer any more. Only the cluster's state can say whether the VM was handed over.
       const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && shouldStayPaused(vm));
       if (stoppedBy === "signal") return giveUp("its QEMU process was stopped by a signal (SIGSTOP)");
-      if (!isReady) return giveUp(input.notReady ?? "the source's agent was restarted");
+      if (!isReady) return giveUp(input.notReady ?? "the agent on the source node restarted");
       const done: VmObservation = { kind: "handed-over", generation: migration.claim.generation };
       return plan("emigrate", [{ op: "push" }, { op: "report", observed: done }, ...TEARDOWN]);
     }
@@ -331,7 +332,7 @@ function planWithDomain(
     if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
       return plan("end", [
         ...TEARDOWN,
-        { op: "report", observed: { kind: "gone", cause: "fenced", detail: "its node was told to end it" } },
+        { op: "report", observed: { kind: "gone", cause: "fenced", detail: "its node was ordered to stop it" } },
       ]);
     const before = lastKnownState(vm);
     // QEMU reopens and locks its disks only on resume. Without that, the next migration or disk resize would crash it.
@@ -408,7 +409,7 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
   const plan = (actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal: "job", job, actions });
   const gone = (observed: VmObservation): Plan => ({ ...plan([...TEARDOWN, { op: "report", observed }]), goal: "end", job: null });
   const failed = findJobFailure(job, memory, input.nowMs);
-  const reason = input.notReady ?? "the hypervisor does not answer";
+  const reason = input.notReady ?? "the hypervisor is not responding";
   switch (job.name) {
     case "configure":
       return plan(job.undo ? [...TEARDOWN, ...cleanupActions(job), reportAction(null)] : [reportAction(null)]);
@@ -425,7 +426,7 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
     default:
   }
   if (failed === null) return null;
-  const hint = "force-shutdown and delete work without it";
+  const hint = "use `roost vm force-shutdown` or `roost vm delete`, which work without it";
   return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: reason, hint } : failed)]);
 }
 
@@ -456,20 +457,24 @@ const MIN_REPORTED_PAUSE_MS = 1_000;
 
 const PAUSED_ERROR: TaskError = {
   code: "precondition",
-  message: "the VM is paused: its guest cannot be asked to shut down",
-  hint: "unpause it first, or force-shutdown",
+  message: "the VM is paused, so the guest cannot shut down",
+  hint: "unpause it first, or use `roost vm force-shutdown`",
 };
 
-const MIGRATED_ERROR: TaskError = { code: "lost", message: "the VM moved to another node before it was done", hint: "ask again" };
+const MIGRATED_ERROR: TaskError = { code: "lost", message: "the VM migrated to another node before the job finished", hint: "try again" };
 
 const SHUTTING_DOWN_ERROR: TaskError = { code: "precondition", message: "the guest is shutting down", hint: "" };
 
 export const OUTCOME_UNKNOWN: TaskError = {
   code: "unknown",
-  message: "the agent ended between the decision to act and its answer: it is not known whether it happened, and it is not repeated",
-  hint: "look at the guest, for example at its uptime; then ask again if necessary",
+  message: "the agent stopped during the operation; it may or may not have taken effect, so it is not retried",
+  hint: "check the guest (for example, its uptime), then try again if necessary",
 };
 
 function unsupportedJobError(job: DispatchedJob): TaskError {
-  return { code: "unsupported", message: `this node's program cannot do the job ${formatJob(job)}`, hint: "upgrade it" };
+  return {
+    code: "unsupported",
+    message: `the roost version on this node does not support the job ${formatJob(job)}`,
+    hint: "upgrade the node",
+  };
 }

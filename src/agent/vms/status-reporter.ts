@@ -36,14 +36,14 @@ export function createStatusReporter(
     } catch (error) {
       const { fault } = asRoostError(error);
       if (fault.kind !== "precondition" && fault.kind !== "not-found") throw error;
-      log.debug(`${what} came too late`, { reason: asRoostError(error).message });
+      log.debug(`${what} arrived too late`, { reason: asRoostError(error).message });
     }
   };
   return {
     report: (vmId, generation, observed) => unlessLate("a report", { type: "vm.report", vmId, generation, ...by(), observed }),
     begin: async ({ key }) => void (await propose({ type: "task.begin", ...key, ...by() })),
     finish: ({ key, generation }, error, steps, left = []) =>
-      unlessLate("an answer", {
+      unlessLate("job result", {
         type: "task.answer",
         ...key,
         nodeId,

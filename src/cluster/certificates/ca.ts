@@ -123,7 +123,7 @@ async function readRequest(pem: string): Promise<x509.PublicKey> {
   try {
     request = new x509.Pkcs10CertificateRequest(pem);
   } catch {
-    throw invalid(field, "expected a PKCS#10 certificate request in PEM");
+    throw invalid(field, "expected a PEM-encoded PKCS#10 certificate request");
   }
   const algorithm = request.publicKey.algorithm as { name: string; namedCurve?: string };
   if (algorithm.name !== ALGORITHM.name || algorithm.namedCurve !== ALGORITHM.namedCurve) {
@@ -172,7 +172,7 @@ async function importKey(pem: string): Promise<SigningKey> {
   try {
     return (await webcrypto.subtle.importKey("pkcs8", der, ALGORITHM, false, ["sign"])) as unknown as SigningKey;
   } catch (error) {
-    throw new RoostError({ kind: "damaged", what: "the key of the cluster's CA" }, undefined, { cause: error });
+    throw new RoostError({ kind: "damaged", what: "the cluster CA key" }, undefined, { cause: error });
   }
 }
 

@@ -98,7 +98,7 @@ export class CertificateRenewer {
         nextMs = await this.#renewIfDue();
         this.#retryMs = RETRY_MS;
       } catch (thrown) {
-        log.warn("the node's certificate could not be renewed; trying again", { reason: asRoostError(thrown).message });
+        log.warn("failed to renew the node certificate; will retry", { reason: asRoostError(thrown).message });
         nextMs = this.#retryMs = Math.min(CHECK_INTERVAL_MS, this.#retryMs * 2);
       }
     }

@@ -98,14 +98,16 @@ export async function handleSigningRequest(
   try {
     shown = new X509Certificate(certificate);
   } catch {
-    throw invalid("certificate", "expected a certificate in PEM");
+    throw invalid("certificate", "expected a PEM-encoded certificate");
   }
   const nodeId = certificateNodeId(shown, trustedCas(state.cluster));
   const isItsKey = createVerify("sha256").update(certificateRequest).verify(shown.publicKey, signature);
   const node = nodeId === null || !isItsKey ? undefined : state.view.nodes.get(nodeId);
-  if (node === undefined) throw denied("this is not asked by a node of the cluster");
+  if (node === undefined) throw denied("only cluster nodes can request a node certificate");
   // One that was away past the end of its certificate has to show a token first. Until it was heard, nobody can tell.
   if (!isResponsive(node) || node.lapsed !== undefined)
-    throw denied(`node ${node.name} is ${node.lapsed === undefined ? node.state : "lapsed"}: no certificate for it`);
+    throw denied(
+      `cannot issue a certificate for node ${node.name}: ${node.lapsed === undefined ? `it is ${node.state}` : "its previous certificate expired while it was offline"}`,
+    );
   return await signNodeCertificate(node, certificateRequest, state, stamp);
 }

@@ -11,11 +11,11 @@ import { isOtherNodesRequest } from "../../state/requests/deduplication.ts";
  * @throws RoostError `damaged` if a proposal in it cannot be decoded.
  */
 export function checkSender(from: Peer, message: Message): string | null {
-  if (message.from !== from.peerId) return "dropped a message under another's name";
+  if (message.from !== from.peerId) return "dropped a message with a forged sender";
   // Every node may ask, peer or not. But a question with a term would raise everybody's term, and one without an entry crashes its reader.
-  if (isLeaderQuery(message) && (message.term !== 0 || message.entries.length === 0)) return "dropped a question that no honest node asks";
+  if (isLeaderQuery(message) && (message.term !== 0 || message.entries.length === 0)) return "dropped a malformed leader query";
   if (message.type === "propose" && !message.entries.every((entry) => canPropose(from, entry)))
-    return "dropped a proposal that is not the peer's to make";
+    return "dropped a proposal that the peer is not authorized to make";
   return null;
 }
 

@@ -167,7 +167,7 @@ export class RaftPeer {
       install: async (checkpoint) => {
         log.info("installing a checkpoint", { index: checkpoint.index });
         await applying.install(checkpoint);
-        log.info("checkpoint taken over", { index: checkpoint.index });
+        log.info("checkpoint installed", { index: checkpoint.index });
       },
       onWritten: (responses) => this.#onWritten(responses),
       onError: failed,
@@ -263,7 +263,7 @@ export class RaftPeer {
     disk.tick();
     if (disk.stuck !== this.#diskStuck) {
       this.#diskStuck = disk.stuck;
-      const text = disk.stuck ? "the disk of the Raft log does not answer" : "the disk of the Raft log answers again";
+      const text = disk.stuck ? "Raft log disk is not responding" : "Raft log disk is responding again";
       log.warn(text, { path: this.#config.logPath, waitedMs: Math.round(disk.waitedMs) });
       post({ kind: "disk", stuck: disk.stuck });
     }
@@ -339,7 +339,7 @@ export class RaftPeer {
       changes: changes.map((change) => ({ kind: change.kind, peer: change.peerId })),
       context: null,
     });
-    if (refusal !== null) this.#effects.log.debug("membership change not taken", { refusal });
+    if (refusal !== null) this.#effects.log.debug("membership change rejected", { refusal });
   }
 
   transferLeadership(among: readonly number[] | null): void {

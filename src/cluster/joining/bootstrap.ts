@@ -132,7 +132,7 @@ function primaryAddress(): string {
 function hostNameLabel(): string {
   const label = (hostname().split(".")[0] ?? "").toLowerCase();
   if (!/^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(label)) {
-    throw invalid("--name", `the host's name ${JSON.stringify(hostname())} cannot be a node's name`, "give one with --name");
+    throw invalid("--name", `the hostname ${JSON.stringify(hostname())} is not a valid node name`, "choose a name with `--name`");
   }
   return label;
 }

@@ -23,8 +23,11 @@ export async function requireNotCloned(identity: Identity, dataDir: string): Pro
   if (isIP(host) !== 0 && own.some(({ address }) => address === host)) return;
   if ((await probeOwnAddress(identity)) !== nodeId) return;
   throw new RoostError(
-    { kind: "precondition", reason: `node ${name} runs on another host, at ${apiAddress}: ${dataDir} is a copy of its data folder` },
-    `two hosts cannot be the same node. To make this host a new node: stop everything that runs from this copy, move ${dataDir} away, then \`roost join\``,
+    {
+      kind: "precondition",
+      reason: `node ${name} is already running on another host (${apiAddress}), and ${dataDir} is a copy of its data directory`,
+    },
+    `to add this host as a new node, stop everything that runs from this copy, move ${dataDir} aside, and run \`roost join\``,
   );
 }
 

@@ -57,7 +57,7 @@ export async function loadIdentity(dataDir: string): Promise<Identity | null> {
     text = await readFile(path, "utf8");
   } catch (thrown) {
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw precondition(`cannot read ${path}: ${(thrown as Error).message}`, "run as the user that owns the data folder");
+    throw precondition(`cannot read ${path}: ${(thrown as Error).message}`, "run as the user that owns the data directory");
   }
   let cause: unknown;
   try {
@@ -66,7 +66,9 @@ export async function loadIdentity(dataDir: string): Promise<Identity | null> {
   } catch (thrown) {
     cause = thrown;
   }
-  throw new RoostError({ kind: "damaged", what: path }, "restore it, or move the data folder away and join the cluster again", { cause });
+  throw new RoostError({ kind: "damaged", what: path }, "restore the file, or move the data directory aside and join the cluster again", {
+    cause,
+  });
 }
 
 /** Checks only the most important fields: the file is written whole or not at all. */
@@ -94,7 +96,7 @@ let updateQueue: Promise<unknown> = Promise.resolve();
 export function updateIdentity(dataDir: string, changes: Partial<Identity>): Promise<void> {
   const changed = updateQueue.then(async () => {
     const known = await loadIdentity(dataDir);
-    if (known === null) throw precondition(`${dataDir} no longer has a node`);
+    if (known === null) throw precondition(`${dataDir} no longer contains a node`);
     await writeIdentity(dataDir, { ...known, ...changes });
   });
   updateQueue = changed.catch(() => {});

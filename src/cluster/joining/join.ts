@@ -69,7 +69,7 @@ export async function joinCluster(tokenText: string, options: JoinOptions): Prom
       { timeoutMs: Math.max(1, deadlineMs - Date.now()), ...(options.signal === undefined ? {} : { signal: options.signal }) },
     );
     if (!fingerprints(answer.caCertificate).includes(token.caFingerprint)) {
-      throw new RoostError({ kind: "denied", reason: `${pinned.address} answered with another CA than the token names` });
+      throw new RoostError({ kind: "denied", reason: `${pinned.address} sent a CA that does not match the token` });
     }
     return {
       clusterId: answer.clusterId,
@@ -112,12 +112,12 @@ export async function findJoinTarget(addresses: string[], wanted: string, deadli
     if (ca !== undefined) return { address, ca: derToPem(ca) };
     // Do not skip an address that answers with another CA: somebody may be posing as the cluster.
     throw new RoostError(
-      { kind: "denied", reason: `${address} does not belong to the cluster of this token: its CA has another fingerprint` },
-      "ask for a new token (roost token create) and check who answers at that address",
+      { kind: "denied", reason: `${address} does not belong to this token's cluster: its CA fingerprint does not match` },
+      "check which host is at that address, and get a new token with `roost token create`",
     );
   }
   throw new RoostError(
-    { kind: "unavailable", reason: `no node of the cluster can be reached: ${failures.join("; ") || "no time left"}` },
-    "check the network and firewall between here and these addresses, and that the daemon runs there",
+    { kind: "unavailable", reason: `cannot reach any node of the cluster: ${failures.join("; ") || "timed out"}` },
+    "check that the agent is running at these addresses and that no firewall blocks them",
   );
 }

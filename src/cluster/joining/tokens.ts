@@ -38,7 +38,7 @@ export function isJoinToken(text: string): boolean {
  * @throws RoostError `invalid` on field `token`. The message never repeats the text itself.
  */
 export function parseToken(text: string): JoinTokenPayload {
-  const hint = "copy the whole line that `roost token create` printed; it begins with roost1.";
+  const hint = "copy the whole line printed by `roost token create`; it starts with `roost1.`";
   const trimmed = text.trim();
   if (!trimmed.startsWith(PREFIX) || trimmed.length > MAX_LENGTH) throw invalid("token", "this is not a join token", hint);
   let parts: Record<string, unknown>;

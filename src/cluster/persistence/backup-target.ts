@@ -51,7 +51,7 @@ export function openStateBackupTarget(to: string, data: string): StateBackupTarg
         const path = join(stagingPath(data), backupFileName(head));
         const bytes = await writeBackupFile(path, head, tables);
         const env = { ...cleanEnvironment(), ROOST_BACKUP: path };
-        await runProgram("/bin/sh", ["-c", to.slice(1)], { what: "the command for backups", env, timeoutMs: COMMAND_TIMEOUT_MS });
+        await runProgram("/bin/sh", ["-c", to.slice(1)], { what: "the backup command", env, timeoutMs: COMMAND_TIMEOUT_MS });
         return bytes;
       } finally {
         await deleteStagedBackup(data);
@@ -99,8 +99,8 @@ async function requireMount(dir: string, data: string): Promise<void> {
   });
   if (here.some(({ dev }) => dev === place?.dev))
     throw new RoostError(
-      { kind: "precondition", reason: `${dir} is on a disk of this host: nothing is mounted there` },
-      "mount the share; or use a command, which may write to wherever it wants",
+      { kind: "precondition", reason: `${dir} is on a local disk: nothing is mounted there` },
+      "mount the share, or configure a backup command, which can write anywhere",
     );
 }
 

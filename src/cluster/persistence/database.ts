@@ -42,7 +42,7 @@ export interface StateDatabase extends RowReader {
 export function corruptStateError(path: string, detail: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "damaged", what: `the state in ${path} (${detail})` },
-    "this node must not use it: move the data folder away and join the cluster again with a new token",
+    "move the data directory aside and join the cluster again with a new token; this copy cannot be used",
     { cause },
   );
 }

@@ -53,7 +53,7 @@ export class DigestReporter {
       if (tables === null) return;
       await store.propose({ type: "digest.report", nodeId: this.#nodeId, index, tables }, { actor: `node:${this.#nodeId}` });
     };
-    run().catch((thrown: unknown) => log.warn("could not report the hash of the tables", { index, reason: asRoostError(thrown).message }));
+    run().catch((thrown: unknown) => log.warn("failed to report the state digest", { index, reason: asRoostError(thrown).message }));
   }
 
   stop(): void {

@@ -38,7 +38,7 @@ export class StateSnapshot {
     const one = async (key: string): Promise<unknown> => {
       for await (const [found, value] of snapshot.iterator({ gte: key, lt: `${key}\0` }))
         return decodeValue(stripChecksum(found.slice(-2), value));
-      throw unavailable(`there is no state in ${path} yet`, "ask another node");
+      throw unavailable(`${path} contains no state yet`, "use another node");
     };
     try {
       const half = (await one(HALF_KEY)) as Half;
@@ -64,11 +64,11 @@ export class StateSnapshot {
    *   nodes.
    */
   async chunk(number: number): Promise<CheckpointChunk | null> {
-    if (this.#closed) throw unavailable("the checkpoint is not held any more", "ask for a fresh one");
+    if (this.#closed) throw unavailable("the checkpoint is no longer available", "request a new checkpoint");
     if (number === 0)
       return this.#finishChunk(0, `${this.#half}!${POSITION_KEY}`, encodeCheckpointHeader(this.position), { rows: 0, sum: 0 });
     const before = this.#boundaries[number - 1];
-    if (before === undefined) throw invalid("chunk", `${number} before ${number - 1}`);
+    if (before === undefined) throw invalid("chunk", `chunk ${number} was requested before chunk ${number - 1}`);
     const rows = new RowsWriter();
     let last = before.key;
     let { digest } = before;
@@ -85,7 +85,7 @@ export class StateSnapshot {
     if (rows.bytes > 0) return this.#finishChunk(number, last, rows.take(), digest);
     // LevelDB silently skips a block that it cannot read.
     if (digest.rows !== this.#digest.rows || digest.sum !== this.#digest.sum)
-      throw corruptStateError(this.#path, `${digest.rows} of ${this.#digest.rows} rows can be read`);
+      throw corruptStateError(this.#path, `only ${digest.rows} of ${this.#digest.rows} rows are readable`);
     return null;
   }
 
@@ -133,7 +133,7 @@ export class CheckpointRegistry {
   async read(id: string, number: number): Promise<ChunkResult> {
     try {
       const state = this.#snapshots.get(id);
-      if (state === undefined) return { chunk: null, error: "the checkpoint is not held any more" };
+      if (state === undefined) return { chunk: null, error: "the checkpoint is no longer available" };
       return { chunk: await state.chunk(number), error: null };
     } catch (thrown) {
       const { fault, message } = asRoostError(thrown);

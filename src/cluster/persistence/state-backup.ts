@@ -83,7 +83,7 @@ function parseRows(path: string, payload: Uint8Array): RowChange[] {
   try {
     return decodeRows(payload);
   } catch (thrown) {
-    if (thrown instanceof UnknownTableError) throw newerVersionError(`backup ${path}, with a table ${thrown.message}`);
+    if (thrown instanceof UnknownTableError) throw newerVersionError(`backup ${path} (table ${thrown.message})`);
     throw new RoostError({ kind: "damaged", what: `backup ${path}` }, undefined, { cause: thrown });
   }
 }

@@ -116,14 +116,14 @@ export class StateDb {
       }
       const { rows, sum } = this.#rows.digest;
       // LevelDB silently skips what it cannot read in its journal, and does not check the checksums of its tables.
-      if (digest === null) throw new Error("its position is gone");
+      if (digest === null) throw new Error("its position is missing");
       if (digest.rows !== rows || digest.sum !== sum) {
-        throw new Error(`${rows} rows are there, should be ${digest.rows} at index ${position.index}, or one is not of that index`);
+        throw new Error(`found ${rows} rows, expected ${digest.rows} at index ${position.index}, or a row is from another index`);
       }
       requireSupportedLevel(state.cluster, `the state in ${this.#path}`);
       this.#clear(otherHalf(half));
     } catch (thrown) {
-      if (thrown instanceof UnknownTableError) throw newerVersionError(`the state in ${this.#path}, with a table ${thrown.message}`);
+      if (thrown instanceof UnknownTableError) throw newerVersionError(`the state in ${this.#path} (table ${thrown.message})`);
       if (thrown instanceof RoostError) throw thrown;
       throw levelErrorCode(thrown) === "LEVEL_IO_ERROR"
         ? openError(this.#path, thrown)
@@ -243,7 +243,7 @@ export class StateDb {
     for await (const [key, value] of this.#db.iterator({})) {
       if (key !== HALF_KEY) break;
       const half = decodeValue(stripChecksum(HALF_KEY, value));
-      if (half !== "a" && half !== "b") throw new Error(`no half is called ${JSON.stringify(half)}`);
+      if (half !== "a" && half !== "b") throw new Error(`unknown active half ${JSON.stringify(half)}`);
       return half;
     }
     return await this.#discardPartial();
@@ -254,7 +254,7 @@ export class StateDb {
     for (const half of ["a", "b"] as const) {
       const position = `${half}!${POSITION_KEY}`;
       for await (const [key] of this.#db.iterator({ gte: position, lt: `${position}\0` }))
-        throw new Error(`${JSON.stringify(key)} is there, but not which half counts`);
+        throw new Error(`found key ${JSON.stringify(key)}, but no record of the active half`);
       await this.#db.clear(halfRange(half)).catch((thrown: unknown) => {
         // This is no damage: the disk may only be full.
         throw writeError(this.#path, thrown);
@@ -314,7 +314,7 @@ function* batchOperations(
 function writeError(path: string, thrown: unknown): RoostError {
   return new RoostError(
     { kind: "unavailable", reason: `cannot write the state in ${path}: ${asRoostError(thrown).message}` },
-    "the agent stops, nothing that was acknowledged is lost: free space on its disk (df) or replace the disk, then start the agent again",
+    "free some space or replace the disk, then restart the agent; no acknowledged writes were lost",
     { cause: thrown },
   );
 }
@@ -324,13 +324,13 @@ function openError(path: string, thrown: unknown): RoostError {
   if (code === "LEVEL_LOCKED") {
     return new RoostError(
       { kind: "precondition", reason: `${path} is in use by another process` },
-      "a roost agent is running on this data folder: `roost down` stops it, `roost down --no-park` if there is no quorum",
+      "stop the agent that is using this data directory with `roost down`, or `roost down --no-park` if quorum is lost",
     );
   }
   if (code === "LEVEL_CORRUPTION") return corruptStateError(path, levelErrorMessage(thrown), thrown);
   return new RoostError(
     { kind: "unavailable", reason: `cannot open the state in ${path}: ${levelErrorMessage(thrown)}` },
-    "check that the folder exists, is writable, and that its disk is not full",
+    "check that the directory exists and is writable, and that the disk is not full",
     { cause: thrown },
   );
 }

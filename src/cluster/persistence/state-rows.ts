@@ -49,7 +49,7 @@ export function addChecksum(key: string, value: unknown): Uint8Array {
 export function stripChecksum(key: string, sealed: Uint8Array): Uint8Array {
   const value = sealed.subarray(CRC_BYTES);
   if (sealed.length < CRC_BYTES || crc32(value, crc32(key)) !== readCrc(sealed) >>> 0)
-    throw new Error(`the checksum of ${JSON.stringify(key)} is wrong`);
+    throw new Error(`checksum mismatch for ${JSON.stringify(key)}`);
   return value;
 }
 

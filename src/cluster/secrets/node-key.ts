@@ -29,14 +29,14 @@ export async function loadNodeKey(nodeId: string, env: Environment, tpm: Tpm = H
     text = (await readFile(path, "utf8")).trim();
   } catch (thrown) {
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw precondition(`cannot read the node's key ${path}: ${asRoostError(thrown).message}`);
+    throw precondition(`cannot read the node key ${path}: ${asRoostError(thrown).message}`);
   }
   if (isSealedByTpm(text)) text = await unsealKey(nodeId, path, text, tpm);
   try {
     return deriveKeyPair(text);
   } catch (thrown) {
-    const hint = "restore the file; or delete it, if other voters or the recovery key are there: the node then gets a new one";
-    throw new RoostError({ kind: "damaged", what: `the node's key ${path}` }, hint, { cause: thrown });
+    const hint = "restore the file; or, if you have other voters or the recovery key, delete it to generate a new key";
+    throw new RoostError({ kind: "damaged", what: `the node key ${path}` }, hint, { cause: thrown });
   }
 }
 
@@ -44,8 +44,9 @@ async function unsealKey(nodeId: string, path: string, sealed: string, tpm: Tpm)
   try {
     return await tpm.openCached(nodeId, sealed);
   } catch (thrown) {
-    const reason = `the host's TPM does not open the node's key ${path}: ${asRoostError(thrown).message}`;
-    const hint = `if the TPM was replaced or cleared, move the file away and start the agent again: the node gets a new key, and other voters give it the secrets. If there are none, type \`roost cluster recovery-key use\` then`;
+    const reason = `the host's TPM cannot unseal the node key ${path}: ${asRoostError(thrown).message}`;
+    const hint =
+      "if the TPM was replaced or cleared, move the file aside and restart the agent: the node generates a new key and gets the secrets from other voters. If it is the only voter, then run `roost cluster recovery-key use`";
     throw precondition(reason, hint, { cause: thrown });
   }
 }
@@ -59,7 +60,7 @@ export async function sealNodeKey(nodeId: string, env: Environment, tpm: Tpm): P
   const text = (await readFile(path, "utf8")).trim();
   if (isSealedByTpm(text)) return false;
   const sealed = await tpm.seal(text);
-  if ((await tpm.open(sealed)) !== text) throw unavailable("the host's TPM gave back another key than it got");
+  if ((await tpm.open(sealed)) !== text) throw unavailable("the key unsealed by the host's TPM does not match the original");
   await tpm.cacheSecret(nodeId, sealed, text);
   await using before = await open(path, "r+");
   await writeDurably(path, `${sealed}\n`);
@@ -80,8 +81,8 @@ export async function rotateNodeKey(nodeId: string, env: Environment, tpm: Tpm =
     await tpm.clearCache(nodeId);
   } catch (thrown) {
     throw precondition(
-      `cannot keep the node's key in ${dir}: ${asRoostError(thrown).message}`,
-      "a user who may not write to /etc names another folder with ROOST_ETC, outside the data folder",
+      `cannot store the node key in ${dir}: ${asRoostError(thrown).message}`,
+      "if you cannot write to /etc, set ROOST_ETC to another directory outside the data directory",
     );
   }
   return pair;

@@ -23,12 +23,15 @@ export function newRecoveryKey(): { publicKey: string; text: string } {
  */
 export function openRecovery(cluster: Cluster, text: string): KeyPair {
   const copy = cluster.keyring?.recovery;
-  if (copy === undefined) throw new RoostError({ kind: "precondition", reason: `cluster ${cluster.name} had no recovery key` });
+  if (copy === undefined) throw new RoostError({ kind: "precondition", reason: `cluster ${cluster.name} has no recovery key` });
   const digits = text.replaceAll(/[\s-]/g, "").toLowerCase();
   if (!/^[0-9a-f]+$/.test(digits) || digits.length !== DIGITS)
-    throw invalid("recovery_key", `expected ${DIGITS} digits from 0 to 9 and a to f, in groups of ${GROUP}`);
+    throw invalid("recovery_key", `expected ${DIGITS} hexadecimal digits, in groups of ${GROUP}`);
   const holder = deriveKeyPair(Buffer.from(digits, "hex").toString("base64url"));
   if (holder.publicKey !== copy.publicKey)
-    throw invalid("recovery_key", "this is another key: it was mistyped, or replaced after this state was saved, or is another cluster's");
+    throw invalid(
+      "recovery_key",
+      "does not match: it is mistyped, belongs to another cluster, or was not the current key when this state was saved",
+    );
   return unwrapClusterKey(holder, copy, cluster.id);
 }

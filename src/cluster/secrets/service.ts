@@ -54,7 +54,7 @@ export function secretsService(
       if (keyring === undefined) {
         if (!isWhole) return;
         await replica.propose(
-          buildResealCommand(view, ({ text }) => text, holders, "they were in clear text"),
+          buildResealCommand(view, ({ text }) => text, holders, "they were stored unencrypted"),
           by,
         );
         return;
@@ -63,14 +63,16 @@ export function secretsService(
       if (key === null) {
         const able = listKeyHolders(view);
         if (able.length === 0) return;
-        log.info("a voter that can read the cluster's secrets is to lead", { among: formatList(able.map(({ name }) => name)) });
+        log.info("transferring leadership to a voter that can decrypt the cluster's secrets", {
+          among: formatList(able.map(({ name }) => name)),
+        });
         replica.transferLeadership(able.map(({ peerId }) => peerId));
         return;
       }
       const gone = Object.keys(keyring.copies).filter((id) => view.nodes.get(id)?.role !== "voter");
       if (gone.length > 0 && isWhole) {
         const nameOf = (id: string): string => (view.nodes.get(id) as Node | undefined)?.name ?? id;
-        const why = `${formatList(gone.map(nameOf))} ${gone.length === 1 ? "does" : "do"} not vote any more`;
+        const why = `${formatList(gone.map(nameOf))} ${gone.length === 1 ? "is no longer a voter" : "are no longer voters"}`;
         await replica.propose(
           buildResealCommand(view, (secret) => vault.open(view, secret), holders, why),
           by,

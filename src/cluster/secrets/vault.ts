@@ -80,12 +80,12 @@ export class Vault {
       .toSorted((a, b) => a.peerId - b.peerId);
     const why =
       own?.role === "voter"
-        ? "has not got the key of the cluster's secrets"
-        : "does not vote, and only voters can read the cluster's secrets";
+        ? "does not have the key to the cluster's secrets"
+        : "is not a voter, and only voters can read the cluster's secrets";
     const hint =
       voters.length > 0
-        ? `ask a node that votes: ${formatList(voters.map(({ name, apiAddress }) => `${name} (${apiAddress})`))}`
-        : "`roost cluster recovery-key use` gives it back by the recovery key";
+        ? `use a voter: ${formatList(voters.map(({ name, apiAddress }) => `${name} (${apiAddress})`))}`
+        : "restore it with `roost cluster recovery-key use`";
     return new RoostError({ kind: "precondition", reason: `node ${own?.name ?? this.#nodeId} ${why}`, elsewhere: true }, hint);
   }
 }
@@ -151,7 +151,7 @@ export function buildResealCommand(
   why: string,
 ): Command<"secrets.seal"> {
   const { cluster } = view;
-  if (cluster === null) throw new RoostError({ kind: "precondition", reason: "the cluster's state is not here yet" });
+  if (cluster === null) throw new RoostError({ kind: "precondition", reason: "this node has not loaded the cluster state yet" });
   const { keyring } = newKeyring(cluster.id, holders, cluster.keyring?.recovery?.publicKey);
   const secrets: Record<string, string> = {};
   const seal = (secret: Secret): string => {

@@ -34,10 +34,13 @@ export async function markHost(data: string, { name, clusterId }: Identity, env:
     await writeDurably(path, text);
   } catch (thrown) {
     const reason = asRoostError(thrown).message;
-    log.warn("the host cannot store which node it is: if the data folder's disk is missing later, it will look like a new host", {
-      path,
-      reason,
-    });
+    log.warn(
+      "failed to record this host's node identity; if the data directory's disk is ever missing, the host will look like a new one",
+      {
+        path,
+        reason,
+      },
+    );
   }
 }
 
@@ -59,23 +62,17 @@ export async function requireDataDirPresent(data: string, env: Environment, { an
   } catch {
     throw new RoostError(
       { kind: "damaged", what: path },
-      `this file says which node was in ${data}; if that node is gone for good, delete the file`,
+      `this file records which node used ${data}; if that node is permanently gone, delete the file`,
     );
   }
   const isMounted = (await listMountPoints()).includes(mark.mountPoint);
   if (isMounted && anew) return;
-  const expected = `there is no node in ${data}, but node ${mark.node} of cluster ${mark.clusterId} was there`;
-  const gone = `if that node is gone for good, \`rm ${path}\` and run the same command again`;
-  if (mark.mountPoint === "/") throw precondition(expected, `restore the folder, or give its new place with --data; ${gone}`);
+  const expected = `${data} is empty, but it used to hold node ${mark.node} of cluster ${mark.clusterId}`;
+  const gone = `if that node is permanently gone, run \`rm ${path}\` and try again`;
+  if (mark.mountPoint === "/") throw precondition(expected, `restore the directory, or pass its new location with \`--data\`; ${gone}`);
   throw isMounted
-    ? precondition(
-        `${expected}: is the right disk mounted at ${mark.mountPoint}?`,
-        `findmnt ${mark.mountPoint} shows which one is; ${gone}`,
-      )
-    : precondition(
-        `${expected}, and nothing is mounted at ${mark.mountPoint}`,
-        `mount its disk (mount ${mark.mountPoint}) and run the same command again; ${gone}`,
-      );
+    ? precondition(`${expected}; the wrong disk may be mounted at ${mark.mountPoint}`, `check with \`findmnt ${mark.mountPoint}\`; ${gone}`)
+    : precondition(`${expected}, and nothing is mounted at ${mark.mountPoint}`, `run \`mount ${mark.mountPoint}\` and try again; ${gone}`);
 }
 
 /** Returns the mount point among `mounted` that contains the path. */

@@ -83,7 +83,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(informants.diskStuck ? ["disk stuck"] : []),
     ...networks.problems(),
     ...informants.problems,
-    ...(guardian === null && wantedGuardian !== "none" ? [`no guardian: ${wantedGuardian} does not act`] : []),
+    ...(guardian === null && wantedGuardian !== "none" ? [`no guardian: ${wantedGuardian} is not active`] : []),
   ];
   const { resetFor } = informants;
   const foreign = capabilities === null ? (informants.before?.foreign ?? []) : await listUnmanagedVms(informants);

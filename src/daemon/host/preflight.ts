@@ -60,62 +60,62 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
     const [what = "", ...todo] = hypervisor.split("\n");
     add("hypervisor", "error", what, todo.map((line) => line.trim()).join("\n  "));
   }
-  if (kvm === "denied") add("kvm", "error", "/dev/kvm cannot be opened", "run this as root, or as a member of the group kvm");
+  if (kvm === "denied") add("kvm", "error", "cannot open /dev/kvm", "run roost as root, or as a member of the kvm group");
   if (kvm === "missing")
     add(
       "kvm",
       "warning",
-      "there is no /dev/kvm: VMs are emulated, and slower by a factor of ten or more",
-      "switch on virtualization (VT-x, AMD-V) in the firmware, then modprobe kvm_intel or kvm_amd; in a VM, switch on nested virtualization",
+      "/dev/kvm is missing, so VMs are emulated and run at least ten times slower",
+      "enable VT-x or AMD-V in the firmware, then run `modprobe kvm_intel` or `modprobe kvm_amd`; in a VM, enable nested virtualization",
     );
   if (facts.clockSynchronized === false)
     add(
       "clock",
       "warning",
-      "the clock is not synchronized: certificates and logs depend on it",
-      "apt install chrony, or timedatectl set-ntp true",
+      "the system clock is not synchronized; certificates and logs depend on it",
+      "run `apt install chrony` or `timedatectl set-ntp true`",
     );
-  if (nameProblem !== null) add("name", "error", nameProblem, "hostnamectl set-hostname NAME, or roost up --name NAME");
+  if (nameProblem !== null) add("name", "error", nameProblem, "run `hostnamectl set-hostname NAME`, or use `roost up --name NAME`");
   if (addressProblem !== null)
-    add("address", "error", addressProblem, "give the host an address that the other nodes reach, or choose one with --listen");
+    add("address", "error", addressProblem, "give the host an address that other nodes can reach, or choose one with `--listen`");
   if (formerAddress !== null) {
     const { name, host } = formerAddress;
     const at = addresses[0] ?? "ADDRESS";
     add(
       "address",
       "warning",
-      `other nodes look for ${name} at ${host}, which is not an address of this host (it has ${addresses.join(", ") || "none"})`,
-      `roost node set ${name} --address ${at}; with its agent stopped, roost node readdress ${name}=${at}; if that address is translated to this host (NAT), you need not change anything`,
+      `other nodes expect ${name} at ${host}, which is not an address of this host (it has ${addresses.join(", ") || "none"})`,
+      `run \`roost node set ${name} --address ${at}\`, or \`roost node readdress ${name}=${at}\` if the agent is stopped; ignore this if NAT forwards that address to this host`,
     );
   }
   if (freeBytes < SPACE_WARNING_BYTES)
     add(
       "space",
       freeBytes < SPACE_ERROR_BYTES ? "error" : "warning",
-      `${formatBytes(freeBytes)} are free for the data folder; if the disk is full, the node stops`,
-      "make room, or choose a folder on another disk with --data",
+      `only ${formatBytes(freeBytes)} is free for the data directory; the node stops if the disk fills up`,
+      "free some space, or choose a directory on another disk with `--data`",
     );
   if (!facts.hasVirtlogd)
     add(
       "console",
       "warning",
-      "virtlogd does not run: while roost's agent is off, the log of a VM's serial console can fill the disk",
-      "systemctl enable --now virtlogd.socket (Debian has it in the package libvirt-daemon-system), then restart libvirtd",
+      "virtlogd is not running, so a VM's serial console log can fill the disk while the agent is stopped",
+      "run `systemctl enable --now virtlogd.socket` (Debian package libvirt-daemon-system), then restart libvirtd",
     );
   if (!facts.hasGuardian)
     add(
       "guardian",
       "warning",
-      "there is no watchdog that resets this host if roost hangs, so its VMs do not start elsewhere by themselves when the host is silent",
-      "modprobe softdog soft_margin=3 (and at each boot: /etc/modules-load.d, /etc/modprobe.d), then roost down --all and roost up",
+      "no watchdog resets this host if roost hangs, so its VMs cannot fail over automatically when it becomes unreachable",
+      "run `modprobe softdog soft_margin=3` (make it permanent in /etc/modules-load.d and /etc/modprobe.d), then `roost down --all` and `roost up`",
     );
   const missing = facts.missingForNetworks.join(" ");
   if (missing !== "")
     add(
       "network",
       "error",
-      `VMs get no network here: ${missing.replace(" ", " and ")} missing`,
-      `apt install ${missing}   (Debian, Ubuntu)`,
+      `VM networking is unavailable on this host: missing ${missing.replace(" ", " and ")}`,
+      `run \`apt install ${missing}\` (Debian, Ubuntu)`,
     );
   for (const { what, do: todo } of facts.closedFirewalls) add("firewall", "warning", what, todo);
   return found;
@@ -177,7 +177,7 @@ async function checkNameAndAddress(config: NodeConfig): Promise<Pick<HostInspect
   try {
     const { host } = splitListen(resolveNodeAttributes(config).apiAddress);
     const isAlone = host.startsWith("127.") && config.listen === "" && config.advertise === "";
-    if (isAlone) return { nameProblem: null, addressProblem: "this host has no address but its loopback: no other node can join" };
+    if (isAlone) return { nameProblem: null, addressProblem: "this host only has a loopback address, so other nodes cannot join" };
   } catch (thrown) {
     return { nameProblem: asRoostError(thrown).message, addressProblem: null };
   }

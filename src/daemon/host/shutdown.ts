@@ -32,18 +32,18 @@ export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostS
   const emptied = (withinMs: number): Promise<boolean> => waitForCondition(() => held() === 0, withinMs, store, clock);
   const end = (what: "shutdown" | "destroy"): Promise<number> =>
     stopVms(what).catch((thrown: unknown) => {
-      log.warn("VMs could not be ended", { reason: asRoostError(thrown).message });
+      log.warn("failed to stop VMs", { reason: asRoostError(thrown).message });
       return held();
     });
   if (how === "leave") {
-    log.info("the host shuts down: the agent stays and reports which VMs the host has ended, so that they start elsewhere at once", {
+    log.info("host is shutting down; the agent keeps running to report stopped VMs, so that they restart on other nodes immediately", {
       vms: held(),
     });
     await emptied(EXTERNAL_STOP_MS);
     return;
   }
   if (how === "migrate") {
-    log.info("the host shuts down: its VMs move away", { vms: held(), limitMs });
+    log.info("host is shutting down; migrating its VMs", { vms: held(), limitMs });
     const endMs = clock.monotonicMs() + limitMs;
     // While VMs move, or one has just left, others may follow.
     for (let left = -1; held() > 0 && clock.monotonicMs() < endMs && (left !== held() || hasMigrations(store.view(), nodeId));) {
@@ -52,12 +52,12 @@ export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostS
     }
   }
   if (held() === 0) return;
-  log.info("the host shuts down: the guests that are left are asked to power off", { vms: held(), limitMs });
+  log.info("host is shutting down; shutting down the remaining VMs", { vms: held(), limitMs });
   for (const endMs = clock.monotonicMs() + limitMs; clock.monotonicMs() < endMs;) {
     if ((await end("shutdown")) === 0) return void (await emptied(REPORT_TIMEOUT_MS));
     if (await emptied(Math.min(SHUTDOWN_RETRY_MS, endMs - clock.monotonicMs()))) return;
   }
-  log.warn("the host shuts down: VMs that did not power off in time are ended", { vms: held() });
+  log.warn("host is shutting down; forcing off VMs that did not shut down in time", { vms: held() });
   await end("destroy");
   await emptied(REPORT_TIMEOUT_MS);
 }

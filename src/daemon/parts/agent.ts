@@ -69,7 +69,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const pools = new PoolManager(nodeId, replica, { known, folders, readSecrets, clock, log });
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
-  const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("what the probes say") });
+  const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("probe results") });
   // roost has no drivers for network devices and backup managers yet.
   const jobs: JobWorker = new JobWorker(nodeId, replica, {
     hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
@@ -133,10 +133,10 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const report = async (what: string): Promise<void> => {
     await agent
       .reportInfo()
-      .catch((thrown: unknown) => log.warn(`could not report ${what}; trying again later`, { reason: asRoostError(thrown).message }));
+      .catch((thrown: unknown) => log.warn(`failed to report ${what}; will retry`, { reason: asRoostError(thrown).message }));
   };
   certificate.onChange(() => void report("the new certificate"));
-  networks.onChange(() => void report("the node's networks"));
+  networks.onChange(() => void report("network status"));
   return {
     agent,
     pools,
@@ -147,8 +147,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     start() {
       stopping.onStop(() => agent.stop());
       agent.start();
-      stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("the node's pools") }));
-      stopping.onStop(reportStuckDisk(replica, () => void report("the node's disk")));
+      stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("pool status") }));
+      stopping.onStop(reportStuckDisk(replica, () => void report("disk status")));
       stopping.onStop(() => jobs.stop());
       jobs.start();
       stopping.onStop(() => probes.stop());
@@ -168,7 +168,7 @@ function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Repli
       seeds
         .refresh(view, nodeId, vm)
         .catch((thrown: unknown) =>
-          log.warn("could not update a VM's cloud-init seed", { vmId: id, reason: asRoostError(thrown).message }),
+          log.warn("failed to update a VM's cloud-init seed", { vmId: id, reason: asRoostError(thrown).message }),
         );
     }
   });
@@ -229,7 +229,7 @@ function reportPools({ clock, log }: PartContext, { replica, pools, ready, repor
     stopLook = clock.after(retryMs, look);
   };
   const look = (): void =>
-    void lookOnce().catch((thrown: unknown) => log.warn("could not look at the node's pools", { reason: asRoostError(thrown).message }));
+    void lookOnce().catch((thrown: unknown) => log.warn("failed to check the node's pools", { reason: asRoostError(thrown).message }));
   const unwatch = replica.subscribe(({ events }) => {
     if (events.some((event) => event.kind.startsWith("pool."))) look();
   });

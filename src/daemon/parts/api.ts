@@ -154,7 +154,7 @@ function createHooks(
     async upload({ pool: name, ...piece }) {
       const pool = (await pools.current()).get(name);
       if (pool === undefined) throw notFound("pool", name);
-      if (pool.uploads === undefined) throw unsupportedError(pool.pool, "an upload");
+      if (pool.uploads === undefined) throw unsupportedError(pool.pool, "uploading");
       return await pool.uploads.add(piece.name, piece);
     },
     receiveMigration: (from, stream) => agent.receiveMigration(from, stream),

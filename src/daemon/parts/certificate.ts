@@ -28,7 +28,7 @@ export function startCertificateRenewal(context: PartContext, store: Store, read
     if (cluster === null || cluster === followed || stopping.isStopping) return;
     followed = cluster;
     certificate.replace(null, cluster).catch((thrown: unknown) => {
-      log.warn("cannot store which CAs the cluster trusts; trying again", { reason: asRoostError(thrown).message });
+      log.warn("failed to save the cluster's trusted CAs; retrying", { reason: asRoostError(thrown).message });
       followed = null;
       clock.after(RETRY_MS, followCas);
     });

@@ -45,7 +45,7 @@ export async function startKeeper({ config, stopping, log }: PartContext, { clus
   await ensure();
   stopping.onStop(async () => {
     // It stays as long as VMs under HA run here. One that does not answer keeps nobody from ending.
-    await client.shutdown().catch((thrown: unknown) => log.warn("the keeper does not answer", { reason: asRoostError(thrown).message }));
+    await client.shutdown().catch((thrown: unknown) => log.warn("keeper is not responding", { reason: asRoostError(thrown).message }));
     client.close();
   });
   return { client, guardian, ensure };

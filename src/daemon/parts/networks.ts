@@ -31,8 +31,8 @@ export async function startNetworks(context: PartContext, store: Store, removed:
     if (isRemoved) await networks.remove();
   });
   // Programs that hang must not keep the agent from its VMs.
-  await withTimeout(networks.start(), START_TIMEOUT_MS, "making the node's networks", clock).catch((thrown: unknown) =>
-    log.warn("the agent starts without waiting for its networks", { reason: asRoostError(thrown).message }),
+  await withTimeout(networks.start(), START_TIMEOUT_MS, "setting up networks", clock).catch((thrown: unknown) =>
+    log.warn("starting without waiting for networks", { reason: asRoostError(thrown).message }),
   );
   return networks;
 }
@@ -43,7 +43,7 @@ async function createFabric(context: PartContext): Promise<Fabric> {
   if (hasNoGuests || !canCreateBridges() || (await isLoopback(identity.peerAddress))) return outboundOnlyFabric;
   const release = await lockHostNetwork();
   if (release === null) {
-    log.warn("another agent makes the virtual networks of this host; VMs of this one only reach out");
+    log.warn("another agent manages this host's virtual networks; VMs on this node have outbound access only");
     return outboundOnlyFabric;
   }
   stopping.onStop(release);

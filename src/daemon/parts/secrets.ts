@@ -36,10 +36,10 @@ export function maintainNodeKey(
   };
   const seal = async (by: Tpm): Promise<void> => {
     try {
-      if (await sealNodeKey(nodeId, process.env, by)) log.info("the host's TPM has sealed the node's key");
+      if (await sealNodeKey(nodeId, process.env, by)) log.info("sealed the node key with the host's TPM");
     } catch (thrown) {
       const { message: reason, hint } = asRoostError(thrown);
-      log.warn("the node's key stays on the disk in clear text: the host's TPM did not seal it", { reason, hint });
+      log.warn("failed to seal the node key with the host's TPM; it remains unencrypted on disk", { reason, hint });
     }
   };
   // A TPM can break or be cleared. Without a recovery key, the file may be all that opens the secrets, so it stays in clear text.
@@ -78,10 +78,10 @@ export function purgeClearText({ config, identity, stopping, clock, log }: PartC
       if (await replica.purge(before)) {
         await updateIdentity(config.data, { purgedBefore: before });
         purgedBefore = before;
-        log.info("what was left of secrets in clear text is deleted", { before });
+        log.info("purged leftover unencrypted secrets", { before });
       }
     } catch (thrown) {
-      log.warn("secrets of an older program are still on this disk in clear text; trying again", { reason: asRoostError(thrown).message });
+      log.warn("unencrypted secrets from an older version are still on this disk; retrying", { reason: asRoostError(thrown).message });
     }
     isBusy = false;
     if (before > purgedBefore) clock.after(PURGE_RETRY_MS, () => void look());

@@ -60,7 +60,7 @@ export class Lifecycle {
   /** Only once: while the file is being rewritten, `roost up` would take this agent for a running one that it does not know. */
   async #recordStopping(): Promise<void> {
     await (this.#recorded ??= recordAgent(this.#config, "ending").catch((thrown: unknown) =>
-      this.#effects.log.warn("the data folder cannot be written", { reason: asRoostError(thrown).message }),
+      this.#effects.log.warn("cannot write to the data directory", { reason: asRoostError(thrown).message }),
     ));
   }
 }

@@ -25,7 +25,7 @@ export function startStateBackups({ config, identity, stopping, clock, log }: Pa
     const { id: clusterId, name, generation } = cluster;
     const head = { clusterId, name, generation, level: clusterLevel(view), index, term, createdAtMs: clock.wallMs(), version: VERSION };
     const bytes = await place.put(head, tables);
-    log.info("the cluster's state is backed up", { to: place.name, bytes, revision: index });
+    log.info("backed up the cluster state", { to: place.name, bytes, revision: index });
     await replica.propose(
       { type: "backup.report", nodeId, place: place.name, made: { bytes, index }, problem: null },
       { actor: `node:${nodeId}` },
@@ -44,7 +44,7 @@ export function startStateBackups({ config, identity, stopping, clock, log }: Pa
       } catch (thrown) {
         const { message, hint } = asRoostError(thrown);
         nextMs = RETRY_MS;
-        log.warn("the cluster's state could not be backed up; trying again", { to: place.name, reason: message, hint });
+        log.warn("failed to back up the cluster state; will retry", { to: place.name, reason: message, hint });
         const problem = hint === undefined ? message : `${message} (${hint})`;
         await replica
           .propose({ type: "backup.report", nodeId, place: place.name, made: null, problem }, { actor: `node:${nodeId}` })
@@ -57,7 +57,7 @@ export function startStateBackups({ config, identity, stopping, clock, log }: Pa
   const begin = async (): Promise<void> => {
     // Also if this node makes no backups any more.
     await deleteStagedBackup(config.data).catch((thrown: unknown) =>
-      log.warn("a copy of the state that was left by a backup cannot be deleted", { reason: asRoostError(thrown).message }),
+      log.warn("failed to delete a temporary state backup", { reason: asRoostError(thrown).message }),
     );
     if (config.backupTo !== "") await look();
   };

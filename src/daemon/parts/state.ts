@@ -28,16 +28,16 @@ export async function loadState({ config, identity }: PartContext): Promise<Load
     throw new RoostError(
       {
         kind: "damaged",
-        what: `the data folder ${config.data} (state of cluster ${cluster.id}, identity of cluster ${identity.clusterId})`,
+        what: `the data directory ${config.data} (state of cluster ${cluster.id}, identity of cluster ${identity.clusterId})`,
       },
-      "the folders of two clusters were mixed: put the right ones together, or move the data folder away and join again with a new token",
+      "it contains files from two clusters; restore a matching set, or move the data directory aside and join again with a new token",
     );
   }
   // Only a rejoin writes a generation there before the state has it. So a rejoin was not finished, and the node would continue in the old generation.
   const { generation = 1 } = identity;
   if (cluster !== null && generation > cluster.generation) {
     throw precondition(
-      `node ${identity.name} began to rejoin generation ${generation} of the cluster, but did not finish`,
+      `node ${identity.name} started to rejoin generation ${generation} of the cluster but did not finish`,
       `run \`roost cluster rejoin ${identity.joining?.endpoints[0] ?? "ADDRESS"} --yes\` again`,
     );
   }

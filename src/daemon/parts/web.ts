@@ -41,7 +41,7 @@ function loadWebCertificate(file: string, log: Logger): Partial<TlsIdentity> {
     return { cert: pem, key: pem };
   } catch (thrown) {
     const { message: reason } = thrown as Error;
-    log.warn("the web page does not use its own certificate", { file, reason, hint: "expected a certificate and its key in one PEM file" });
+    log.warn("ignoring the custom web UI certificate", { file, reason, hint: "expected a certificate and its key in one PEM file" });
     return {};
   }
 }
@@ -76,10 +76,10 @@ export function openWeb(
     cancelRetry();
     try {
       await web.listenAt(addresses);
-      if (troubles.delete("web")) log.info("browsers reach this node again", { addresses: addresses.join(", ") });
+      if (troubles.delete("web")) log.info("web UI and REST API are available again", { addresses: addresses.join(", ") });
     } catch (thrown) {
       const { message, hint = "" } = asRoostError(thrown);
-      if (!troubles.has("web")) log.warn("this node serves neither the web page nor REST", { reason: message, hint });
+      if (!troubles.has("web")) log.warn("web UI and REST API are unavailable on this node", { reason: message, hint });
       troubles.set("web", `${WEB_DOWN_PREFIX}: ${message}; ${hint}`);
       cancelRetry = clock.after(RETRY_MS, () => void listenAt(addresses));
     }

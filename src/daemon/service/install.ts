@@ -22,9 +22,13 @@ const ETC = "/etc/roost";
 export async function install(): Promise<string[]> {
   requireRoot();
   requireSystemd();
-  if (!IS_BINARY) throw precondition("these are roost's sources, not its binary", "npm run build makes dist/roost");
+  if (!IS_BINARY)
+    throw precondition("cannot install roost when it is run from source", "build dist/roost with `npm run build` and run that");
   if (existsSync(PACKAGE_PATH))
-    throw precondition(`the package roost is installed (${PACKAGE_PATH})`, "apt upgrade, or apt remove roost first");
+    throw precondition(
+      `roost is already installed as a package (${PACKAGE_PATH})`,
+      "upgrade it with `apt upgrade`, or run `apt remove roost` first",
+    );
   const messages: string[] = [];
   if (process.execPath !== INSTALL_PATH) {
     await mkdir(dirname(INSTALL_PATH), { recursive: true });
@@ -32,7 +36,7 @@ export async function install(): Promise<string[]> {
     await copyFile(process.execPath, `${INSTALL_PATH}.new`);
     await chmod(`${INSTALL_PATH}.new`, 0o755);
     await rename(`${INSTALL_PATH}.new`, INSTALL_PATH);
-    messages.push(`${INSTALL_PATH}: this program`);
+    messages.push(`${INSTALL_PATH}: the roost binary`);
   }
   await mkdir(dirname(WATCHDOG_UNIT_PATH), { recursive: true });
   await writeFile(AGENT_UNIT_PATH, agentUnit(INSTALL_PATH));
@@ -41,17 +45,17 @@ export async function install(): Promise<string[]> {
   await systemctl("enable", AGENT_UNIT);
   return [
     ...messages,
-    `${AGENT_UNIT_PATH}: starts this host's node at each boot`,
-    `${WATCHDOG_UNIT_PATH}: a watchdog resets this host if roost hangs, so that its VMs can start elsewhere; to refuse this: systemctl mask roost-watchdog`,
-    `next: ${await nextStep()}`,
+    `${AGENT_UNIT_PATH}: starts the node at boot`,
+    `${WATCHDOG_UNIT_PATH}: resets this host if roost hangs, so that its VMs can fail over; to opt out, run \`systemctl mask roost-watchdog\``,
+    `Next: ${await nextStep()}`,
   ];
 }
 
 async function nextStep(): Promise<string> {
-  if ((await loadIdentity(SERVICE_DATA_DIR)) === null) return "`roost up` on the first host, `roost join` on the others";
-  if ((await findRunningAgent(SERVICE_DATA_DIR)) === null) return "`roost up` starts this host's node";
+  if ((await loadIdentity(SERVICE_DATA_DIR)) === null) return "run `roost up` on the first host and `roost join` on the others";
+  if ((await findRunningAgent(SERVICE_DATA_DIR)) === null) return "start the node with `roost up`";
   // Not `systemctl restart`: the agent may have been started in a shell.
-  return "`roost down && roost up` changes to this program; VMs keep running";
+  return "switch to this version with `roost down && roost up`; VMs keep running";
 }
 
 /** @param onlyNetworks for the Debian package, which sees to the rest itself */
@@ -62,13 +66,13 @@ export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Pr
   const unit = await readFile(AGENT_UNIT_PATH, "utf8").catch(() => "");
   if (!unit.includes(`ExecStart=${INSTALL_PATH} `))
     throw notFound(
-      "installation by `roost install`",
+      "installed binary",
       AGENT_UNIT_PATH,
-      existsSync(PACKAGE_PATH) ? "the package roost is installed: apt remove roost" : undefined,
+      existsSync(PACKAGE_PATH) ? "roost is installed as a package; remove it with `apt remove roost`" : undefined,
     );
   await systemctl("stop", AGENT_UNIT);
   if ((await findRunningAgent(SERVICE_DATA_DIR)) !== null)
-    throw precondition("an agent runs that was started in a shell", "`roost down` stops it");
+    throw precondition("an agent that was started from a shell is still running", "stop it with `roost down`");
   await systemctl("disable", AGENT_UNIT);
   await systemctl("stop", WATCHDOG_UNIT);
   const messages = await removeStaleNetworks();
@@ -88,29 +92,29 @@ async function listLeftovers(): Promise<string[]> {
   const known = await loadIdentity(SERVICE_DATA_DIR);
   const keeper = await systemctl("show", "--property=ActiveState", "--value", KEEPER_UNIT);
   const lines: [stays: boolean, why: string][] = [
-    [existsSync(SERVICE_DATA_DIR), `${SERVICE_DATA_DIR} stays: this host's node, and perhaps the only copy of VMs' disks`],
-    [existsSync(ETC), `${ETC} stays: the node's options, and its key, which opens the secrets in backups of the cluster`],
-    [existsSync("/sys/module/softdog"), "the kernel's softdog stays until the next boot; it resets nothing unless a program opens it"],
+    [existsSync(SERVICE_DATA_DIR), `Kept ${SERVICE_DATA_DIR}: it holds this node's data, and possibly the only copy of some VM disks`],
+    [existsSync(ETC), `Kept ${ETC}: it holds the node's options and its key, which decrypts the secrets in cluster backups`],
+    [existsSync("/sys/module/softdog"), "The softdog module stays loaded until the next boot; it is inactive unless a process opens it"],
     [
       keeper.trim() === "active",
-      `${KEEPER_UNIT} stays for the VMs under HA here: unless an agent is back within ten minutes it ends them, and they start on other nodes`,
+      `${KEEPER_UNIT} is still running for this node's HA VMs: unless an agent returns within 10 minutes, it stops them and they restart on other nodes`,
     ],
     [
       known !== null && known.removed !== true,
-      `node ${known?.name} stays in its cluster: \`roost node remove ${known?.name}\` on another node takes it out`,
+      `Node ${known?.name} is still a cluster member; remove it by running \`roost node remove ${known?.name}\` on another node`,
     ],
   ];
   return lines.flatMap(([stays, reason]) => (stays ? [reason] : []));
 }
 
 function requireRoot(): void {
-  if (process.getuid?.() !== 0) throw denied("only root can do this", "type the same with sudo");
+  if (process.getuid?.() !== 0) throw denied("this command must be run as root", "run it again with `sudo`");
 }
 
 function requireSystemd(): void {
   if (!isSystemdBooted())
     throw new RoostError(
       { kind: "unsupported", what: "a host without systemd" },
-      "let its own service manager run `roost up --foreground`, and start it again when it ends with an error",
+      "configure your service manager to run `roost up --foreground` and restart it on failure",
     );
 }

@@ -16,16 +16,16 @@ const STOP_TIMEOUT = "20min";
 export function agentUnit(program: string): string {
   const environment = Object.entries(daemonEnvironment({})).map(([name, value]) => `${name}=${value}`);
   return `[Unit]
-Description=roost: this host's node of the VM cluster
+Description=roost VM cluster agent
 Documentation=man:roost(1)
-# Until \`roost up\` or \`roost join\` has made a node of this host, there is nothing to start.
+# Until \`roost up\` or \`roost join\` has set up a node on this host, there is nothing to start.
 ConditionPathExists=${SERVICE_DATA_DIR}/identity.json
 RequiresMountsFor=${SERVICE_DATA_DIR}
 Wants=libvirtd.service virt-guest-shutdown.target ${WATCHDOG_UNIT}
-# Not network-online.target: a cable that is out would hold the agent up for two minutes. It waits for its address and for other nodes itself.
+# Not network-online.target: an unplugged cable would delay the agent by two minutes. The agent waits for its address and its peers itself.
 After=network.target remote-fs.target ${WATCHDOG_UNIT}
 After=libvirtd.socket libvirtd.service virtqemud.socket virtqemud.service
-# At a shutdown of the host systemd stops these after the agent, which moves VMs away or shuts them down before.
+# On host shutdown, systemd stops these after the agent, which first migrates or shuts down the VMs.
 After=virt-guest-shutdown.target libvirt-guests.service
 StartLimitIntervalSec=0
 
@@ -35,9 +35,9 @@ Type=exec
 Environment=${environment.join(" ")}
 ExecStart=${program} daemon --data ${SERVICE_DATA_DIR}
 Restart=on-failure
-# At once, because VMs under HA here end when nobody has renewed their claims for some seconds (setting ha.claimMs).
+# Restart immediately: HA VMs are stopped if their claims are not renewed within a few seconds (setting ha.claimMs).
 RestartSec=100ms
-# What the agent has started for VMs goes on without it. The keeper and the VMs have scopes of their own.
+# Helper processes for VMs outlive the agent. The keeper and the VMs run in their own scopes.
 KillMode=process
 TimeoutStopSec=${STOP_TIMEOUT}
 LimitNOFILE=65536
@@ -52,7 +52,7 @@ WantedBy=multi-user.target
  * cannot be stopped once it was opened (nowayout) is left alone: it would reset the host if roost did not start.
  */
 export const WATCHDOG_UNIT_TEXT = `[Unit]
-Description=Watchdog of 3 s for roost: the host's own device, or softdog
+Description=3-second watchdog for roost (hardware device or softdog)
 Documentation=man:roost(1)
 ConditionPathExists=${SERVICE_DATA_DIR}/identity.json
 After=systemd-modules-load.service
@@ -60,6 +60,6 @@ After=systemd-modules-load.service
 [Service]
 Type=oneshot
 RemainAfterExit=yes
-# If it fails, \`roost doctor\` says that there is no guardian.
+# If this fails, \`roost doctor\` reports the missing guardian.
 ExecStart=-/bin/sh -c 'cd /sys/class/watchdog/watchdog0 2>/dev/null || exec modprobe softdog soft_margin=3; if [ "$$(cat nowayout)" = 0 ]; then exec wdctl --settimeout 3 /dev/watchdog0; fi'
 `;

@@ -20,8 +20,8 @@ export type ConfirmAbandon = (losses: readonly string[]) => Promise<void>;
 
 export function otherClusterError({ name, clusterName }: Identity): RoostError {
   return precondition(
-    `this host is node ${name} of cluster ${clusterName}, and the token is of another cluster`,
-    "if `roost up` was typed here by mistake: roost join --abandon, with the same token. It gives up this host's cluster, if that has no VMs, disks or other nodes",
+    `this host is already node ${name} of cluster ${clusterName}, but the token is for a different cluster`,
+    "if you ran `roost up` here by mistake, run `roost join --abandon` with the same token; it deletes this host's cluster if that has no VMs, disks or other nodes",
   );
 }
 
@@ -36,22 +36,22 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
     const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, LIMITS);
     const refuse = (what: string, names: readonly string[], hint: string): void => {
       if (names.length === 0) return;
-      throw precondition(`cluster ${clusterName} has ${what}: ${formatList(names)}`, `nothing was changed; ${hint}`);
+      throw precondition(`cluster ${clusterName} still has ${what}: ${formatList(names)}`, `nothing was changed; ${hint}`);
     };
     const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
-    refuse("other nodes", others, "take this host out of it first: roost node drain, roost node remove");
+    refuse("other nodes", others, "remove this host from it first with `roost node drain` and `roost node remove`");
     const present = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
     const { vms } = await client.call("VmService", "ListVms", present, LIMITS);
     refuse(
       "VMs",
       vms.map(({ name }) => name),
-      "roost vm delete deletes them",
+      "delete them with `roost vm delete`",
     );
     const { volumes } = await client.call("VolumeService", "ListVolumes", present, LIMITS);
     refuse(
       "disks or images",
       volumes.map(({ name }) => name),
-      "roost image delete, roost trash empty and roost volume delete delete them",
+      "delete them with `roost image delete`, `roost trash empty` and `roost volume delete`",
     );
     const contents = listContents(await fetchState(client, config.data));
     await confirm([`Cluster ${clusterName} will be deleted, with its CA, recovery key, events, tasks and audit log.`, ...contents]);
@@ -80,7 +80,7 @@ const INTERNAL_TABLES: ReadonlySet<TableName> = new Set(["cluster", "nodes", "ta
 /** For tables whose name would not be clear to a user. */
 const LABELS: Partial<Record<TableName, string>> = {
   tokens: "join tokens",
-  fencing: "power devices of nodes",
+  fencing: "fence devices",
   provider: "identity provider",
   receivers: "alert receivers",
   users: "users, with their passwords and API tokens",

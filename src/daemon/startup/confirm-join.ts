@@ -17,11 +17,11 @@ export async function confirmJoinWithRetry(identity: Identity, endpoints: string
       const error = asRoostError(thrown);
       if (error.fault.kind === "not-found") {
         throw precondition(
-          "the cluster has undone this join, because it was not confirmed within a minute",
-          "join again with a new token (roost token create)",
+          "the cluster rolled back this join because it was not confirmed within a minute",
+          "join again with a new token from `roost token create`",
         );
       }
-      log.warn("the join is not confirmed yet; trying again", { reason: error.message });
+      log.warn("join not confirmed yet; retrying", { reason: error.message });
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   }

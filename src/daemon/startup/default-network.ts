@@ -12,7 +12,7 @@ export async function buildDefaultNetwork(peerAddress: string, log: Logger): Pro
   const routes = parseRoutes(await readFile(ROUTES_PATH, "utf8").catch(() => ""));
   const range = defaultRange(routes);
   if (range === null) {
-    log.warn("this host has routes to all private addresses, so there is no network `default`: roost network create makes one");
+    log.warn("skipped the default network because this host already routes all private subnets; create one with `roost network create`");
     return null;
   }
   return { id: newId(), name: DEFAULT_NETWORK, ...range, mtu: await overlayMtu(splitListen(peerAddress).host) };

@@ -43,14 +43,14 @@ async function startService(config: NodeConfig): Promise<void> {
   const failure = async (ended: string): Promise<RoostError> =>
     exitError(ended, await unitOutput(AGENT_UNIT, startedMs), logLocation(config));
   await systemctl("start", AGENT_UNIT).catch(async (thrown: unknown) => {
-    throw await failure(`was not started (${asRoostError(thrown).message})`);
+    throw await failure(`failed to start (${asRoostError(thrown).message})`);
   });
   // systemd starts an agent that fails again at once. So the process tells more than the unit's state.
   const pid = await mainPid(AGENT_UNIT);
   await waitUntil("starting the agent", logLocation(config), async () => {
     if (await isServing(config)) return true;
     if (pid !== 0 && (await mainPid(AGENT_UNIT)) === pid) return false;
-    throw await failure("has ended");
+    throw await failure("exited");
   });
 }
 
@@ -59,7 +59,7 @@ function exitError(ended: string, lastMessage: string, log: string): RoostError 
   const [, why = ""] = /^error: (.*)$/m.exec(lastMessage) ?? [];
   const [, hint = ""] = /^hint: (.*)$/m.exec(lastMessage) ?? [];
   const reason = `the agent ${ended}${why === "" ? "" : `: ${why}`}`;
-  return unavailable(reason, `${hint === "" ? "" : `${hint}; `}its log: ${log}`);
+  return unavailable(reason, `${hint === "" ? "" : `${hint}; `}see the log: ${log}`);
 }
 
 async function detach(program: readonly [string, ...string[]], config: NodeConfig, configFile: string | null): Promise<void> {
@@ -95,7 +95,7 @@ export async function isServing(config: Pick<NodeConfig, "data">): Promise<boole
 export async function waitForNodeReady(config: NodeConfig, nodeId: string): Promise<string | null> {
   let notReady: string | null = null;
   const client = createClient({ endpoints: [socketPath(config.data)] });
-  await waitUntil("becoming ready", logLocation(config), async () => {
+  await waitUntil("waiting for the node to become ready", logLocation(config), async () => {
     const answer = await client
       .call("NodeService", "GetNode", { node: nodeId, consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS })
       .catch(() => null);
@@ -114,7 +114,7 @@ export function logLocation(config: Pick<NodeConfig, "data">): string {
 async function waitUntil(what: string, logPath: string, holds: () => Promise<boolean>): Promise<void> {
   const endMs = Date.now() + START_TIMEOUT_MS;
   while (!(await holds())) {
-    if (Date.now() > endMs) throw new RoostError({ kind: "timeout", what, afterMs: START_TIMEOUT_MS }, `its log: ${logPath}`);
+    if (Date.now() > endMs) throw new RoostError({ kind: "timeout", what, afterMs: START_TIMEOUT_MS }, `see the log: ${logPath}`);
     await new Promise((resolve) => setTimeout(resolve, 100));
   }
 }

@@ -20,13 +20,13 @@ import {
 
 /** `runs`: its agent runs, so it can be told to move. */
 function changeHint(key: IdentityKey, given: string, { name, apiAddress }: Identity, runs: boolean): string {
-  if (key === "name") return `the node is ${name} for good`;
-  if (key === "zone") return `a start does not change this; \`roost node zone ${name} ${given}\` does`;
-  if (key === "labels") return `a start does not change this; \`roost node label ${name} ${given.replaceAll(",", " ")}\` does`;
+  if (key === "name") return `keep the name ${name}; a node cannot be renamed`;
+  if (key === "zone") return `change the zone with \`roost node zone ${name} ${given}\``;
+  if (key === "labels") return `change labels with \`roost node label ${name} ${given.replaceAll(",", " ")}\``;
   const { host, port } = splitListen(given);
   const address = joinHostPort(isWildcard(host) ? splitListen(apiAddress).host : host, port);
   const command = runs ? `roost node set ${name} --address ${address}` : `roost node readdress ${name}=${address}`;
-  return `a start does not change the address of ${name}; \`${command}\` does`;
+  return `change the address of ${name} with \`${command}\``;
 }
 
 /** Returns a line for each flag that an existing node does not take. A flag with the present value is left out. */
@@ -59,7 +59,7 @@ export function listRestartFlags(running: NodeConfig | null, flags: Partial<Node
     return [
       {
         field: `${flagName(key)} ${given}`,
-        message: "this option is used only when the agent starts: first `roost down`, then the same command again",
+        message: "only takes effect when the agent starts; run `roost down`, then repeat this command",
       },
     ];
   });
@@ -82,7 +82,7 @@ export async function loadSavedOptions(data: string): Promise<Record<string, unk
   } catch {
     // below
   }
-  throw new RoostError({ kind: "damaged", what: path }, "delete it, and give the options of this node again");
+  throw new RoostError({ kind: "damaged", what: path }, "delete the file and pass this node's options again");
 }
 
 export async function saveOptions(data: string, kept: SavedOptions): Promise<void> {

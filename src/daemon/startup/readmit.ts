@@ -19,8 +19,8 @@ export function parseReadmitToken(config: NodeConfig, { name, clusterId, tls }: 
   // Also if the text is no token: then this is not what is wrong with it.
   if (isGood && !(isJoinToken(text) && hasDifferentCa(tls, parseToken(text)))) {
     throw precondition(
-      `${config.data} is the data folder of node ${name} of cluster ${clusterId} already`,
-      "`roost up` starts it; another --data folder joins anew",
+      `${config.data} already belongs to node ${name} of cluster ${clusterId}`,
+      "start that node with `roost up`, or join as a new node with a different `--data` directory",
     );
   }
   return parseToken(text);
@@ -41,7 +41,7 @@ export async function requestNewCertificate({ nodeId, name }: Identity, token: J
     const request = { nodeId, certificateRequest: requestPem, tokenId: token.id, tokenSecret: token.secret };
     const { certificate, caCertificate } = await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: TIMEOUT_MS });
     if (!fingerprints(caCertificate).includes(token.caFingerprint))
-      throw denied(`${pinned.address} answered ${name} with another CA than the token names`);
+      throw denied(`${pinned.address} sent ${name} a CA that does not match the token`);
     return { ca: caCertificate, cert: buildChain(certificate, caCertificate), key: keyPem };
   } finally {
     client.close();

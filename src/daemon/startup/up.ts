@@ -59,13 +59,13 @@ const FILE_THREADS = "16";
 const STOP_TIMEOUT_MS = 15_000;
 
 const CERT_EXPIRED_MESSAGE =
-  "this node's certificate has ended. If the node was away when it ended, run `roost join` here, with a token of `roost token create`. Otherwise the node renews it by itself";
+  "this node's certificate has expired. If the node was offline at the time, run `roost join` here with a token from `roost token create`. Otherwise it is renewed automatically";
 
 export async function up(options: StartOptions & { clusterName: string | null }): Promise<number> {
   const { values: config, kept } = await loadConfig(options);
   rejectNonServiceFlags(config, options);
   const known = await loadIdentity(config.data);
-  if (known?.removed === true) throw nodeRemovedError(known.name, "as other nodes told it");
+  if (known?.removed === true) throw nodeRemovedError(known.name, "as reported by other nodes");
   // Shown only on the terminal. An agent in the foreground writes to a log, where the token must not appear.
   const recovery = known === null && !options.foreground ? newRecoveryKey() : null;
   if (known === null) {
@@ -89,7 +89,7 @@ export async function up(options: StartOptions & { clusterName: string | null })
   print(
     known === null
       ? `${joinHint(config)}${recovery === null ? "" : formatRecoveryKey(recovery.text)}`
-      : `node ${known.name} is up; \`roost node list\` shows the cluster\n`,
+      : `Node ${known.name} is up. Run \`roost status\` to see the cluster.\n`,
   );
   return 0;
 }
@@ -101,7 +101,7 @@ async function waitForBootstrap(config: NodeConfig): Promise<void> {
   const notReady = await waitForNodeReady(config, founder.nodeId).catch(() => "not ready yet");
   // A missing hypervisor was told of before.
   if (notReady !== null && (await checkHypervisor(config)) === null)
-    process.stderr.write(`warning: the node is ${notReady}\n  its log: ${logLocation(config)}\n`);
+    process.stderr.write(`warning: the node is ${notReady}\n  see the log: ${logLocation(config)}\n`);
 }
 
 /**
@@ -115,7 +115,7 @@ async function isAlreadyRunning(config: NodeConfig, known: Identity, { flags, fo
   const violations = listIgnoredFlags(known, flags, runs);
   if (foreground && !runs) {
     // A service manager starts this at boot. An option that was right once must not prevent the start.
-    for (const { field, message } of violations) process.stderr.write(`warning: ${field} has no effect: ${message}\n`);
+    for (const { field, message } of violations) process.stderr.write(`warning: ignoring ${field}: it ${message}\n`);
     return false;
   }
   if (runs) violations.push(...listRestartFlags(running?.options ?? null, flags));
@@ -123,11 +123,11 @@ async function isAlreadyRunning(config: NodeConfig, known: Identity, { flags, fo
   if (!runs) return false;
   const who = `the agent of node ${known.name}${running === null ? "" : ` (process ${running.pid})`}`;
   if (!answers) {
-    const reason = `${who} is already running, but does not answer`;
-    throw precondition(reason, `its log: ${logLocation(config)}`);
+    const reason = `${who} is already running but is not responding`;
+    throw precondition(reason, `see the log: ${logLocation(config)}`);
   }
-  if (foreground) throw precondition(`${who} runs already`, "`roost down` stops it");
-  print(`${who} is already running: nothing was started\n`);
+  if (foreground) throw precondition(`${who} is already running`, "stop it with `roost down`");
+  print(`Nothing to do: ${who} is already running.\n`);
   return true;
 }
 
@@ -174,11 +174,11 @@ export async function joinWithToken(
   await startAgent(config, kept, options.configFile);
   const notReady = await waitForNodeReady(config, identity.nodeId).catch((thrown: unknown) => {
     const { fault, hint } = asRoostError(thrown);
-    const reach = `the other nodes must reach this one at ${identity.apiAddress} and ${identity.peerAddress}: is a firewall in the way?`;
-    throw new RoostError(fault, `${reach} The agent keeps trying; ${hint}`);
+    const reach = `check that no firewall blocks the other nodes from reaching ${identity.apiAddress} and ${identity.peerAddress}`;
+    throw new RoostError(fault, `${reach}; the agent keeps retrying; ${hint}`);
   });
   if (identity.witness !== true) await warnAboutHost(config);
-  print(`node ${identity.name} has joined and is ${notReady ?? "ready"}; \`roost node list\` shows the cluster\n`);
+  print(`Node ${identity.name} has joined and is ${notReady ?? "ready"}. Run \`roost status\` to see the cluster.\n`);
   return 0;
 }
 
@@ -188,11 +188,11 @@ async function readmitNode(config: NodeConfig, kept: SavedOptions, options: Star
   if (hasDifferentCa(known.tls, token)) return await readmitWithNewCa(config, kept, options, known, token);
   const back = async (): Promise<void> => {
     await readmit(config, token);
-    print(`node ${known.name} is back in the cluster\n`);
+    print(`Node ${known.name} has rejoined the cluster.\n`);
   };
   const runs = await isServing(config);
   if (options.foreground && !runs) {
-    back().catch((thrown: unknown) => process.stderr.write(`the token was not accepted: ${asRoostError(thrown).message}\n`));
+    back().catch((thrown: unknown) => process.stderr.write(`the token was rejected: ${asRoostError(thrown).message}\n`));
     return await runForeground(config, kept, "started");
   }
   if (!runs) {
@@ -212,14 +212,14 @@ async function readmitWithNewCa(
 ): Promise<number> {
   if ((await waitForStableAgent(config)).answers) {
     throw precondition(
-      `the agent of node ${known.name} runs with a certificate that the cluster does not accept any more`,
-      "`roost down --no-park` stops it, its VMs keep running; then type the same again",
+      `the agent of node ${known.name} is running with a certificate that the cluster no longer accepts`,
+      "stop it with `roost down --no-park` (its VMs keep running), then repeat this command",
     );
   }
   await updateIdentity(config.data, { tls: await requestNewCertificate(known, token), formerTls: null });
   if (options.foreground) return await runForeground(config, kept, "started");
   await startAgent(config, kept, options.configFile);
-  print(`node ${known.name} is back in the cluster\n`);
+  print(`Node ${known.name} has rejoined the cluster.\n`);
   return 0;
 }
 
@@ -240,8 +240,9 @@ async function runForeground(config: NodeConfig, kept: SavedOptions | null, how:
   setProcessName("roost");
   const log = createProcessLogger(config.logLevel as LogLevel);
   const identity = await loadIdentity(config.data);
-  if (identity === null) throw precondition(`there is no node in ${config.data}`, "`roost up` starts a cluster, `roost join` joins one");
-  if (identity.removed === true) throw nodeRemovedError(identity.name, "as other nodes told it");
+  if (identity === null)
+    throw precondition(`no node is set up in ${config.data}`, "create a cluster with `roost up`, or join one with `roost join`");
+  if (identity.removed === true) throw nodeRemovedError(identity.name, "as reported by other nodes");
   // Delete only what this very start has made. The cluster may have accepted the node, and rely on its log.
   const isBegun = existsSync(join(config.data, "raft"));
   let running: Daemon;
@@ -298,7 +299,7 @@ function isUnconfirmed(identity: Identity): boolean {
 /** Ends the process after a limited time, even if something hangs, such as a call on a dead mount or an open connection. */
 function scheduleForcedExit(log: Logger): void {
   const timer = setTimeout(() => {
-    log.warn("something did not end in time; leaving it", { afterMs: STOP_TIMEOUT_MS });
+    log.warn("shutdown timed out; exiting anyway", { afterMs: STOP_TIMEOUT_MS });
     exitNow(0);
   }, STOP_TIMEOUT_MS);
   timer.unref();
@@ -332,11 +333,13 @@ function rejectNonServiceFlags(config: NodeConfig, { flags, configFile, foregrou
     ...(["logLevel", "logFormat"] as const).flatMap((key) =>
       flags[key] === undefined
         ? []
-        : [{ field: flagName(key), message: `the service reads it from ${path}: ${fileKey(key)}: ${flags[key]}` }],
+        : [{ field: flagName(key), message: `cannot be passed to the system service; add \`${fileKey(key)}: ${flags[key]}\` to ${path}` }],
     ),
-    ...(configFile === null || configFile === path ? [] : [{ field: "--config", message: `the service reads ${path}: copy it there` }]),
+    ...(configFile === null || configFile === path
+      ? []
+      : [{ field: "--config", message: `the system service only reads ${path}; copy your file there` }]),
   ];
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "or run the agent in this shell, with --foreground");
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "or run the agent in this shell with `--foreground`");
 }
 
 /** If there is a state without an identity, half of a node is missing. Do not make a new cluster over it. */
@@ -344,8 +347,8 @@ function requireNoLeftovers(dataDir: string): void {
   for (const name of ["state", "raft"]) {
     if (existsSync(join(dataDir, name))) {
       throw precondition(
-        `${join(dataDir, name)} exists, but no identity.json beside it`,
-        "restore identity.json, or use an empty --data folder",
+        `${join(dataDir, name)} exists, but identity.json is missing`,
+        "restore identity.json, or use an empty `--data` directory",
       );
     }
   }
@@ -366,12 +369,12 @@ async function requireNotRemoved(config: NodeConfig): Promise<void> {
 function joinHint(config: NodeConfig): string {
   const socket = config.data === "/var/lib/roost" ? "" : `ROOST_SOCKET=${socketPath(config.data)} `;
   return [
-    "A cluster with one node is up. To run a VM:",
+    "Your single-node cluster is up. To run a VM:",
     "  roost image import debian-13 --wait",
     "  roost vm create web1 --image debian-13 --ssh-key ~/.ssh/id_ed25519.pub --wait",
     "To add nodes:",
     `  here:           ${socket}roost token create`,
-    "  on the others:  roost join, which asks for the token",
+    "  on each host:   roost join   (prompts for the token)",
     "",
   ].join("\n");
 }
@@ -379,9 +382,9 @@ function joinHint(config: NodeConfig): string {
 function formatRecoveryKey(key: string): string {
   return [
     "",
-    "The cluster's recovery key, shown only now. Keep it on paper or in a password safe, not on these hosts:",
+    "Cluster recovery key (shown only once). Store it on paper or in a password manager, not on these hosts:",
     `  ${key}`,
-    "It opens a backup's secrets when all voters are lost. `roost cluster recovery-key new` replaces it.",
+    "You need it to decrypt the secrets in a backup if all voters are lost. Replace it with `roost cluster recovery-key new`.",
     "",
   ].join("\n");
 }
@@ -390,7 +393,7 @@ async function warnIfNoHypervisor(config: NodeConfig): Promise<void> {
   const reason = await checkHypervisor(config);
   if (reason !== null) process.stderr.write(`warning: ${reason}\n`);
   if (config.data === SERVICE_DATA_DIR && isSystemdBooted() && !isService(config))
-    process.stderr.write("warning: this node does not start by itself when the host boots\n  `roost install` sees to that\n");
+    process.stderr.write("warning: this node will not start automatically at boot\n  run `roost install` to set up the service\n");
 }
 
 /** Before the agent starts: behind a firewall a node never gets ready. */

@@ -62,7 +62,7 @@ export async function openProgramFile(path: string, dir: string): Promise<Progra
 /** Asks a program for its version. @throws RoostError `invalid` if it is no roost for this machine */
 export async function readProgramVersion(program: string): Promise<ProgramVersion> {
   const { stdout } = await runProgram(program, ["version", "-o", "json"], { timeoutMs: VERSION_TIMEOUT_MS }).catch((thrown: unknown) => {
-    throw invalid(program, `is no roost that runs on this machine: ${(thrown as Error).message}`);
+    throw invalid(program, `is not a roost binary that runs on this machine: ${(thrown as Error).message}`);
   });
   try {
     const reported = JSON.parse(stdout) as { version: string; commit: string; level: number };
@@ -70,7 +70,7 @@ export async function readProgramVersion(program: string): Promise<ProgramVersio
   } catch {
     // below
   }
-  throw invalid(program, "is not roost, or is a version that is too old to report its feature level");
+  throw invalid(program, "is not a roost binary, or is too old to report its feature level");
 }
 
 export async function sha256File(path: string): Promise<string> {

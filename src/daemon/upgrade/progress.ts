@@ -48,7 +48,7 @@ export async function findInterruptedUpgrade(data: string): Promise<{ state: Upg
 export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
   const note = await readRecord(data);
   if (note === null || note.state.phase !== "running" || isAlive(note)) return note?.state ?? null;
-  const hint = `its log: ${join(data, "upgrade", "log")}`;
+  const hint = `see the log: ${join(data, "upgrade", "log")}`;
   return { ...note.state, phase: "failed", reason: "the upgrade was interrupted", hint };
 }
 

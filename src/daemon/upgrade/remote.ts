@@ -31,7 +31,7 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
   const dir = upgradeDir(data);
   const pathOf = (sha256: string): string => join(dir, sha256);
   const plan: UpgradesHook["plan"] = async (sha256, release) => {
-    if ((await fileSize(pathOf(sha256))) === 0) throw notFound("program", sha256, "send it first");
+    if ((await fileSize(pathOf(sha256))) === 0) throw notFound("program", sha256, "upload it first");
     // Planning already runs the file, to ask for its version.
     await verifyRelease(sha256, release, keyDirectory);
     await requireChecksum(pathOf(sha256), sha256);
@@ -79,7 +79,7 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
 async function requireChecksum(path: string, sha256: string): Promise<void> {
   if ((await sha256File(path)) === sha256) return;
   await rm(path);
-  throw new RoostError({ kind: "damaged", what: "the program that was sent" }, "send it again");
+  throw new RoostError({ kind: "damaged", what: "the uploaded binary" }, "upload it again");
 }
 
 /** 0: there is none. */

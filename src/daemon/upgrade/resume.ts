@@ -29,7 +29,9 @@ export async function superviseUpgrade(data: string, pid: number): Promise<void>
   const agent = await findRunningAgent(data);
   const runs = agent === null ? "no agent" : (await readProgramVersion(executablePath(agent))).text;
   const isDone = problem === null && runs === state.to;
-  const reason = isDone ? "" : `the upgrade was interrupted${problem === null ? "" : `: ${problem.message}`}; now ${runs} runs here`;
+  const reason = isDone
+    ? ""
+    : `the upgrade was interrupted${problem === null ? "" : `: ${problem.message}`}; ${runs} is running on this node now`;
   await recordUpgrade(data, {
     ...state,
     phase: isDone ? "done" : "failed",

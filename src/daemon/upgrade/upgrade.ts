@@ -114,20 +114,20 @@ export async function startOrRollBack(
     await start();
   } catch (thrown) {
     const { message, hint } = asRoostError(thrown);
-    const failed = `${node} did not get ready with roost ${to}: ${message}`;
+    const failed = `${node} did not become ready with roost ${to}: ${message}`;
     await killAgent(config);
     await replaceBinary(previousBinaryPath(config.data), program);
     await restartAgent(program, config)
       .then(() => waitForUpgradedAgent(job))
       .catch((again: unknown) => {
         throw unavailable(
-          `${failed}; and the earlier program, which is back in its place, does not either`,
-          `${asRoostError(again).message}; its log: ${logLocation(config)}`,
+          `${failed}; the previous version was restored but did not start either`,
+          `${asRoostError(again).message}; see the log: ${logLocation(config)}`,
         );
       });
     const listed =
-      program === PACKAGE_PATH ? [`dpkg on ${node} may list the new version until you install the earlier package or a later one`] : [];
-    throw unavailable(`${failed}; the earlier program (${from}) runs again`, [hint ?? [], listed].flat().join("; ") || undefined);
+      program === PACKAGE_PATH ? [`dpkg on ${node} may list the new version until you install the previous package or a newer one`] : [];
+    throw unavailable(`${failed}; rolled back to the previous version (${from})`, [hint ?? [], listed].flat().join("; ") || undefined);
   }
 }
 
@@ -141,11 +141,11 @@ interface PreparedUpgrade extends AsyncDisposable {
 
 async function prepare(file: string, data: string): Promise<PreparedUpgrade> {
   const agent = await findRunningAgent(data);
-  if (agent === null) throw precondition(`no agent runs on ${data}`, "an upgrade needs the cluster: start the agent first");
-  if (await isUpgradeRunning(data)) throw precondition("this node is being upgraded already");
+  if (agent === null) throw precondition(`no agent is running for ${data}`, "start the agent first; an upgrade requires a running cluster");
+  if (await isUpgradeRunning(data)) throw precondition("this node is already being upgraded");
   const program = (await readlink(executablePath(agent))).replace(/ \(deleted\)$/, "");
   const present = await readProgramVersion(executablePath(agent)).catch(() => {
-    throw new RoostError({ kind: "unsupported", what: "an upgrade of an agent that runs from its sources" });
+    throw new RoostError({ kind: "unsupported", what: "upgrading an agent that runs from source" });
   });
   await mkdir(upgradeDir(data), { recursive: true, mode: 0o700 });
   const next = await openProgramFile(file, upgradeDir(data));
@@ -153,8 +153,8 @@ async function prepare(file: string, data: string): Promise<PreparedUpgrade> {
   try {
     if (program === PACKAGE_PATH && next.package === null)
       throw precondition(
-        `this host has the Debian package of roost, and ${file} is the bare program`,
-        "upgrade with the package: roost_VERSION_ARCHITECTURE.deb",
+        `roost is installed from a Debian package on this host, but ${file} is a standalone binary`,
+        "upgrade with the package instead: roost_VERSION_ARCHITECTURE.deb",
       );
     const isSame = (await sha256File(next.program)) === (await sha256File(executablePath(agent)));
     const node = await checkUpgradable(client, next, isSame);
@@ -186,12 +186,12 @@ async function checkUpgradable(client: RpcClient, next: ProgramFile, isSame: boo
     },
   );
   const own = nodes.find(({ id }) => id === ownId);
-  if (own === undefined) throw unavailable("the agent does not know its own node yet", "try again");
+  if (own === undefined) throw unavailable("the agent has not loaded its node's state yet", "try again in a moment");
   if (isSame) return own.name;
   const unfit = checkProgramLevel(next.level, level);
-  if (unfit !== null) throw precondition(`roost ${next.text} does not fit: ${unfit.reason}`, unfit.hint);
+  if (unfit !== null) throw precondition(`roost ${next.text} is not compatible: ${unfit.reason}`, unfit.hint);
   const needed = checkSafeToStop(nodes, own.id);
-  if (needed !== null) throw precondition(needed, "nothing was changed; bring the missing nodes back first");
+  if (needed !== null) throw precondition(needed, "nothing was changed; bring the unreachable nodes back first");
   return own.name;
 }
 
@@ -246,7 +246,7 @@ async function replaceBinary(from: string, program: string): Promise<void> {
 export async function waitForUpgradedAgent({ node, config }: UpgradeJob): Promise<void> {
   const client = createClient({ endpoints: [socketPath(config.data)] });
   try {
-    await waitUntil(`${node} becoming ready`, READY_TIMEOUT_MS, async () => {
+    await waitUntil(`waiting for ${node} to become ready`, READY_TIMEOUT_MS, async () => {
       // Its hello ends the park. An older state of this node may be from before the park.
       const answer = await client.call("NodeService", "GetNode", { node }, { timeoutMs: CALL_TIMEOUT_MS }).catch(() => null);
       return answer?.node !== undefined && answer.node !== null && isResponsive(answer.node) && answer.node.parkedUntilMs === 0;

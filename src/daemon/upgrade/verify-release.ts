@@ -19,7 +19,7 @@ export async function verifyRelease(sha256: string, { checksums, signature }: Re
   const keys = await readKeys(keyDirectory);
   if (keys.length === 0)
     throw precondition(
-      "this host has no release key, so it accepts no upgrade through the API",
+      "this host has no release key, so it does not accept upgrades through the API",
       `as root on each host, copy the public key that signs your releases to ${join(keyDirectory, "NAME.pem")}; or ${LOCAL_UPGRADE_HINT}`,
     );
   const refuse = (reason: string): RoostError =>
@@ -64,7 +64,7 @@ async function readKeys(directory: string): Promise<KeyObject[]> {
 async function readKey(directory: string, path: string): Promise<KeyObject> {
   try {
     for (const one of [directory, path])
-      if (checkTrustedFile(await stat(one)) !== null) throw new Error(`users other than root can change ${one}`);
+      if (checkTrustedFile(await stat(one)) !== null) throw new Error(`${one} is writable by users other than root`);
     const key = createPublicKey(await readFile(path));
     if (key.asymmetricKeyType !== "ed25519") throw new Error(`its type is ${key.asymmetricKeyType}`);
     return key;

@@ -36,13 +36,15 @@ export async function openScreen(xml: string): Promise<Duplex> {
   const path = screen?.listen?.find((one) => one["@_type"] === "socket")?.["@_socket"];
   if (path === undefined) {
     throw new RoostError(
-      { kind: "precondition", reason: "the VM has no screen" },
-      "a VM that boots a kernel directly prints to its serial console (roost vm console); any other gets a screen when it is shut down and started",
+      { kind: "precondition", reason: "the VM has no graphical console" },
+      "use `roost vm console` if the VM boots a kernel directly; otherwise shut it down and start it again to add a display",
     );
   }
   return await new Promise((resolve, reject) => {
     const socket = createConnection({ path });
     socket.once("connect", () => resolve(socket));
-    socket.once("error", (error) => reject(new RoostError({ kind: "unavailable", reason: `the VM's screen: ${error.message}` })));
+    socket.once("error", (error) =>
+      reject(new RoostError({ kind: "unavailable", reason: `cannot connect to the VM's graphical console: ${error.message}` })),
+    );
   });
 }

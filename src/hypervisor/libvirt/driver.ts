@@ -187,11 +187,11 @@ export class LibvirtDriver implements Driver {
   private async listDirectly(): Promise<DomainStatus[]> {
     const { clusterId, client } = this.context;
     if (!client.options.uri.startsWith("qemu"))
-      throw unavailable(`libvirt does not answer, and only it knows the domains of ${client.options.uri}`);
+      throw unavailable(`libvirt is not responding, and the domains of ${client.options.uri} cannot be listed without it`);
     const found = await listProcesses();
     this.seesProcesses ||= found.length > 0;
     if (!this.seesProcesses && this.context.inventory.hasKnown())
-      throw unavailable("libvirt does not answer, and the processes of its domains cannot be seen from here");
+      throw unavailable("libvirt is not responding, and the agent cannot see the processes of its domains");
     return found.map((domain) => ({ ...domain, clusterId, state: "unseen" }));
   }
 
@@ -211,7 +211,7 @@ export class LibvirtDriver implements Driver {
       const { cpu } = await client.call("CONNECT_BASELINE_HYPERVISOR_CPU", args);
       return { models, features: readFeatures(cpu) };
     } catch (error) {
-      this.log.warn("libvirt does not say which CPUs guests can have", { reason: asRoostError(error).message });
+      this.log.warn("failed to get the supported CPU models from libvirt", { reason: asRoostError(error).message });
       return { models: null, features: null };
     }
   }

@@ -75,7 +75,7 @@ export class EventFeed {
     this.waiting++;
     this.tail = this.tail.then(step).catch((error: unknown) => {
       // Probably the connection was lost. The resync after the reconnect makes up for this event.
-      this.log.warn("a life-cycle event was lost", { reason: asRoostError(error).message });
+      this.log.warn("lost a lifecycle event", { reason: asRoostError(error).message });
     });
     this.tail = this.tail.then(() => {
       this.waiting--;

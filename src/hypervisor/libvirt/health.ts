@@ -25,7 +25,7 @@ const TEST_MEMORY_MIB = 16;
 /** Longest message of libvirt's that is passed on. */
 const MAX_REASON_LENGTH = 160;
 
-const UNRESPONSIVE: NotReadyReason = { why: "libvirtd does not answer", blind: true };
+const UNRESPONSIVE: NotReadyReason = { why: "libvirtd is not responding", blind: true };
 
 export class HealthChecker {
   private readonly options: LibvirtClientOptions;
@@ -61,7 +61,7 @@ export class HealthChecker {
       const { message, cause } = asRoostError(error);
       // libvirt's own message, without the name of the call.
       const detail = (cause instanceof LibvirtFailure ? cause.message : message).replace(/[\s:]+$/, "");
-      return { why: `no VM can be started: ${detail}`.slice(0, MAX_REASON_LENGTH), blind: false };
+      return { why: `cannot start VMs: ${detail}`.slice(0, MAX_REASON_LENGTH), blind: false };
     }
   }
 
@@ -82,7 +82,7 @@ export class HealthChecker {
       await connection.call("CONNECT_GET_LIB_VERSION", null, { timeoutMs: PROBE_TIMEOUT_MS });
       return connection;
     })();
-    return await withTimeout(request, PROBE_TIMEOUT_MS, "asking libvirt");
+    return await withTimeout(request, PROBE_TIMEOUT_MS, "querying libvirt");
   }
 
   private async open(): Promise<Connection> {

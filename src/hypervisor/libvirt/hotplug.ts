@@ -1,5 +1,6 @@
 /** Disks and NICs that come and go while a domain runs. libvirt adds them at once; the guest must let go of what is taken away. */
 import { RoostError } from "../../base/errors.ts";
+import { formatDuration } from "../../base/units.ts";
 import type { Device, DeviceName, DomainDevices } from "../driver.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { buildDeviceXml, emptyDriveXml, readDevices, type ParsedDevice } from "./xml/domain.ts";
@@ -48,7 +49,8 @@ export async function unplug({ client }: Calls, dom: NonnullDomain, device: Devi
   await client.call("DOMAIN_DETACH_DEVICE_ALIAS", { dom, alias: found.alias, flags: LIVE });
   const deadlineMs = performance.now() + UNPLUG_TIMEOUT_MS;
   while ((await find()) !== undefined) {
-    if (performance.now() > deadlineMs) throw notNowError(`the guest has not let go of it within ${UNPLUG_TIMEOUT_MS / 1_000} s`);
+    if (performance.now() > deadlineMs)
+      throw notNowError(`the guest did not release the device within ${formatDuration(UNPLUG_TIMEOUT_MS)}`);
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }

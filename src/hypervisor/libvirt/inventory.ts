@@ -101,7 +101,7 @@ export class Inventory {
     } catch (error) {
       if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return null;
       if (!(error instanceof RoostError) || error.fault.kind !== "damaged") throw error;
-      this.log.warn("left alone: a domain whose mark cannot be read", { domain: dom.name, reason: error.message });
+      this.log.warn("ignoring a domain with unreadable roost metadata", { domain: dom.name, reason: error.message });
       return null;
     }
     // The UUID must be that of the VM. If somebody has copied a mark into another domain, that domain does not belong to roost.
@@ -124,7 +124,7 @@ export class Inventory {
         await Promise.allSettled(batch.map((dom) => this.client.call("DOMAIN_MEMORY_STATS", { dom, maxStats: 1, flags: 0 }, within)));
       }
     } catch (error) {
-      this.log.debug("the daemon went away again", { reason: asRoostError(error).message });
+      this.log.debug("lost the connection to libvirt again", { reason: asRoostError(error).message });
     }
   }
 

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
+import { formatDuration } from "../../base/units.ts";
 
 export interface ProbeOptions {
   /** QEMU of the host's own architecture. */
@@ -64,17 +65,23 @@ export async function probeAcceleration(options: ProbeOptions): Promise<ProbeRes
     const emulated = await run("tcg", diskPath, options, options.timeoutMs);
     if (emulated.printedMs === null) {
       throw new RoostError(
-        { kind: "unavailable", reason: `${options.emulatorPath} runs no guest, not even an emulated one: ${emulated.said}` },
-        "install QEMU (Debian: qemu-system-x86, seabios) and start the agent again",
+        { kind: "unavailable", reason: `${options.emulatorPath} cannot run guests, even with emulation: ${emulated.said}` },
+        "install QEMU (Debian: qemu-system-x86, seabios) and restart the agent",
       );
     }
     const limitMs = Math.min(options.timeoutMs, Math.max(MIN_KVM_TIMEOUT_MS, emulated.printedMs * MAX_KVM_SLOWDOWN));
     const accelerated = await run("kvm", diskPath, options, limitMs);
     const result: ProbeResult =
       accelerated.printedMs === null
-        ? { kvm: false, reason: `a guest on KVM did not run: ${accelerated.said} (emulated it took ${emulated.printedMs} ms)` }
-        : { kvm: true, reason: `a guest ran on KVM in ${accelerated.printedMs} ms (emulated: ${emulated.printedMs} ms)` };
-    options.log.info("probed hardware virtualisation", { kvm: result.kvm, reason: result.reason });
+        ? {
+            kvm: false,
+            reason: `the test guest failed on KVM: ${accelerated.said} (it took ${formatDuration(emulated.printedMs)} with emulation)`,
+          }
+        : {
+            kvm: true,
+            reason: `the test guest ran on KVM in ${formatDuration(accelerated.printedMs)} (${formatDuration(emulated.printedMs)} with emulation)`,
+          };
+    options.log.info("probed hardware virtualization", { kvm: result.kvm, reason: result.reason });
     return result;
   } finally {
     await rm(dir, { recursive: true, force: true });
@@ -104,12 +111,12 @@ async function run(
   };
   const ended = runProgram("timeout", [...guard, ...args], { what: "QEMU", timeoutMs: limitMs, signal: seen.signal, onOutput });
   const output = await ended.then(
-    () => "QEMU ended without output",
+    () => "QEMU exited without output",
     (thrown: unknown) => {
       const { fault, message } = asRoostError(thrown);
       const stderr = thrown instanceof ProgramError ? thrown.stderr.trim() : "";
       if (fault.kind !== "timeout") return message;
-      return `no output within ${Math.round(limitMs)} ms${stderr === "" ? "" : `; QEMU said: ${stderr.slice(0, 500)}`}`;
+      return `no output within ${formatDuration(limitMs)}${stderr === "" ? "" : `; QEMU: ${stderr.slice(0, 500)}`}`;
     },
   );
   return { printedMs, said: output };

@@ -60,7 +60,7 @@ export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef):
   return {
     offer,
     push: async (ticket, stream, options) => {
-      if (over) throw precondition("this migration was given up");
+      if (over) throw precondition("the migration was aborted");
       return await push(context, ref, dom, decodeHandshake(ticket).cookie, stream, options);
     },
     close: () => {
@@ -131,7 +131,7 @@ export async function rollbackMigration(context: LibvirtDriverContext, ref: Doma
 export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
   const { client, inventory, arriving, startTimeoutMs, migrationDir } = context;
   const other = await inventory.lookup(spec.vmId);
-  if (other !== null) throw precondition(`domain ${other.name} of this VM runs already`);
+  if (other !== null) throw precondition(`domain ${other.name} of this VM is already running`);
   const { xml, cookie } = decodeHandshake(offer);
   const host = await prepareHost(context, spec);
   const dom_xml = buildMigratedXml(xml, spec, host);
@@ -161,7 +161,7 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
   };
   let stream: Socket | null = null;
   try {
-    if (path.length > UNIX_PATH_MAX) throw invalid("migrationFolder", `${path} is too long for a socket`);
+    if (path.length > UNIX_PATH_MAX) throw invalid("migrationFolder", `${path} is too long for a socket path`);
     inventory.expect(mark);
     arriving.add(refKey(spec));
     const params = [
@@ -177,7 +177,7 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
       ticket: encodeHandshake({ xml: "", cookie: prepared.cookie_out }),
       stream,
       complete: async (receipt) => {
-        if (stage !== "incoming") throw precondition("this migration was given up");
+        if (stage !== "incoming") throw precondition("the migration was aborted");
         try {
           await finish(decodeHandshake(receipt).cookie, 0);
           stage = "complete";
@@ -229,7 +229,7 @@ async function connect(path: string): Promise<Socket> {
       (thrown: Error) => thrown,
     );
     if (error === null) return socket;
-    if (performance.now() > deadlineMs) throw unavailable(`QEMU does not listen at ${path}: ${error.message}`);
+    if (performance.now() > deadlineMs) throw unavailable(`QEMU is not listening on ${path}: ${error.message}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
 }

@@ -70,7 +70,7 @@ export class LibvirtSession implements Session {
   async undefine(ref: DomainRef): Promise<void> {
     this.requireOpen();
     if ((await this.context.inventory.find(ref)) !== null) {
-      throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} runs`, legal: ["shutdown", "destroy"] });
+      throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is running`, legal: ["shutdown", "destroy"] });
     }
     this.context.defined.delete(refKey(ref));
     await stopTpm(this.context.migrationDir, ref);
@@ -82,7 +82,7 @@ export class LibvirtSession implements Session {
     const spec = defined.get(refKey(ref));
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await inventory.lookup(ref.vmId);
-    if (other !== null) throw precondition(`domain ${other.name} of this VM runs already`);
+    if (other !== null) throw precondition(`domain ${other.name} of this VM is already running`);
     const host = await prepareHost(this.context, spec);
     const xml = applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : buildAdoptedXml(spec.hardware, spec, host), spec);
     const giveBack = spec.hardware === undefined ? null : await undefineOriginal(client, ref);
@@ -167,7 +167,7 @@ export class LibvirtSession implements Session {
   async resume(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
     // libvirt would let the call wait, and then start the guest as soon as it has arrived.
-    if (this.context.arriving.has(refKey(ref))) throw precondition(`domain ${refKey(ref)} is still arriving`);
+    if (this.context.arriving.has(refKey(ref))) throw precondition(`domain ${refKey(ref)} is still migrating in`);
     if (await rollbackMigration(this.context, ref)) {
       if ((await this.context.inventory.status(dom))?.state === "running") return;
     }
@@ -268,7 +268,7 @@ export class LibvirtSession implements Session {
   }
 
   private requireOpen(): void {
-    if (!this.open) throw precondition("this hypervisor session is logged out");
+    if (!this.open) throw precondition("the hypervisor session is closed");
   }
 
   /** The XML of the running domain. */
@@ -335,7 +335,7 @@ async function validateFiles(spec: DomainSpec): Promise<Violation[]> {
         return null;
       } catch (error) {
         const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
-        return { field, message: `${path} cannot be used on this node (${code})` };
+        return { field, message: `cannot access ${path} on this node (${code})` };
       }
     }),
   );

@@ -27,9 +27,9 @@ export async function checkLibvirtHost(config: Pick<NodeConfig, "libvirtUri">): 
   const answers = await Promise.all(DEFAULT_CLIENT_OPTIONS.socketPaths.map(isListening));
   if (answers.includes(true)) return null;
   return [
-    "libvirtd does not answer, so this host cannot run VMs yet",
-    "  start it:  systemctl enable --now libvirtd",
-    "  The node is not ready until then, and becomes ready by itself.",
+    "libvirtd is not responding, so this host cannot run VMs yet",
+    "  Start it with `systemctl enable --now libvirtd`.",
+    "  The node then becomes ready automatically.",
   ].join("\n");
 }
 
@@ -54,9 +54,9 @@ export function describeMissingHypervisor(
   const missing = [...(hasLibvirt ? [] : ["libvirt"]), ...(exists(EMULATOR) ? [] : [`QEMU (${EMULATOR})`])];
   if (missing.length === 0) return null;
   return [
-    `this host cannot run VMs yet: it has no ${missing.join(" and no ")}`,
-    "  install it:  apt install libvirt-daemon-system qemu-system-x86 qemu-utils   (Debian, Ubuntu)",
-    "  The node is not ready until then, and becomes ready by itself.",
-    "  To try roost without a hypervisor, start a new node with --driver simulated. It only pretends to run VMs.",
+    `this host cannot run VMs yet: missing ${missing.join(" and ")}`,
+    "  On Debian or Ubuntu, run `apt install libvirt-daemon-system qemu-system-x86 qemu-utils`.",
+    "  The node then becomes ready automatically.",
+    "  To try roost without a hypervisor, start a new node with `--driver simulated`, which only simulates VMs.",
   ].join("\n");
 }

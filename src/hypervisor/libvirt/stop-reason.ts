@@ -60,18 +60,18 @@ export class ExitTracker {
     this.#signs.delete(uuid);
     switch (detail) {
       case constants.VIR_DOMAIN_EVENT_STOPPED_SHUTDOWN: {
-        if (signs?.endedByHost === true) return { cause: "host", detail: "its hypervisor process was told to end" };
+        if (signs?.endedByHost === true) return { cause: "host", detail: "its hypervisor process was terminated by the host" };
         const pressedMs = signs?.pressedMs ?? null;
         if (pressedMs === null || this.#nowMs() - pressedMs > SHUTDOWN_WINDOW_MS) return { cause: "shutdown", detail: "" };
-        return { cause: "host", detail: "its power button was pressed, and not by roost" };
+        return { cause: "host", detail: "its power button was pressed outside of roost" };
       }
       case constants.VIR_DOMAIN_EVENT_STOPPED_DESTROYED:
         return { cause: "destroyed", detail: "" };
       case constants.VIR_DOMAIN_EVENT_STOPPED_CRASHED:
-        return { cause: "crashed", detail: "the guest's kernel panicked" };
+        return { cause: "crashed", detail: "the guest kernel panicked" };
       // libvirt reports this if a QEMU process died by itself or was killed.
       case constants.VIR_DOMAIN_EVENT_STOPPED_FAILED:
-        return { cause: "crashed", detail: signs?.watchdog === true ? "the guest's watchdog ran out" : "the hypervisor's process ended" };
+        return { cause: "crashed", detail: signs?.watchdog === true ? "the guest watchdog expired" : "the hypervisor process exited" };
       default:
         return { cause: "unknown", detail: "" };
     }

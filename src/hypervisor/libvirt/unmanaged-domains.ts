@@ -32,17 +32,17 @@ export async function listUnmanaged(client: LibvirtClient): Promise<UnmanagedDom
 
 export async function describeUnmanaged(client: LibvirtClient, name: string): Promise<UnmanagedDefinition> {
   const dom = await (UUID.test(name) ? lookupById(client, name) : lookupByName(client, name));
-  if (dom === null || MANAGED_NAME_PATTERN.test(dom.name)) throw new RoostError({ kind: "not-found", what: "domain of libvirt", name });
+  if (dom === null || MANAGED_NAME_PATTERN.test(dom.name)) throw new RoostError({ kind: "not-found", what: "libvirt domain", name });
   const refuse = (reason: string, hint: string): never => {
     throw new RoostError({ kind: "precondition", reason: `domain ${dom.name} ${reason}` }, hint);
   };
-  if (dom.id >= 0) refuse("runs, and can only be adopted while it is off", `virsh shutdown ${dom.name}`);
+  if (dom.id >= 0) refuse("is running and must be shut down before it can be imported", `shut it down with \`virsh shutdown ${dom.name}\``);
   if ((await client.call("DOMAIN_HAS_MANAGED_SAVE_IMAGE", { dom, flags: 0 })).result === 1)
-    refuse("has a saved memory, which would be lost", `start it and shut it down: virsh start ${dom.name}, virsh shutdown ${dom.name}`);
+    refuse("has a saved state, which would be lost", `resume it with \`virsh start ${dom.name}\`, then run \`virsh shutdown ${dom.name}\``);
   if ((await client.call("DOMAIN_SNAPSHOT_NUM", { dom, flags: 0 })).num > 0)
     refuse(
-      "has snapshots, of which roost would know nothing",
-      `virsh snapshot-list ${dom.name} shows them, virsh snapshot-delete removes them`,
+      "has libvirt snapshots, which roost cannot import",
+      `list them with \`virsh snapshot-list ${dom.name}\` and delete them with \`virsh snapshot-delete\``,
     );
   return await parseUnmanagedXml(await getXml(client, dom), async (network) => {
     const bridge = await client

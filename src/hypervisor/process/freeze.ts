@@ -31,23 +31,23 @@ export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): P
   try {
     await withDomain(recipe, timeoutMs, async (domain, marked) => {
       const [process, ...others] = await findProcesses(marked);
-      if (process === undefined || others.length > 0) throw freezeError("its process is not known for certain");
+      if (process === undefined || others.length > 0) throw freezeError("cannot identify its process");
       await domain.endBackup();
       const status = await domain.status();
       // Whatever else stopped it (a start, a migration, a disk that failed) could not be put back as it was.
-      if (status !== "running" && status !== "paused") throw freezeError(`QEMU says that it is ${status}`);
+      if (status !== "running" && status !== "paused") throw freezeError(`QEMU reports the state ${status}`);
       reached = { outcome: "halted", ran: status === "running" };
       // The answer comes when no read or write is under way any more, and all is flushed.
       await domain.qemu("stop");
       await domain.releaseDisks();
       // The release of a domain that runs is accepted, and releases nothing.
-      if ((await domain.status()) !== "paused") throw freezeError("somebody let it go on");
+      if ((await domain.status()) !== "paused") throw freezeError("something else resumed it");
       signalProcess(process, "SIGSTOP");
-      if (!(await domain.isPaused())) throw freezeError("somebody let it go on at the last moment");
+      if (!(await domain.isPaused())) throw freezeError("something else resumed it at the last moment");
       reached = { ...reached, outcome: "frozen" };
     });
   } catch (error) {
-    log.warn("a VM could not be frozen", { vm: recipeName(recipe), reason: asRoostError(error).message });
+    log.warn("failed to freeze a VM", { vm: recipeName(recipe), reason: asRoostError(error).message });
   }
   return reached;
 }
@@ -56,15 +56,17 @@ export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): P
 export async function thaw(recipe: KillRecipe, run: boolean, { timeoutMs, log }: Options): Promise<void> {
   await withDomain(recipe, timeoutMs, async (domain, marked) => {
     const found = await findProcesses(marked);
-    if (found.length === 0) throw freezeError("its process has ended");
+    if (found.length === 0) throw freezeError("its process has exited");
     for (const process of found) signalProcess(process, "SIGCONT");
     if (!run) return domain.acquireDisks();
     await domain.resume();
-    if ((await domain.status()) !== "running") throw freezeError("it does not run");
+    if ((await domain.status()) !== "running") throw freezeError("it is not running");
     // Switches have forgotten meanwhile where its address is.
     await domain
       .qemu("announce-self", { initial: 50, max: 550, rounds: 5, step: 100 })
-      .catch((error: unknown) => log.warn("a VM's address was not announced", { vm: marked.uuid, reason: asRoostError(error).message }));
+      .catch((error: unknown) =>
+        log.warn("failed to announce a VM's MAC address", { vm: marked.uuid, reason: asRoostError(error).message }),
+      );
   });
 }
 
@@ -75,13 +77,13 @@ async function withDomain(
   limitMs: number,
   work: (domain: Domain, recipe: LibvirtRecipe) => Promise<void>,
 ): Promise<void> {
-  if (recipe.kind !== "libvirt") throw freezeError("only domains of libvirt can be frozen");
+  if (recipe.kind !== "libvirt") throw freezeError("only libvirt domains can be frozen");
   const { socketPath, uri } = recipe;
   const keepalive = { intervalMs: 60_000, count: 2 };
   const connection = await Connection.open({ socketPath, uri, callTimeoutMs: limitMs, keepalive }, limitMs);
   try {
     const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(recipe.uuid) });
-    if (!nameHasMark(dom.name, recipe.processMark)) throw freezeError("another generation of it runs");
+    if (!nameHasMark(dom.name, recipe.processMark)) throw freezeError("a different generation of it is running");
     await work(new Domain(connection, dom), recipe);
   } finally {
     await connection.close();
@@ -138,7 +140,7 @@ class Domain {
     for (let ended = false; ;) {
       const job = await this.#connection.call("DOMAIN_GET_JOB_STATS", { dom: this.#dom, flags: 0 });
       if (job.type === constants.VIR_DOMAIN_JOB_NONE) return;
-      if (jobOperation(job) !== constants.VIR_DOMAIN_JOB_OPERATION_BACKUP) throw freezeError("it migrates, or is being saved");
+      if (jobOperation(job) !== constants.VIR_DOMAIN_JOB_OPERATION_BACKUP) throw freezeError("it is being migrated or saved");
       if (!ended) await this.call("DOMAIN_ABORT_JOB");
       ended = true;
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));

@@ -66,7 +66,10 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
     await killStopped(recipe);
     byLibvirt = await destroyThroughLibvirt(recipe, Math.min(options.libvirtTimeoutMs, options.timeoutMs));
   } catch (error) {
-    options.log.warn("libvirt did not end the domain; killing its process", { uuid: recipe.uuid, reason: asRoostError(error).message });
+    options.log.warn("libvirt failed to destroy the domain; killing its process", {
+      uuid: recipe.uuid,
+      reason: asRoostError(error).message,
+    });
   }
   const signalled = new Set<Process>();
   for (;;) {
@@ -91,7 +94,7 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
     if (performance.now() >= deadlineMs) {
       const pids = [...targets.values()].map((victim) => victim.pid).join(", ") || "unknown";
       throw new RoostError(
-        { kind: "timeout", what: `ending the process of domain ${recipe.uuid} (pid ${pids})`, afterMs: options.timeoutMs },
+        { kind: "timeout", what: `killing the process of domain ${recipe.uuid} (pid ${pids})`, afterMs: options.timeoutMs },
         undefined,
         { cause: trouble },
       );
@@ -151,7 +154,7 @@ export async function refreshProcesses(): Promise<void> {
 
 function unclearError(unclear: readonly Process[]): RoostError {
   const pids = unclear.map(({ pid }) => pid).join(", ");
-  return new RoostError({ kind: "unavailable", reason: `emulators that do not show what they are (pid ${pids})` });
+  return new RoostError({ kind: "unavailable", reason: `cannot identify some QEMU processes (pid ${pids})` });
 }
 
 /** Destroys the domain if libvirt runs it in the recipe's generation; false if it does not. */
@@ -167,7 +170,7 @@ async function destroyThroughLibvirt(recipe: KillRecipe & { kind: "libvirt" }, t
     return true;
   });
   try {
-    return await withTimeout(work, timeoutMs, "destroying through libvirt");
+    return await withTimeout(work, timeoutMs, "destroying the domain through libvirt");
   } catch (error) {
     if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return false;
     throw error;
@@ -182,7 +185,7 @@ function trySignal(pid: number, name: "SIGKILL" | "SIGSTOP" | "SIGCONT"): boolea
     return true;
   } catch (error) {
     if (error instanceof Error && "code" in error && error.code === "ESRCH") return false;
-    throw new RoostError({ kind: "denied", reason: `cannot send ${name} to process ${pid}` }, "the keeper must run as root", {
+    throw new RoostError({ kind: "denied", reason: `cannot send ${name} to process ${pid}` }, "run the keeper as root", {
       cause: error,
     });
   }
@@ -201,6 +204,8 @@ async function readGeneration(path: string): Promise<number | null> {
     const record = JSON.parse(text) as { generation?: unknown };
     return typeof record.generation === "number" ? record.generation : null;
   } catch (error) {
-    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to end the domain", { cause: error });
+    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to destroy the domain", {
+      cause: error,
+    });
   }
 }

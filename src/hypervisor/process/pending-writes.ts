@@ -19,7 +19,7 @@ export class WriteBarrier {
 
   /** Resolves when no write to the file is under way. Throws `timeout` if that is not known in time. */
   async wait(path: string, limitMs: number): Promise<void> {
-    await withTimeout(this.#enqueueProbe(path), limitMs, `waiting for the last writes to ${path}`);
+    await withTimeout(this.#enqueueProbe(path), limitMs, `waiting for pending writes to ${path}`);
   }
 
   /** An earlier answer says nothing about writes that were made since. */

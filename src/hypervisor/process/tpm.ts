@@ -25,7 +25,7 @@ export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path:
     const path = join(dir, "state.raw");
     await writeFile(path, "");
     const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
-    await runProgram("swtpm_setup", args, { what: "making a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
+    await runProgram("swtpm_setup", args, { what: "creating a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
     return await use(path);
   } finally {
     await rm(dir, { recursive: true, force: true });

@@ -106,16 +106,16 @@ export class SimulatedDriver implements Driver {
   }
 
   check(how: "ask" | "start"): Promise<NotReadyReason | null> {
-    if (!this.connected) return Promise.resolve({ why: "the simulated hypervisor does not answer", blind: true });
+    if (!this.connected) return Promise.resolve({ why: "the simulated hypervisor is not responding", blind: true });
     const fail = this.faults.permanentError("start");
     if (how === "ask" || fail === undefined) return Promise.resolve(null);
-    return Promise.resolve({ why: `no VM can be started: ${fail.message}`, blind: false });
+    return Promise.resolve({ why: `cannot start VMs: ${fail.message}`, blind: false });
   }
 
   watch(listener: (event: DomainEvent) => void): () => void {
     this.listeners.add(listener);
     this.begin().catch((error: unknown) =>
-      this.log.warn("the simulated hypervisor cannot be watched", { reason: asRoostError(error).message }),
+      this.log.warn("failed to watch the simulated hypervisor", { reason: asRoostError(error).message }),
     );
     return () => void this.listeners.delete(listener);
   }
@@ -189,9 +189,9 @@ export class SimulatedDriver implements Driver {
     let open = true;
     /** Runs an operation with its ordered faults. Throws after logout. */
     const run = async <T>(operation: Operation, ref: DomainRef | null, action: DriverAction | null, body: () => Promise<T>): Promise<T> => {
-      if (!open) throw precondition("this hypervisor session is logged out");
+      if (!open) throw precondition("the hypervisor session is closed");
       if (action !== null && !(this.options.actions ?? ALL_ACTIONS).includes(action)) {
-        throw new RoostError({ kind: "unsupported", what: `${action} by this simulated hypervisor` });
+        throw new RoostError({ kind: "unsupported", what: `${action} on this simulated hypervisor` });
       }
       const { fail, at = "before" } = await this.faults.next(operation, ref);
       if (fail !== undefined && at === "before") throw fail;
@@ -219,7 +219,7 @@ export class SimulatedDriver implements Driver {
       undefine: (ref) =>
         run("undefine", ref, null, async () => {
           if ((await this.find(ref)) !== null) {
-            throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} runs`, legal: ["shutdown", "destroy"] });
+            throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is running`, legal: ["shutdown", "destroy"] });
           }
           this.defined.delete(refKey(ref));
         }),
@@ -319,7 +319,7 @@ export class SimulatedDriver implements Driver {
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await this.store.get(ref.vmId);
     if (other !== null) {
-      throw precondition(`domain ${refKey(other)} of this VM runs already`);
+      throw precondition(`domain ${refKey(other)} of this VM is already running`);
     }
     const { vmId, generation } = spec;
     const domain = storedDomain(spec, paused ? "paused" : "running", this.clock.wallMs());
@@ -337,7 +337,7 @@ export class SimulatedDriver implements Driver {
     return {
       offer: encodeHandshake(words),
       push: async (ticket: Uint8Array, stream: Duplex, options: PushOptions) => {
-        if (over) throw precondition("this migration was given up");
+        if (over) throw precondition("the migration was aborted");
         decodeHandshake(ticket);
         await this.applyFault("push", ref);
         await pushBytes(stream, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, options);
@@ -355,9 +355,9 @@ export class SimulatedDriver implements Driver {
     requireValidSpec(spec, this.options.clusterId);
     const { vmId, generation } = spec;
     const words = decodeHandshake(offer);
-    if (words.vmId !== vmId) throw invalid("vmId", `${words.vmId} comes`);
+    if (words.vmId !== vmId) throw invalid("vmId", `the source sent VM ${words.vmId}`);
     const other = await this.store.get(vmId);
-    if (other !== null) throw precondition(`domain ${refKey(other)} of this VM runs already`);
+    if (other !== null) throw precondition(`domain ${refKey(other)} of this VM is already running`);
     const domain = storedDomain(spec, "paused", this.clock.wallMs());
     await this.store.create({ ...domain, incoming: true });
     this.reported.set(vmId, domain);
@@ -375,7 +375,7 @@ export class SimulatedDriver implements Driver {
       });
     };
     const complete = async (receipt: Uint8Array): Promise<void> => {
-      if (stage !== "incoming") throw precondition("this migration was given up");
+      if (stage !== "incoming") throw precondition("the migration was aborted");
       try {
         await this.applyFault("complete", spec);
         if ((await this.find(spec)) === null) throw noSuchDomain(spec);
@@ -408,7 +408,7 @@ export class SimulatedDriver implements Driver {
     const cancel = this.clock.after(this.options.shutdownDelayMs ?? 100, () => {
       this.powerOffs.delete(domain.vmId);
       this.end(domain, "shutdown").catch((error: unknown) =>
-        this.log.error("a simulated guest cannot end", { reason: asRoostError(error).message }),
+        this.log.error("failed to stop a simulated guest", { reason: asRoostError(error).message }),
       );
     });
     this.powerOffs.set(domain.vmId, cancel);
@@ -423,7 +423,7 @@ export class SimulatedDriver implements Driver {
   /** False if it is so already. */
   private async change(ref: DomainRef, state: StoredDomain["state"], by?: DomainStatus["stoppedBy"]): Promise<boolean> {
     const domain = await this.require(ref);
-    if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still arriving`);
+    if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still migrating in`);
     if (domain.state === state || (domain.state === "shutting-down" && state === "running")) return false;
     const { stoppedBy: _, ...rest } = domain;
     const changed: StoredDomain = { ...rest, state, ...(by === undefined ? {} : { stoppedBy: by }) };
@@ -528,9 +528,7 @@ export class SimulatedDriver implements Driver {
       return this.syncing;
     }
     this.syncing = this.exclusive(() => this.compare())
-      .catch((error: unknown) =>
-        this.log.warn("the simulated hypervisor's domains cannot be read", { reason: asRoostError(error).message }),
-      )
+      .catch((error: unknown) => this.log.warn("failed to read simulated domains", { reason: asRoostError(error).message }))
       .then(() => {
         this.syncing = null;
         if (!this.dirty) return;

@@ -109,10 +109,14 @@ export class FileDomainStore implements DomainStore {
   watch(changed: () => void): () => void {
     try {
       const watcher = watch(this.dir, { persistent: false }, () => changed());
-      watcher.on("error", (error) => this.log.warn("watching simulated domains failed; polling goes on", { reason: error.message }));
+      watcher.on("error", (error) =>
+        this.log.warn("failed to watch simulated domains; falling back to polling", { reason: error.message }),
+      );
       return () => watcher.close();
     } catch (error) {
-      this.log.debug("cannot watch simulated domains; polling goes on", { reason: error instanceof Error ? error.message : String(error) });
+      this.log.debug("cannot watch simulated domains; falling back to polling", {
+        reason: error instanceof Error ? error.message : String(error),
+      });
       return () => {};
     }
   }
@@ -140,7 +144,7 @@ function parse(path: string, text: string): StoredDomain {
   try {
     return JSON.parse(text) as StoredDomain;
   } catch (error) {
-    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to end the domain", {
+    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to destroy the domain", {
       cause: error,
     });
   }

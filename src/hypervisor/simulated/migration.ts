@@ -3,6 +3,7 @@ import { Duplex } from "node:stream";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, RoostError, unavailable } from "../../base/errors.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
+import { formatBytes } from "../../base/units.ts";
 import type { DomainRef, PushOptions } from "../driver.ts";
 
 const STEPS = 16;
@@ -27,7 +28,7 @@ export async function pushBytes(
     stop(broken);
   };
   const onAbort = (): void => fail(asRoostError(signal.reason));
-  const onClose = (): void => fail(unavailable("the migration's stream was closed"));
+  const onClose = (): void => fail(unavailable("the migration stream was closed"));
   stream.on("error", fail);
   stream.on("close", onClose);
   stream.resume(); // the other side has nothing to say
@@ -88,7 +89,8 @@ export class MigrationSink extends Duplex {
         };
       });
     }
-    if (this.#bytes !== totalBytes) throw unavailable(`${this.#bytes} of ${totalBytes} bytes of the guest's memory came`);
+    if (this.#bytes !== totalBytes)
+      throw unavailable(`received only ${formatBytes(this.#bytes)} of ${formatBytes(totalBytes)} of guest memory`);
   }
 }
 
@@ -105,5 +107,5 @@ export function decodeHandshake(bytes: Uint8Array): Handshake {
   const { simulated, vmId, generation, totalBytes } = parseJsonFields(new TextDecoder().decode(bytes));
   if (simulated === 1 && typeof vmId === "string" && typeof generation === "number" && typeof totalBytes === "number")
     return { vmId, generation, totalBytes };
-  throw new RoostError({ kind: "unsupported", what: "migration between a simulated and another hypervisor" });
+  throw new RoostError({ kind: "unsupported", what: "migration between the simulated driver and another hypervisor driver" });
 }

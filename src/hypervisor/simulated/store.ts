@@ -112,5 +112,5 @@ export class MemoryDomainStore implements DomainStore {
 }
 
 export function domainExistsError(vmId: string): RoostError {
-  return new RoostError({ kind: "conflict", reason: `a domain of VM ${vmId} is there already` });
+  return new RoostError({ kind: "conflict", reason: `a domain for VM ${vmId} already exists` });
 }

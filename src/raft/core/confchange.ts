@@ -68,7 +68,7 @@ class Changer {
   }
 
   simple(changes: readonly PeerChange[]): Membership | string {
-    if (this.joint) return "a joint configuration takes no simple change";
+    if (this.joint) return "cannot apply a simple change to a joint configuration";
     const error = this.apply(changes);
     if (error !== null) return error;
     if (symmetricDiffSize(this.before.sets.incoming, this.sets.incoming) > 1)
@@ -77,7 +77,7 @@ class Changer {
   }
 
   enterJoint(autoLeave: boolean, changes: readonly PeerChange[]): Membership | string {
-    if (this.joint) return "the configuration is joint already";
+    if (this.joint) return "the configuration is already joint";
     if (this.sets.incoming.size === 0) return "a configuration without voters cannot become joint";
     for (const id of this.sets.incoming) this.sets.outgoing.add(id);
     const error = this.apply(changes);

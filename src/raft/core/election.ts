@@ -13,12 +13,12 @@ export const TRANSFER_CONTEXT = 1;
 export function maybeCampaign(raft: Raft, kind: CampaignKind): void {
   if (raft.role === "leader") return;
   if (!raft.promotable()) {
-    raft.logEvent("warn", "cannot be elected and does not campaign");
+    raft.logEvent("warn", "not eligible for election; not campaigning");
     return;
   }
   // Otherwise two leaders could count votes by configurations that do not overlap (etcd 7625, 12359).
   if (hasUnappliedConfChange(raft)) {
-    raft.logEvent("warn", "does not campaign before a committed membership change is applied");
+    raft.logEvent("warn", "not campaigning until a committed membership change is applied");
     return;
   }
   campaign(raft, kind);

@@ -114,8 +114,8 @@ export class RaftLog {
     if (index <= this.committed) return;
     if (index > this.lastIndex()) {
       throw new AssertionError(
-        `commit index ${index} is beyond the last entry ${this.lastIndex()}: this node has lost a part of its log, as when an old copy of its data folder is put back. ` +
-          "Others have what is missing: `roost node remove` it there, move its data folder away, and let it join again",
+        `commit index ${index} is beyond the last entry ${this.lastIndex()}: this node has lost part of its log, possibly because an old copy of its data directory was restored. ` +
+          "Run `roost node remove` for it on another node, move its data directory aside, and join again",
       );
     }
     this.committed = index;

@@ -122,10 +122,10 @@ export class Raft {
         break;
       case "propose":
       case "read-index":
-        if (m.term !== 0) throw new AssertionError(`${m.type} belongs to no term`);
+        if (m.term !== 0) throw new AssertionError(`${m.type} must not have a term`);
         break;
       default:
-        if (m.term !== 0) throw new AssertionError(`${m.type} gets its term when sent`);
+        if (m.term !== 0) throw new AssertionError(`${m.type} must not have a term before it is sent`);
         m.term = this.term;
     }
     if (m.type === "append-reply" || m.type === "vote-reply" || m.type === "pre-vote-reply") {
@@ -134,7 +134,7 @@ export class Raft {
       this.messagesAfterAppend.push(m);
       return;
     }
-    if (m.to === this.id) throw new AssertionError(`${m.type} to oneself`);
+    if (m.to === this.id) throw new AssertionError(`${m.type} is addressed to its sender`);
     this.messages.push(m);
   }
 

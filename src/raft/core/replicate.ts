@@ -13,7 +13,7 @@ import type { PeerId } from "./types.ts";
  */
 export function sendAppend(raft: Raft, to: PeerId, evenIfEmpty: boolean): boolean {
   const progress = raft.tracker.progress.get(to);
-  if (progress === undefined) throw new AssertionError(`append to ${to}, who is not tracked`);
+  if (progress === undefined) throw new AssertionError(`append to untracked peer ${to}`);
   if (progress.paused) return false;
 
   const previous = progress.next - 1;
@@ -73,7 +73,7 @@ function sendCheckpoint(raft: Raft, to: PeerId, progress: Progress): boolean {
   const checkpoint = raft.log.checkpoint();
   if (checkpoint === null) return false;
   assert(checkpoint.index > 0, "a peer needs compacted entries, but there is no checkpoint");
-  raft.logEvent("info", `checkpoint at ${checkpoint.index} to ${to}, who is at ${progress.match}`);
+  raft.logEvent("info", `sending checkpoint at ${checkpoint.index} to ${to}, which is at ${progress.match}`);
   progress.becomeCheckpoint(checkpoint.index);
   const m = newMessage("checkpoint", to);
   m.checkpoint = checkpoint;

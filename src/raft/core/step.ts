@@ -131,7 +131,7 @@ function appliedTo(raft: Raft, index: number, size: number): void {
     const m = newMessage("propose");
     m.entries = [{ term: 0, index: 0, kind: "conf", data: NO_DATA }];
     const refused = step(raft, m);
-    raft.logEvent("info", refused === null ? "leaves the joint configuration" : "cannot leave the joint configuration yet");
+    raft.logEvent("info", refused === null ? "leaving the joint configuration" : "cannot leave the joint configuration yet");
   }
 }
 

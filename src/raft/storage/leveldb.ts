@@ -129,7 +129,7 @@ export class LevelLog implements LogReader {
     try {
       const found = (await recoverLog(db, path, acknowledged.atOpen)) ?? (await initLog(db, options));
       if (options.owner !== undefined && found.owner !== undefined && found.owner !== options.owner)
-        throw corruptLogError(path, `it is of node ${found.owner}, this is ${options.owner}`);
+        throw corruptLogError(path, `it belongs to node ${found.owner}, not ${options.owner}`);
       return new LevelLog(db, path, found, acknowledged, options.checkpointSource);
     } catch (error) {
       await acknowledged.close();
@@ -348,7 +348,7 @@ export class LevelLog implements LogReader {
     if (this.closed) return Promise.reject(new RoostError({ kind: "unavailable", reason: "the Raft log is closed" }));
     if (this.failure !== null) return Promise.reject(this.failure);
     if (this.queue.length >= MAX_PENDING) {
-      return Promise.reject(new RoostError({ kind: "exhausted", reason: `${MAX_PENDING} writes wait for the disk of the Raft log` }));
+      return Promise.reject(new RoostError({ kind: "exhausted", reason: `${MAX_PENDING} Raft log writes are waiting for the disk` }));
     }
     return new Promise((resolve, reject) => {
       this.queue.push({ ...change, resolve, reject });
@@ -425,14 +425,14 @@ function openError(path: string, error: unknown): RoostError {
   if (code === "LEVEL_LOCKED") {
     return new RoostError(
       { kind: "unavailable", reason: `the Raft log in ${path} is in use by another process` },
-      "is another agent running with this data folder?",
+      "check whether another agent is using this data directory",
       { cause: error },
     );
   }
   if (code === "LEVEL_CORRUPTION") return corruptLogError(path, levelErrorMessage(error), error);
   return new RoostError(
     { kind: "unavailable", reason: `cannot open the Raft log in ${path}: ${levelErrorMessage(error)}` },
-    "check that the folder exists, is writable, and that its disk is not full",
+    "check that the directory exists and is writable, and that the disk is not full",
     { cause: error },
   );
 }
@@ -440,7 +440,7 @@ function openError(path: string, error: unknown): RoostError {
 function writeError(path: string, error: unknown): RoostError {
   return new RoostError(
     { kind: "unavailable", reason: `cannot write the Raft log in ${path}: ${levelErrorMessage(error)}` },
-    "the agent stops, because it cannot know what reached the disk; free space or replace the disk, then start it again",
+    "free some space or replace the disk, then restart the agent; it stops because it cannot tell what reached the disk",
     { cause: error },
   );
 }

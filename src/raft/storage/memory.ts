@@ -36,7 +36,7 @@ export class MemoryLog implements LogReader {
 
   entries(from: number, to: number, maxBytes: number): readonly Entry[] | LogError {
     if (from <= this.before.index) return "compacted";
-    if (to > this.lastIndex() + 1) throw new AssertionError(`entries up to ${to} asked for, the last is ${this.lastIndex()}`);
+    if (to > this.lastIndex() + 1) throw new AssertionError(`entries up to ${to} requested, but the last is ${this.lastIndex()}`);
     if (this.list.length === 0) return "unavailable";
     const begin = from - this.before.index - 1;
     return this.list.slice(begin, begin + countWithin(this.list, begin, to - this.before.index - 1, maxBytes));

@@ -60,10 +60,10 @@ function addChecksum(out: ByteWriter): Uint8Array {
 }
 
 function verifyChecksum(value: Uint8Array, what: string): ByteReader {
-  if (value.length < CRC_BYTES) throw new RoostError({ kind: "damaged", what: `${what} (it is cut off)` });
+  if (value.length < CRC_BYTES) throw new RoostError({ kind: "damaged", what: `${what} (truncated)` });
   const body = value.subarray(CRC_BYTES);
   if (new DataView(value.buffer, value.byteOffset).getUint32(0) !== crc32(body)) {
-    throw new RoostError({ kind: "damaged", what: `${what} (its checksum is wrong)` });
+    throw new RoostError({ kind: "damaged", what: `${what} (checksum mismatch)` });
   }
   return new ByteReader(body, what);
 }
@@ -76,11 +76,11 @@ export function encodeFormat(): Uint8Array {
 
 /** @throws RoostError `unsupported` for a log of a newer roost. */
 export function checkFormat(value: Uint8Array): void {
-  const input = verifyChecksum(value, "the format mark");
+  const input = verifyChecksum(value, "the format record");
   const format = input.varint();
   input.end();
   if (format !== FORMAT)
-    throw new RoostError({ kind: "unsupported", what: `Raft log format ${format}` }, "it was written by a newer roost: start that one");
+    throw new RoostError({ kind: "unsupported", what: `Raft log format ${format}` }, "use the newer version of roost that wrote it");
 }
 
 /** Encodes the node that owns the log. If another node used the log, one peer's votes could count twice. */
@@ -93,7 +93,7 @@ export function encodeOwner(owner: string): Uint8Array {
 }
 
 export function decodeOwner(value: Uint8Array): string {
-  const input = verifyChecksum(value, "the owner mark");
+  const input = verifyChecksum(value, "the owner record");
   const text = new Uint8Array(input.varint());
   for (let i = 0; i < text.length; i++) text[i] = input.byte();
   input.end();
@@ -143,7 +143,7 @@ export function encodeCheckpointMeta({ index, term, confState }: CheckpointMeta)
 }
 
 export function decodeCheckpointMeta(value: Uint8Array): CheckpointMeta {
-  const input = verifyChecksum(value, "the checkpoint mark");
+  const input = verifyChecksum(value, "the checkpoint record");
   const meta = { index: input.varint(), term: input.varint(), confState: readConfState(input) };
   input.end();
   return meta;
@@ -160,7 +160,7 @@ export function encodeRecord(seq: number, entries: readonly Entry[]): Uint8Array
 
 export function decodeRecord(seq: number, value: Uint8Array): Entry[] {
   const input = verifyChecksum(value, `record ${seq}`);
-  if (input.varint() !== seq) throw input.corruptionError("it belongs elsewhere");
+  if (input.varint() !== seq) throw input.corruptionError("wrong sequence number");
   const entries = readEntries(input, 0, 0);
   input.end();
   return entries;

@@ -26,7 +26,7 @@ export interface RecoveredLog {
 export function corruptLogError(path: string, detail: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "damaged", what: `the Raft log in ${path} (${detail})` },
-    "this node's copy cannot be trusted: remove the node from the cluster and join it again with an empty data folder, or restore a backup (roost state restore)",
+    "remove the node from the cluster and join again with an empty data directory, or restore a backup with `roost state restore`; this copy cannot be trusted",
     { cause },
   );
 }
@@ -39,24 +39,24 @@ export function corruptLogError(path: string, detail: string, cause?: unknown): 
 export async function recoverLog(db: LogDatabase, path: string, acknowledgedSeq: number): Promise<RecoveredLog | null> {
   const found = await readAll(db, path);
   if (found === null) {
-    if (acknowledgedSeq > 0) throw corruptLogError(path, "it is empty, but was not before");
+    if (acknowledgedSeq > 0) throw corruptLogError(path, "unexpectedly empty");
     return null;
   }
   const { start, state, checkpoint, records, owner } = found;
   if (start.index > checkpoint.index)
-    throw corruptLogError(path, `entries up to ${start.index} are gone, the checkpoint is at ${checkpoint.index}`);
+    throw corruptLogError(path, `entries up to ${start.index} are missing, but the checkpoint is at ${checkpoint.index}`);
   const { entries, ranges } = mergeRecords(path, start, records);
   const tail = new MemoryLog();
   if (start.index > 0) tail.applyCheckpoint({ ...start, confState: checkpoint.confState, data: NO_DATA });
   tail.append(entries);
   const lastSeq = ranges.at(-1)?.seq;
   if (lastSeq !== undefined && lastSeq !== state.lastSeq && extendsBeyond(ranges, start))
-    throw corruptLogError(path, `the last record is ${lastSeq}, should be ${state.lastSeq}`);
+    throw corruptLogError(path, `the last record is ${lastSeq}, expected ${state.lastSeq}`);
   if (tail.lastIndex() !== state.lastIndex || tail.term(state.lastIndex) !== state.lastTerm) {
-    throw corruptLogError(path, `the last entry is ${tail.lastIndex()}, should be ${state.lastIndex}`);
+    throw corruptLogError(path, `the last entry is ${tail.lastIndex()}, expected ${state.lastIndex}`);
   }
   if (state.lastSeq < acknowledgedSeq) {
-    throw corruptLogError(path, `records after ${state.lastSeq} are gone that were acknowledged, up to ${acknowledgedSeq}`);
+    throw corruptLogError(path, `acknowledged records ${state.lastSeq + 1} to ${acknowledgedSeq} are missing`);
   }
   if (state.commit > state.lastIndex || state.commit < checkpoint.index || typeof tail.term(checkpoint.index) !== "number") {
     throw corruptLogError(
@@ -124,7 +124,7 @@ async function readAll(db: LogDatabase, path: string): Promise<StoredLog | null>
         records.push({ seq, entries: decodeRecord(seq, value) });
         continue;
       }
-      if (key.length !== 1) throw corruptLogError(path, "it has a key of unknown form");
+      if (key.length !== 1) throw corruptLogError(path, "malformed key");
       if (key[0] === Prefix.format) {
         checkFormat(value);
         format = true;
@@ -132,7 +132,7 @@ async function readAll(db: LogDatabase, path: string): Promise<StoredLog | null>
       else if (key[0] === Prefix.checkpoint) checkpoint = decodeCheckpointMeta(value);
       else if (key[0] === Prefix.start) start = decodeStart(value);
       else if (key[0] === Prefix.owner) owner = decodeOwner(value);
-      else throw corruptLogError(path, `it has a key of unknown kind ${key[0]}`);
+      else throw corruptLogError(path, `unknown key kind ${key[0]}`);
     }
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "unsupported") throw error;
@@ -141,7 +141,7 @@ async function readAll(db: LogDatabase, path: string): Promise<StoredLog | null>
   }
   if (!format && start === undefined && state === undefined && checkpoint === undefined && records.length === 0) return null;
   if (!format || start === undefined || state === undefined || checkpoint === undefined) {
-    throw corruptLogError(path, "its hard state or one of its marks is missing");
+    throw corruptLogError(path, "the hard state or a metadata record is missing");
   }
   return { start, state, checkpoint, records, owner };
 }

@@ -61,7 +61,7 @@ export class PartialCheckpoint {
    */
   async append(chunk: CheckpointChunk): Promise<void> {
     if (chunk.bytes.length === 0 || chunk.bytes.length > MAX_CHUNK_BYTES || crc32(chunk.bytes, this.crc) !== chunk.crc) {
-      throw new RoostError({ kind: "damaged", what: `chunk ${this.chunks} of a checkpoint on its way` });
+      throw new RoostError({ kind: "damaged", what: `chunk ${this.chunks} of an incoming checkpoint` });
     }
     await writeAll(this.#file, [header(chunk.bytes.length, chunk.crc), chunk.bytes], this.#end);
     this.#recordChunk(chunk);
@@ -70,12 +70,12 @@ export class PartialCheckpoint {
     this.#unsynced = 0;
     await this.#file.datasync();
     if (await isNearlyFull(dirname(this.#path)))
-      throw Object.assign(new Error("the rest of the disk is for log and state"), { code: "ENOSPC" });
+      throw Object.assign(new Error("the remaining disk space is reserved for the log and state"), { code: "ENOSPC" });
   }
 
   /** To be called after the last chunk: makes the checkpoint durable under `path`, and closes it. */
   async finish(crc: number, path: string): Promise<void> {
-    if (crc !== this.crc) throw new RoostError({ kind: "damaged", what: "a checkpoint on its way (the checksum over all of it is wrong)" });
+    if (crc !== this.crc) throw new RoostError({ kind: "damaged", what: "an incoming checkpoint (checksum mismatch)" });
     await writeAll(this.#file, [header(0, crc)], this.#end);
     await this.#file.sync();
     await this.#file.close();
@@ -125,7 +125,7 @@ export function checkpointInbox(dir: string): CheckpointInbox {
   return {
     async open(id) {
       // The id comes from another node, and must not lead out of the directory.
-      if (!/^[A-Za-z0-9-]{1,64}$/.test(id)) throw new RoostError({ kind: "damaged", what: "the name of a checkpoint" });
+      if (!/^[A-Za-z0-9-]{1,64}$/.test(id)) throw new RoostError({ kind: "damaged", what: "the checkpoint ID" });
       const part = `${id}.part`;
       await clean(part, whole);
       const partial = await PartialCheckpoint.open(join(dir, part));

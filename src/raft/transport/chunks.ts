@@ -49,7 +49,7 @@ export function sendChunks(
       }
     } catch (thrown) {
       const error = asRoostError(thrown);
-      log.info("a checkpoint is not sent", { error: error.message });
+      log.info("failed to send a checkpoint", { error: error.message });
       status = toChunkStatus(error);
     }
     stream.end();
@@ -84,7 +84,7 @@ export async function* receiveChunks(
   options: { identity: TlsIdentity; headers: Record<string, string>; signal: AbortSignal },
 ): AsyncGenerator<WireChunk> {
   const { identity, headers, signal } = options;
-  let why = "the link broke";
+  let why = "connection lost";
   const opened = Promise.withResolvers<ClientHttp2Session>();
   const { end } = connectToPeer(peer, identity, {
     onOpen: opened.resolve,
@@ -94,7 +94,7 @@ export async function* receiveChunks(
       opened.reject(new Error(reason));
     },
   });
-  const stop = (): void => end("given up");
+  const stop = (): void => end("aborted");
   signal.addEventListener("abort", stop, { once: true });
   try {
     if (signal.aborted) stop();
@@ -114,7 +114,7 @@ export async function* receiveChunks(
     throw thrown instanceof RoostError ? thrown : unavailableError(why, thrown);
   } finally {
     signal.removeEventListener("abort", stop);
-    end("all of it is here, or nobody wants it");
+    end("transfer finished or cancelled");
   }
 }
 

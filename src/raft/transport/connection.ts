@@ -52,7 +52,7 @@ export function connectToPeer(peer: Peer, identity: TlsIdentity, events: Connect
   const tcp = new Socket();
   let session: ClientHttp2Session | null = null;
   let stopPinging = (): void => {};
-  let late: NodeJS.Timeout | undefined = setTimeout(() => over("no connection in time", "silent"), PING_TIMEOUT_MS);
+  let late: NodeJS.Timeout | undefined = setTimeout(() => over("connection timed out", "silent"), PING_TIMEOUT_MS);
   let isOver = false;
   const over = (why: string, ending: CloseReason): void => {
     if (isOver) return;
@@ -85,7 +85,7 @@ export function connectToPeer(peer: Peer, identity: TlsIdentity, events: Connect
         // On a slow link the answer comes after everything that was sent before it. So other data from the peer counts as a sign of life as
         // well.
         if ((opened.socket?.bytesRead ?? 0) > heardBytes) waitForAnswer();
-        else over("no answer to a ping", "silent");
+        else over("ping timed out", "silent");
       }, PING_TIMEOUT_MS);
     };
     const ping = (answered: () => void): void => {
@@ -108,7 +108,7 @@ export function connectToPeer(peer: Peer, identity: TlsIdentity, events: Connect
     });
     opened.on("error", fail);
     opened.once("close", () => end("closed"));
-    opened.once("goaway", () => end("the peer goes away"));
+    opened.once("goaway", () => end("the peer is closing the connection"));
     events.onOpen(opened);
   };
   tcp.once("connect", () => failOnThrow(startSession));
@@ -128,7 +128,10 @@ function openHttp2(
   socket.once("secureConnect", () => {
     const certificate = socket.getPeerX509Certificate();
     if (certificateNodeId(certificate, ca) === peer.nodeId) return;
-    over("the other side has no certificate of this node", certificate?.subject === `CN=node:${peer.nodeId}` ? "other-ca" : "closed");
+    over(
+      "the peer's certificate is not valid for the expected node",
+      certificate?.subject === `CN=node:${peer.nodeId}` ? "other-ca" : "closed",
+    );
   });
   return http2.connect(`https://${peer.address}`, {
     createConnection: () => socket,

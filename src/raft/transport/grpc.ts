@@ -47,17 +47,17 @@ export function receiveFrames(stream: ServerHttp2Stream, { quota }: Call, receiv
 
 function describeGenerationMismatch(theirs: number, ours: number): string {
   return theirs < ours
-    ? `this cluster was recovered or restored (generation ${ours}), and this node is of generation ${theirs}: it was left out and cannot come back as it was; see roost cluster rejoin --help`
-    : `this node is of generation ${ours}, the caller of ${theirs}`;
+    ? `the cluster was recovered or restored (generation ${ours}) without this node (generation ${theirs}), so the node cannot reconnect; see \`roost cluster rejoin --help\``
+    : `this node is at generation ${ours}, but the caller is at ${theirs}`;
 }
 
 /** Both nodes log this. Neither can know which of them was away. */
 const CA_MISMATCH_MESSAGE =
-  "this node and another do not trust each other's certificates: the cluster's CA was replaced while one of them was away. On the one that was away, type `roost join` with a new token (`roost token create --voter` for a voter, on a node that has a leader)";
+  "this node and a peer do not trust each other's certificates, because the cluster CA was rotated while one of them was offline. On that node, run `roost join` with a new token (for a voter, run `roost token create --voter` on a node that has quorum)";
 
 /** Whoever reads this decides, because the node cannot: a stolen node may say so, and so may one that was recovered without the recovery key. */
 const UNPROVEN_MESSAGE =
-  "a node says that the cluster was recovered or restored without this one, but has no proof, so this node goes on. If it is true, stop this agent now, and see roost cluster rejoin --help";
+  "ignoring an unproven report that the cluster was recovered or restored without this node. If it is true, stop this agent now and see `roost cluster rejoin --help`";
 
 export interface GrpcLinksOptions {
   /** Cluster generation of this node. Nodes of any other are refused. */

@@ -116,7 +116,7 @@ export class Sender {
         this.#stream = null;
         this.#opening = false;
         this.#pending = [];
-        log.debug("peer link broken", { node: this.peer.nodeId, lane: this.#lane, why });
+        log.debug("peer connection lost", { node: this.peer.nodeId, lane: this.#lane, why });
         events.onBroken(this.peer);
         if (ending === "other-ca") onCaMismatch(this.peer);
         if (ending === "silent") this.#waitMs = Math.max(this.#waitMs, RECONNECT_MS.slow);
@@ -150,7 +150,7 @@ export class Sender {
       }
       // The peer answers pings but refuses the stream: do not try again at once.
       this.#waitMs = Math.max(this.#waitMs, RECONNECT_MS.last);
-      end(`refused: ${String(status)} ${String(headers["grpc-message"])}`);
+      end(`rejected: ${String(status)} ${String(headers["grpc-message"])}`);
     };
     stream.once("response", refused);
     stream.once("trailers", refused);

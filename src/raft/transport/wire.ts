@@ -64,7 +64,7 @@ export function encodeCheckpointRequest({ id, fromChunk }: CheckpointRequest): U
 
 /** @throws RoostError `damaged` */
 export function decodeCheckpointRequest(message: Uint8Array): CheckpointRequest {
-  const fields = readFields(message, "a request for a checkpoint");
+  const fields = readFields(message, "a checkpoint request");
   return { id: asString(fields.get(REQUEST.id)), fromChunk: asNumber(fields.get(REQUEST.fromChunk)) };
 }
 

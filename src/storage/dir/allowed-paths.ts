@@ -31,16 +31,16 @@ export async function checkPathAllowed(path: string, { allowed, data }: HostDirs
   const real = await resolveRealPath(path);
   const volumes = join(data, VOLUMES_DIR);
   if (isWithin(real, volumes)) return null;
-  const named = real === path ? path : `${path}, which is ${real},`;
+  const named = real === path ? path : `${path} (resolves to ${real})`;
   if (isWithin(real, data) || isWithin(data, real))
-    return `${named} is where this node keeps its own keys and state (${data}); inside of it only ${volumes} is for pools`;
+    return `${named} is inside this node's data directory (${data}), where only ${volumes} can be used for pools`;
   if (allowed.some((dir) => isWithin(real, dir))) return null;
-  return `${named} is in none of the folders that this node allows for pools: ${allowed.join(", ")}`;
+  return `${named} is outside the directories that this node allows for pools: ${allowed.join(", ")}`;
 }
 
 /** The command that allows one more directory on the node. */
 export function allowPathHint(path: string, { allowed }: HostDirs): string {
-  return `if the folder is the right one, allow it on each node: roost down && roost up --pool-folders ${[...allowed, path].join(",")}`;
+  return `to allow the directory, run \`roost down && roost up --pool-folders ${[...allowed, path].join(",")}\` on each node`;
 }
 
 /** The error if the API may not make a pool there; null if it may. */
@@ -56,7 +56,7 @@ export async function requirePathAllowed(path: string, dirs: HostDirs): Promise<
   const volumes = join(dirs.data, VOLUMES_DIR);
   throw new RoostError(
     { kind: "denied", reason: why },
-    `on this node, copy the file into ${volumes} (make the folder if there is none), and import the copy; or use roost image import without --node: it sends a file from the machine where you type`,
+    `copy the file into ${volumes} on this node (create the directory if needed) and import the copy; or run \`roost image import\` without \`--node\` to upload a local file`,
   );
 }
 

@@ -10,6 +10,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { asRoostError, isRetryable, RoostError, precondition, unavailable } from "../../base/errors.ts";
 import { ProgramError } from "../../base/process/run.ts";
+import { formatBytes } from "../../base/units.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import { verifyChecksum } from "../images/checksum.ts";
 import { curl, describeCurlError } from "../images/curl.ts";
 import { errorCode } from "./errors.ts";
@@ -40,9 +42,9 @@ const MAX_EMPTY_ATTEMPTS = { atFirst: 3, later: 30 };
 /** How often a download may start over because the server cannot resume it. */
 const MAX_RESTARTS = 3;
 
-const CHECKSUM_HINT = "nothing was imported; compare with the list of checksums beside the image: it changes with each release";
+const CHECKSUM_HINT = "nothing was imported; check the checksum list published with the image, which changes with each release";
 
-const CORRUPT_COPY_HINT = "the other node's disk may have changed it: delete the image and import it again";
+const CORRUPT_COPY_HINT = "delete the image and import it again; the copy on the other node may be corrupt";
 
 /** In place of the version, if the server names none. The download may go on all the same if it has a checksum, which would show a change. */
 const NO_VERSION = "unnamed";
@@ -97,7 +99,8 @@ export class DirDownloads implements Downloads {
         options?.signal?.throwIfAborted();
       }
       // Nothing comes if all of it was here.
-      if (total !== null && size < total) throw new InterruptedError(`${work}: it ended after ${size} of ${total} bytes`, false);
+      if (total !== null && size < total)
+        throw new InterruptedError(`${work}: the transfer stopped after ${formatBytes(size)} of ${formatBytes(total)}`, false);
     });
     if (checksum !== null) await verifyChecksum(path, { name, checksum, hint: CORRUPT_COPY_HINT }, options);
     return await this.#dir.withPool(work, () => inspectImage(path, name));
@@ -139,8 +142,8 @@ export class DirDownloads implements Downloads {
         // Each restart brings bytes again, so it would count as progress forever.
         if (thrown.isOther && ++restarts > MAX_RESTARTS)
           throw precondition(
-            `${work}: the connection broke ${restarts} times, and the server cannot resume the download`,
-            "use another mirror, or download the image yourself and upload it: roost image import NAME FILE",
+            `${work}: the connection dropped ${formatCount(restarts, "time")}, and the server does not support resuming`,
+            "use another mirror, or download the image yourself and upload it with `roost image import NAME FILE`",
           );
         const { bytes } = await this.#dir.withPool(work, () => readPartial(path));
         fruitless = bytes > before ? 0 : fruitless + 1;
@@ -197,21 +200,25 @@ export class DirDownloads implements Downloads {
       const isOther = thrown.exit === CURL_EXIT.cannotResume || answer.status === RANGE_NOT_SATISFIABLE;
       const reason = `${work}: ${describeCurlError(thrown)}`;
       if (isPassing || isOther) throw new InterruptedError(reason, isOther);
-      if (thrown.exit === CURL_EXIT.cannotWrite) throw unavailable(reason, "roost pool list says what is wrong there");
-      throw precondition(reason, "check the address: curl -LI ADDRESS, typed on the node, shows what the server says");
+      if (thrown.exit === CURL_EXIT.cannotWrite) throw unavailable(reason, "check the pool with `roost pool list`");
+      throw precondition(reason, "check the URL by running `curl -LI URL` on the node");
     } finally {
       stopLooking();
       await keeping;
     }
     // curl also succeeds if the server sends only a part of the range, or closes a response that has no length.
     const { size } = await this.#dir.withPool(work, () => stat(path));
-    if (size < (answer.totalBytes ?? 0)) throw new InterruptedError(`${work}: it ended after ${size} of ${answer.totalBytes} bytes`, false);
+    if (size < (answer.totalBytes ?? 0))
+      throw new InterruptedError(
+        `${work}: the transfer stopped after ${formatBytes(size)} of ${formatBytes(answer.totalBytes ?? 0)}`,
+        false,
+      );
     if (!answer.endsOnClose || checksum !== null || size % 512 === 0) return;
     // qcow2 files may have any length, and qemu-img checks them.
     if ((await this.#dir.withPool(work, () => inspectImage(path, url))).format === "raw")
       throw precondition(
-        `${work}: it is cut short or not a disk image: the server sent no length, and stopped mid-sector after ${size} bytes`,
-        "try again, or give the image's checksum with --checksum",
+        `${work}: the file is truncated or not a disk image: the server sent no length and stopped mid-sector after ${formatCount(size, "byte")}`,
+        "try again, or pass the image's checksum with `--checksum`",
       );
   }
 }
@@ -221,7 +228,7 @@ class InterruptedError extends RoostError {
   readonly isOther: boolean;
 
   constructor(reason: string, isOther: boolean) {
-    super({ kind: "unavailable", reason }, "check the address, and that the node reaches it");
+    super({ kind: "unavailable", reason }, "check the URL, and that the node can reach it");
     this.isOther = isOther;
   }
 }

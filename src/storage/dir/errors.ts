@@ -13,22 +13,26 @@ export function toPoolError(thrown: unknown, pool: Pool, work: string): RoostErr
 
   switch (classifyError(thrown)) {
     case "full":
-      return say("exhausted", "is full", "free space there (roost trash empty deletes what deleted VMs have left), or use another pool");
+      return say("exhausted", "is full", "free some space (for example with `roost trash empty`), or use another pool");
     case "read-only":
       return say(
         "unavailable",
         "is mounted read-only",
-        "mount it writable; after disk errors a file system turns read-only by itself: look into dmesg",
+        "remount it read-write, and check `dmesg`: disk errors can make a file system read-only",
       );
     case "permission":
-      return say("denied", "does not let the agent write", "run the agent as root, or give its user the folder (on NFS: no_root_squash)");
+      return say(
+        "denied",
+        "is not writable by the agent",
+        "run the agent as root, or give its user write access to the directory (on NFS, use no_root_squash)",
+      );
     case "stale":
-      return say("unavailable", "has lost its mount or its disk", "mount it again; look into dmesg");
+      return say("unavailable", "has lost its mount or its disk", "remount it, and check `dmesg`");
     case "locked":
       return say(
         "conflict",
-        "holds it open elsewhere: another process writes to it",
-        "stop what uses it; the lock goes when its process is gone",
+        "has the file locked: another process is writing to it",
+        "stop the process that is using it; the lock is released when it exits",
       );
     case "other":
       break;

@@ -27,7 +27,7 @@ export async function requireUnlocked(
       : ["-r", "--image-opts", `driver=blkdebug,unshare-child-perms.0=write,image.driver=file,image.filename=${filename}`, "-c", "length"];
   try {
     await runProgram("qemu-io", args, {
-      what: `${options.work}: looking at its lock`,
+      what: `${options.work}: checking the image lock`,
       timeoutMs: options.timeoutMs,
       signal: options.signal,
     });
@@ -38,9 +38,9 @@ export async function requireUnlocked(
       throw new RoostError(
         {
           kind: "conflict",
-          reason: `${options.work}: ${path} is held: another process ${users === "writers" ? "writes to it" : "has it open"}`,
+          reason: `${options.work}: ${path} is locked: another process ${users === "writers" ? "is writing to it" : "has it open"}`,
         },
-        "stop what uses it; the lock goes when its process is gone, and is never broken by force",
+        "stop the process that is using it; the lock is released when it exits, and roost never breaks it",
         { cause: error },
       );
     }

@@ -27,12 +27,15 @@ export class FileGuard {
   /** `work` must release what it has opened. After a time-out nobody else receives its result. */
   async run<T>(what: string, work: () => Promise<T>, limitMs = this.#timeoutMs): Promise<T> {
     if ((stuckCalls.get(this.#path) ?? 0) >= MAX_STUCK_PER_DIR) {
-      throw unavailable(`${this.#where} does not answer: an earlier file operation still hangs`, "check the storage server and the mount");
+      throw unavailable(
+        `${this.#where} is not responding: an earlier file operation is still hung`,
+        "check the storage server and the mount",
+      );
     }
     if ([...stuckCalls.values()].reduce((sum, count) => sum + count, 0) >= maxStuckCalls()) {
       throw unavailable(
-        `${this.#where} is not looked at: file operations hang in ${[...stuckCalls.keys()].join(", ")}`,
-        "check the storage servers and the mounts there",
+        `${this.#where} was skipped because file operations are hung in ${[...stuckCalls.keys()].join(", ")}`,
+        "check those storage servers and mounts",
       );
     }
     const done = work();

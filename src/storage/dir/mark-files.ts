@@ -58,7 +58,7 @@ async function addMark(at: MarkDir, owner: string, generation: number, abandoned
   const all = await listGenerations(at, owner);
   requireCurrent(at, owner, generation, all);
   const own = await readMark(at, owner, generation);
-  if (own === null) throw staleError(`the mark of generation ${generation} of ${owner} was taken away`);
+  if (own === null) throw staleError(`the mark for generation ${generation} of ${owner} was removed`);
   if (own.nodeId !== at.nodeId)
     throw staleError(`generation ${generation} of ${owner} is marked by node ${own.nodeId} in pool ${JSON.stringify(at.poolName)}`);
   for (const old of all) {
@@ -142,7 +142,10 @@ async function readMark(at: MarkDir, owner: string, generation: number): Promise
   if (text === null) return null;
   const parsed = parseMark(text);
   if (parsed === null)
-    throw new RoostError({ kind: "damaged", what: `the generation mark ${path}` }, "look who runs the VM; then remove the file by hand");
+    throw new RoostError(
+      { kind: "damaged", what: `the generation mark ${path}` },
+      "check which node is running the VM, then delete the file manually",
+    );
   return parsed;
 }
 
@@ -167,10 +170,10 @@ function requireCurrent(at: MarkDir, owner: string, generation: number, all: rea
   const highest = all.at(-1);
   if (highest === undefined || highest <= generation) return;
   throw staleError(
-    `generation ${highest} of ${owner} is marked in pool ${JSON.stringify(at.poolName)}; this node still works on generation ${generation}`,
+    `generation ${highest} of ${owner} is marked in pool ${JSON.stringify(at.poolName)}, but this node is still on generation ${generation}`,
   );
 }
 
 function staleError(reason: string): RoostError {
-  return new RoostError({ kind: "conflict", reason }, "the VM has been placed again since; this node's claim on it is void");
+  return new RoostError({ kind: "conflict", reason }, "the VM has since been placed again, so this node's claim is no longer valid");
 }

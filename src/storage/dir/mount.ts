@@ -29,7 +29,7 @@ export async function checkMounted(path: string, fstabPath = "/etc/fstab", procP
   const at = places.reduce((longest, place) => (place.length > longest.length ? place : longest));
   const mount = findMount(await readFile(`${procPath}/mountinfo`, "utf8"), path);
   if (mount !== null && isWithin(mount.at, at)) return null;
-  return `${path} lies on the file system that /etc/fstab has for ${at}, and that is not mounted on this node: mount ${at}`;
+  return `${path} is under ${at}, which is listed in /etc/fstab but not mounted on this node; run \`mount ${at}\``;
 }
 
 /** True if the path is the directory, or is inside it. Both are absolute. */

@@ -47,30 +47,30 @@ export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Pr
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
     const question = pool.shared
-      ? "is it the same folder on each node, and mounted here?"
-      : `is its disk mounted? If the disk is a new one: ${takeOver}`;
-    return free(`${pool.path} holds no marker of pool ${JSON.stringify(pool.name)}: ${question}`);
+      ? "check that it is mounted here and is the same directory on every node"
+      : `check that its disk is mounted; if the disk is new, run \`${takeOver}\``;
+    return free(`${pool.path} has no marker file for pool ${JSON.stringify(pool.name)}; ${question}`);
   }
   const marker = parseMarker(text);
-  if (marker === null) return free(`${join(pool.path, MARKER_NAME)} is damaged: if the folder is the right one: ${takeOver}`);
+  if (marker === null) return free(`${join(pool.path, MARKER_NAME)} is damaged; if this is the right directory, run \`${takeOver}\``);
   if (marker.poolId !== pool.id) {
     const other = poolName(marker.poolId);
-    if (other !== null) return taken(`${pool.path} belongs to pool ${JSON.stringify(other)}: give each pool a folder of its own`);
+    if (other !== null) return taken(`${pool.path} belongs to pool ${JSON.stringify(other)}; give each pool its own directory`);
     return free(
-      `${pool.path} belongs to a pool that this cluster does not have (${marker.poolId}): one that was deleted, or another cluster's. If nobody else uses it: ${takeOver}`,
+      `${pool.path} belongs to a deleted pool or to another cluster (pool ID ${marker.poolId}); if nothing else uses it, run \`${takeOver}\``,
     );
   }
   if (marker.shared !== pool.shared) {
     return taken(
-      `${pool.path} was made as a ${marker.shared ? "shared" : "local"} pool, but ${JSON.stringify(pool.name)} is ${pool.shared ? "shared" : "local"} now`,
+      `${pool.path} was created as a ${marker.shared ? "shared" : "local"} pool, but ${JSON.stringify(pool.name)} is now ${pool.shared ? "shared" : "local"}`,
     );
   }
   if (!pool.shared && marker.nodeId !== nodeId) {
     const other = nodeName(marker.nodeId ?? "");
     if (other !== null)
-      return taken(`${pool.path} is in use by node ${other}: if the nodes see the same folder, the pool must be created as shared`);
+      return taken(`${pool.path} is in use by node ${other}; if the nodes share this directory, create the pool with \`--shared\``);
     return free(
-      `${pool.path} was used by a node that is not in the cluster any more (${marker.nodeId ?? "?"}), and may hold disks of its VMs. To use the folder here, with all that is in it: ${takeOver}`,
+      `${pool.path} was used by a node that has left the cluster (${marker.nodeId ?? "?"}) and may contain its VM disks; to use the directory and its contents here, run \`${takeOver}\``,
     );
   }
   return null;

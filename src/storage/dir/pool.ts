@@ -7,7 +7,8 @@ import { isAbsolute, join, sep } from "node:path";
 import { assert, denied, invalid, nullIfMissing, RoostError, unavailable } from "../../base/errors.ts";
 import { isCanonicalPath } from "../../base/text/sanitize.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { formatBytes } from "../../base/units.ts";
+import { formatBytes, formatBytesExact } from "../../base/units.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
 import { formatDiskAddress, type FileAddress } from "../../model/storage/disk.ts";
 import type { RawFile } from "../../model/storage/raw-files.ts";
@@ -44,17 +45,17 @@ import {
 import { DirUploads } from "./uploads.ts";
 import { type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
 
-const FULL_RULE = "nothing new is made where less than 5 % would be left, for guests need room to write";
-const FULL_HINT = "free space there: roost trash list shows what deleted VMs still take, roost trash empty frees it; or use another pool";
+const FULL_RULE = "the last 5% is reserved so that running VMs can keep writing";
+const FULL_HINT = "free some space (see `roost trash list` and `roost trash empty`), or use another pool";
 
 /** How often the progress of a copy is checked. */
 const COPY_POLL_MS = 500;
 
 export const DIR_DRIVER: PoolDriver = {
-  about: "qcow2 and raw files in a folder, also on a shared mount such as NFS",
+  about: "qcow2 and raw files in a local directory or on a shared mount such as NFS",
   settings: {
     path: {
-      about: "the folder, the same on each node, such as /srv/roost",
+      about: "directory path, the same on every node, such as /srv/roost",
       validate: (path) => (isCanonicalPath(path) ? null : "expected an absolute path on one line without `.` or `..`, such as /srv/roost"),
     },
   },
@@ -152,9 +153,9 @@ export class DirPool implements StoragePool {
       };
     };
     try {
-      return await this.#guard.run("looking at the pool", work, this.#limits.statusMs);
+      return await this.#guard.run("checking the pool", work, this.#limits.statusMs);
     } catch (error) {
-      const poolError = toPoolError(error, this.pool, "looking at the pool");
+      const poolError = toPoolError(error, this.pool, "checking the pool");
       return { ...status, problem: poolError.hint === undefined ? poolError.message : `${poolError.message}: ${poolError.hint}` };
     }
   }
@@ -174,12 +175,12 @@ export class DirPool implements StoragePool {
 
   async #requireSpace(bytes: number, work: string): Promise<void> {
     if (await this.#hasSpace(bytes, work)) return;
-    throw this.#poolFullError(work, await this.#withPool(work, () => this.#readSpace()), `, and ${formatBytes(bytes)} more are to come`);
+    throw this.#poolFullError(work, await this.#withPool(work, () => this.#readSpace()), `, with ${formatBytes(bytes)} still to write`);
   }
 
   #poolFullError(work: string, space: PoolSpace, more = ""): RoostError {
     const where = `pool ${JSON.stringify(this.pool.name)} (${this.pool.path})`;
-    return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${formatPoolSpace(space)}${more}: ${FULL_RULE}` }, FULL_HINT);
+    return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${formatPoolSpace(space)}${more}; ${FULL_RULE}` }, FULL_HINT);
   }
 
   /** Why nothing may be read or written there, whatever the directory contains; null: it may. */
@@ -194,14 +195,14 @@ export class DirPool implements StoragePool {
   /** Null if the directory exists and belongs to this pool. */
   async #checkHealth(): Promise<string | null> {
     const { path } = this.pool;
-    if (!isAbsolute(path)) return `the path of pool ${JSON.stringify(this.pool.name)}, ${JSON.stringify(path)}, must begin with /`;
+    if (!isAbsolute(path)) return `the path ${JSON.stringify(path)} of pool ${JSON.stringify(this.pool.name)} must be absolute`;
     const barred = await this.#checkAccess();
     if (barred !== null) return barred;
     try {
-      if (!(await stat(path)).isDirectory()) return `${path} is no folder`;
+      if (!(await stat(path)).isDirectory()) return `${path} is not a directory`;
     } catch (error) {
       if (errorCode(error) !== "ENOENT") throw error;
-      return `the folder ${path} of pool ${JSON.stringify(this.pool.name)} does not exist on this node: make it, or mount the share there`;
+      return `directory ${path} of pool ${JSON.stringify(this.pool.name)} does not exist on this node; create it, or mount the share there`;
     }
     return (await checkMarker(this.pool, this.#viewer))?.text ?? null;
   }
@@ -258,7 +259,7 @@ export class DirPool implements StoragePool {
         if (found.length === MAX_LISTED_VOLUMES)
           throw new RoostError({
             kind: "exhausted",
-            reason: `pool ${JSON.stringify(this.pool.name)} holds more than ${MAX_LISTED_VOLUMES} volumes`,
+            reason: `pool ${JSON.stringify(this.pool.name)} has more than ${formatCount(MAX_LISTED_VOLUMES, "volume")}`,
           });
         found.push(info);
       }
@@ -278,7 +279,7 @@ export class DirPool implements StoragePool {
 
   async stat(name: string): Promise<VolumeInfo | null> {
     checkFileName(name);
-    return await this.#withPool(`looking at ${name}`, async () => {
+    return await this.#withPool(`inspecting ${name}`, async () => {
       try {
         return toVolumeInfo(name, await this.#find(name));
       } catch (error) {
@@ -290,10 +291,10 @@ export class DirPool implements StoragePool {
 
   async create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: CreateVolumeOptions): Promise<VolumeInfo> {
     checkSize(want.sizeBytes);
-    await this.#hasSpace(0, `making ${name}`);
-    return await this.#createAtomically(name, `making ${name}`, options, async (temp) => {
-      if (want.format === "raw") await this.#withPool(`making ${name}`, () => truncate(temp, want.sizeBytes));
-      else await this.#runTool(`making ${name}`, "qemu-img", ["create", "-q", "-f", want.format, temp, String(want.sizeBytes)], options);
+    await this.#hasSpace(0, `creating ${name}`);
+    return await this.#createAtomically(name, `creating ${name}`, options, async (temp) => {
+      if (want.format === "raw") await this.#withPool(`creating ${name}`, () => truncate(temp, want.sizeBytes));
+      else await this.#runTool(`creating ${name}`, "qemu-img", ["create", "-q", "-f", want.format, temp, String(want.sizeBytes)], options);
     });
   }
 
@@ -305,22 +306,22 @@ export class DirPool implements StoragePool {
   ): Promise<VolumeInfo> {
     const work = `copying ${formatDiskAddress(source)} to ${name}`;
     if (source.kind === "network")
-      throw unsupportedError(this.pool, `a copy of ${formatDiskAddress(source)}, which is no file or device here,`);
+      throw unsupportedError(this.pool, `copying ${formatDiskAddress(source)}, which is not a local file or device,`);
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
     const from = await this.#withPool(work, () => inspectVolumeFile(source.path, source.path, source.format === "raw"));
     const usable = requireUsableImage(source.path, from.header, source.format);
     if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) {
       throw invalid(
         "sizeBytes",
-        `${want.sizeBytes} is smaller than the source ${source.path}, which has ${usable.sizeBytes}`,
-        "give at least the source's size, or none to take it",
+        `${formatBytesExact(want.sizeBytes)} is smaller than the source ${source.path} (${formatBytesExact(usable.sizeBytes)})`,
+        "use at least the size of the source, or omit the size",
       );
     }
     await this.#requireUnused(source.path, "writers", work, options);
     const fits = await this.#hasSpace(from.allocatedBytes, work);
     const tooLarge = async (): Promise<RoostError> => {
       const space = await this.#withPool(work, () => this.#readSpace());
-      return this.#poolFullError(work, space, `, and the copy takes ${formatBytes(from.allocatedBytes)}`);
+      return this.#poolFullError(work, space, `, and the copy requires ${formatBytes(from.allocatedBytes)}`);
     };
     if (!fits && source.format !== want.format) throw await tooLarge();
     return await this.#createAtomically(name, work, options, async (temp) => {
@@ -347,7 +348,7 @@ export class DirPool implements StoragePool {
       if (header.format !== "raw")
         throw invalid(
           "format",
-          `${source.path} is raw, but begins like an image of another format`,
+          `${source.path} is raw, but starts with the header of another image format`,
           "copy it to a volume whose name ends in .raw",
         );
     });
@@ -362,7 +363,7 @@ export class DirPool implements StoragePool {
       if (asking) return;
       asking = true;
       this.#guard
-        .run("looking at a copy", () => stat(temp))
+        .run("checking copy progress", () => stat(temp))
         .then(({ blocks }) => tell(Math.min(blocks * 512, totalBytes), totalBytes))
         .catch(() => {}) // the copy itself fails, too, or goes on: only this look is lost
         .finally(() => (asking = false));
@@ -411,8 +412,8 @@ export class DirPool implements StoragePool {
     if (sizeBytes < now.sizeBytes) {
       throw invalid(
         "sizeBytes",
-        `${name} has ${now.sizeBytes} bytes and cannot shrink to ${sizeBytes}`,
-        "shrinking cuts data off: make a new, smaller volume and copy inside the guest",
+        `cannot shrink ${name} from ${formatBytesExact(now.sizeBytes)} to ${formatBytesExact(sizeBytes)}`,
+        "create a smaller volume and copy the data inside the guest; shrinking would lose data",
       );
     }
     if (sizeBytes > now.sizeBytes) {
@@ -488,9 +489,9 @@ export class DirPool implements StoragePool {
       throw error;
     }
     if (!path.startsWith(root.endsWith(sep) ? root : root + sep)) {
-      throw denied(`${name} is a link that leads out of pool ${JSON.stringify(this.pool.name)}`, "copy the file into the pool");
+      throw denied(`${name} is a symbolic link that points outside pool ${JSON.stringify(this.pool.name)}`, "copy the file into the pool");
     }
-    if (!(await stat(path)).isFile()) throw invalid("name", `${name} in pool ${JSON.stringify(this.pool.name)} is no regular file`);
+    if (!(await stat(path)).isFile()) throw invalid("name", `${name} in pool ${JSON.stringify(this.pool.name)} is not a regular file`);
     return path;
   }
 

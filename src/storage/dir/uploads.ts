@@ -64,11 +64,11 @@ export class DirUploads implements Uploads {
     const size = await this.#dir.withPool(work, () => fileSize(path));
     if (size !== bytes)
       throw new RoostError(
-        { kind: "precondition", reason: `${formatBytes(size)} of ${NAME} are here, not ${formatBytes(bytes)}` },
-        "upload it again; what is here is not sent twice",
+        { kind: "precondition", reason: `the upload is incomplete: received ${formatBytes(size)} of ${formatBytes(bytes)}` },
+        "upload it again; the upload resumes where it stopped",
       );
     if (checksum !== null)
-      await verifyChecksum(path, { name: NAME, checksum, hint: "it changed while it was sent: upload it again" }, options);
+      await verifyChecksum(path, { name: NAME, checksum, hint: "upload it again; it changed during the upload" }, options);
     return await verifyImage(await this.#dir.withPool(work, () => inspectImage(path, NAME)), NAME, options);
   }
 

@@ -40,6 +40,6 @@ export async function inspectVolumeFile(path: string, name: string, isRaw: boole
 
 export function toVolumeInfo(name: string, found: VolumeFile): VolumeInfo {
   const { header, allocatedBytes } = found;
-  if (header.format === "foreign") throw invalid("name", `${name} is ${header.name}, which is no volume format`);
+  if (header.format === "foreign") throw invalid("name", `${name} is in ${header.name} format, which is not supported for volumes`);
   return { name, format: header.format, sizeBytes: header.sizeBytes, allocatedBytes };
 }

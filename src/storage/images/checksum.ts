@@ -29,8 +29,8 @@ export async function verifyChecksum(
   options: CallOptions | undefined,
 ): Promise<void> {
   const kind = checksum.length === 128 ? "sha512" : "sha256";
-  const actual = await computeChecksum(path, kind, `checking ${name}`, options);
-  if (actual !== checksum) throw invalid("checksum", `${name} has the ${kind} checksum ${actual}, not ${checksum}`, hint);
+  const actual = await computeChecksum(path, kind, `verifying ${name}`, options);
+  if (actual !== checksum) throw invalid("checksum", `${kind} mismatch for ${name}: got ${actual}, expected ${checksum}`, hint);
 }
 
 // Compares a copy with its source. Programs of the host do it, because this process would be busy with large files for minutes.
@@ -49,6 +49,6 @@ export async function requireEqual(
   if (code === 0) return;
   throw new RoostError(
     { kind: "unavailable", reason: `${limit.what}: the copy differs from its source: ${stdout.trim()}` },
-    "something has written to the source meanwhile, or the storage loses data: look into the node's dmesg",
+    "check `dmesg` on the node; either the source changed during the copy, or the storage is losing data",
   );
 }

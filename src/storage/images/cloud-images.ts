@@ -55,35 +55,38 @@ async function verifyListSignature(
   get: (file: string) => Promise<string>,
   limit: RunLimit,
 ): Promise<string> {
-  const from = `the checksum is from ${maker}'s list`;
-  if (signed === undefined) return `${from}, read by https; ${maker} does not sign it`;
+  const from = `checksum from ${maker}'s list`;
+  if (signed === undefined) return `${from}, fetched over HTTPS; ${maker} does not sign it`;
   const { keyring, signature, package: keys } = signed;
   if (!existsSync(keyring))
-    return `${from}, read by https; its signature was not checked, because the node lacks ${keyring} (package ${keys})`;
+    return `${from}, fetched over HTTPS; signature not verified, because the node lacks ${keyring} (package ${keys})`;
   const words = ["--keyring", keyring, await get(signature), listPath];
   const { code, stderr } = await runProgram("gpgv", words, {
     ...limit,
-    what: "checking a signature",
+    what: "verifying a signature",
     package: "gpgv",
     okExitCodes: GPGV_EXIT_CODES,
   });
-  if (code === 0) return `${from}, which has ${maker}'s signature`;
+  if (code === 0) return `${from}, signed by ${maker}`;
   throw new RoostError(
-    { kind: "precondition", reason: `${folder}${list} has no good signature of ${maker}: ${lastOutputLine(stderr)}` },
-    `nothing was imported. ${maker} may have a new key: upgrade the package ${keys} on the node. Else somebody has changed the list`,
+    { kind: "precondition", reason: `${folder}${list} has no valid signature from ${maker}: ${lastOutputLine(stderr)}` },
+    `nothing was imported; upgrade the ${keys} package on the node in case ${maker} has a new key. If that does not help, the list may have been tampered with`,
   );
 }
 
 /** Returns `path`. */
 async function download(url: string, path: string, limit: RunLimit): Promise<string> {
   try {
-    await curl(url, ["--max-filesize", String(MAX_LIST_BYTES), "--output", path], { ...limit, what: `reading ${url}` });
+    await curl(url, ["--max-filesize", String(MAX_LIST_BYTES), "--output", path], { ...limit, what: `fetching ${url}` });
     return path;
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown;
     throw new RoostError(
-      { kind: "precondition", reason: thrown.exit === null ? thrown.message : `the node cannot read ${url}: ${describeCurlError(thrown)}` },
-      thrown.hint ?? "if the nodes do not reach the internet, get the image yourself and send it: roost image import NAME FILE",
+      {
+        kind: "precondition",
+        reason: thrown.exit === null ? thrown.message : `the node cannot fetch ${url}: ${describeCurlError(thrown)}`,
+      },
+      thrown.hint ?? "if the nodes have no internet access, download the image yourself and upload it with `roost image import NAME FILE`",
     );
   }
 }

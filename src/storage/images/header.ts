@@ -60,17 +60,17 @@ export function rawHeader(fileBytes: number): ImageHeader {
 }
 
 function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
-  if (bytesRead < 72) return { format: "qcow2", sizeBytes: 0, trouble: "its header is cut short" };
+  if (bytesRead < 72) return { format: "qcow2", sizeBytes: 0, trouble: "its header is truncated" };
   const version = bytes.readUInt32BE(4);
   const features = version >= 3 && bytesRead >= 80 ? bytes.readBigUInt64BE(72) : 0n;
   const sizeBytes = Number(bytes.readBigUInt64BE(24));
   let trouble: string | null = null;
-  if (version !== 2 && version !== 3) trouble = `its qcow2 version ${version} is unknown`;
+  if (version !== 2 && version !== 3) trouble = `qcow2 version ${version} is not supported`;
   else if (bytes.readBigUInt64BE(8) !== 0n) trouble = "it has a backing file";
   else if (bytes.readUInt32BE(32) !== 0) trouble = "it is encrypted";
-  else if ((features & INCOMPATIBLE_DATA_FILE) !== 0n) trouble = "its data is in another file";
+  else if ((features & INCOMPATIBLE_DATA_FILE) !== 0n) trouble = "it uses an external data file";
   else if ((features & INCOMPATIBLE_CORRUPT) !== 0n) trouble = "it is marked as corrupt";
-  else if (sizeBytes > MAX_DISK_BYTES) trouble = "it says that it is larger than 1024TiB";
+  else if (sizeBytes > MAX_DISK_BYTES) trouble = "its header declares a size over 1024 TiB";
   return { format: "qcow2", sizeBytes, trouble };
 }
 
@@ -82,10 +82,10 @@ export async function openHostImage(path: string, dirs: HostDirs): Promise<Volum
     info = await stat(path);
   } catch (error) {
     if (!["ENOENT", "ENOTDIR"].includes(errorCode(error))) throw error;
-    throw notFound("file", path, "the path is one of the node that copies it; --node names another");
+    throw notFound("file", path, "the path must exist on the node that imports it; choose another node with `--node`");
   }
   // Opening a pipe would wait until somebody writes to it.
-  if (!info.isFile()) throw invalid("file", `${path} is no regular file`);
+  if (!info.isFile()) throw invalid("file", `${path} is not a regular file`);
   return await verifyImage(await inspectImage(path, path), path);
 }
 
@@ -128,8 +128,8 @@ export async function verifyImage(
     package: "qemu-utils",
     okExitCodes: [0, ...Object.values(CHECK_EXIT)],
   });
-  const hint = "get it again; qemu-img check -f qcow2 FILE says what is wrong with it";
-  if (code === CHECK_EXIT.corrupt) throw invalid("file", `${name} is cut short or damaged`, hint);
+  const hint = "download it again; `qemu-img check -f qcow2 FILE` shows the details";
+  if (code === CHECK_EXIT.corrupt) throw invalid("file", `${name} is truncated or corrupt`, hint);
   if (code === CHECK_EXIT.failed)
     throw invalid("file", `${name} could not be checked: ${lastOutputLine(stderr)}`, `stop any VM that is using it, or ${hint}`);
   return image;
@@ -143,15 +143,15 @@ export function requireUsableImage(
 ): { format: VolumeFormat; sizeBytes: number } {
   const actual = header.format === "foreign" ? header.name : header.format;
   // Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition.
-  const convert = `if you trust its origin, convert it to a new file: qemu-img convert -f ${actual === "vhd" ? "vpc" : actual} -O qcow2 FILE NEW_FILE`;
-  if (header.format === "foreign") throw invalid("format", `${name} is ${actual}, which cannot be used as a disk`, convert);
+  const convert = `if you trust its source, convert it with \`qemu-img convert -f ${actual === "vhd" ? "vpc" : actual} -O qcow2 FILE NEW_FILE\``;
+  if (header.format === "foreign") throw invalid("format", `${name} is in ${actual} format, which cannot be used as a disk`, convert);
   if (format !== null && format !== header.format)
     throw invalid(
       "format",
       `${name} is ${actual}, not ${format}`,
       actual === "raw"
-        ? "say format: raw"
-        : "say format: qcow2. If it is a raw disk whose guest wrote that header, rename it to end in .raw",
+        ? "set format: raw"
+        : "set format: qcow2; or, if it is a raw disk whose guest wrote that header, rename it to end in .raw",
     );
   if (header.trouble !== null) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
   return { format: header.format, sizeBytes: header.sizeBytes };

@@ -1,5 +1,7 @@
 /** Any file is a valid raw image. These checks catch the files that would be imported as one and then fail to boot. Each throws `invalid`. */
 import { invalid } from "../../base/errors.ts";
+import { formatBytes } from "../../base/units.ts";
+import { formatCount } from "../../base/text/plural.ts";
 
 const SECTOR_BYTES = 512;
 /** Where ISO 9660 has its primary volume descriptor (ECMA-119, 8.4). */
@@ -33,18 +35,19 @@ const CHECK_URL_HINT = "use the URL of the image itself, and check that it needs
 function detectFileType(sample: Buffer): { what: string; hint: string } | null {
   const start = sample.toString("latin1");
   const program = COMPRESSORS.find(([magic]) => start.startsWith(magic))?.[1];
-  if (program !== undefined) return { what: `compressed by ${program}`, hint: `unpack it with ${program} -d, and import what comes out` };
+  if (program !== undefined)
+    return { what: `compressed with ${program}`, hint: `decompress it with \`${program} -d\`, and import the result` };
   if (start.startsWith("VMA\0"))
     return { what: "a Proxmox VE backup (VMA)", hint: "run `vma extract FILE DIRECTORY` on a Proxmox VE host, and import the raw disks" };
   const isTar = start.startsWith("ustar", 257);
   if (isTar && start.slice(0, 100).includes(".ovf\0"))
     return { what: "an OVA archive", hint: "extract it with `tar -xf FILE`, convert its disks to qcow2, and import those" };
   const archive = isTar ? "tar" : ARCHIVES.find(([magic]) => start.startsWith(magic))?.[1];
-  if (archive !== undefined) return { what: `an archive (${archive})`, hint: "unpack it, and import the image in it" };
+  if (archive !== undefined) return { what: `an archive (${archive})`, hint: "extract it, and import the image inside" };
   if (!isText(sample)) return null;
   const text = sample.toString("utf8").trimStart();
   if (/^(<!--[^]*?-->\s*)?<(!doctype\s+html|html|head|body)\b/i.test(text))
-    return { what: "a web page", hint: "use the address of the image itself, not of the page that leads to it" };
+    return { what: "a web page", hint: "use the URL of the image itself, not of the page that links to it" };
   if (/^<[?!a-z]/i.test(text)) return { what: "an XML document, such as an error page", hint: CHECK_URL_HINT };
   if (/^(\{\s*["}]|\[\s*[{"\]])/.test(text)) return { what: "a JSON document, such as an error response", hint: CHECK_URL_HINT };
   if (text.startsWith("version https://git-lfs")) return { what: "a Git LFS pointer", hint: "fetch the image with `git lfs pull`" };
@@ -58,13 +61,17 @@ function isText(sample: Buffer): boolean {
 /** Recognises archives, compressed files and documents by their first 512 bytes. */
 export function rejectNonImage(name: string, sample: Buffer): void {
   const found = detectFileType(sample);
-  if (found !== null) throw invalid("file", `${name} is no disk image: it is ${found.what}`, found.hint);
+  if (found !== null) throw invalid("file", `${name} is not a disk image: it is ${found.what}`, found.hint);
 }
 
 /** Plain text has no magic number. It is refused if it is shorter than the sample and not a whole number of sectors, like "403 Forbidden". */
 export function rejectText(name: string, sample: Buffer, fileBytes: number): void {
   if (fileBytes < SAMPLE_BYTES && fileBytes % SECTOR_BYTES !== 0 && isText(sample))
-    throw invalid("file", `${name} is no disk image: it is ${fileBytes} bytes of plain text, such as an error message`, CHECK_URL_HINT);
+    throw invalid(
+      "file",
+      `${name} is not a disk image: it is ${formatBytes(fileBytes)} of plain text, possibly an error message`,
+      CHECK_URL_HINT,
+    );
 }
 
 /** Refuses a raw image that is shorter than its partition table or ISO 9660 descriptor says. */
@@ -73,8 +80,8 @@ export function rejectTruncated(name: string, sample: Buffer, fileBytes: number)
   if (declared === null || declared.bytes <= fileBytes) return;
   throw invalid(
     "file",
-    `${name} is cut short: it has ${fileBytes} bytes, but its ${declared.by} needs ${declared.bytes}`,
-    `get it again. If it was trimmed on purpose, extend it first: truncate -s ${declared.bytes} FILE`,
+    `${name} is truncated: it has ${formatCount(fileBytes, "byte")}, but its ${declared.by} requires ${formatCount(declared.bytes, "byte")}`,
+    `download it again; if it was trimmed on purpose, extend it first with \`truncate -s ${declared.bytes} FILE\``,
   );
 }
 

@@ -147,10 +147,10 @@ t.test("a quiesced guest goes on when its time is over, after a restart of the n
 t.test("a quiesce that has failed is taken back", async (t) => {
   const world = new World();
   world.trouble = "absent";
-  await t.rejects(world.quiesce(), /no guest agent/);
+  await t.rejects(world.quiesce(), /guest agent is not running/);
   t.equal(world.log.vm("web").guest?.quiesced, undefined);
   world.trouble = "silent";
-  await t.rejects(world.quiesce(), /does not answer/);
+  await t.rejects(world.quiesce(), /is not responding/);
   await world.pass(5);
   world.isQuiesced = true;
   world.trouble = null;
@@ -161,5 +161,5 @@ t.test("a quiesce that has failed is taken back", async (t) => {
 t.test("only a few calls wait for a guest", async (t) => {
   const { guest } = new World();
   for (let i = 0; i < 3; i++) void guest.setPassword("root", "x");
-  await t.rejects(guest.setPassword("root", "x"), /3 calls wait/);
+  await t.rejects(guest.setPassword("root", "x"), /3 requests are already queued/);
 });

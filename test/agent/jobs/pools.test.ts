@@ -37,7 +37,7 @@ t.test("a shared pool comes up when its folder does, and is marked until two nod
   };
   const isProven = (): boolean => store.view().pools.get("p")?.proven === true;
 
-  t.match(await look(0), { available: false, problem: /does not exist on this node: make it, or mount the share there/ });
+  t.match(await look(0), { available: false, problem: /does not exist on this node; create it, or mount the share there/ });
   t.equal(await pools[0]!.retryDelayMs(), 5_000);
   await mkdir(folder);
   t.match(await look(1), { available: false, problem: /no marker/ }, "one node marks it");
@@ -113,7 +113,7 @@ t.test("a local pool's empty folder is marked once, and by an operator's word", 
   await rename(folder, join(root, "disk"));
   t.match(await look(owner), { available: false, problem: /does not exist/ });
   await mkdir(folder);
-  const problem = `${folder} holds no marker of pool "ssd": is its disk mounted? If the disk is a new one: roost pool take-over ssd --node n2`;
+  const problem = `${folder} has no marker file for pool "ssd"; check that its disk is mounted; if the disk is new, run \`roost pool take-over ssd --node n2\``;
   t.match(await look(owner), { available: false, problem });
   t.same(await readdir(folder), [], "nothing is put where the mount would hide it");
   await rm(folder, { recursive: true });
@@ -121,12 +121,12 @@ t.test("a local pool's empty folder is marked once, and by an operator's word", 
   t.match(await look(owner), { available: true });
 
   // Another machine gets the disk, or the same one after it was removed and joined anew.
-  t.match(await look(other), { available: false, problem: /is in use by node n2: .* must be created as shared/ });
+  t.match(await look(other), { available: false, problem: /is in use by node n2; .* create the pool with `--shared`/ });
   store.state.write({ table: "nodes", key: owner, row: { ...store.state.nodes.get(owner)!, state: "removed" } });
   const left = await look(other);
   t.match(left, {
     available: false,
-    problem: /was used by a node that is not in the cluster any more .*: roost pool take-over ssd --node n1$/,
+    problem: /was used by a node that has left the cluster .* `roost pool take-over ssd --node n1`$/,
   });
   await store.propose({ type: "pool.take-over", name: "ssd", nodeId: other }, { actor: "test" });
   t.match(await look(other), { available: true });
@@ -152,11 +152,11 @@ t.test("a pool is only where the node's own options allow it, and an older one s
   const statuses = await pools.statuses();
   t.match(
     statuses.find(({ poolId }) => poolId === "out"),
-    { available: false, problem: /is in none of the folders that this node allows.*roost up --pool-folders/ },
+    { available: false, problem: /is outside the directories that this node allows.*roost up --pool-folders/ },
   );
   t.same(await readdir(join(root, "elsewhere")), ["old"], "no folder was made for it");
   const old = statuses.find(({ poolId }) => poolId === "old");
-  t.match(old, { available: true, outside: { why: /in none of the folders/, todo: /roost up --pool-folders/ } });
+  t.match(old, { available: true, outside: { why: /outside the directories/, todo: /roost up --pool-folders/ } });
   t.notOk(Object.hasOwn(statuses.find(({ poolId }) => poolId === "in") ?? {}, "outside"));
 
   await store.propose({ type: "node.info", nodeId, info: nodeInfo({ pools: statuses }) }, { actor: "test" });

@@ -58,14 +58,14 @@ t.test("a watchdog that is slower than a claim, or does not say its time, is no 
 
 t.test("no deadline before the time at which an earlier pet lets the watchdog act", async (t) => {
   const device = new Device({ timeout: "3" });
-  t.throws(() => device.guardian.feed(until(12_999)), /would act at 13000, after 12999/);
+  t.throws(() => device.guardian.feed(until(12_999)), /would fire at 13000, after the deadline 12999/);
   t.equal(device.pets, "VV", "it stays disarmed");
   device.at(11_000).feed(until(14_100));
   device.at(11_200).pet?.();
   t.equal(device.pets, "VV.", "11,200 + 3,000 > 14,100");
   device.guardian.feed(until(15_000));
   t.equal(device.pets, "VV..");
-  t.throws(() => device.guardian.feed(until(14_000)), /would act at 14200/);
+  t.throws(() => device.guardian.feed(until(14_000)), /would fire at 14200/);
   device.at(11_300).pet?.();
   t.equal(device.pets, "VV..", "the refused deadline is not passed by a later pet");
 });

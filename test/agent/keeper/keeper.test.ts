@@ -105,7 +105,7 @@ t.test("a real keeper kills at the deadline, on its own", async (t) => {
   t.match(await client.confirm(vm), { ok: false, reason: "dead" });
   t.match((await client.list()).vms, [{ vmId: "v", why: "deadline" }]);
   await writtenSoon(keeperPaths(dataDir).runs);
-  t.match(await readRecords(keeperPaths(dataDir).runs), [{ op: "end", ...vm, how: "ended by the keeper" }], "and it is on record");
+  t.match(await readRecords(keeperPaths(dataDir).runs), [{ op: "end", ...vm, how: "killed by the keeper" }], "and it is on record");
 });
 
 t.test("a keeper that is told to end by a signal stays for its VMs, and leaves the guardian nothing to do", async (t) => {

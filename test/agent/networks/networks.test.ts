@@ -51,7 +51,7 @@ t.test("what a node shall have", async (t) => {
   t.same(desiredNetworks(log.state, "gone").networks, [], "a node that is no part of the cluster has none");
   log.ok({ type: "network.create", network: { ...lan, id: "office", name: "office", base: "10.1.0.0", lan: { bridge: "br0" } } });
   const problems = await outboundOnlyFabric.apply(desiredNetworks(log.state, "n1"), true);
-  t.match([...problems], [["office", /may make no bridges/]], "a node without rights does not pretend to be on a LAN");
+  t.match([...problems], [["office", /cannot create bridges/]], "a node without rights does not pretend to be on a LAN");
 });
 
 t.test("an existing port forward on the web port is ignored and reported", async (t) => {

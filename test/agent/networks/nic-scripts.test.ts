@@ -18,7 +18,7 @@ t.test("only programs of the folder run, with the facts of the NIC", async (t) =
     createNicUpHook(join(base, "in"))(log.vm("web"), [{ ...nic, script }], devices, new AbortController().signal);
   await up("tell");
   t.equal(await readFile(join(base, "in/told"), "utf8"), `web vnet7 br0 ${nic.mac}\n`);
-  for (const name of ["../outside", "missing", "tell; id"]) await t.rejects(up(name), /there is no such file/, name);
+  for (const name of ["../outside", "missing", "tell; id"]) await t.rejects(up(name), /no such file/, name);
   await t.rejects(up("open"), /writable by other users/);
   await t.rejects(up("fails"), /no switch/);
 });

@@ -37,7 +37,7 @@ t.test("what goes wrong is told, and the rest counts", async (t) => {
     'a: line 2 is not KEY=VALUE: "what is this"',
     'a: line 3 is not KEY=VALUE: "9X=1"',
     "a: line 4: the value of LONG is longer than 255 characters",
-    "b: line 1: GOOD was printed by a already",
+    "b: line 1: GOOD was already set by a",
     "c exited with code 3: no driver",
     "d was killed by SIGKILL",
   ]);

@@ -95,7 +95,7 @@ await t.test("an agent that comes back goes on with the run, and notices one tha
   await (await bare().login()).destroy(ref(1));
   const third = await open();
   await (await third.driver.login()).list();
-  t.match((await third.recorder.runs()).runs, [{ generation: 1, toMs: Number, ended: "found gone" }]);
+  t.match((await third.recorder.runs()).runs, [{ generation: 1, toMs: Number, ended: "disappeared" }]);
   t.same((await ops(third.recorder)).slice(-2), ["agent", "end 1"]);
 });
 
@@ -153,7 +153,7 @@ await t.test("what was pushed to another node does not run here, whatever a list
   const options = { signal: new AbortController().signal, bandwidthMibPerSecond: null, downtimeMs: 300, generation: 2, progress: () => {} };
   await emigration.push(new Uint8Array(), new Duplex(), options);
   t.match(await over.list(), [{ state: "running" }]);
-  t.match((await recorder.runs()).runs, [{ ended: "moved on by live migration", movedTo: 2 }]);
+  t.match((await recorder.runs()).runs, [{ ended: "live migrated", movedTo: 2 }]);
   t.same(await ops(recorder), ["agent", "begin 1", "runs 1", "end 1"]);
   await over.resume(ref(1));
   t.match((await recorder.runs()).runs, [{ toMs: null, movedTo: null }], "taken back, it runs");

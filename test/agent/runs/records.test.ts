@@ -23,7 +23,7 @@ const wall = (bootMs: number): number => bootMs + 2_000_000;
 
 await t.test("begun, seen, ended", async (t) => {
   const { runs, sinceMs } = buildRuns(
-    [[{ op: "agent", ...at(5) }, of("begin", 10), of("runs", 30), end(100, "ended by the agent", 90)]],
+    [[{ op: "agent", ...at(5) }, of("begin", 10), of("runs", 30), end(100, "stopped by the agent", 90)]],
     at(500),
     NOBODY,
   );
@@ -37,7 +37,7 @@ await t.test("begun, seen, ended", async (t) => {
       sureToMs: wall(90),
       // A hundredth of a second more than the clock said.
       toMs: wall(110),
-      ended: "ended by the agent",
+      ended: "stopped by the agent",
       hostWentDown: false,
       movedTo: null,
       arrived: false,
@@ -52,11 +52,11 @@ await t.test("it runs: until when it was last seen, for certain", async (t) => {
 });
 
 await t.test("the keeper saw the end while the agent stood still", async (t) => {
-  const agent = [of("begin", 10), of("runs", 30), end(900, "found gone", 30)];
-  const [run] = buildRuns([agent, [end(400, "ended by the keeper")]], at(1_000), NOBODY).runs;
-  t.match(run, { toMs: wall(410), ended: "ended by the keeper", sureToMs: wall(30) });
-  const [wrong] = buildRuns([[...agent, of("runs", 600)], [end(400, "ended by the keeper")]], at(1_000), NOBODY).runs;
-  t.match(wrong, { toMs: wall(910), ended: "found gone" }, "whoever still saw it later was right");
+  const agent = [of("begin", 10), of("runs", 30), end(900, "disappeared", 30)];
+  const [run] = buildRuns([agent, [end(400, "killed by the keeper")]], at(1_000), NOBODY).runs;
+  t.match(run, { toMs: wall(410), ended: "killed by the keeper", sureToMs: wall(30) });
+  const [wrong] = buildRuns([[...agent, of("runs", 600)], [end(400, "killed by the keeper")]], at(1_000), NOBODY).runs;
+  t.match(wrong, { toMs: wall(910), ended: "disappeared" }, "whoever still saw it later was right");
 });
 
 await t.test("pushed away; taken back, that was no end", async (t) => {
@@ -72,7 +72,7 @@ await t.test("pushed away; taken back, that was no end", async (t) => {
 
 await t.test("ended while it was paused: nothing executed since", async (t) => {
   const [run] = buildRuns(
-    [[of("begin", 10), of("runs", 30), of("paused", 50), end(900, "ended by the agent", 30)]],
+    [[of("begin", 10), of("runs", 30), of("paused", 50), end(900, "stopped by the agent", 30)]],
     at(1_000),
     NOBODY,
   ).runs;
@@ -84,12 +84,12 @@ await t.test("ended while it was paused: nothing executed since", async (t) => {
 await t.test("its host went down: over at the latest when the next boot began", async (t) => {
   // Boot a's clock ends somewhere after 40; boot b's first record is of wall time 2,000,005.
   const [run] = buildRuns([[of("begin", 10, 1, "a"), of("runs", 40, 1, "a"), { op: "agent", ...at(5) }]], at(500), NOBODY).runs;
-  t.match(run, { fromMs: 1_000_010, sureToMs: 1_000_040, toMs: 2_000_005, ended: "its host went down", hostWentDown: true });
+  t.match(run, { fromMs: 1_000_010, sureToMs: 1_000_040, toMs: 2_000_005, ended: "host went down", hostWentDown: true });
 });
 
 await t.test("a run whose beginning nobody wrote down says so", async (t) => {
   t.match(buildRuns([[of("runs", 30)]], at(500), NOBODY).runs, [{ sawBegin: false, fromMs: wall(30) }]);
-  t.same(buildRuns([[end(30, "found gone")]], at(500), NOBODY).runs, [], "and the end of what is not known is none");
+  t.same(buildRuns([[end(30, "disappeared")]], at(500), NOBODY).runs, [], "and the end of what is not known is none");
 });
 
 await t.test("by the boot's own clock, however often the wall clock was set", async (t) => {
@@ -110,7 +110,7 @@ await t.test("for whom the guardian reset the host: what could not be ended in t
     { op: "agent", ...at(1, "a") },
     { op: "agent", ...at(1, "b") },
   ];
-  const keeper = [overdue("v"), overdue("w"), { ...end(20, "ended by the keeper"), ...at(20, "a") }];
+  const keeper = [overdue("v"), overdue("w"), { ...end(20, "killed by the keeper"), ...at(20, "a") }];
   t.same(listResetCauses(agent, keeper, "b"), ["w"]);
   t.same(listResetCauses(agent, keeper, "a"), [], "of this boot it says nothing");
   t.same(listResetCauses([...agent, { op: "agent", ...at(1, "c") }], keeper, "c"), [], "nor of those before the last");

@@ -137,7 +137,7 @@ t.test("without a job: a claim without a domain, state by state", async (t) => {
       state === "prolog" || state === "boot" ? "nothing" : `end: ${UNDO}, report gone:${state === "shutdown" ? "shutdown" : "crashed"}`;
     t.equal(plan({ vm: claimed(state) }), expected, state);
     t.equal(plan({ vm: claimed(state), domain: domain("defined") }), expected, `${state}, defined`);
-    t.equal(plan({ vm: claimed(state), kept: kept("gone") }), `end: ${UNDO}, report gone:fenced`, `${state}, ended by the keeper`);
+    t.equal(plan({ vm: claimed(state), kept: kept("gone") }), `end: ${UNDO}, report gone:fenced`, `${state}, killed by the keeper`);
   }
   const destroyed = memory({ gone: { kind: "gone", cause: "destroyed", detail: "" } });
   t.equal(plan({ vm: claimed("running"), memory: destroyed }), `end: ${UNDO}, report gone:destroyed`, "the driver said how");
@@ -243,7 +243,7 @@ t.test("jobs with their domain", async (t) => {
     t.equal(
       plan({ vm: claimed("running"), job: job(name, wish), domain: domain("running"), kept: kept("dying") }),
       "end: destroy",
-      `${label}, ended by the keeper`,
+      `${label}, killed by the keeper`,
     );
   }
   t.equal(on("reset", "running", { begunBy: "this run" }, worked({ acted: true })), "job: answer unknown", "whether it reset nobody knows");

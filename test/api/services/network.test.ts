@@ -347,7 +347,7 @@ t.test("join: a wrong fingerprint, a wrong secret, nobody there", async (t) => {
   };
   t.match(await faultOf(joinCluster(formatToken({ ...parts, caFingerprint: "0".repeat(64) }), options)), {
     kind: "denied",
-    reason: /another fingerprint/,
+    reason: /fingerprint does not match/,
   });
   t.match(await faultOf(joinCluster(formatToken({ ...parts, secret: "guess" }), options)), { kind: "denied" });
   t.match(await faultOf(joinCluster(formatToken({ ...parts, addresses: ["127.0.0.1:1"] }), options)), {

@@ -25,7 +25,7 @@ await t.test("a copy of a node's data folder is refused while that node runs on 
   const identity = { name: "n3", nodeId: "n3", apiAddress: `${host}:${port}`, tls } as Identity;
 
   await t.rejects(requireNotCloned(identity, "/data"), {
-    message: `node n3 runs on another host, at ${host}:${port}: /data is a copy of its data folder`,
+    message: `node n3 is already running on another host (${host}:${port}), and /data is a copy of its data directory`,
   });
   await requireNotCloned({ ...identity, nodeId: "n4", tls: await tlsOf("n4") }, "/data");
   t.pass("another node has that address by now");

@@ -152,7 +152,7 @@ t.test("a row that is not what was written does not spread", async (t) => {
   t.match(await frozen.chunk(1).catch((error: unknown) => error), {
     fault: { kind: "damaged" },
     message: /14!t1/,
-    hint: /move the data folder/,
+    hint: /move the data directory/,
   });
   await frozen.close();
   await again.close();

@@ -152,7 +152,7 @@ t.test("damage is refused with what to do", async (t) => {
     await raw.close();
     return result;
   };
-  const damaged = { fault: { kind: "damaged" }, hint: /move the data folder away and join the cluster again/ };
+  const damaged = { fault: { kind: "damaged" }, hint: /move the data directory aside and join the cluster again/ };
 
   await raw.open();
   const keys = await raw.keys().all();
@@ -178,7 +178,7 @@ t.test("one process at a time", async (t) => {
   const db = await StateDb.open(path);
   t.match(await StateDb.open(path).catch((error: unknown) => error), {
     fault: { kind: "precondition", reason: /in use by another process/ },
-    hint: /running on this data folder/,
+    hint: /using this data directory/,
   });
   await db.close();
 });
@@ -193,7 +193,7 @@ t.test("a write that fails is told, and nothing is written after it", async (t) 
   db.write([], at(1_000));
   t.match(await db.sync(at(1_001)).catch((error: unknown) => error), {
     fault: { kind: "unavailable", reason: /cannot write/ },
-    hint: /free space/,
+    hint: /free some space/,
   });
   t.ok(db.failure);
 });
@@ -230,7 +230,7 @@ t.test("a full disk, on which such a node cannot clear away what it left, is not
   const db = new StateDb({ ...level, clear: () => Promise.reject(new Error("no space left on device")) }, "state");
   t.match(await db.load().catch((error: unknown) => error), {
     fault: { kind: "unavailable", reason: /cannot write the state in state: .*no space/ },
-    hint: /free space/,
+    hint: /free some space/,
   });
   await level.close();
 });
@@ -279,7 +279,7 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
   await level.put("a!79!x", addChecksum("79!x", { new: true }));
   await level.close();
   db = await StateDb.open(path);
-  t.match(await db.load().catch((error: unknown) => error), expected(/with a table/));
+  t.match(await db.load().catch((error: unknown) => error), expected(/\(table /));
   await db.close();
   const newer = new RowsWriter();
   newer.add("quotas" as never, "x", encodeValue({}));

@@ -61,7 +61,7 @@ t.test("clear text of older programs is sealed; only voters read it", async (t) 
   t.notOk(JSON.stringify([state.cluster, [...state.fencing.values()]]).includes("hunter2"));
   t.match(state.cluster, { caKey: /^sealed:/, keyring: { clearUpTo: state.index } });
   t.equal(password("n1"), "hunter2");
-  t.throws(() => password("n2"), /node n2 does not vote, and only voters can read/);
+  t.throws(() => password("n2"), /node n2 is not a voter, and only voters can read/);
   t.match(log.refused({ type: "fencing.set", nodeId: "n2", device: bmc }), { kind: "conflict" }, "nothing comes in clear text any more");
   log.ok({ type: "fencing.set", nodeId: "n2", device: sealDevice(state, "n2", bmc) });
 });
@@ -75,7 +75,7 @@ t.test("who begins to vote gets the key; who ceases to loses it, and it is repla
   vote(2);
   await look();
   t.same(["n1", "n2"].map(password), ["hunter2", "hunter2"]);
-  t.throws(() => password("n3"), /does not vote/);
+  t.throws(() => password("n3"), /is not a voter/);
   t.not(state.cluster?.keyring?.publicKey, before.publicKey);
   t.same(Object.keys(state.cluster?.keyring?.copies ?? {}), ["n1", "n2"]);
 });
@@ -86,7 +86,7 @@ t.test("a leader that has lost its key hands over to one that has it, and gets i
   tell("n1");
   await look("n1");
   t.same(handedTo, [[2]]);
-  t.throws(() => password("n1"), /has not got the key/);
+  t.throws(() => password("n1"), /does not have the key/);
   await look("n2");
   t.equal(password("n1"), "hunter2");
 
@@ -141,7 +141,7 @@ t.test("the recovery key opens what no voter can, until it is replaced", async (
   t.same(openRecovery(state.cluster!, recovery.text), vault("n1").requireKey(state), "also after the key was replaced");
   t.throws(() => openRecovery(state.cluster!, recovery.text.slice(1)), /expected 64 digits/);
   set(newRecoveryKey().publicKey);
-  t.throws(() => openRecovery(state.cluster!, recovery.text), /another key/);
+  t.throws(() => openRecovery(state.cluster!, recovery.text), /does not match/);
 });
 
 t.test("password hashes, and the secrets of the identity provider and of receivers of alerts are sealed, too", async (t) => {

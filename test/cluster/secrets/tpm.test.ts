@@ -72,7 +72,7 @@ t.test("a key that the TPM does not give back stays as it was", async (t) => {
   const { env, tpm, onDisk } = await host(t);
   const before = await onDisk();
   tpm.spoil();
-  await t.rejects(sealNodeKey("n1", env, tpm), /gave back another key/);
+  await t.rejects(sealNodeKey("n1", env, tpm), /does not match the original/);
   t.equal(await onDisk(), before);
 });
 
@@ -82,8 +82,8 @@ t.test("after another TPM was put in, the agent says what to type and keeps the 
   const sealed = await onDisk();
   const other = new TpmOfTest(join(folder, "run-of-next-start"));
   await t.rejects(loadOrCreateNodeKey("n1", env, other), {
-    message: /does not open the node's key .*n1: integrity/,
-    hint: /move the file away/,
+    message: /cannot unseal the node key .*n1: integrity/,
+    hint: /move the file aside/,
   });
   t.equal(await onDisk(), sealed);
 });

@@ -37,7 +37,7 @@ t.test("a host remembers its node", async (t) => {
   await markHost(data, identity, env, log);
   t.match(
     await refusal(requireDataDirPresent(data, env, { anew: false })),
-    /node n1 of cluster c1 was there: is the right disk mounted at \/dev\/shm/,
+    /node n1 of cluster c1; the wrong disk may be mounted at \/dev\/shm/,
   );
   t.equal(await refusal(requireDataDirPresent(data, env, { anew: true })), null, "the disk is there, and a join says what is meant");
   const [file = ""] = await readdir(join(etc, "nodes"));
@@ -48,13 +48,13 @@ t.test("a host remembers its node", async (t) => {
   for (const anew of [false, true])
     t.match(
       await refusal(requireDataDirPresent(data, env, { anew })),
-      /nothing is mounted at \/mnt\/gone \| mount its disk .* `rm .*` and run the same command again/,
+      /nothing is mounted at \/mnt\/gone \| run `mount \/mnt\/gone` .* `rm .*` and try again/,
     );
   // A folder on the host's own file system that was moved away.
   await writeFile(path, (await readFile(path, "utf8")).replace('"/mnt/gone"', '"/"'));
   t.match(
     await refusal(requireDataDirPresent(data, env, { anew: false })),
-    /was there \| restore the folder, or give its new place with --data; .* `rm .*`/,
+    /cluster c1 \| restore the directory, or pass its new location with `--data`; .* `rm .*`/,
   );
   t.equal(await refusal(requireDataDirPresent(data, env, { anew: true })), null, "a join says what is meant");
   await writeFile(path, "{");

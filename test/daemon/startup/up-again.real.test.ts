@@ -24,10 +24,10 @@ t.test("an agent that detached itself", async (t) => {
   const start = ["up", ...host.place, "--driver", "simulated", "--guardian", "none"];
   await host.must(...start);
   t.same((await processesOf(host.data)).toSorted(), ["agent", "keeper"]);
-  t.match(await host.must(...start), /agent of node n1 \(process \d+\) is already running: nothing was started/);
+  t.match(await host.must(...start), /Nothing to do: the agent of node n1 \(process \d+\) is already running/);
   t.match(await host.roost(...start, "--memory", "8GiB"), {
     code: 2,
-    err: /--memory 8GiB: this option is used only when the agent starts/,
+    err: /--memory 8GiB: only takes effect when the agent starts/,
   });
 
   await host.must("down", "--data", host.data);
@@ -59,7 +59,7 @@ t.test("roost up on a host that was to join", async (t) => {
   await first.up();
   await second.must("up", ...flags);
   const join = ["join", ...(await second.tokenFlags((await first.must("token", "create")).trim())), ...flags];
-  t.match(await second.roost(...join), { code: 4, err: /the token is of another cluster\n.*roost join --abandon/ });
+  t.match(await second.roost(...join), { code: 4, err: /the token is for a different cluster\n.*roost join --abandon/ });
 
   await second.must("vm", "create", "web", "--disk", "1MiB", "--cpus", "1", "--memory", "128MiB", "--wait");
   t.match(await second.roost(...join, "--abandon"), { code: 4, err: /has VMs: web/ });
@@ -74,7 +74,7 @@ t.test("roost up on a host that was to join", async (t) => {
   for (const line of [/users.*: ann\n/, /vdcs: .*shop/, /pools: default\n/, /settings: ha.maxFailures\n/, /--yes/]) t.match(err, line);
   t.match(await second.must("user", "list"), /ann/, "nothing is deleted without a confirmation");
   await second.must("down");
-  t.match(await second.must(...join, "--abandon", "--yes"), "node n2 has joined and is ready");
+  t.match(await second.must(...join, "--abandon", "--yes"), "Node n2 has joined and is ready");
   t.match(
     await first.must("vm", "create", "db", "--disk", "1MiB", "--cpus", "1", "--memory", "128MiB", "--node", "n2", "--wait"),
     /running/,

@@ -79,8 +79,8 @@ t.test("half of a node is neither founded over nor joined with", async (t) => {
     const data = folder();
     await mkdir(join(data, left), { recursive: true });
     const expected = {
-      fault: { kind: "precondition", reason: new RegExp(`${left} exists, but no identity.json`) },
-      hint: /empty --data folder/,
+      fault: { kind: "precondition", reason: new RegExp(`${left} exists, but identity.json is missing`) },
+      hint: /empty `--data` directory/,
     };
     t.match(await refusal(up({ ...start(data), clusterName: null })), expected, `up over ${left}`);
     t.match(await refusal(joinWithToken("roost1.x", start(data))), expected, `join over ${left}`);
@@ -93,15 +93,15 @@ t.test("a folder that is a node's joins nothing else, and one that is none start
   await saveIdentity(data, await bootstrapCluster(config({ name: "n7" }), null, Date.now(), KEYS));
   const before = await readFile(join(data, "identity.json"), "utf8");
   t.match(await refusal(joinWithToken("roost1.x", start(data))), {
-    fault: { kind: "precondition", reason: /data folder of node n7/ },
+    fault: { kind: "precondition", reason: /already belongs to node n7/ },
     hint: /roost up/,
   });
   t.equal(await readFile(join(data, "identity.json"), "utf8"), before);
 
   const empty = folder();
   t.match(await refusal(daemon(start(empty))), {
-    fault: { kind: "precondition", reason: /there is no node in/ },
-    hint: /`roost join` joins one/,
+    fault: { kind: "precondition", reason: /no node is set up in/ },
+    hint: /join one with `roost join`/,
   });
 });
 
@@ -129,7 +129,7 @@ t.test("what was given is kept once, whole, and a damaged file says so", async (
   t.same(await loadSavedOptions(data), { memory: "4096", guardian: "none" });
   t.same(await readdir(data), ["options.json"]);
   await writeFile(join(data, "options.json"), "[]");
-  t.match(await refusal(up({ ...start(data), clusterName: null })), { fault: { kind: "damaged" }, hint: /delete it/ });
+  t.match(await refusal(up({ ...start(data), clusterName: null })), { fault: { kind: "damaged" }, hint: /delete the file/ });
 });
 
 t.test("a damaged identity stops up", async (t) => {

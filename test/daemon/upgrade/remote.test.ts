@@ -80,14 +80,14 @@ t.test("a file is planned or installed only if a key of the host has signed it",
 
   const signed = await sign("roost", file, key);
   // The first step after the verification, and before the file is asked for its version.
-  await refuses(signed, /no agent runs/);
+  await refuses(signed, /no agent is running/);
   const documented = "openssl pkeyutl -verify -pubin -inkey keys/test.pem -rawin -in SHA256SUMS -sigfile SHA256SUMS.sig";
   t.match(execFileSync("sh", ["-ec", `${documented}; sha256sum --check SHA256SUMS`], { cwd: data, encoding: "utf8" }), /roost: OK/);
   await writeFile(join(data, "upgrade", sha256), "changed on disk");
   await t.rejects(plan(sha256, signed), { message: /is damaged/ });
   await receive({ sha256, size: file.length, offset: 0, data: file });
   await chmod(join(keys, "test.pem"), 0o666);
-  await refuses(signed, /users other than root can change/);
+  await refuses(signed, /writable by users other than root/);
 });
 
 t.test("an older release is refused", async (t) => {

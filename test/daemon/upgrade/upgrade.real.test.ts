@@ -54,7 +54,7 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   process.kill(pid, "SIGKILL");
   t.equal((await killed).code, -1);
   await n1.until("upgraded or as before", async () => (await lastUpgrade(n1.data))?.endedMs !== 0);
-  t.match(await lastUpgrade(n1.data), { reason: /^$|^the upgrade was interrupted; now .* runs here$/ });
+  t.match(await lastUpgrade(n1.data), { reason: /^$|^the upgrade was interrupted; .* is running on this node now$/ });
   t.equal((await n1.roost("token", "list")).code, 0);
   await n1.must("upgrade", third);
 
@@ -62,10 +62,13 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   await writeFile(broken, `#!/bin/sh\n[ "$1" = version ] && exec ${BINARY} version -o json\necho "error: out of order" >&2\nexit 1\n`);
   await chmod(broken, 0o755);
   const refused = await n1.roost("upgrade", broken);
-  t.match(refused.err, /n1 did not get ready with roost .*: the agent exited with code 1: out of order; the earlier program .* runs again/);
+  t.match(
+    refused.err,
+    /n1 did not become ready with roost .*: the agent exited with code 1: out of order; rolled back to the previous version/,
+  );
   t.ok((await readFile(installed)).equals(await readFile(third)));
   t.equal((await n1.roost("token", "list")).code, 0, "and works");
 
   const other = await n1.roost("upgrade", "/bin/true");
-  t.match(other.err, /\/bin\/true: is not roost/);
+  t.match(other.err, /\/bin\/true: is not a roost binary/);
 });

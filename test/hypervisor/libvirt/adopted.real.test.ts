@@ -46,7 +46,7 @@ t.test("an adopted domain keeps its machine", async (t) => {
   t.same(await session.listUnmanaged(), [{ id: ID, name: "Old_Server", isRunning: false, memoryMib: 32, cpus: 1 }]);
   t.same(await session.list(), [], "it is none of roost's");
   libvirtd.virsh("start", "Old_Server");
-  await t.rejects(session.describeUnmanaged("Old_Server"), { message: /runs, and can only be adopted while it is off/ });
+  await t.rejects(session.describeUnmanaged("Old_Server"), { message: /is running and must be shut down/ });
   libvirtd.virsh("destroy", "Old_Server");
   const found = await session.describeUnmanaged("Old_Server");
   t.match(found, {

@@ -44,11 +44,11 @@ t.test("a guest agent that hangs", { timeout: 600_000 }, async (t) => {
   });
   await session.start(ref, { paused: false });
   const { guestAgents } = driver;
-  await t.rejects(guestAgents.addresses(ref), /no guest agent runs/);
+  await t.rejects(guestAgents.addresses(ref), /guest agent is not running/);
   await t.rejects(guestAgents.addresses({ ...ref, generation: 2 }), /domain/);
   const isConnected = (): boolean => libvirtd.virsh("dumpxml", ref.vmId).includes("state='connected'");
   await waitFor("the guest to open its line", isConnected, 300_000, { everyMs: 1_000 });
-  await t.rejects(guestAgents.addresses(ref), /does not answer/, "libvirt gives up by itself");
+  await t.rejects(guestAgents.addresses(ref), /is not responding/, "libvirt gives up by itself");
 
   let ended = 0;
   const asked = Array.from({ length: CALLS }, (_, i) => (i % 2 === 0 ? guestAgents.setClock(ref) : guestAgents.quiesce(ref)));

@@ -48,8 +48,8 @@ t.test("a signal to QEMU, and a watchdog that ran out", (t) => {
   t.equal(signs.classifyExit(VM, SHUTDOWN).cause, "shutdown");
   signs.onShutdown(VM, constants.VIR_DOMAIN_EVENT_SHUTDOWN_HOST);
   t.equal(signs.classifyExit(VM, SHUTDOWN).cause, "host");
-  t.match(signs.classifyExit(VM, FAILED), { cause: "crashed", detail: "the hypervisor's process ended" });
+  t.match(signs.classifyExit(VM, FAILED), { cause: "crashed", detail: "the hypervisor process exited" });
   signs.onMonitorEvent(VM, "WATCHDOG");
-  t.match(signs.classifyExit(VM, FAILED), { cause: "crashed", detail: "the guest's watchdog ran out" });
+  t.match(signs.classifyExit(VM, FAILED), { cause: "crashed", detail: "the guest watchdog expired" });
   t.end();
 });

@@ -28,8 +28,8 @@ t.test("a file without writers, an empty one, and one that is not there", async 
 t.test("while it is not known, it is no end", async (t) => {
   const server = hanging();
   const writes = new WriteBarrier(server.look);
-  await t.rejects(writes.wait("/a", 1), /waiting for the last writes to \/a/);
-  await t.rejects(writes.wait("/a", 1), /last writes/);
+  await t.rejects(writes.wait("/a", 1), /waiting for pending writes to \/a/);
+  await t.rejects(writes.wait("/a", 1), /pending writes/);
   t.same(server.asked, ["/a"], "one question hangs, not one for each try");
   const ended = writes.wait("/a", 60_000);
   server.end("/a");

@@ -62,7 +62,7 @@ async function harness(backing: "memory" | "files", actions?: DriverAction[]): P
     destroyOutside: async ({ vmId }) => (backing === "memory" ? void (await store.remove(vmId)) : unlink(store.filePath(vmId))),
     crashOutside: (ref) => driver.end(ref, "crashed"),
     shutdownOutside: (ref) => driver.end(ref, "host"),
-    panic: (ref) => driver.end(ref, "crashed", "the guest's kernel panicked"),
+    panic: (ref) => driver.end(ref, "crashed", "the guest kernel panicked"),
     killDaemon: () => {
       driver.disconnect("killed by the test");
       return Promise.resolve(() => Promise.resolve(driver.reconnect()));

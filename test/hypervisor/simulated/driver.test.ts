@@ -178,7 +178,7 @@ void t.test("files: found by polling, never brought back, damage is told", async
   t.notOk(await store.update({ ...spec(1), state: "running", startedWallMs: 0 }));
   t.notOk(existsSync(path));
   await session.start(spec(1), { paused: false });
-  await t.rejects(store.create({ ...spec(1, 2), state: "running", startedWallMs: 0 }), /there already/);
+  await t.rejects(store.create({ ...spec(1, 2), state: "running", startedWallMs: 0 }), /already exists/);
   writeFileSync(path, "{");
   await t.rejects(session.list(), /damaged/);
   await driver.close();

@@ -216,7 +216,7 @@ t.test("a state that lags behind the beginning of its log, or is of another node
   await log.compact(30);
   t.match(await alignLog(log, at(20)).catch((error: unknown) => error), {
     fault: { kind: "damaged", what: /state at index 20 of term 1, log from 31 to 40/ },
-    hint: /move the data folder away/,
+    hint: /move the data directory aside/,
   });
   t.match(await alignLog(log, { ...at(35), term: 9 }).catch((error: unknown) => error), { fault: { kind: "damaged" } });
   await alignLog(log, at(35));

@@ -285,22 +285,22 @@ t.test("records and marks that do not fit together are refused", async (t) => {
   };
   await damage("lost record", (db) => db.del(recordKey(7)), /records 7 to 7 are missing/);
   await damage("lost end", (db) => db.del(recordKey(20)), /last record is 19, should be 20/);
-  await damage("lost state", (db) => db.del(STATE_KEY), /hard state or one of its marks is missing/);
+  await damage("lost state", (db) => db.del(STATE_KEY), /hard state or a metadata record is missing/);
   await damage("all records lost", (db) => db.clear({ gte: recordKey(0), lte: recordKey(100) }), /last entry is 0, should be 20/);
-  await damage("changed value", (db) => db.put(recordKey(3), new Uint8Array(40)), /record 3 \(its checksum is wrong\)/);
+  await damage("changed value", (db) => db.put(recordKey(3), new Uint8Array(40)), /record 3 \(checksum mismatch\)/);
   await damage(
     "moved value",
     async (db) => {
       const value = await db.get(recordKey(4));
       await db.put(recordKey(3), value!);
     },
-    /record 3 \(it belongs elsewhere\)/,
+    /record 3 \(wrong sequence number\)/,
   );
-  await damage("unknown key", (db) => db.put(Uint8Array.of(99), new Uint8Array(1)), /unknown kind 99/);
+  await damage("unknown key", (db) => db.put(Uint8Array.of(99), new Uint8Array(1)), /unknown key kind 99/);
   const path = join(dir, "emptied");
   await journalOf(path);
   rmSync(path, { recursive: true });
-  await refused(t, path, /empty, but was not before/);
+  await refused(t, path, /unexpectedly empty/);
 });
 
 t.test("a power cut may take a compaction and leave a later one: what the first had deleted is back, and none of it counts", async (t) => {

@@ -297,7 +297,7 @@ t.test("nobody of another cluster generation gets a chunk", async (t) => {
   let asked = false;
   b.chunks = () => ((asked = true), [] as never);
   const fetched = a.links.fetchCheckpoint(b.peer.peerId, { id: "c", fromChunk: 0 }, new AbortController().signal);
-  await t.rejects(fetched[Symbol.asyncIterator]().next(), /recovered or restored \(generation 2\), and this node is of generation 1/);
+  await t.rejects(fetched[Symbol.asyncIterator]().next(), /recovered or restored \(generation 2\) without this node \(generation 1\)/);
   t.notOk(asked);
 });
 
@@ -481,7 +481,7 @@ t.test("a stolen worker cannot put others out: neither as it calls them, nor as 
     await until(() => b.broken > before, "the refusal by the later one");
     t.same(b.outdated, []);
     t.equal(b.warnings.length, 1, "its operator is told, once");
-    t.match(b.warnings[0], /has no proof, so this node goes on/);
+    t.match(b.warnings[0], /ignoring an unproven report/);
   }
 });
 

@@ -15,17 +15,17 @@ t.test("only folders that the host's owner allows, whether they exist or not", a
   const { root, folders } = setUp(t);
   const why = (path: string): Promise<string | null> => checkPathAllowed(join(root, path), folders);
   for (const path of ["srv", "srv/vms", "srv/new/folder", "data/volumes", "data/volumes/local"]) t.equal(await why(path), null, path);
-  for (const path of ["etc", "etc/new", "srvother"]) t.match(await why(path), /is in none of the folders that this node allows/, path);
-  for (const path of ["data", "data/raft", "data/new", "."]) t.match(await why(path), /its own keys and state/, path);
+  for (const path of ["etc", "etc/new", "srvother"]) t.match(await why(path), /is outside the directories that this node allows/, path);
+  for (const path of ["data", "data/raft", "data/new", "."]) t.match(await why(path), /inside this node's data directory/, path);
   const all = { ...folders, allowed: [root] };
-  t.match(await checkPathAllowed(join(root, "data", "raft"), all), /its own keys/, "though it lies in an allowed folder");
+  t.match(await checkPathAllowed(join(root, "data", "raft"), all), /data directory/, "though it lies in an allowed folder");
 });
 
 t.test("links do not lead out", async (t) => {
   const { root, folders } = setUp(t);
   symlinkSync(join(root, "etc"), join(root, "srv", "link"));
-  t.match(await checkPathAllowed(join(root, "srv", "link"), folders), /srv\/link, which is .*\/etc, is in none/);
-  t.match(await checkPathAllowed(join(root, "srv", "link", "new"), folders), /which is .*\/etc\/new, is in none/);
+  t.match(await checkPathAllowed(join(root, "srv", "link"), folders), /srv\/link \(resolves to .*\/etc\) is outside/);
+  t.match(await checkPathAllowed(join(root, "srv", "link", "new"), folders), /resolves to .*\/etc\/new\) is outside/);
 });
 
 t.test("images are imported from there only, and nobody learns what else there is", async (t) => {

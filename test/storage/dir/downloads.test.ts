@@ -87,7 +87,7 @@ t.test("what is wrong is said: another checksum, no such file, a web page, no se
   t.equal(missing.message, `downloading ${url}s: The requested URL returned error: 404`);
   site.body = Buffer.from("<!DOCTYPE html><title>Choose your mirror</title>");
   t.match(await faultOf(pool.get("three", { url, checksum: null })), {
-    violations: [{ message: `${url} is no disk image: it is a web page` }],
+    violations: [{ message: `${url} is not a disk image: it is a web page` }],
   });
   t.match(await faultOf(pool.get("four", { url: "http://127.0.0.1:1/image", checksum: null })), { kind: "unavailable" });
 });
@@ -97,7 +97,7 @@ t.test("a server without ranges that always closes early is given up", async (t)
   const pool = await downloads(t.testdir());
   site.ranges = false;
   site.cuts = Array.from({ length: 12 }, () => 100_000);
-  t.match(await faultOf(pool.get("one", { url, checksum: null })), { kind: "precondition", reason: /cannot resume the download/ });
+  t.match(await faultOf(pool.get("one", { url, checksum: null })), { kind: "precondition", reason: /does not support resuming/ });
 });
 
 t.test("documents, archives and backups are not raw images", async (t) => {
@@ -108,7 +108,7 @@ t.test("documents, archives and backups are not raw images", async (t) => {
     ['<?xml version="1.0"?><Error><Code>AccessDenied</Code></Error>', "an XML document"],
     ["\xef\xbb\xbf<Error/>", "an XML document"],
     ['{"error": "expired"}', "a JSON document"],
-    ["403 Forbidden\n", "14 bytes of plain text"],
+    ["403 Forbidden\n", "14 B of plain text"],
     ["VMA\0\0\0\0\x01".padEnd(1_024, "\0"), "a Proxmox VE backup"],
     [tar("web.ovf"), "an OVA archive"],
     [tar("disk.raw"), "an archive (tar)"],
@@ -116,7 +116,7 @@ t.test("documents, archives and backups are not raw images", async (t) => {
     ["7z\xbc\xaf\x27\x1c", "an archive (7z)"],
   ] as const) {
     site.body = Buffer.from(body, "latin1");
-    t.match((await errorOf(pool.get(body, { url, checksum: null }))).message, `is no disk image: it is ${what}`);
+    t.match((await errorOf(pool.get(body, { url, checksum: null }))).message, `is not a disk image: it is ${what}`);
   }
 });
 
@@ -138,7 +138,7 @@ t.test("a truncated raw image is never imported, however the server ends its res
   const get = (key: string): ReturnType<Downloads["get"]> => pool.get(key, { url, checksum: null });
   for (const [name, body] of Object.entries({ mbr, gpt, iso })) {
     Object.assign(site, { body, framing: "close", cuts: [102_400] });
-    t.match((await errorOf(get(`${name} cut`))).message, /is cut short: it has 102400 bytes/, name);
+    t.match((await errorOf(get(`${name} cut`))).message, /is truncated: it has 102,400 bytes/, name);
     t.ok((await contentOf(get(name))).equals(body), `${name}, complete`);
   }
   Object.assign(site, { body: blank(), cuts: [100_000] });

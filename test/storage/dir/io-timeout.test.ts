@@ -33,7 +33,7 @@ await t.test("calls that hang in many folders leave threads for all else", async
   for (const name of ["a", "b", "c"]) t.match(await faultOf(guard(name).run("reading", () => hanging.promise)), { kind: "timeout" });
   t.match(await faultOf(guard("d").run("reading", async () => 1)), {
     kind: "unavailable",
-    reason: "pool d is not looked at: file operations hang in /a, /b, /c",
+    reason: "pool d was skipped because file operations are hung in /a, /b, /c",
   });
   hanging.resolve(1);
   await hanging.promise;

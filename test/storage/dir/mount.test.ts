@@ -47,7 +47,7 @@ t.test("a folder whose file system is to be mounted and is not", async (t) => {
   t.equal(await why("/srv/vms"), null, "on the root's file system, as it shall be");
   t.equal(
     await why("/srv/ssd/vms"),
-    "/srv/ssd/vms lies on the file system that /etc/fstab has for /srv/ssd, and that is not mounted on this node: mount /srv/ssd",
+    "/srv/ssd/vms is under /srv/ssd, which is listed in /etc/fstab but not mounted on this node; run `mount /srv/ssd`",
   );
   t.match(await why("/srv/ssd"), /mount \/srv\/ssd$/);
   t.match(await why("/srv/two words/x"), /mount \/srv\/two words$/);

@@ -56,7 +56,7 @@ await t.test("identity: the folder must be this pool's", async (t) => {
   };
 
   const noMarker = await problem(openPool(poolRow(one), { nodeId: "b", mayInitialise: false }));
-  t.equal(noMarker, `${one} holds no marker of pool "p": is it the same folder on each node, and mounted here?`);
+  t.equal(noMarker, `${one} has no marker file for pool "p"; check that it is mounted here and is the same directory on every node`);
   await shared(one);
   t.match(
     await problem(openPool(poolRow(one, { id: "p2", name: "q" }), { nodeId: "a", mayInitialise: true })),
@@ -64,14 +64,14 @@ await t.test("identity: the folder must be this pool's", async (t) => {
   );
   t.match(
     await problem(openPool(poolRow(one, { shared: false }), { nodeId: "a", mayInitialise: true })),
-    /was made as a shared pool, but "p" is local now/,
+    /was created as a shared pool, but "p" is now local/,
   );
-  t.match(await problem(openPool(poolRow("rel/path"), { nodeId: "a", mayInitialise: true })), /must begin with \//);
-  t.match(await problem(openPool(poolRow(join(root, "file")), { nodeId: "a", mayInitialise: true })), /is no folder/);
+  t.match(await problem(openPool(poolRow("rel/path"), { nodeId: "a", mayInitialise: true })), /must be absolute/);
+  t.match(await problem(openPool(poolRow(join(root, "file")), { nodeId: "a", mayInitialise: true })), /is not a directory/);
   const missing = join(root, "missing");
   t.match(
     await problem(openPool(poolRow(missing), { nodeId: "a", mayInitialise: true })),
-    /does not exist on this node: make it, or mount the share there/,
+    /does not exist on this node; create it, or mount the share there/,
   );
   t.notOk(existsSync(missing), "a missing shared folder is a missing mount: not made");
 
@@ -79,7 +79,7 @@ await t.test("identity: the folder must be this pool's", async (t) => {
   await openPool(two, { nodeId: "a", mayInitialise: true });
   t.match(
     await problem(openPool(two, { nodeId: "b", mayInitialise: true })),
-    /in use by node a: if the nodes see the same folder, the pool must be created as shared/,
+    /in use by node a; if the nodes share this directory, create the pool with `--shared`/,
   );
   await writeFile(join(root, "two/.roost-pool"), "{");
   t.match(
@@ -95,7 +95,7 @@ await t.test("a mount that goes and comes back", async (t) => {
   await pool.create("v.raw", { format: "raw", sizeBytes: 512 });
   await rename(path, join(root, "away"));
   await mkdir(path);
-  t.match(await pool.status(), { available: false, problem: /holds no marker/ });
+  t.match(await pool.status(), { available: false, problem: /has no marker file/ });
   t.match(await faultOf(pool.stat("v.raw")), { kind: "unavailable" }, "not: there is no such volume");
   t.match(
     await faultOf(pool.clone({ kind: "file", path: join(root, "away/v.raw"), format: "raw" }, "w.raw", { format: "raw", sizeBytes: null })),
@@ -117,7 +117,7 @@ await t.test("links lead nowhere outside", async (t) => {
   await symlink("images/k.raw", join(root, "pool/inside.raw"));
   await symlink("gone", join(root, "pool/dangling.raw"));
   for (const name of ["passwd", "up", "folder/v.raw"]) {
-    const denied = { kind: "denied", reason: /leads out of pool "p"/ };
+    const denied = { kind: "denied", reason: /points outside pool "p"/ };
     t.match(await faultOf(pool.file(name)), denied, `file ${name}`);
     t.match(await faultOf(pool.stat(name)), denied, `stat ${name}`);
     t.match(await faultOf(pool.attach(name, { format: "raw", exclusive: false })), denied, `attach ${name}`);
@@ -129,7 +129,7 @@ await t.test("links lead nowhere outside", async (t) => {
   t.equal(await readFile(join(root, "secret"), "utf8"), "root:x");
   t.equal(await pool.file("inside.raw"), join(root, "pool/images/k.raw"), "inside they are followed, and the real path is given");
   t.match(await faultOf(pool.create("dangling.raw", { format: "raw", sizeBytes: 512 })), { kind: "exists" }, "never written through");
-  t.match(await faultOf(pool.file("images")), { kind: "invalid", violations: [{ message: /no regular file/ }] });
+  t.match(await faultOf(pool.file("images")), { kind: "invalid", violations: [{ message: /not a regular file/ }] });
   t.same(await pool.list(), [], "links and folders are not listed");
 });
 
@@ -141,7 +141,7 @@ await t.test("a qcow2 image that is cut short is not imported", async (t) => {
   t.match(await openHostImage(path, folders), { format: "qcow2" });
   const half = (await readFile(path)).subarray(0, 2 ** 20);
   await writeFile(path, half);
-  const refusal = { message: /is cut short or damaged/ };
+  const refusal = { message: /is truncated or corrupt/ };
   t.match(await errorOf(openHostImage(path, folders)), refusal, "as a file of the node");
   const { uploads, downloads } = await shared(join(root, "pool"));
   await uploads!.add("u", { offset: 0, data: half });
@@ -151,7 +151,7 @@ await t.test("a qcow2 image that is cut short is not imported", async (t) => {
   t.match(await errorOf(downloads!.get("d", { url, checksum: null })), refusal, "from an address");
 
   await writeFile(path, half.subarray(0, 80));
-  t.match(await errorOf(openHostImage(path, folders)), { message: /could not be checked|cut short/ }, "qemu-img cannot open it");
+  t.match(await errorOf(openHostImage(path, folders)), { message: /could not be checked|truncated/ }, "qemu-img cannot open it");
   await writeFile(join(root, "qemu-img"), "#!/bin/sh\nkill -9 $$\n", { mode: 0o755 });
   const { PATH } = process.env;
   process.env["PATH"] = `${root}:${PATH}`;
@@ -173,14 +173,14 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
   await writeFile(join(path, "short.qcow2"), "QFI\xfb\0\0\0\x03", "latin1");
   qemuImg("create", "-q", "-f", "qcow2", "-o", "cluster_size=2M", "huge.qcow2", "1E");
   const wrong: [string, RegExp][] = [
-    ["huge.qcow2", /larger than 1024TiB/],
+    ["huge.qcow2", /over 1024 TiB/],
     ["backed.qcow2", /has a backing file/],
-    ["split.qcow2", /data is in another file/],
+    ["split.qcow2", /external data file/],
     ["disk.vmdk", /is vmdk, which cannot be used as a disk/],
     ["disk.vdi", /is vdi/],
     ["disk.vhdx", /is vhdx/],
     ["disk.vhd", /is vhd/],
-    ["short.qcow2", /cut short/],
+    ["short.qcow2", /truncated/],
   ];
   for (const [name, message] of wrong) {
     const error = await errorOf(pool.attach(name, { format: null, exclusive: false }));
@@ -252,7 +252,7 @@ await t.test("an image in use is seen, raw or qcow2, and left alone", async (t) 
       await once(holder.stdout, "data");
       t.equal(holder.exitCode, null, "it holds the image");
       t.match(await pool.attach(name, { format, exclusive: false }), { format }, "looking at it is allowed");
-      const inUse = { kind: "conflict", reason: /is held: another process has it open/ };
+      const inUse = { kind: "conflict", reason: /is locked: another process has it open/ };
       t.match(await faultOf(pool.attach(name, { format, exclusive: true })), inUse, `${format}: attach`);
       t.match(await faultOf(pool.delete(name)), inUse, `${format}: delete`);
       t.match(await faultOf(pool.resize(name, 2 * MIB)), inUse, `${format}: resize`);
@@ -260,7 +260,7 @@ await t.test("an image in use is seen, raw or qcow2, and left alone", async (t) 
         const source = await pool.attach(name, { format, exclusive: false });
         t.match(
           await faultOf(pool.clone(source, "copy", { format, sizeBytes: null })),
-          { kind: "conflict", reason: /another process writes to it/ },
+          { kind: "conflict", reason: /another process is writing to it/ },
           `${format}: copy while written`,
         );
       } else {
@@ -366,15 +366,15 @@ await t.test("full and read-only folders say so", { skip: process.getuid?.() ===
   const told = JSON.parse(out) as Record<string, { kind: string; message: string; hint?: string }>;
   const small = join(root, "small");
   const copying = (format: string): string => `copying ${join(root, "big/from.raw")} to to.${format}: pool "p" (${small}) is`;
-  const rule = "nothing new is made where less than 5 % would be left, for guests need room to write";
-  for (const what of ["full raw", "full qcow2", "nearly full"]) t.match(told[what], { kind: "exhausted", hint: /free space there/ });
+  const rule = "the last 5% is reserved so that running VMs can keep writing";
+  for (const what of ["full raw", "full qcow2", "nearly full"]) t.match(told[what], { kind: "exhausted", hint: /free some space/ });
   /** But for the free space, which is a few pages more or less. */
   const text = (what: string): string => told[what]?.message.replace(/[0-9.]+[KM]iB free/, "SOME free") ?? "";
-  t.equal(text("full raw"), `${copying("raw")} 0 % full, SOME free of 2MiB, and the copy takes 4MiB: ${rule}`);
+  t.equal(text("full raw"), `${copying("raw")} 0 % full, SOME free of 2MiB, and the copy requires 4 MiB; ${rule}`);
   t.equal(told["full qcow2"]?.message, `${copying("qcow2")} full`, "what nobody could foresee");
-  t.equal(text("nearly full"), `making empty.raw: pool "p" (${small}) is 95 % full, SOME free of 2MiB: ${rule}`);
+  t.equal(text("nearly full"), `making empty.raw: pool "p" (${small}) is 95 % full, SOME free of 2MiB; ${rule}`);
   t.match(told["after full"], { kind: "ok", message: "[]" }, "a failed copy gives its space back");
-  t.match(told["read-only status"], { kind: "unavailable", message: /\(.*small\) is mounted read-only: mount it writable/ });
+  t.match(told["read-only status"], { kind: "unavailable", message: /\(.*small\) is mounted read-only: remount it read-write/ });
   t.match(told["read-only create"], { kind: "unavailable", message: /^making x\.raw: pool "p" \(.*small\) is mounted read-only$/ });
   t.match(told["read-only delete"], { kind: "unavailable", message: /^deleting keep\.raw: pool "p" \(.*small\) is mounted read-only$/ });
 });

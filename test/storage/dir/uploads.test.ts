@@ -26,7 +26,7 @@ t.test("pieces are added where the earlier ones end, whoever repeats them", asyn
   const again = await uploads(folder);
   t.equal(await again.add("one", { offset: 6, data: Buffer.from("gh\0") }), 9, "another process goes on");
 
-  t.match(await errorOf(pool.get("one", { bytes: 10, checksum: null })), { message: /9B of the uploaded file are here, not 10B/ });
+  t.match(await errorOf(pool.get("one", { bytes: 10, checksum: null })), { message: /received 9 B of 10 B/ });
   t.match(await faultOf(pool.get("one", { bytes: 9, checksum: "0".repeat(64) })), { kind: "invalid" });
   const checksum = createHash("sha256").update("abcdefgh\0").digest("hex");
   const whole = await pool.get("one", { bytes: 9, checksum });

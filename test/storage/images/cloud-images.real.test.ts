@@ -27,7 +27,10 @@ function find(name: string, arch: string, keyring = "/nowhere.gpg"): ReturnType<
 }
 
 t.test("a list that its makers do not sign", async (t) => {
-  t.match(await errorOf(find("debian-13", "x86_64")), { message: /cannot read .*SHA512SUMS: .*404/, hint: /roost image import NAME FILE/ });
+  t.match(await errorOf(find("debian-13", "x86_64")), {
+    message: /cannot fetch .*SHA512SUMS: .*404/,
+    hint: /roost image import NAME FILE/,
+  });
   files.set("/SHA512SUMS", `${"00".repeat(64)}  debian-13-generic-amd64.json\n${SHA512}  debian-13-generic-amd64.qcow2\n`);
   t.match(await find("debian-13", "x86_64"), {
     source: `${folder}debian-13-generic-amd64.qcow2`,
@@ -60,14 +63,14 @@ t.test("a signed list", async (t) => {
   files.set("/SHA256SUMS", UBUNTU_LIST);
   t.match(
     await find("ubuntu-24.04", "aarch64"),
-    { checksum: SHA256, trust: /not checked.*package ubuntu-cloud-keyring/ },
+    { checksum: SHA256, trust: /not verified.*package ubuntu-cloud-keyring/ },
     "a node without the keys says so",
   );
   t.match(await errorOf(ubuntu()), { message: /SHA256SUMS.gpg: .*404/ }, "whoever takes the signature away gains nothing");
   files.set("/SHA256SUMS.gpg", ofStranger);
-  t.match(await errorOf(ubuntu()), { message: /no good signature of Ubuntu/ }, "the signature of another key");
+  t.match(await errorOf(ubuntu()), { message: /no valid signature from Ubuntu/ }, "the signature of another key");
   files.set("/SHA256SUMS.gpg", ofMakers);
   t.match(await ubuntu(), { source: `${folder}ubuntu-24.04-server-cloudimg-arm64.img`, checksum: SHA256, trust: "has Ubuntu's signature" });
   files.set("/SHA256SUMS", UBUNTU_LIST.replace("ab", "ba"));
-  t.match(await errorOf(ubuntu()), { message: /no good signature of Ubuntu.*BAD/ }, "a list that was changed");
+  t.match(await errorOf(ubuntu()), { message: /no valid signature from Ubuntu.*BAD/ }, "a list that was changed");
 });

@@ -50,7 +50,7 @@ export class Consoles {
       return await this.#open(id, (session, ref) => session.openScreen(ref));
     } catch (thrown) {
       if (asRoostError(thrown).fault.kind !== "not-found") throw thrown;
-      throw new RoostError({ kind: "unavailable", reason: `${name} is starting or moving` });
+      throw new RoostError({ kind: "unavailable", reason: `VM ${name} is starting or migrating` });
     }
   }
 
@@ -77,7 +77,7 @@ export class Consoles {
       if (signal.aborted) end();
       return line;
     } catch (thrown) {
-      this.#deps.log.info("nothing can be typed at a VM's serial console", { vmId, reason: asRoostError(thrown).message });
+      this.#deps.log.info("serial console is read-only", { vmId, reason: asRoostError(thrown).message });
       return null;
     }
   }
@@ -85,8 +85,8 @@ export class Consoles {
   async #open(vmId: string, connect: (session: Session, ref: DomainRef) => Promise<Duplex>): Promise<Duplex> {
     const { nodeId, view, driver } = this.#deps;
     const vm = view().vms.get(vmId);
-    if (vm?.claim?.nodeId !== nodeId) throw new RoostError({ kind: "unavailable", reason: "the VM is on another node now" });
-    const session = await withTimeout(driver.login(), OPEN_TIMEOUT_MS, "logging in to the hypervisor");
+    if (vm?.claim?.nodeId !== nodeId) throw new RoostError({ kind: "unavailable", reason: "the VM is now on another node" });
+    const session = await withTimeout(driver.login(), OPEN_TIMEOUT_MS, "connecting to the hypervisor");
     try {
       return await withTimeout(connect(session, { vmId, generation: vm.claim.generation }), OPEN_TIMEOUT_MS, "opening the VM's console");
     } finally {

@@ -59,7 +59,7 @@ export class SerialLogs {
     for (const name of await this.#listFiles()) {
       const path = join(this.#dir, name);
       if (!name.endsWith(".log")) continue;
-      await this.#tryOrLog(`a serial log could not be cut`, path, () => rotateFile(path, MAX_SERIAL_BYTES));
+      await this.#tryOrLog("failed to rotate a serial log", path, () => rotateFile(path, MAX_SERIAL_BYTES));
     }
   }
 
@@ -71,13 +71,13 @@ export class SerialLogs {
     for (const name of names) {
       const id = FILE_PATTERN.exec(name)?.[1] ?? "";
       const path = join(this.#dir, name);
-      if (!vms.has(id)) await this.#tryOrLog("the serial log of a deleted VM could not be deleted", path, () => unlink(path));
+      if (!vms.has(id)) await this.#tryOrLog("failed to delete the serial log of a deleted VM", path, () => unlink(path));
     }
   }
 
   async #listFiles(): Promise<string[]> {
     return await readdir(this.#dir).catch((thrown: unknown) => {
-      this.#log.warn("the serial logs cannot be looked at", { reason: asRoostError(thrown).message });
+      this.#log.warn("failed to list serial logs", { reason: asRoostError(thrown).message });
       return [];
     });
   }

@@ -56,8 +56,8 @@ function watchDir(path: string, changed: () => void): { close(): void } {
     });
   } catch (cause) {
     throw new RoostError(
-      { kind: "exhausted", reason: `the serial log cannot be followed: ${(cause as Error).message}` },
-      "the host's limit for watched files is reached: raise fs.inotify.max_user_instances and max_user_watches (see: man 7 inotify)",
+      { kind: "exhausted", reason: `cannot follow the serial log: ${(cause as Error).message}` },
+      "raise fs.inotify.max_user_instances and fs.inotify.max_user_watches on the host (see `man 7 inotify`)",
       { cause },
     );
   }

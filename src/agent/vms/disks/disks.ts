@@ -4,7 +4,7 @@
  */
 import type { Clock } from "../../../base/clock.ts";
 import { invalid, RoostError, type Violation, precondition } from "../../../base/errors.ts";
-import { formatBytes, formatGeneration } from "../../../base/units.ts";
+import { formatBytes, formatBytesExact, formatGeneration } from "../../../base/units.ts";
 import type { Attachments, DirectBoot, DiskAttachment } from "../../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../../hypervisor/process/tpm.ts";
@@ -71,7 +71,7 @@ interface DiskPlan {
  */
 export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
   const generation = claimGeneration(vm);
-  if (vm.claim === null) throw precondition(`VM ${vm.definition.name} has no claim on this node, so its disks are not prepared here`);
+  if (vm.claim === null) throw precondition(`cannot prepare the disks of VM ${vm.definition.name}: it has no claim on this node`);
   const { definition } = vm;
   const only = options?.only;
   const { firmware: _firmware, tpm: _tpm, ...others } = definition;
@@ -291,7 +291,7 @@ async function planDisk(
 ): Promise<DiskPlan> {
   if (disk.source === null) {
     if (disk.sizeBytes === null && disk.volumeId === undefined)
-      throw invalid("sizeBytes", "an empty disk needs a size", "give it a size, or a source to copy");
+      throw invalid("sizeBytes", "is required for an empty disk", "specify a size, or a source to copy");
     return { disk, field, pool: requirePool(pools, disk.pool, "the disk's pool"), name: nameFile(disk), own: true, source: null };
   }
   const reference = parseVolumeReference(disk.source);
@@ -302,8 +302,8 @@ async function planDisk(
     if (disk.sizeBytes !== null && disk.sizeBytes !== info?.sizeBytes) {
       throw invalid(
         "sizeBytes",
-        `a disk with clone: false keeps the size of its source, ${info?.sizeBytes ?? "?"} bytes`,
-        "leave out the size, or let the source be cloned",
+        `a disk with clone: false keeps the size of its source (${info ? formatBytesExact(info.sizeBytes) : "unknown"})`,
+        "omit the size, or clone the source",
       );
     }
     return { disk, field, pool: sourcePool, name: reference.file, own: false, source: null };
@@ -331,8 +331,7 @@ async function planNvram(
 }
 
 function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, at: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
-  if (at.kind !== "file")
-    throw new RoostError({ kind: "unsupported", what: `a VM's firmware or TPM with its state on ${formatDiskAddress(at)}` });
+  if (at.kind !== "file") throw new RoostError({ kind: "unsupported", what: `storing firmware or TPM state on ${formatDiskAddress(at)}` });
   if (isTpmState(disk)) return { tpm: { statePath: at.path } };
   return firmware === undefined ? {} : { firmware: { kind: firmware, nvramPath: at.path } };
 }
@@ -342,11 +341,11 @@ export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk
   return new DiskLostError(
     {
       kind: "precondition",
-      reason: `disk ${disk.target} of VM ${vmName} is lost: its volume ${poolLocation(pool.pool)}/${name} does not exist any more`,
+      reason: `disk ${disk.target} of VM ${vmName} is missing: volume ${poolLocation(pool.pool)}/${name} no longer exists`,
     },
     isTpmState(disk)
-      ? `restore that file, then: roost vm start ${vmName}. If it is lost for good, start the VM once without tpm and then again with it: its guest then asks for its recovery keys`
-      : `restore that file, then: roost vm start ${vmName}. If its data are lost for good: roost vm replace-disk ${vmName} ${disk.target}`,
+      ? `restore the file, then run \`roost vm start ${vmName}\`; if it is permanently lost, start the VM once without a TPM and then with one again (the guest will ask for its recovery keys)`
+      : `restore the file, then run \`roost vm start ${vmName}\`; if the data is permanently lost, run \`roost vm replace-disk ${vmName} ${disk.target}\``,
   );
 }
 
@@ -354,14 +353,17 @@ export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk
 async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<void>, options: VolumeCall | undefined): Promise<void> {
   const { disk, pool, name } = step;
   const at = `${pool.pool.name}/${name}`;
-  const from = disk.source ?? "the firmware's settings";
+  const from = disk.source ?? "the NVRAM template";
   if (disk.source !== null && step.source === null) {
-    throw new RoostError({ kind: "conflict", reason: `volume ${name} went away while it was being prepared` }, "it is tried again");
+    throw new RoostError(
+      { kind: "conflict", reason: `volume ${name} disappeared while it was being prepared` },
+      "wait for the automatic retry",
+    );
   }
   const making: CreateVolumeOptions = {
     signal: options?.signal,
     confirm: record,
-    progress: (done, total) => options?.progress?.({ what: `copy of ${from} to ${at}`, done, total, unit: "bytes" }),
+    progress: (done, total) => options?.progress?.({ what: `copying ${from} to ${at}`, done, total, unit: "bytes" }),
   };
   try {
     if (isTpmState(disk)) {
@@ -407,7 +409,7 @@ async function attachVolume(
     if (!(error instanceof RoostError) || error.fault.kind !== "conflict") throw error;
     // Name the node of the generation before: it probably has the disk open.
     const before = mark?.previous ?? null;
-    const who = before === null ? "" : `; before, node ${before.nodeId} had it (generation ${formatGeneration(before.generation)})`;
+    const who = before === null ? "" : `; previously used by node ${before.nodeId} (generation ${formatGeneration(before.generation)})`;
     throw new DiskLockedError({ kind: "conflict", reason: `${error.message}${who}` }, error.hint, { cause: error });
   }
 }
@@ -443,7 +445,7 @@ export function requirePool(pools: Pools, name: string, usedBy: string): Storage
   if (pool === undefined) {
     throw new RoostError(
       { kind: "not-found", what: `pool (${usedBy})`, name },
-      pools.size === 0 ? "make one: roost pool create" : `there are: ${[...pools.keys()].sort().join(", ")}`,
+      pools.size === 0 ? "create one with `roost pool create`" : `available pools: ${[...pools.keys()].sort().join(", ")}`,
     );
   }
   return pool;

@@ -31,6 +31,6 @@ export async function waitForPendingWrites(paths: readonly string[]): Promise<vo
   for (const path of paths) {
     const dir = dirname(path);
     const guard = new FileGuard({ limitMs: TIMEOUT_MS, where: dir, path: dir });
-    await guard.run(`waiting for the last writes to ${path}`, () => waitForWrites(path));
+    await guard.run(`waiting for pending writes to ${path}`, () => waitForWrites(path));
   }
 }

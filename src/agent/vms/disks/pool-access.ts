@@ -21,13 +21,13 @@ export async function fenceEarlierGenerations(
   const abort = new AbortController();
   const signal = options?.signal === undefined ? abort.signal : AbortSignal.any([abort.signal, options.signal]);
   try {
-    await withTimeout(pool.fence(holder, signal), FENCE_TIMEOUT_MS, "the fence", options?.clock);
+    await withTimeout(pool.fence(holder, signal), FENCE_TIMEOUT_MS, "storage fencing", options?.clock);
   } catch (error) {
     abort.abort();
     const { name } = pool.pool;
     throw new DiskLockedError(
       { kind: "unavailable", reason: `pool ${name} could not fence off the VM's previous node: ${asRoostError(error).message}` },
-      `the VM starts as soon as the fence succeeds; check the storage behind pool ${name}`,
+      `check the storage behind pool ${name}; the VM starts as soon as fencing succeeds`,
       { cause: error },
     );
   }
@@ -41,7 +41,7 @@ export async function detachVolumes(
 ): Promise<void> {
   const detach = (pool: StoragePool): Promise<void> =>
     withTimeout(pool.detach(holder), DETACH_TIMEOUT_MS, "detaching volumes", clock).catch((thrown: unknown) =>
-      log.warn("could not detach a VM's volumes", { pool: pool.pool.name, ...holder, reason: asRoostError(thrown).message }),
+      log.warn("failed to detach a VM's volumes", { pool: pool.pool.name, ...holder, reason: asRoostError(thrown).message }),
     );
   await Promise.all([...pools].map(detach));
 }

@@ -44,13 +44,13 @@ async function validateVmDisks(
     const copied = await pools.get(reference.pool)?.stat(reference.file);
     if (copied === null || copied === undefined) continue;
     if (disk.sizeBytes !== null && disk.sizeBytes < copied.sizeBytes) {
-      const message = `${formatBytesExact(disk.sizeBytes)} is smaller than its source ${disk.source}, ${formatBytesExact(copied.sizeBytes)}: give at least that size, or none`;
+      const message = `${formatBytesExact(disk.sizeBytes)} is smaller than the source ${disk.source} (${formatBytesExact(copied.sizeBytes)}); use at least that size, or omit it`;
       violations.push({ field: `${field}.size`, message });
     }
     const leftBytes = (free.get(pool) ?? (await pool.status()).freeBytes) - copied.allocatedBytes;
     if (leftBytes >= 0) free.set(pool, leftBytes);
     else {
-      const message = `the copy of ${disk.source} takes ${formatBytes(copied.allocatedBytes)}, and pool ${pool.pool.name} has ${formatBytes(leftBytes + copied.allocatedBytes)} left`;
+      const message = `copying ${disk.source} requires ${formatBytes(copied.allocatedBytes)}, but pool ${pool.pool.name} has only ${formatBytes(leftBytes + copied.allocatedBytes)} free`;
       violations.push({ field, message });
     }
   }

@@ -17,7 +17,8 @@ export async function waitForImages(store: Pick<Store, "view" | "subscribe">, no
     const missing = listRequiredImages(view, groupImageCopies(view), vm, nodeId).filter(({ here }) => here?.state !== "ready");
     for (const { name, here } of missing) {
       if (here !== undefined) coming.add(name);
-      else if (coming.has(name)) throw unavailable(`image ${name} could not be copied to this node`, "roost task list says why");
+      else if (coming.has(name))
+        throw unavailable(`image ${name} could not be copied to this node`, "find the failed copy with `roost task list`");
     }
     return missing.length === 0;
   };

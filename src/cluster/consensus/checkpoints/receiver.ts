@@ -77,7 +77,7 @@ export class CheckpointReceiver {
         await partial.close();
       }
     } catch (thrown) {
-      log.warn("a checkpoint could not be received", { from: peerId, checkpoint: id, error: asRoostError(thrown).message });
+      log.warn("failed to receive a checkpoint", { from: peerId, checkpoint: id, error: asRoostError(thrown).message });
       return null;
     }
   }
@@ -109,7 +109,7 @@ export class CheckpointReceiver {
         } catch (thrown) {
           const error = asRoostError(thrown);
           if (isPermanent(error)) throw error;
-          log.info("a checkpoint's link broke", { from: peerId, checkpoint: id, chunks: partial.chunks, error: error.message });
+          log.info("checkpoint transfer interrupted", { from: peerId, checkpoint: id, chunks: partial.chunks, error: error.message });
         }
         // Chunks arrived before the link broke, so the peer is alive.
         if (partial.chunks > lastChunks) heard();
@@ -132,7 +132,7 @@ export class CheckpointReceiver {
     this.#cancelCleanup = this.#effects.lifetime.after(RETENTION_MS, () => {
       if (this.#active !== null) return;
       this.#effects.inbox.clear().catch((thrown: unknown) => {
-        this.#effects.log.warn("could not delete an old checkpoint", { error: asRoostError(thrown).message });
+        this.#effects.log.warn("failed to delete an old checkpoint", { error: asRoostError(thrown).message });
       });
     });
   }

@@ -75,7 +75,10 @@ export class CheckpointSender {
     const transfer = this.#transfers.get(peerId);
     if (transfer !== undefined) transfer.lastMs = this.#nowMs();
     if (this.#serving >= MAX_TRANSFERS)
-      throw new RoostError({ kind: "exhausted", reason: `${MAX_TRANSFERS} checkpoints are being sent` }, "try again in a moment");
+      throw new RoostError(
+        { kind: "exhausted", reason: `${MAX_TRANSFERS} checkpoint transfers are already in progress` },
+        "try again in a moment",
+      );
     this.#serving++;
     if (transfer !== undefined) transfer.serving++;
     try {

@@ -64,13 +64,13 @@ export class CheckpointSource {
   read(id: string, chunk: number): Promise<CheckpointChunk | null> {
     const held = this.#checkpoints.find((one) => one.id === id);
     if (held === undefined)
-      return Promise.reject(new RoostError({ kind: "not-found", what: "checkpoint", name: id }, "ask for a fresh one"));
+      return Promise.reject(new RoostError({ kind: "not-found", what: "checkpoint", name: id }, "request a new checkpoint"));
     held.usedMs = this.#effects.clock.monotonicMs();
     const readId = ++this.#next;
     return new Promise((resolve, reject) => {
       const cancel = this.#effects.lifetime.after(READ_TIMEOUT_MS, () => {
         this.#reads.delete(readId);
-        reject(new RoostError({ kind: "unavailable", reason: "the state could not be read in time" }));
+        reject(new RoostError({ kind: "unavailable", reason: "timed out reading the state" }));
       });
       this.#reads.set(readId, { resolve, reject, cancel });
       this.#effects.post({ kind: "read-checkpoint", readId, id, chunk });

@@ -136,13 +136,13 @@ export class Follower {
       // Take no checkpoint from the leader if another voter can give one: the leader has the most work. A new node may learn only now that
       // its source leads.
       const isSpared = from.peerId === this.#lead && this.#offer === null && this.#hasAlternative();
-      if (isSpared) return this.#leaveSource("it leads, and would give a checkpoint", [], this.#electionMs);
+      if (isSpared) return this.#leaveSource("it is the leader and would have to send a checkpoint", [], this.#electionMs);
       this.#fetch(from, m.checkpoint);
     }
   }
 
   unreachable(peerId: number): void {
-    if (peerId === this.#source?.peerId) this.#leaveSource("its link broke");
+    if (peerId === this.#source?.peerId) this.#leaveSource("the connection was lost");
   }
 
   onFeed(from: Peer, feed: Feed): void {
@@ -154,7 +154,7 @@ export class Follower {
       // It may have become a voter while this node was away. Its answer then has the proof.
       this.#effects.send(from.peerId, "beat", { kind: "ask" });
       this.#effects.trust.warnUnproven(from);
-      return this.#leaveSource("it does not vote, as far as is known");
+      return this.#leaveSource("it is not known to be a voter");
     }
     this.#sourceContactMs = clock.monotonicMs();
     this.#recordLeaderInfo(feed);
@@ -206,10 +206,10 @@ export class Follower {
       const leaderSilentMs = nowMs - (this.#effects.status.leaderHeardMs ?? -Infinity);
       const takesCheckpoint = fetches || this.#installing;
       const isOffloadDue = nowMs - this.#chosenMs > LEADER_OFFLOAD_ELECTIONS * this.#electionMs;
-      if (nowMs - this.#sourceContactMs > this.#electionMs && !this.#installing) this.#leaveSource("it is silent");
+      if (nowMs - this.#sourceContactMs > this.#electionMs && !this.#installing) this.#leaveSource("it is not responding");
       else if (nowMs - this.#progressMs > 2 * this.#electionMs && !this.#installing)
-        this.#leaveSource("it is behind what the leader has confirmed");
-      else if (this.#lead === NONE && leaderSilentMs > 2 * this.#electionMs) this.#leaveSource("it hears no leader");
+        this.#leaveSource("it is behind the leader's commit index");
+      else if (this.#lead === NONE && leaderSilentMs > 2 * this.#electionMs) this.#leaveSource("it has no leader");
       // Do not leave the leader during a checkpoint: another voter would begin with one of its own.
       else if (this.#source.peerId === this.#lead && isOffloadDue && !takesCheckpoint) this.#chooseSource(true);
       else this.#sendCursor();
@@ -261,7 +261,7 @@ export class Follower {
   #leaveSource(why: string, preferred: readonly Peer[] = [], avoidedMs = 4 * this.#electionMs): void {
     const { log, clock } = this.#effects;
     const { peerId, nodeId } = this.#source!;
-    log.debug("leaving the voter that was followed", { node: nodeId, why });
+    log.debug("switching away from the followed voter", { node: nodeId, why });
     const until = clock.monotonicMs() + avoidedMs;
     this.#avoided.set(peerId, Math.max(until, this.#avoided.get(peerId) ?? 0));
     this.#source = null;
@@ -318,7 +318,7 @@ export class Follower {
     log.info("installing a checkpoint", { index: checkpoint.index });
     try {
       await applying.install(checkpoint);
-      log.info("checkpoint taken over", { index: checkpoint.index });
+      log.info("checkpoint installed", { index: checkpoint.index });
     } catch (thrown) {
       return fatal(thrown);
     } finally {
@@ -400,8 +400,8 @@ function divergedError(cursor: EntryId, from: Peer): RoostError {
   return new RoostError(
     {
       kind: "damaged",
-      what: `this node's state at index ${cursor.index} (term ${cursor.term}) is not of the history that node ${from.nodeId} has`,
+      what: `this node's state (it diverges from node ${from.nodeId} at index ${cursor.index}, term ${cursor.term})`,
     },
-    "the cluster was recovered or restored without this node: move its data folder away and join again with a new token",
+    "move the data directory aside and join again with a new token; the cluster was recovered or restored without this node",
   );
 }

@@ -53,7 +53,7 @@ export class HeartbeatSender {
     try {
       await this.#keeper?.ack(ack);
     } catch (thrown) {
-      this.#effects.log.debug("acknowledgement not taken", { error: asRoostError(thrown).message });
+      this.#effects.log.debug("heartbeat acknowledgement rejected", { error: asRoostError(thrown).message });
     }
     // Send an extra heartbeat if the newest one left before this acknowledgement came, and so cannot confirm it. Otherwise, on a slow link
     // or after a pause of this process, claims would be renewed one heartbeat later. Do the same after an answer that grants nothing: a
@@ -72,7 +72,7 @@ export class HeartbeatSender {
       this.#sentSeq = beat.seq;
       sendToLeader(beat);
     } catch (thrown) {
-      log.debug("no heartbeat", { error: asRoostError(thrown).message });
+      log.debug("failed to create a heartbeat", { error: asRoostError(thrown).message });
     }
   }
 }

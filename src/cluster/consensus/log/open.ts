@@ -22,8 +22,8 @@ export async function openRaftLog(
     if (index === 0 && raftLog.firstIndex() > 1 && voters.length === 1 && voters[0] === config.peerId) {
       await raftLog.close();
       throw new RoostError(
-        { kind: "damaged", what: `the data folder (no state, but a log from ${raftLog.firstIndex()} to ${raftLog.lastIndex()})` },
-        "no other node has this cluster's state: restore the data folder's state, or a backup (roost state restore)",
+        { kind: "damaged", what: `the data directory (no state, but a log from ${raftLog.firstIndex()} to ${raftLog.lastIndex()})` },
+        "restore the state in the data directory, or restore a backup with `roost state restore`; no other node has this cluster's state",
       );
     }
     return raftLog;
@@ -52,9 +52,9 @@ export async function alignLog(raftLog: LevelLog, { index, term, membership }: P
     throw new RoostError(
       {
         kind: "damaged",
-        what: `the data folder (state at index ${index} of term ${term}, log from ${raftLog.firstIndex()} to ${raftLog.lastIndex()})`,
+        what: `the data directory (state at index ${index} of term ${term}, log from ${raftLog.firstIndex()} to ${raftLog.lastIndex()})`,
       },
-      "state and log belong to different nodes: move the data folder away and join the cluster again with a new token",
+      "move the data directory aside and join again with a new token; the state and the log belong to different nodes",
     );
   }
   await resetLog(raftLog, { index, term, membership });

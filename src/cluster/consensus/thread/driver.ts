@@ -202,7 +202,7 @@ export class ConsensusDriver {
 
   /** Turns this peer into a follower. Its log stays on disk, in case it becomes a peer again. */
   async #becomeFollower(outAt: number): Promise<void> {
-    this.#effects.log.info("no Raft peer any more: following", { from: outAt });
+    this.#effects.log.info("no longer a Raft peer; switching to follower", { from: outAt });
     this.#role.stop();
     await this.#applying.waitForInstall();
     if (this.#lifetime.stopped) return;
@@ -224,7 +224,7 @@ export class ConsensusDriver {
     this.#promotedAt = null;
     await alignLog(raftLog, this.#applying.position);
     if (this.#lifetime.stopped) return;
-    log.info("a Raft peer from here on", { index: this.#applying.handed.index });
+    log.info("became a Raft peer", { index: this.#applying.handed.index });
     const peer = this.#newPeer();
     if (this.#checkpointMbps !== null) peer.checkpointMbps = this.#checkpointMbps;
     this.#setRole(peer);
@@ -334,7 +334,7 @@ export class ConsensusDriver {
       this.#role.round((index) => this.#effects.post({ kind: "read-ready", id, index }));
     } catch (thrown) {
       // Too many reads wait. This one's callers have a time limit of their own.
-      this.#effects.log.debug("a read is not taken", { error: asRoostError(thrown).message });
+      this.#effects.log.debug("read rejected", { error: asRoostError(thrown).message });
     }
   }
 
@@ -345,8 +345,8 @@ export class ConsensusDriver {
   #serve(nodeId: string, request: CheckpointRequest): AsyncIterable<WireChunk> {
     const peer = this.#peer;
     if (!this.#knownPeers().some((known) => known.nodeId === nodeId) || this.#removed.has(nodeId))
-      throw new RoostError({ kind: "denied", reason: `node ${nodeId} is not of this cluster` });
-    if (peer === null) throw new RoostError({ kind: "not-found", what: "checkpoint", name: request.id }, "ask a voter");
+      throw new RoostError({ kind: "denied", reason: `node ${nodeId} is not a member of this cluster` });
+    if (peer === null) throw new RoostError({ kind: "not-found", what: "checkpoint", name: request.id }, "request it from a voter");
     return peer.serve(this.#peersByNodeId.get(nodeId)?.peerId ?? NONE, request);
   }
 
@@ -448,7 +448,7 @@ export class ConsensusDriver {
    */
   #onRemoved({ nodeId, peerId }: Peer): void {
     if (this.#trust.isVoter(peerId)) return this.#effects.post({ kind: "removed", by: nodeId });
-    this.#effects.log.warn("a node that does not vote says that this node was removed: not believed", { node: nodeId });
+    this.#effects.log.warn("ignoring a non-voter's report that this node was removed", { node: nodeId });
   }
 
   #setLinks(): void {
@@ -512,7 +512,7 @@ export class ConsensusDriver {
       this.#role.round(() => end());
     } catch (thrown) {
       // Too many wait for a round. The node's next heartbeat may find room; if none does, its claims run out, which is safe.
-      this.#effects.log.warn("a heartbeat is not acknowledged", { error: asRoostError(thrown).message });
+      this.#effects.log.warn("failed to acknowledge a heartbeat", { error: asRoostError(thrown).message });
       return;
     }
     this.#role.pump();

@@ -94,7 +94,7 @@ export class LibvirtClient {
   call<K extends keyof Calls>(name: K, args: Calls[K]["args"], limit: { timeoutMs?: number } = {}): Promise<Calls[K]["ret"]> {
     if (this.connection !== null) return this.connection.call(name, args, limit);
     if (this.attempt !== null) return this.attempt.then((connection) => connection.call(name, args, limit));
-    return Promise.reject(unavailable(`not connected to libvirt at ${this.socketPath}`, "is libvirtd running on this node?"));
+    return Promise.reject(unavailable(`not connected to libvirt at ${this.socketPath}`, "check that libvirtd is running on this node"));
   }
 
   async close(): Promise<void> {
@@ -160,14 +160,14 @@ export class LibvirtClient {
       await connection.call("QEMU_CONNECT_DOMAIN_MONITOR_EVENT_REGISTER", registration, limit);
     } catch (error) {
       if (!connection.isOpen) throw error;
-      this.log.info("libvirt does not tell what QEMU says itself", { reason: asRoostError(error).message });
+      this.log.info("cannot subscribe to QEMU monitor events", { reason: asRoostError(error).message });
     }
   }
 
   private onOpen(connection: Connection): void {
     this.attempt = null;
     if (this.closed) return;
-    if (!connection.isOpen) return this.onFailure(unavailable("libvirt went away while connecting"));
+    if (!connection.isOpen) return this.onFailure(unavailable("libvirt closed the connection during setup"));
     this.connection = connection;
     this.failures = 0;
     this.log.info("connected to libvirt", { socketPath: this.socketPath, uri: this.options.uri });

@@ -4,6 +4,7 @@
  */
 import { createConnection, type Socket } from "node:net";
 import { RoostError } from "../../../base/errors.ts";
+import { formatDuration } from "../../../base/units.ts";
 import { LibvirtFailure, libvirtError } from "./errors.ts";
 import { encodeFrame, type Frame, FrameReader } from "./framing.ts";
 import { calls, type Calls, constants, type Events, events, type NetMessageError, schema } from "./protocol.gen.ts";
@@ -72,7 +73,7 @@ export class Connection {
       // For root the daemon offers "none", even if other users must use polkit.
       if (auth.types.length > 0 && !auth.types.includes(constants.REMOTE_AUTH_NONE)) {
         throw new RoostError(
-          { kind: "denied", reason: `libvirt at ${options.socketPath} wants authentication from users other than root` },
+          { kind: "denied", reason: `libvirt at ${options.socketPath} requires authentication for non-root users` },
           'run roost as root, or set auth_unix_rw = "none" in libvirtd.conf',
         );
       }
@@ -95,7 +96,7 @@ export class Connection {
   call<K extends keyof Calls>(name: K, args: Calls[K]["args"], limit: { timeoutMs?: number } = {}): Promise<Calls[K]["ret"]> {
     if (this.ended !== null) return Promise.reject(this.ended);
     if (this.queued.length >= MAX_QUEUED) {
-      return Promise.reject(new RoostError({ kind: "exhausted", reason: `${MAX_QUEUED} calls wait for libvirt already` }));
+      return Promise.reject(new RoostError({ kind: "exhausted", reason: `${MAX_QUEUED} libvirt calls are already queued` }));
     }
     const timeoutMs = limit.timeoutMs ?? this.options.callTimeoutMs;
     const definition = calls[name];
@@ -144,7 +145,7 @@ export class Connection {
     pending.reject(new RoostError({ kind: "timeout", what: `libvirt call ${pending.name.toLowerCase()}`, afterMs }));
     // If the daemon answers none of the calls that it accepts at the same time, this connection is useless.
     if (this.inFlight.size === MAX_IN_FLIGHT && [...this.inFlight.values()].every((call) => call.abandoned)) {
-      this.end(unavailableError(this.options.socketPath, `${MAX_IN_FLIGHT} calls stayed without an answer`));
+      this.end(unavailableError(this.options.socketPath, `${MAX_IN_FLIGHT} calls went unanswered`));
     }
   }
 
@@ -156,7 +157,7 @@ export class Connection {
       this.end(
         unavailableError(
           this.options.socketPath,
-          `bad message from the daemon: ${error instanceof Error ? error.message : String(error)}`,
+          `invalid message from the daemon: ${error instanceof Error ? error.message : String(error)}`,
           error,
         ),
       );
@@ -188,7 +189,7 @@ export class Connection {
       }
     } catch (error) {
       pending.reject(
-        new RoostError({ kind: "internal", reason: `libvirt's answer to ${pending.name} cannot be read` }, undefined, { cause: error }),
+        new RoostError({ kind: "internal", reason: `cannot decode libvirt's response to ${pending.name}` }, undefined, { cause: error }),
       );
       throw error;
     }
@@ -208,7 +209,7 @@ export class Connection {
       // If all places are taken, the daemon stops reading, even pings. Then the time limits of the calls decide.
       if (this.inFlight.size >= MAX_IN_FLIGHT) this.missedKeepalives = 0;
       if (this.missedKeepalives >= count) {
-        this.end(unavailableError(this.options.socketPath, `the daemon was silent for ${intervalMs * count} ms`));
+        this.end(unavailableError(this.options.socketPath, `the daemon did not respond for ${formatDuration(intervalMs * count)}`));
         return;
       }
       this.missedKeepalives++;
@@ -268,7 +269,7 @@ function connectSocket(path: string, timeoutMs: number): Promise<Socket> {
 function unavailableError(socketPath: string, reason: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "unavailable", reason: `libvirt at ${socketPath}: ${reason}` },
-    "is libvirtd running on this node?",
+    "check that libvirtd is running on this node",
     cause === undefined ? undefined : { cause },
   );
 }

@@ -27,7 +27,7 @@ export function libvirtError(call: string, failure: LibvirtFailure): RoostError 
   const hint =
     closed === undefined
       ? undefined
-      : `QEMU runs as a user of its own, who must be allowed to pass each folder on the way (chmod o+x): namei -l ${closed}`;
+      : `QEMU runs as its own user and needs access to every parent directory (\`chmod o+x\`); check with \`namei -l ${closed}\``;
   return new RoostError(toErrorInfo(call, failure), hint, { cause: failure });
 }
 
@@ -36,7 +36,7 @@ const QEMU_PREFIX =
   /internal error: (?:process exited while connecting to|qemu unexpectedly closed the) monitor[^:]*: \S+Z [\w-]+: (?:-\w+ \{.*?\}: )?/i;
 
 function toErrorInfo(call: string, { code, message }: LibvirtFailure): ErrorInfo {
-  const reason = `libvirt refused ${call.toLowerCase()}: ${message.replace(QEMU_PREFIX, "QEMU: ")}`;
+  const reason = `libvirt call ${call.toLowerCase()} failed: ${message.replace(QEMU_PREFIX, "QEMU: ")}`;
   switch (code) {
     case constants.VIR_ERR_NO_DOMAIN:
       return { kind: "not-found", what: "domain", name: /'([^']+)'/.exec(message)?.[1] ?? message };

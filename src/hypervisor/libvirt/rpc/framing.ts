@@ -30,7 +30,7 @@ export class FrameError extends Error {
 
 export function encodeFrame(frame: Frame): Uint8Array {
   const length = MIN_BYTES + frame.payload.length;
-  if (length > MAX_BYTES) throw new FrameError(`message of ${length} bytes is over the protocol's limit of ${MAX_BYTES}`);
+  if (length > MAX_BYTES) throw new FrameError(`message of ${length} bytes exceeds the protocol limit of ${MAX_BYTES}`);
   const bytes = new Uint8Array(length);
   const view = new DataView(bytes.buffer);
   const words = [length, frame.program, frame.version, frame.procedure, frame.type, frame.serial, frame.status];

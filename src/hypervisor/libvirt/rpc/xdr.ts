@@ -240,7 +240,7 @@ class Reader {
   private count(limit: number, bytesEach: number, path: string): number {
     const value = this.view.getUint32(this.take(4, path));
     if (value > limit) throw tooLong(path, value, limit);
-    if (value * bytesEach > this.bytes.length - this.at) throw new XdrError(`${path}: message ends inside`);
+    if (value * bytesEach > this.bytes.length - this.at) throw new XdrError(`${path}: unexpected end of message`);
     return value;
   }
 
@@ -251,7 +251,7 @@ class Reader {
 
   private take(length: number, path: string): number {
     const from = this.at;
-    if (from + length > this.bytes.length) throw new XdrError(`${path}: message ends inside`);
+    if (from + length > this.bytes.length) throw new XdrError(`${path}: unexpected end of message`);
     this.at += length;
     return from;
   }
@@ -276,5 +276,5 @@ function mismatch(path: string, wanted: string, value: unknown): XdrError {
 }
 
 function tooLong(path: string, length: number, limit: number): XdrError {
-  return new XdrError(`${path}: ${length} is over the protocol's limit of ${limit}`);
+  return new XdrError(`${path}: ${length} exceeds the protocol limit of ${limit}`);
 }

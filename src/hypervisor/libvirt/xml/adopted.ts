@@ -62,21 +62,21 @@ export async function parseUnmanagedXml(xml: string, bridgeOf: (network: string)
     leftOut: [],
     hardware: "",
   };
-  if (os !== undefined && findChild(os, "kernel") !== undefined) found.faults.push("it boots a kernel of its host's file system");
+  if (os !== undefined && findChild(os, "kernel") !== undefined) found.faults.push("it boots a kernel from the host's file system");
   const isUefi =
     os !== undefined && (getAttributes(os)["@_firmware"] === "efi" || getAttributes(findChild(os, "loader"))["@_type"] === "pflash");
   if (isUefi && textContent(findChild(os, "nvram")) === "")
-    found.faults.push("its firmware has no file for its settings yet: start it once with libvirt");
-  if (isUefi) found.bound.push("the settings of its firmware");
-  if (findChild(domain, "qemu:commandline") !== undefined) found.bound.push("options for its host's QEMU");
+    found.faults.push("its UEFI firmware has no NVRAM file yet; start it once with libvirt");
+  if (isUefi) found.bound.push("its UEFI NVRAM");
+  if (findChild(domain, "qemu:commandline") !== undefined) found.bound.push("its custom QEMU arguments");
   for (const device of devices) {
     const name = tagName(device);
     if (name === "disk") readDisk(device, found);
     if (name === "interface") await readNic(device, found, bridgeOf);
     if (name === "graphics") stripPassword(device, found);
     if (name === "tpm") found.bound.push("its TPM");
-    if (name === "hostdev") found.bound.push("a device of its host");
-    if (name === "filesystem" || name === "shmem") found.bound.push("a folder or memory of its host");
+    if (name === "hostdev") found.bound.push("its passthrough device");
+    if (name === "filesystem" || name === "shmem") found.bound.push("its shared directory or shared memory");
   }
   return { ...found, hardware: writeXml(document) };
 }
@@ -86,7 +86,7 @@ function stripPassword(graphics: Element, found: UnmanagedDefinition): void {
   const { "@_passwd": password, "@_type": type = "", ...attributes } = getAttributes(graphics);
   if (password === undefined) return;
   if (type === "vnc") graphics[":@"] = { ...attributes, "@_type": type };
-  else found.faults.push(`its ${type} screen has a password, which would be readable on all nodes: take the password away with virsh edit`);
+  else found.faults.push(`its ${type} display has a password, which every node could read; remove it with \`virsh edit\``);
 }
 
 function readDisk(device: Element, found: UnmanagedDefinition): void {
@@ -98,10 +98,11 @@ function readDisk(device: Element, found: UnmanagedDefinition): void {
   const { "@_type": format = "raw" } = getAttributes(findChild(device, "driver"));
   if (kind === "floppy" || (path === undefined && kind === "cdrom")) return void found.leftOut.push(`the empty drive ${target}`);
   if (bus === undefined || (kind !== "disk" && kind !== "cdrom"))
-    return void found.faults.push(`disk ${target} is a ${kind} on bus ${declared}, which roost does not have`);
+    return void found.faults.push(`disk ${target} is a ${kind} on bus ${declared}, which roost does not support`);
   if (type !== "file" || path === undefined)
-    return void found.faults.push(`disk ${target} is no file, but ${type === "" ? "nothing" : `of type ${type}`}`);
-  if (format !== "raw" && format !== "qcow2") return void found.faults.push(`disk ${target} has format ${format}; roost has raw and qcow2`);
+    return void found.faults.push(`disk ${target} is not backed by a file${type === "" ? "" : ` (type ${type})`}`);
+  if (format !== "raw" && format !== "qcow2")
+    return void found.faults.push(`disk ${target} has format ${format}; roost supports only raw and qcow2`);
   found.disks.push({ path, format, target, bus, device: kind, readonly: kind === "cdrom" || findChild(device, "readonly") !== undefined });
 }
 
@@ -113,8 +114,8 @@ async function readNic(device: Element, found: UnmanagedDefinition, bridgeOf: (n
   const declared = getAttributes(findChild(device, "model"))["@_type"] ?? "rtl8139";
   const model = NIC_MODELS[declared];
   if (bridge === null)
-    found.faults.push(`network card ${mac} is on no bridge${network === undefined ? "" : `: libvirt's network ${network} is off`}`);
-  else if (model === undefined) found.faults.push(`network card ${mac} is a ${declared}; roost has virtio, e1000 and e1000e`);
+    found.faults.push(`NIC ${mac} is not attached to a bridge${network === undefined ? "" : `: libvirt network ${network} is inactive`}`);
+  else if (model === undefined) found.faults.push(`NIC ${mac} has model ${declared}; roost supports only virtio, e1000 and e1000e`);
   else found.nics.push({ mac, bridge, model });
 }
 

@@ -386,7 +386,7 @@ export function readMark(xml: string): DomainMetadata | null {
     if (text("vm") === "" || text("cluster") === "" || !Number.isSafeInteger(generation) || generation < 0) {
       throw new RoostError({
         kind: "damaged",
-        what: `roost's mark in the metadata of domain ${String(child(parser.parse(xml), "domain")?.["name"])}`,
+        what: `the roost metadata of domain ${String(child(parser.parse(xml), "domain")?.["name"])}`,
       });
     }
     const node = text("node") === "" ? {} : { nodeId: text("node") };

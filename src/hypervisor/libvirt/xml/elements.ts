@@ -23,7 +23,7 @@ export function parseDomain(xml: string): Element {
 
 export function rootElement(document: Element[]): Element {
   const domain = document.find((element) => tagName(element) === "domain");
-  if (domain === undefined) throw new RoostError({ kind: "damaged", what: "the definition of a domain" });
+  if (domain === undefined) throw new RoostError({ kind: "damaged", what: "the domain XML" });
   return domain;
 }
 

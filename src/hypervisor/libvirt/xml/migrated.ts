@@ -43,7 +43,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
   theirs.splice(at < 0 ? theirs.length : at, 0, ...LOCAL_ELEMENTS.flatMap(named));
   domain["domain"] = theirs;
   const uuid = textContent(theirs.find((child) => tagName(child) === "uuid"));
-  if (uuid !== spec.vmId) throw mismatchError("uuid", `comes as ${uuid}, is ${spec.vmId}`);
+  if (uuid !== spec.vmId) throw mismatchError("uuid", `the source sent ${uuid}, expected ${spec.vmId}`);
   const boot = theirs.find((child) => tagName(child) === "os");
   if (boot !== undefined && spec.boot !== null) {
     for (const child of childElements(boot)) {
@@ -66,7 +66,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       const target = diskTarget(device);
       // The VM's definition does not have a drive any more from which the medium was taken.
       if (!disks.has(target) && getAttributes(device)["@_device"] === "cdrom" && findChild(device, "source") === undefined) continue;
-      if (!disks.has(target)) throw mismatchError("disks", `the source has a disk ${target} that is not defined here`);
+      if (!disks.has(target)) throw mismatchError("disks", `disk ${target} exists on the source but is not in the VM's definition`);
       disks.delete(target);
       const ours = ownDisks.get(target)!;
       requireSameFile(target, getAttributes(findChild(device, "source"))["@_file"], getAttributes(findChild(ours, "source"))["@_file"]);
@@ -79,7 +79,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
     }
     if (tagName(device) === "interface") {
       const ours = childElements(named("devices")[0]).find((one) => tagName(one) === "interface" && nicMac(one) === nicMac(device));
-      if (ours === undefined) throw mismatchError("nics", `the source has a network card ${nicMac(device)} that is not defined here`);
+      if (ours === undefined) throw mismatchError("nics", `NIC ${nicMac(device)} exists on the source but is not in the VM's definition`);
       device[":@"] = getAttributes(ours);
       replaceLocalParts(device, ours, NIC_ELEMENTS);
     }
@@ -103,10 +103,13 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
   for (const device of [devices, ...named("devices")].flatMap(childElements))
     if (tagName(device) === "serial" || tagName(device) === "console") setLog(device, spec.serialLogPath);
   const missing = [...disks.keys()];
-  if (missing.length > 0) throw mismatchError("disks", `the source has no disk ${missing.join(", ")}`);
+  if (missing.length > 0) throw mismatchError("disks", `missing on the source: ${missing.join(", ")}`);
   const unexpected = findUnexpectedParts(domain, ownDomain);
   if (unexpected.length > 0)
-    throw mismatchError("definition", `the source names what this node does not give the VM: ${formatList(unexpected)}`);
+    throw mismatchError(
+      "definition",
+      `the source requests host resources that this node has not assigned to the VM: ${formatList(unexpected)}`,
+    );
   return writeXml([domain]);
 }
 
@@ -124,11 +127,11 @@ function nicMac(nic: Element): string {
 function requireSameFile(target: string, there: string | undefined, here: string | undefined): void {
   if (there === undefined || here === undefined || basename(there) === basename(here)) return;
   throw precondition(
-    `disk ${target} is ${there} now, a snapshot that another tool than roost made of ${basename(here)}`,
-    `merge it on the VM's node: virsh blockcommit DOMAIN ${target} --active --pivot --wait; then migrate`,
+    `disk ${target} now uses ${there}, a snapshot of ${basename(here)} that was created outside of roost`,
+    `merge it on the VM's node with \`virsh blockcommit DOMAIN ${target} --active --pivot --wait\`, then migrate again`,
   );
 }
 
 function mismatchError(field: string, message: string): RoostError {
-  return invalid(field, message, "the VM was changed after its start: restart it, then migrate");
+  return invalid(field, message, "restart the VM, then migrate again; it has changed since it was started");
 }

@@ -29,7 +29,7 @@ export function stepFollower(raft: Raft, m: Message): StepError | null {
       return null;
     case "forget-leader":
       // A leader's lease is only safe if its followers do not forget it.
-      if (raft.settings.reads === "lease") raft.logEvent("warn", "cannot forget the leader while reads trust its lease");
+      if (raft.settings.reads === "lease") raft.logEvent("warn", "cannot forget the leader while lease reads are enabled");
       else raft.lead = NONE;
       return null;
     case "timeout-now":
@@ -100,13 +100,13 @@ function restore(raft: Raft, checkpoint: Checkpoint): boolean {
   if (raft.role !== "follower") {
     // This cannot happen: a peer that receives a checkpoint has become a follower before. If it ever does, having no leader is better than
     // having a wrong one.
-    raft.logEvent("warn", "was sent a checkpoint in a role that takes none; steps down");
+    raft.logEvent("warn", "received a checkpoint while not a follower; stepping down");
     raft.becomeFollower(raft.term + 1, NONE);
     return false;
   }
   const { voters, outgoing, learners } = checkpoint.confState;
   if (!voters.includes(raft.id) && !outgoing.includes(raft.id) && !learners.includes(raft.id)) {
-    raft.logEvent("warn", "was sent a checkpoint of a group that it is not in; ignored");
+    raft.logEvent("warn", "ignoring a checkpoint whose membership does not include this peer");
     return false;
   }
   if (raft.log.matches(checkpoint.index, checkpoint.term)) {
@@ -116,6 +116,6 @@ function restore(raft: Raft, checkpoint: Checkpoint): boolean {
   }
   raft.log.restore(checkpoint);
   restoreConfState(raft, checkpoint.confState);
-  raft.logEvent("info", `starts again from the checkpoint at ${checkpoint.index}`);
+  raft.logEvent("info", `restoring the checkpoint at ${checkpoint.index}`);
   return true;
 }

@@ -56,7 +56,7 @@ export function stepLeader(raft: Raft, m: Message): StepError | null {
 /** A leader that does not hear a quorum steps down, so that its clients look for another (thesis 6.2). */
 function checkQuorum(raft: Raft): void {
   if (!raft.tracker.quorumActive()) {
-    raft.logEvent("warn", "has not heard from a quorum for an election time; steps down");
+    raft.logEvent("warn", "no contact with a quorum for an election timeout; stepping down");
     raft.becomeFollower(raft.term, NONE);
   }
   for (const [id, progress] of raft.tracker.progress) if (id !== raft.id) progress.recentActive = false;
@@ -82,11 +82,11 @@ function checkMembershipChange(raft: Raft, entry: Entry, index: number): Entry {
   const joint = raft.tracker.isJoint();
   let error: string | null = null;
   if (raft.pendingConfIndex > raft.log.applied)
-    error = `the change at ${raft.pendingConfIndex} may not be applied yet (applied ${raft.log.applied})`;
+    error = `the change at ${raft.pendingConfIndex} may still be pending (applied ${raft.log.applied})`;
   else if (joint && !leaves) error = "the joint configuration must be left first";
-  else if (!joint && leaves) error = "there is no joint configuration to leave";
+  else if (!joint && leaves) error = "not in a joint configuration";
   if (error !== null && !raft.settings.disableConfChangeValidation) {
-    raft.logEvent("info", `membership change refused: ${error}`);
+    raft.logEvent("info", `membership change rejected: ${error}`);
     return { term: 0, index: 0, kind: "refused", data: NO_DATA };
   }
   raft.pendingConfIndex = index;
@@ -147,7 +147,7 @@ function startTransfer(raft: Raft, m: Message, progress: Progress): void {
   // A new transfer replaces the old one, even if it names this leader itself.
   raft.transferee = NONE;
   if (to === raft.id) return;
-  raft.logEvent("info", `hands the leadership over to ${to}`);
+  raft.logEvent("info", `transferring leadership to ${to}`);
   // The transfer gets a whole election time.
   raft.electionElapsed = 0;
   raft.transferee = to;

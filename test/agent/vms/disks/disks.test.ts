@@ -170,7 +170,10 @@ await t.test(
     t.same(await readFile(statePath), state);
 
     await rm(statePath);
-    await t.rejects(prepareDisks(NO_ROWS, withTpm(3), a), { message: /disk tpm of VM web is lost/, hint: /start the VM once without tpm/ });
+    await t.rejects(prepareDisks(NO_ROWS, withTpm(3), a), {
+      message: /disk tpm of VM web is missing/,
+      hint: /start the VM once without a TPM/,
+    });
     await prepareDisks(NO_ROWS, withTpm(4, {}), a);
     await prepareDisks(NO_ROWS, withTpm(5), a);
     t.notSame(await readFile(statePath), state, "as the hint says");
@@ -260,7 +263,7 @@ await t.test("another node finds the disks as they were left", async (t) => {
     "one generation back is kept for messages",
   );
 
-  const stale = { kind: "conflict", reason: /generation 2 of vm-.* is marked in pool "p"; this node still works on generation 1/ };
+  const stale = { kind: "conflict", reason: /generation 2 of vm-.* is marked in pool "p", but this node is still on generation 1/ };
   t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), a)), stale, "the node before is stale");
   t.match(await faultOf(cleanDisks(NO_ROWS, vm(1, [disk()]), a)), stale, "and deletes nothing");
   t.equal(await readFile(join(folder, `vm-${ID}-vda.raw`), "utf8"), "w".repeat(4 * KIB));
@@ -295,8 +298,8 @@ await t.test("a volume that was lost is not made anew", async (t) => {
   ] as const) {
     const error = await errorOf(prepareDisks(NO_ROWS, vm(generation, [disk()]), node));
     t.ok(error instanceof DiskLostError);
-    t.equal(error.message, `disk vda of VM web is lost: its volume ${folder}/vm-${ID}-vda.raw does not exist any more`);
-    t.match(error.hint, /restore that file, then: roost vm start web\. .*: roost vm replace-disk web vda/);
+    t.equal(error.message, `disk vda of VM web is missing: volume ${folder}/vm-${ID}-vda.raw no longer exists`);
+    t.match(error.hint, /restore the file, then run `roost vm start web`; .* `roost vm replace-disk web vda/);
     // The start is undone, as after any failure: that must not make the pool forget. Generation 1 ran, and is not undone.
     if (generation > 1) await rollbackPrepare(NO_ROWS, vm(generation, [disk()]), node);
   }
@@ -340,7 +343,7 @@ await t.test("a volume is not opened while its newest data are in a snapshot tha
     await utimes(raw, 1000, 1000);
     const error = await errorOf(prepareDisks(NO_ROWS, vm(2, [disk()]), b));
     t.ok(error instanceof DiskLostError, "no other node and no other try would do better");
-    t.match(error.message, `the newest data are not in ${raw}, but in ${snapshot}`);
+    t.match(error.message, `the latest data is not in ${raw} but in ${snapshot}`);
     t.match(error.hint, `qemu-img convert -f qcow2 -O raw ${snapshot} NEW_FILE`);
     t.notMatch(error.hint, /commit|\brm\b/, "the header may be forged, so the advice destroys nothing");
   }
@@ -390,7 +393,7 @@ await t.test("a disk that is still open elsewhere is told with who had it", asyn
   );
   const error = await errorOf(prepareDisks(NO_ROWS, vm(2, [disk()]), held));
   t.ok(error instanceof DiskLockedError, "told apart from other conflicts: it is no failure of the VM");
-  t.match(error.fault, { kind: "conflict", reason: `vm-${ID}-vda.raw is held; before, node a had it (generation 0.1)` });
+  t.match(error.fault, { kind: "conflict", reason: `vm-${ID}-vda.raw is held; previously used by node a (generation 0.1)` });
   t.equal(error.hint, "wait");
   await prepareDisks(NO_ROWS, vm(2, [disk()]), b);
 });
@@ -454,11 +457,11 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
   const told = error.fault.kind === "invalid" ? error.fault.violations.map((v) => `${v.field}: ${v.message}`) : [];
   t.same(told, [
     `boot.kernel: file "none" in pool "p" (${folder}) not found`,
-    `boot.initrd: ".roost-pool" is no name of a file in a pool`,
+    `boot.initrd: ".roost-pool" is not a valid file name in a pool`,
     `disks[1].source: file "none.raw" in pool "p" (${folder}) not found`,
     `disks[2].source: pool "nopool" (nopool/x.raw) not found`,
-    `disks[3].source: "../../etc/passwd" is no name of a file in a pool`,
-    `disks[4].size: an empty disk needs a size`,
+    `disks[3].source: "../../etc/passwd" is not a valid file name in a pool`,
+    `disks[4].size: is required for an empty disk`,
     `disks[5].source: disk.vmdk is vmdk, which cannot be used as a disk`,
     `disks[6].source: base.raw is raw, not qcow2`,
     `disks[7].size: a disk with clone: false keeps the size of its source, 4096 bytes`,
@@ -478,7 +481,7 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
 await t.test("a pool that is not there is a matter of time, not of the definition", async (t) => {
   const { folder, a } = await twoNodes(t);
   await rm(join(folder, ".roost-pool"));
-  t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable", reason: /holds no marker of pool "p"/ });
+  t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable", reason: /has no marker file for pool "p"/ });
   t.match(await faultOf(cleanDisks(NO_ROWS, vm(1, [disk()]), a)), { kind: "unavailable" });
   t.match(await faultOf(prepareDisks(NO_ROWS, { ...vm(1, []), claim: null }, a)), { kind: "precondition" });
   t.same(await prepareDisks(NO_ROWS, vm(1, []), new Map()), { boot: null, disks: [] }, "a VM without disks needs no pool");

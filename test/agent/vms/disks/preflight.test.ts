@@ -43,7 +43,7 @@ t.test("what preparing disks would run into, without a trace", async (t) => {
     ),
     [
       [{ field: "boot.kernel" }, { field: "disks[0].source", message: /nope\.raw/ }],
-      [{ field: "disks[1].size", message: "1MiB is smaller than its source p/base.raw, 2MiB: give at least that size, or none" }],
+      [{ field: "disks[1].size", message: "1MiB is smaller than the source p/base.raw (2MiB); use at least that size, or omit it" }],
     ],
   );
 

@@ -181,7 +181,7 @@ t.test("another history is not gone on with", async (t) => {
   follower.term += 1;
   await follower.open(false);
   await until(() => follower.fatal.length > 0, "it stops");
-  t.match(follower.fatal[0], { message: /not of the history/, hint: /move its data folder away/ });
+  t.match(follower.fatal[0], { message: /diverges from node/, hint: /move the data directory aside/ });
 });
 
 t.test("a follower becomes a voter, killed at each step of the way", async (t) => {

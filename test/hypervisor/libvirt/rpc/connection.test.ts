@@ -91,7 +91,7 @@ void t.test("a connection whose five calls all stayed without answer ends", asyn
     faults,
     Array.from({ length: 5 }, () => "timeout"),
   );
-  t.match((await closed).message, /without an answer/);
+  t.match((await closed).message, /went unanswered/);
   t.notOk(connection.isOpen);
 });
 
@@ -140,7 +140,7 @@ void t.test("events reach the listener; bytes that are no protocol end the conne
   t.strictSame(await first, { name: "DOMAIN_EVENT_CALLBACK_LIFECYCLE", message });
   const pending = fault(connection.call("CONNECT_GET_HOSTNAME", null));
   daemon.send(Uint8Array.of(0, 0, 0, 1));
-  t.match((await closed).message, /bad message/);
+  t.match((await closed).message, /invalid message/);
   t.equal(await pending, "unavailable");
   t.equal(await fault(connection.call("CONNECT_GET_HOSTNAME", null)), "unavailable");
 });

@@ -36,21 +36,21 @@ t.test("a definition in roost's words, with what binds it to its host", async (t
     isLocalTime: true,
     disks: [{ path: "/pool/win.qcow2", target: "sda" }, { path: "/pool/data.qcow2" }],
     nics: [{ mac: "52:54:00:00:00:07", bridge: "virbr0", model: "virtio" }],
-    bound: ["the settings of its firmware", "its TPM"],
+    bound: ["its UEFI NVRAM", "its TPM"],
     faults: [],
   });
   const odd = XML.replace("<nvram>/var/lib/libvirt/qemu/nvram/win_VARS.fd</nvram>", "")
     .replace("type='qcow2' discard", "type='vmdk' discard")
     .replace("type='virtio'", "type='rtl8139'");
   t.match((await parseUnmanagedXml(odd, () => Promise.resolve("virbr0"))).faults, [
-    /firmware has no file for its settings yet/,
+    /firmware has no NVRAM file yet/,
     /disk sda has format vmdk/,
     /network card 52:54:00:00:00:07 is a rtl8139/,
   ]);
   // All nodes keep the definition.
   const screen = (type: string): string => XML.replace("<graphics type='vnc'/>", `<graphics type='${type}' passwd='s3cret'/>`);
   t.notMatch((await parseUnmanagedXml(screen("vnc"), () => Promise.resolve("virbr0"))).hardware, /s3cret/);
-  t.match((await parseUnmanagedXml(screen("spice"), () => Promise.resolve("virbr0"))).faults, [/its spice screen has a password/]);
+  t.match((await parseUnmanagedXml(screen("spice"), () => Promise.resolve("virbr0"))).faults, [/its spice display has a password/]);
   t.match((await parseUnmanagedXml(XML, () => Promise.resolve(null))).faults, [/libvirt's network default is off/]);
 });
 
