@@ -4,9 +4,9 @@ import type { Consistency, ObjectRef__Output, ReadInfo__Output, Remedy__Output }
 
 export interface AlertService {
   ListAlerts: Rpc<ListAlertsRequest__Output, ListAlertsResponse__Output>;
-  /** Sends a message that says that it is a test. Fails if it was not accepted. */
+  /** Sends a test notification. Fails if the receiver does not accept it. */
   TestReceiver: Rpc<TestReceiverRequest__Output, TestReceiverResponse__Output>;
-  /** Alerts that still last when the pause is over are sent then. */
+  /** Pauses notifications. Alerts that are still firing when the pause ends are sent then. */
   PauseReceiver: Rpc<PauseReceiverRequest__Output, PauseReceiverResponse__Output>;
 }
 
@@ -16,17 +16,17 @@ export interface Alert__Output {
   code: string;
   /** One of: error, warning. */
   severity: "error" | "warning";
-  /** Node, pool or cluster. */
+  /** The node or pool concerned, or `cluster`. */
   location: string;
   subject: string;
   message: string;
   hint: string;
   startedAtMs: number;
-  /** 0: it lasts. */
+  /** 0 while the alert is firing. */
   endedAtMs: number;
-  /** Receivers that were told. */
+  /** Receivers that were notified. */
   notified: string[];
-  /** As in `Finding`. An alert that is over has no remedies. */
+  /** As in `Finding`. A resolved alert has no remedies. */
   object: ObjectRef__Output | null;
   remedies: Remedy__Output[];
   /** As in `Finding`. */
@@ -63,14 +63,14 @@ export interface Receiver__Output {
 export type Receiver = Sent<Receiver__Output>;
 
 export interface ListAlertsRequest__Output {
-  /** Also those that are over, as long as they are kept. */
+  /** Include resolved alerts that are still stored. */
   all: boolean;
   consistency: Consistency;
 }
 export type ListAlertsRequest = Sent<ListAlertsRequest__Output>;
 
 export interface ListAlertsResponse__Output {
-  /** The newest first. */
+  /** Newest first. */
   alerts: Alert__Output[];
   read: ReadInfo__Output | null;
 }
@@ -86,7 +86,7 @@ export type TestReceiverResponse = Sent<TestReceiverResponse__Output>;
 
 export interface PauseReceiverRequest__Output {
   name: string;
-  /** From now; 0: no pause any more. */
+  /** How long to pause, from now. 0 resumes notifications. */
   pauseMs: number;
   requestId: string;
 }

@@ -3,43 +3,43 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { UnreachableNode__Output } from "./doctor.ts";
 
 export interface AuditService {
-  /** Asks all nodes for their records of runs, and judges each VM: did it ever run in two places? */
+  /** Collects the run records of all nodes and checks that no VM ever ran in two places at once. */
   AuditRuns: Rpc<AuditRunsRequest__Output, AuditRunsResponse__Output>;
-  /** The answering node's own records and clock; what AuditRuns asks of the others. */
+  /** Returns this node's run records and clock. AuditRuns calls it on the other nodes. */
   GetRunRecords: Rpc<GetRunRecordsRequest__Output, GetRunRecordsResponse__Output>;
-  /** Who did what, and what was refused: changes as the cluster keeps them, and what else each node has noted. Asks all nodes. */
+  /** Lists who did what, including denied requests. Merges the replicated changes with each node's local entries. */
   ListAuditEntries: Rpc<ListAuditEntriesRequest__Output, ListAuditEntriesResponse__Output>;
-  /** What the answering node itself has noted; what ListAuditEntries asks of the others. */
+  /** Returns this node's local audit entries. ListAuditEntries calls it on the other nodes. */
   GetAuditNotes: Rpc<GetAuditNotesRequest__Output, GetAuditNotesResponse__Output>;
 }
 
 export interface AuditEntry__Output {
   atMs: number;
-  /** user:NAME, with a token user:NAME/TOKEN; anonymous. */
+  /** `user:NAME`, `user:NAME/TOKEN` for an API token, or `anonymous`. */
   actor: string;
-  /** An IP address, or socket. */
+  /** An IP address, or `socket`. */
   from: string;
-  /** The node that answered the call; empty: it is a change, which all nodes have. */
+  /** The node that handled the call. Empty for a replicated change. */
   node: string;
-  /** A change, such as vm.create, or a method of the API, such as Login. */
+  /** A command such as vm.create, or an API method such as Login. */
   action: string;
-  /** Names of what it was about. */
+  /** The names of the objects concerned. */
   subject: string;
-  /** Empty if it was refused. */
+  /** Empty if the request failed. */
   result: string;
-  /** Why it was refused; empty if it was done. */
+  /** Why the request failed. Empty on success. */
   error: string;
-  /** Of a change; 0: it was none. */
+  /** The revision of the change, or 0 if nothing was changed. */
   revision: number;
 }
 export type AuditEntry = Sent<AuditEntry__Output>;
 
 export interface ListAuditEntriesRequest__Output {
-  /** Only what this user did, himself or with a token; empty: all. */
+  /** Only entries of this user and their tokens. Empty for all users. */
   user: string;
-  /** Wall clock, ms. */
+  /** Unix time in milliseconds. */
   sinceMs: number;
-  /** The newest ones; 0: 1000, which is the most. */
+  /** How many of the newest entries to return. The default and maximum is 1000. */
   limit: number;
 }
 export type ListAuditEntriesRequest = Sent<ListAuditEntriesRequest__Output>;
@@ -47,7 +47,7 @@ export type ListAuditEntriesRequest = Sent<ListAuditEntriesRequest__Output>;
 export interface ListAuditEntriesResponse__Output {
   /** Oldest first. */
   entries: AuditEntry__Output[];
-  /** Nodes whose notes are missing. */
+  /** Nodes whose local entries are missing. */
   unreachableNodes: UnreachableNode__Output[];
 }
 export type ListAuditEntriesResponse = Sent<ListAuditEntriesResponse__Output>;
@@ -65,37 +65,37 @@ export interface GetAuditNotesResponse__Output {
 export type GetAuditNotesResponse = Sent<GetAuditNotesResponse__Output>;
 
 export interface AuditRunsRequest__Output {
-  /** Names or ids; empty for all, those deleted meanwhile too. */
+  /** Names or ids. Empty for all VMs, including deleted ones. */
   vms: string[];
-  /** Only runs that touch this time. Wall clock of the answering node, ms; 0 for no limit. */
+  /** Only runs that overlap this period, by this node's clock. 0 for no limit. */
   fromMs: number;
   toMs: number;
 }
 export type AuditRunsRequest = Sent<AuditRunsRequest__Output>;
 
 export interface AuditRunsResponse__Output {
-  /** Times of the answer are by the wall clock of this node, which is `now_ms` now. */
+  /** The node whose clock all times in the response refer to. Its current time is `now_ms`. */
   node: string;
   nowMs: number;
   nodes: AuditedNode__Output[];
   vms: AuditedVm__Output[];
-  /** Pairs of runs that overlapped for certain: must be 0. */
+  /** Pairs of runs that definitely overlapped. Must be 0. */
   overlaps: number;
-  /** Pairs that the records do not tell apart. */
+  /** Pairs of runs for which the records are inconclusive. */
   uncertain: number;
-  /** What is not known, in words: nodes that did not answer, records that were lost, runs without any. */
+  /** Gaps in the evidence: unreachable nodes, lost records, and runs without a record. */
   warnings: string[];
 }
 export type AuditRunsResponse = Sent<AuditRunsResponse__Output>;
 
 export interface AuditedNode__Output {
   node: string;
-  /** Empty if it answered. */
+  /** Empty if the node responded. */
   problem: string;
-  /** Its wall clock less the answering node's, ms, and by how much that may be wrong: half of the shortest round trip. */
+  /** The offset of its clock from this node's, and the uncertainty of that offset (half the shortest round trip). */
   offsetMs: number;
   offsetBoundMs: number;
-  /** Of its oldest record that is kept; 0 for none. */
+  /** The time of its oldest stored record, or 0 if it has none. */
   sinceMs: number;
   lostRecords: number;
 }
@@ -103,11 +103,11 @@ export type AuditedNode = Sent<AuditedNode__Output>;
 
 export interface AuditedVm__Output {
   vmId: string;
-  /** Empty if it was deleted. */
+  /** Empty if the VM was deleted. */
   vm: string;
   runs: AuditedRun__Output[];
   overlaps: RunOverlap__Output[];
-  /** Without any run, ms. */
+  /** Periods in which the VM was not running, in milliseconds. */
   gaps: RunGap__Output[];
 }
 export type AuditedVm = Sent<AuditedVm__Output>;
@@ -116,9 +116,9 @@ export interface AuditedRun__Output {
   node: string;
   generation: number;
   fromMs: number;
-  /** 0: it runs. */
+  /** 0 if the VM is still running. */
   toMs: number;
-  /** By how much the two may be wrong, ms. */
+  /** The uncertainty of both times. */
   boundMs: number;
   endReason: string;
 }
@@ -141,16 +141,16 @@ export interface RunGap__Output {
 export type RunGap = Sent<RunGap__Output>;
 
 export interface GetRunRecordsRequest__Output {
-  /** Only `now_ms`, for telling the clocks apart. */
+  /** Return only `now_ms`, to compare clocks. */
   clockOnly: boolean;
-  /** Only runs that touch this time, by the node's own wall clock, ms; 0 for no limit. */
+  /** Only runs that overlap this period, by this node's clock. 0 for no limit. */
   fromMs: number;
   toMs: number;
 }
 export type GetRunRecordsRequest = Sent<GetRunRecordsRequest__Output>;
 
 export interface GetRunRecordsResponse__Output {
-  /** The node's wall clock when it answers, ms. */
+  /** The node's current time. */
   nowMs: number;
   runs: RunRecord__Output[];
   sinceMs: number;
@@ -161,18 +161,18 @@ export type GetRunRecordsResponse = Sent<GetRunRecordsResponse__Output>;
 export interface RunRecord__Output {
   vmId: string;
   generation: number;
-  /** Outer bounds of when its guest executed, and inner ones. By the node's wall clock as it stands now, ms. */
+  /** Outer and inner bounds of the period in which the guest executed, by the node's current clock. */
   fromMs: number;
-  /** 0: it runs. */
+  /** 0 if the VM is still running. */
   toMs: number;
   sureFromMs: number;
   sureToMs: number;
   sawBegin: boolean;
   ended: string;
   hostWentDown: boolean;
-  /** It stood still, and was handed over by live migration as this generation; 0: it was not. */
+  /** The generation under which live migration handed the paused VM over, or 0. */
   movedTo: number;
-  /** It began with what such a migration had brought whole. */
+  /** The run started from a completed live migration. */
   arrived: boolean;
 }
 export type RunRecord = Sent<RunRecord__Output>;

@@ -4,42 +4,42 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface ClusterService {
   GetCluster: Rpc<GetClusterRequest__Output, GetClusterResponse__Output>;
-  /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start. */
+  /** Shuts down all VMs, then stops all agents. The same VMs start again when the hosts are back. */
   ShutdownCluster: Rpc<ShutdownClusterRequest__Output, ShutdownClusterResponse__Output>;
-  /** Starts them, whichever nodes are there; takes a shutdown back that is under way. */
+  /** Starts the VMs of a cluster shutdown without waiting for missing nodes, or cancels a shutdown in progress. */
   StartCluster: Rpc<StartClusterRequest__Output, StartClusterResponse__Output>;
-  /** Has every replica hash its tables at one index, and compares. */
+  /** Hashes the tables of every replica at one revision, and compares the hashes. */
   VerifyCluster: Rpc<VerifyClusterRequest__Output, VerifyClusterResponse__Output>;
-  /** The whole state at one index, as a state backup file in chunks. It carries the CA's key: admins only. */
+  /** Streams a backup of the cluster state at one revision. Admins only, because it contains the CA's key. */
   DownloadStateBackup: Rpc<DownloadStateBackupRequest__Output, DownloadStateBackupResponse__Output>;
-  /** What the answering node's replica has, asked of nodes while there is no quorum. */
+  /** Describes this node's replica. Works without quorum. */
   InspectReplica: Rpc<InspectReplicaRequest__Output, InspectReplicaResponse__Output>;
-  /** Lets a node in: needs no client certificate, only a token. The node is not a member until ConfirmJoin. */
+  /** Admits a node with a join token; no client certificate is needed. The node becomes a member with ConfirmJoin. */
   Join: Rpc<JoinRequest__Output, JoinResponse__Output>;
-  /** The joining node has its certificate and serves; until then the join can be undone without a trace. */
+  /** Confirms that the joining node has its certificate and is serving. Until then, the join can be undone completely. */
   ConfirmJoin: Rpc<ConfirmJoinRequest__Output, ConfirmJoinResponse__Output>;
-  /** Lets the answering node in again, which was away past the end of its certificate: asked by whoever is on that node. */
+  /** Readmits this node after its certificate expired while it was offline. Must be called on that node. */
   Readmit: Rpc<ReadmitRequest__Output, ReadmitResponse__Output>;
-  /** Signs a new certificate for a node that does not vote, and so cannot read the CA's key. It shows by its present certificate who it is, whose end does not matter. */
+  /** Signs a new certificate for a follower, which cannot read the CA's key. The follower authenticates with its current certificate, even if that has expired. */
   RenewCertificate: Rpc<RenewCertificateRequest__Output, RenewCertificateResponse__Output>;
   CreateToken: Rpc<CreateTokenRequest__Output, CreateTokenResponse__Output>;
   ListTokens: Rpc<ListTokensRequest__Output, ListTokensResponse__Output>;
   RevokeToken: Rpc<RevokeTokenRequest__Output, RevokeTokenResponse__Output>;
   ListSettings: Rpc<ListSettingsRequest__Output, ListSettingsResponse__Output>;
   UpdateSetting: Rpc<UpdateSettingRequest__Output, UpdateSettingResponse__Output>;
-  /** Replaces the cluster's CA and its key while everything runs: begins, or ends what was begun. */
+  /** Starts or finishes a rotation of the cluster's CA, without downtime. */
   RotateCa: Rpc<RotateCaRequest__Output, RotateCaResponse__Output>;
-  /** Makes another recovery key, which opens the secrets of state backups from now on. Needs root on a voter, or the current recovery key. */
+  /** Creates a new recovery key, which decrypts the secrets in future state backups. Needs root on a voter, or the current recovery key. */
   CreateRecoveryKey: Rpc<CreateRecoveryKeyRequest__Output, CreateRecoveryKeyResponse__Output>;
-  /** Gives the voters the key of the cluster's secrets again, after all of them have lost it. */
+  /** Restores the encryption key for the cluster's secrets after all voters have lost it. */
   UseRecoveryKey: Rpc<UseRecoveryKeyRequest__Output, UseRecoveryKeyResponse__Output>;
-  /** Settings that belong together, set as one; without a name, all profiles. */
+  /** Applies a profile of related settings atomically. Without a name, only lists the profiles. */
   ApplyProfile: Rpc<ApplyProfileRequest__Output, ApplyProfileResponse__Output>;
-  /** Mints a client certificate for a user of this cluster (admin only). */
+  /** Issues a client certificate for a user. Admins only. */
   IssueCertificate: Rpc<IssueCertificateRequest__Output, IssueCertificateResponse__Output>;
-  /** Events from a revision on; 0 begins with the next one, or, with no_follow, with the oldest kept. */
+  /** Streams events from a revision on. Revision 0 starts with the next event or, with `no_follow`, with the oldest stored one. */
   WatchEvents: Rpc<WatchEventsRequest__Output, WatchEventsResponse__Output>;
-  /** Failovers under way and finished, with their time lines. */
+  /** Lists current and past failovers with their timelines. */
   ListFailovers: Rpc<ListFailoversRequest__Output, ListFailoversResponse__Output>;
 }
 
@@ -52,7 +52,7 @@ export interface GetClusterResponse__Output {
   id: string;
   name: string;
   generation: number;
-  /** Node id of the leader as the answering node knows it; empty if none. */
+  /** The id of the leader, as far as this node knows. Empty if there is none. */
   leaderNodeId: string;
   term: number;
   voters: number;
@@ -60,23 +60,23 @@ export interface GetClusterResponse__Output {
   vms: number;
   hasQuorum: boolean;
   read: ReadInfo__Output | null;
-  /** Feature level: what every node can apply. */
+  /** The feature level that all nodes support. */
   level: number;
-  /** Nodes whose programs hold back a level that the answering one has. */
+  /** Nodes that must be upgraded before the feature level can rise to this node's. */
   outdatedNodes: string[];
-  /** What an operator must know, in words: replicas that differ, nodes left out, this node left out itself. */
+  /** Critical problems, such as diverged replicas or nodes left out of a recovery. */
   alarms: string[];
-  /** Wall clock at which the cluster's CA ends, ms. */
+  /** When the cluster's CA expires. */
   caExpiresAtMs: number;
-  /** Absent: the cluster is on. */
+  /** Absent unless the cluster is shutting down, off, or starting. */
   shutdown: ClusterShutdown__Output | null;
-  /** There is a key that opens a state backup's secrets when all voters are lost. */
+  /** A recovery key exists, so the secrets in a state backup can be decrypted even if all voters are lost. */
   hasRecoveryKey: boolean;
-  /** SHA-256 of the CA's certificate, hex: by it people tell the cluster from one that poses as it. */
+  /** The SHA-256 of the CA certificate, in hex. Users compare it to verify the cluster's identity. */
   caFingerprint: string;
-  /** Absent: the CA is not being replaced. */
+  /** Absent unless a CA rotation is in progress. */
   caRotation: CaRotation__Output | null;
-  /** The newest scheduled state backup; absent: there is none. */
+  /** The latest scheduled state backup, if any. */
   stateBackup: StateBackup__Output | null;
   /** The name of the leader; empty if there is none. */
   leader: string;
@@ -88,9 +88,9 @@ export interface ClusterShutdown__Output {
   phase: "stopping" | "off" | "starting" | "outage";
   actor: string;
   startedAtMs: number;
-  /** VMs that ran and are to run again; after an outage those that wait. */
+  /** VMs that will be started again. After an outage, the VMs that are waiting for their nodes. */
   vms: number;
-  /** Those of them that are not off yet, by name. */
+  /** The names of those that are still running. */
   running: string[];
   /** Nodes whose agents have not started again. */
   offlineNodes: string[];
@@ -98,7 +98,7 @@ export interface ClusterShutdown__Output {
 export type ClusterShutdown = Sent<ClusterShutdown__Output>;
 
 export interface ShutdownClusterRequest__Output {
-  /** How long the guests of one priority may take before they are ended by force; 0 takes two minutes. */
+  /** How long the guests of each priority get to shut down before they are powered off. Defaults to two minutes. */
   limitMs: number;
   requestId: string;
 }
@@ -120,13 +120,13 @@ export interface StartClusterResponse__Output {
 export type StartClusterResponse = Sent<StartClusterResponse__Output>;
 
 export interface VerifyClusterRequest__Output {
-  /** Makes a repeated call return the first answer, to the same caller for the same request; used for anything else it is refused. In all requests: a UUIDv7 or TEXT@UNIX_MS, for it must say when it was made, so that a repeat after the answer is forgotten is refused, and one from the future too. Empty mints one. */
+  /** An idempotency key: repeating a request with the same id returns the first response. In all requests it must be a UUIDv7 or TEXT@UNIX_MS, so that the cluster can reject a retry whose response it no longer stores. Generated if empty. */
   requestId: string;
 }
 export type VerifyClusterRequest = Sent<VerifyClusterRequest__Output>;
 
 export interface VerifyClusterResponse__Output {
-  /** Index at which the tables were hashed. */
+  /** The revision at which the tables were hashed. */
   revision: number;
   tables: VerifiedTable__Output[];
   nodes: VerifiedNode__Output[];
@@ -150,7 +150,7 @@ export type VerifiedNode = Sent<VerifiedNode__Output>;
 
 export interface TableDifference__Output {
   table: string;
-  /** First character of the first keys that differ; empty if the table differs as a whole. */
+  /** The first character of the first keys that differ. Empty if only the table as a whole differs. */
   keyPrefix: string;
 }
 export type TableDifference = Sent<TableDifference__Output>;
@@ -172,10 +172,10 @@ export interface InspectReplicaResponse__Output {
   nodeId: string;
   clusterId: string;
   generation: number;
-  /** Of the last entry in its Raft log, committed or not. */
+  /** The term of the last entry in its Raft log, committed or not. */
   lastTerm: number;
   lastIndex: number;
-  /** Of its state. */
+  /** The last log index applied to its state. */
   appliedIndex: number;
   hasQuorum: boolean;
 }
@@ -184,16 +184,16 @@ export type InspectReplicaResponse = Sent<InspectReplicaResponse__Output>;
 export interface JoinRequest__Output {
   tokenId: string;
   tokenSecret: string;
-  /** PKCS#10, PEM; the key never leaves the node. */
+  /** PKCS#10 in PEM. The private key never leaves the node. */
   certificateRequest: string;
   nodeName: string;
   apiAddress: string;
   peerAddress: string;
   zone: string;
   labels: { [key: string]: string };
-  /** Feature level that the program can apply; 0 is 1. */
+  /** The feature level that the node supports. 0 means 1. */
   level: number;
-  /** It votes and runs no VMs. */
+  /** The node votes but runs no VMs. */
   witness: boolean;
 }
 export type JoinRequest = Sent<JoinRequest__Output>;
@@ -204,7 +204,7 @@ export interface JoinResponse__Output {
   peerId: number;
   caCertificate: string;
   certificate: string;
-  /** The voters: what is committed comes from them. */
+  /** The voters to replicate from. */
   peers: PeerAddress__Output[];
   generation: number;
 }
@@ -238,11 +238,11 @@ export type ReadmitResponse = Sent<ReadmitResponse__Output>;
 export interface RenewCertificateRequest__Output {
   /** PKCS#10, PEM. */
   certificateRequest: string;
-  /** The node's present certificate, PEM. */
+  /** The node's current certificate, in PEM. */
   certificate: string;
-  /** Of certificate_request, by the key of that certificate: ECDSA with SHA-256, DER. */
+  /** A signature of certificate_request by that certificate's key: ECDSA with SHA-256, in DER. */
   signature: Buffer;
-  /** Instead of these two, for a node that was away while the CA was replaced: who it is, and a join token, of which one use is taken. */
+  /** For a node that missed a CA rotation: its id and a join token, instead of `certificate` and `signature`. */
   nodeId: string;
   tokenId: string;
   tokenSecret: string;
@@ -256,14 +256,14 @@ export interface RenewCertificateResponse__Output {
 export type RenewCertificateResponse = Sent<RenewCertificateResponse__Output>;
 
 export interface RotateCaRequest__Output {
-  /** False begins, and answers how far it is if that was done already. True goes on without the nodes that are missing: next it signs, then the CA of before is not trusted any more. */
+  /** False starts a rotation, or reports its progress. True advances to the next phase without waiting for unreachable nodes. */
   finish: boolean;
   requestId: string;
 }
 export type RotateCaRequest = Sent<RotateCaRequest__Output>;
 
 export interface RotateCaResponse__Output {
-  /** Absent: it is done. */
+  /** Absent if the rotation is complete. */
   rotation: CaRotation__Output | null;
 }
 export type RotateCaResponse = Sent<RotateCaResponse__Output>;
@@ -271,7 +271,7 @@ export type RotateCaResponse = Sent<RotateCaResponse__Output>;
 export interface CaRotation__Output {
   /** One of: trust, issue. `trust`: all nodes learn to trust the next CA. `issue`: they get certificates from it, and still trust the previous CA. */
   phase: "trust" | "issue";
-  /** Names of the nodes that are not so far yet. */
+  /** The nodes that have not completed this phase. */
   pendingNodes: string[];
 }
 export type CaRotation = Sent<CaRotation__Output>;
@@ -284,7 +284,7 @@ export interface CreateRecoveryKeyRequest__Output {
 export type CreateRecoveryKeyRequest = Sent<CreateRecoveryKeyRequest__Output>;
 
 export interface CreateRecoveryKeyResponse__Output {
-  /** Said only here. */
+  /** Returned only once. */
   recoveryKey: string;
 }
 export type CreateRecoveryKeyResponse = Sent<CreateRecoveryKeyResponse__Output>;
@@ -296,15 +296,15 @@ export interface UseRecoveryKeyRequest__Output {
 export type UseRecoveryKeyRequest = Sent<UseRecoveryKeyRequest__Output>;
 
 export interface UseRecoveryKeyResponse__Output {
-  /** Names of the nodes that have the key now. */
+  /** The nodes that now have the key. */
   nodes: string[];
 }
 export type UseRecoveryKeyResponse = Sent<UseRecoveryKeyResponse__Output>;
 
 export interface CreateTokenRequest__Output {
-  /** Life time; 0 takes one hour. */
+  /** How long the token is valid. Defaults to one hour. */
   ttlMs: number;
-  /** Nodes that can join with it; 0 takes one. */
+  /** How many nodes can join with it. Defaults to 1. */
   uses: number;
   requestId: string;
   /** The zone of the nodes that join with it; empty for none. A node cannot choose another zone. */
@@ -316,10 +316,10 @@ export interface CreateTokenRequest__Output {
 export type CreateTokenRequest = Sent<CreateTokenRequest__Output>;
 
 export interface CreateTokenResponse__Output {
-  /** The only time that the whole token is shown. */
+  /** The full token. It is returned only once. */
   token: string;
   info: Token__Output | null;
-  /** Why nobody may be able to join with it, in words. */
+  /** Reasons why joining with this token may fail. */
   warnings: string[];
 }
 export type CreateTokenResponse = Sent<CreateTokenResponse__Output>;
@@ -373,18 +373,18 @@ export interface Setting__Output {
   key: string;
   value: string;
   defaultValue: string;
-  /** Range or choices, for people. */
+  /** The allowed values, for display. */
   expected: string;
   description: string;
-  /** Values of vdcs that have one of their own. */
+  /** Overrides by vdc. */
   vdcs: { [key: string]: string };
-  /** Why it is set and has no effect; empty if it has. */
+  /** Why the value has no effect. Empty if it does. */
   ignoredReason: string;
 }
 export type Setting = Sent<Setting__Output>;
 
 export interface ApplyProfileRequest__Output {
-  /** Empty changes nothing. */
+  /** If empty, nothing is changed. */
   profile: string;
   requestId: string;
 }
@@ -399,7 +399,7 @@ export interface SettingProfile__Output {
   name: string;
   description: string;
   values: { [key: string]: string };
-  /** All of its values are in force. */
+  /** All of its values are in effect. */
   current: boolean;
 }
 export type SettingProfile = Sent<SettingProfile__Output>;
@@ -408,9 +408,9 @@ export interface UpdateSettingRequest__Output {
   key: string;
   value: string;
   requestId: string;
-  /** Only for this vdc. */
+  /** Set the value only for this vdc. */
   vdc: string;
-  /** With `vdc`: it has the cluster's value again. For a limit of one kind of driver: it has the platform's again. */
+  /** Remove the value, so that the cluster's value or the default applies again. */
   reset: boolean;
 }
 export type UpdateSettingRequest = Sent<UpdateSettingRequest__Output>;
@@ -431,21 +431,21 @@ export type IssueCertificateRequest = Sent<IssueCertificateRequest__Output>;
 export interface IssueCertificateResponse__Output {
   certificate: string;
   caCertificate: string;
-  /** Addresses of the nodes' APIs. */
+  /** The API addresses of the nodes. */
   endpoints: string[];
-  /** Ids of all nodes: nobody else's certificate (CN=node:ID) answers for the cluster. */
+  /** The ids of all nodes. Clients accept only their certificates (CN=node:ID). */
   nodeIds: string[];
 }
 export type IssueCertificateResponse = Sent<IssueCertificateResponse__Output>;
 
 export interface WatchEventsRequest__Output {
   fromRevision: number;
-  /** Only events of these objects; empty for all. */
+  /** Only events about these objects. Empty for all. */
   subjectIds: string[];
-  /** True: end after the events that exist already. */
+  /** End the stream after the existing events. */
   noFollow: boolean;
   consistency: Consistency;
-  /** Begin after what this subscription has acknowledged, or at from_revision if that is later. */
+  /** Start after the last event that this subscription acknowledged, or at from_revision if that is later. */
   subscription: string;
 }
 export type WatchEventsRequest = Sent<WatchEventsRequest__Output>;
@@ -453,7 +453,7 @@ export type WatchEventsRequest = Sent<WatchEventsRequest__Output>;
 export interface WatchEventsResponse__Output {
   /** Absent in a bookmark. */
   event: Event__Output | null;
-  /** Everything up to and with this revision has been sent: a watcher goes on from the next, on any node. 0 with an event. */
+  /** All events up to and including this revision have been sent; resume from the next one, on any node. 0 if `event` is set. */
   bookmark: number;
 }
 export type WatchEventsResponse = Sent<WatchEventsResponse__Output>;
@@ -461,17 +461,17 @@ export type WatchEventsResponse = Sent<WatchEventsResponse__Output>;
 export interface Event__Output {
   revision: number;
   atMs: number;
-  /** `vm.state`, `node.state`, `failover.planned`, … */
+  /** For example `vm.state`, `node.state` or `failover.planned`. */
   kind: string;
-  /** Id and name of what it is about. */
+  /** The id and name of the object concerned. */
   subjectId: string;
   subjectName: string;
   nodeId: string;
   message: string;
   actor: string;
-  /** Among the events of its revision, from 0: with the revision it tells an event from all others. */
+  /** The event's position within its revision, from 0. Revision and position identify an event. */
   position: number;
-  /** Of a task's event: the object that the task is on; empty for others. */
+  /** For task events, the id of the task's object. */
   objectId: string;
   /** A one-line summary, such as "Node n2 was fenced". */
   title: string;
@@ -495,7 +495,7 @@ export interface ListFailoversResponse__Output {
 }
 export type ListFailoversResponse = Sent<ListFailoversResponse__Output>;
 
-/** Time line of one VM's recovery. Wall clock of the leader, ms; 0 for not yet. */
+/** The timeline of one VM's failover. Times are by the leader's clock, and 0 for steps that have not happened yet. */
 export interface Failover__Output {
   vmId: string;
   vmName: string;
@@ -510,7 +510,7 @@ export interface Failover__Output {
   /** One of: expiry, release, fence, operator. */
   proofKind: "expiry" | "release" | "fence" | "operator";
   proof: string;
-  /** Time that the settings allow from the last heartbeat to started, ms; 0 where an operator's word was the proof: nobody promised when it comes. */
+  /** The time that the settings allow from the last heartbeat to the VM's start. 0 if an operator confirmed the fence. */
   budgetMs: number;
 }
 export type Failover = Sent<Failover__Output>;

@@ -6,26 +6,26 @@ export interface ErrorDetail__Output {
   /** Stable and machine-readable. One of: INVALID, NOT_FOUND, EXISTS, PRECONDITION, EXHAUSTED, UNAVAILABLE, TIMEOUT, CONFLICT, DENIED, UNSUPPORTED, EXPIRED, DAMAGED, INTERNAL. */
   reason: "INVALID" | "NOT_FOUND" | "EXISTS" | "PRECONDITION" | "EXHAUSTED" | "UNAVAILABLE" | "TIMEOUT" | "CONFLICT" | "DENIED" | "UNSUPPORTED" | "EXPIRED" | "DAMAGED" | "INTERNAL";
   message: string;
-  /** What the reader can do about it; may be empty. */
+  /** How to fix the problem. May be empty. */
   hint: string;
   violations: FieldViolation__Output[];
-  /** True if the same call may succeed later without being changed. */
+  /** True if retrying the same call may succeed. */
   retryable: boolean;
-  /** Actions that are legal now, for PRECONDITION. */
+  /** For PRECONDITION, the actions that the current state allows. */
   allowedActions: string[];
-  /** Kind and name of the object of NOT_FOUND and EXISTS; `object_kind` also of TIMEOUT, UNSUPPORTED, DAMAGED. */
+  /** For NOT_FOUND and EXISTS, the kind and name of the object. TIMEOUT, UNSUPPORTED and DAMAGED set only the kind. */
   objectKind: string;
   name: string;
-  /** TIMEOUT: how long was waited, and the setting that says so. */
+  /** For TIMEOUT, the time waited and the setting that controls it. */
   afterMs: number;
   setting: string;
-  /** True if another node may do the same call. */
+  /** True if the same call may succeed on another node. */
   retryElsewhere: boolean;
 }
 export type ErrorDetail = Sent<ErrorDetail__Output>;
 
 export interface FieldViolation__Output {
-  /** Path in the request, `disks[0].size`. */
+  /** The path in the request, such as `disks[0].size`. */
   field: string;
   message: string;
 }
@@ -34,33 +34,33 @@ export type FieldViolation = Sent<FieldViolation__Output>;
 /** How fresh a read has to be. */
 export type Consistency = "CONSISTENCY_UNSPECIFIED" | "CONSISTENCY_LINEARIZABLE" | "CONSISTENCY_STALE";
 
-/** At which state an answer was read. */
+/** Describes the state that a response was read from. */
 export interface ReadInfo__Output {
   revision: number;
-  /** Node that answered. */
+  /** The node that responded. */
   nodeId: string;
   linearizable: boolean;
-  /** Time since the answering node last knew that it had all that was committed, ms; -1 if it never did; stale reads only. */
+  /** For stale reads, the time since the node was last known to be up to date, or -1 if it never was. */
   ageMs: number;
 }
 export type ReadInfo = Sent<ReadInfo__Output>;
 
-/** What a finding or an alert is about. */
+/** The object of a finding or an alert. */
 export interface ObjectRef__Output {
-  /** vm, node, pool, network, task. */
+  /** The kind of object: vm, node, pool, network or task. */
   kind: string;
-  /** Of a task: its id. */
+  /** For a task, its id. */
   name: string;
 }
 export type ObjectRef = Sent<ObjectRef__Output>;
 
-/** One thing that helps, as the words of a `roost` command. Nothing does it by itself: some remedies destroy data, or need somebody who has seen the machine. What only a person can choose is left out, such as the name of a new pool. */
+/** A suggested fix, as the parts of a `roost` command. Remedies are never applied automatically: some destroy data, or need someone to check the host first. Values that the user must choose, such as the name of a new pool, are omitted. */
 export interface Remedy__Output {
   /** vm start, vm shutdown, vm unpause, vm migrate, vm move-disks, vm set, vm replace-disk, node fence, node enable, node undrain, node set, task cancel, pool create, pool delete, trash empty, policy disable, settings set, token create. */
   command: string;
-  /** The words after it: names of what it is done with, or a setting and its value. */
+  /** Its arguments: object names, or a setting and its value. */
   arguments: string[];
-  /** Its options, without their dashes: {"memory": "3GiB"}. */
+  /** Its options, without the dashes: {"memory": "3GiB"}. */
   options: { [key: string]: string };
 }
 export type Remedy = Sent<Remedy__Output>;

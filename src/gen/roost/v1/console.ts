@@ -2,9 +2,9 @@
 import type { Rpc, Sent } from "../../message.ts";
 
 export interface ConsoleService {
-  /** A stream of bytes to and from a VM, wherever it runs. The first request says to what; the first answer comes when the VM is reached. */
+  /** Opens a byte stream to a VM on any node. The first request names the target; the first response arrives once the VM is reached. */
   ConnectVm: Rpc<ConnectVmRequest__Output, ConnectVmResponse__Output>;
-  /** For a browser, which shows the ticket at wss://NODE/v1/console?ticket=TICKET. It is for one use by this user, within 30 s and on this node. */
+  /** Creates a ticket for a browser to use at wss://NODE/v1/console?ticket=TICKET. It is valid once, for 30 seconds, on this node. */
   CreateConsoleTicket: Rpc<CreateConsoleTicketRequest__Output, CreateConsoleTicketResponse__Output>;
 }
 
@@ -13,9 +13,9 @@ export interface CreateConsoleTicketRequest__Output {
   vm: string;
   /** Required. One of: serial, vnc. */
   kind: string;
-  /** Serial: the last bytes that the caller has got, if he has lost his connection. */
+  /** For resuming a serial console: the last bytes received before the connection was lost. */
   resumeAfter: Buffer;
-  /** Serial: end with the last output that there is now. */
+  /** For a serial console: end the stream after the recorded output. */
   noFollow: boolean;
 }
 export type CreateConsoleTicketRequest = Sent<CreateConsoleTicketRequest__Output>;
@@ -29,7 +29,7 @@ export type CreateConsoleTicketResponse = Sent<CreateConsoleTicketResponse__Outp
 export interface ConnectVmRequest__Output {
   /** In the first request only: what to connect to. */
   target: ConsoleTarget__Output | null;
-  /** In all others: what is typed or sent. */
+  /** In all later requests: the bytes to send. */
   data: Buffer;
 }
 export type ConnectVmRequest = Sent<ConnectVmRequest__Output>;
@@ -37,25 +37,25 @@ export type ConnectVmRequest = Sent<ConnectVmRequest__Output>;
 export interface ConsoleTarget__Output {
   /** Name, id or unique prefix of an id. */
   vm: string;
-  /** serial: what the guest prints and what is typed; begins with the last 256 KiB. vnc: the screen, in VNC's own protocol. tcp: a port of the guest. */
+  /** `serial` is the serial console, starting with its last 256 KiB. `vnc` is the graphical console, in the VNC protocol. `tcp` is a port of the guest. */
   kind: string;
-  /** Of the guest, for tcp. */
+  /** The guest's port, for `tcp`. */
   port: number;
-  /** Serial: end with the last output that there is now. */
+  /** For a serial console: end the stream after the recorded output. */
   noFollow: boolean;
-  /** Serial, for a caller that has lost the stream: the last bytes that he has got. What comes after them follows. */
+  /** For resuming a serial console: the last bytes received before the connection was lost. */
   resumeAfter: Buffer;
-  /** vnc, tcp: wait so long until the VM runs, and the guest takes the connection. 0: try once. */
+  /** For `vnc` and `tcp`: how long to wait for the VM to run and accept the connection. 0 tries once. */
   waitMs: number;
-  /** In place of all others: from CreateConsoleTicket. */
+  /** A ticket from CreateConsoleTicket, instead of all other fields. */
   ticket: string;
-  /** Between nodes only: who looks, for the others who look at the same VM. */
+  /** Used between nodes: the viewer's name, shown to other viewers of the same console. */
   watcher: string;
 }
 export type ConsoleTarget = Sent<ConsoleTarget__Output>;
 
 export interface ConnectVmResponse__Output {
-  /** Where the VM is and who else looks at it, or what it waits for; for people. Comes first, and again whenever that changes. */
+  /** A status line: the VM's node and other viewers, or what it is waiting for. Sent first, and again whenever it changes. */
   status: string;
   data: Buffer;
 }

@@ -3,7 +3,7 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { ObjectRef__Output, Remedy__Output } from "./common.ts";
 
 export interface DoctorService {
-  /** Looks twice where the first look may have come in between. */
+  /** Inspects all nodes. A finding is confirmed by a second inspection, so work in progress is not reported. */
   Diagnose: Rpc<DiagnoseRequest__Output, DiagnoseResponse__Output>;
 }
 
@@ -12,7 +12,7 @@ export type DiagnoseRequest = Sent<DiagnoseRequest__Output>;
 
 export interface DiagnoseResponse__Output {
   findings: Finding__Output[];
-  /** Nodes that were looked at, and those that could not be asked. */
+  /** The nodes that were inspected, and those that could not be. */
   checkedNodes: string[];
   unreachableNodes: UnreachableNode__Output[];
   revision: number;
@@ -22,19 +22,19 @@ export interface DiagnoseResponse__Output {
 export type DiagnoseResponse = Sent<DiagnoseResponse__Output>;
 
 export interface Finding__Output {
-  /** orphan-domain, orphan-volume, lost-volume, lost-domain, orphan-registration, undo-fails, job-waits, sessions, pool, alarm. */
+  /** The kind of problem, such as node-down, lost-volume or pool-room. Stable and machine-readable. */
   code: string;
   /** One of: error, warning. */
   severity: "error" | "warning";
-  /** Node, pool or cluster. */
+  /** The node or pool concerned, or `cluster`. */
   location: string;
-  /** VM, volume or task. */
+  /** What the finding is about, such as `vm web1`. */
   subject: string;
   message: string;
   hint: string;
-  /** Absent: the cluster as a whole, or several things. */
+  /** Absent if the finding concerns the whole cluster or several objects. */
   object: ObjectRef__Output | null;
-  /** The part of `hint` that roost can do now. Each is another way out. */
+  /** Alternative fixes that can be applied now. */
   remedies: Remedy__Output[];
   /** A one-line summary, such as "Node n2 was fenced". `message` gives the reason. */
   title: string;

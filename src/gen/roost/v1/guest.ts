@@ -2,13 +2,13 @@
 import type { Rpc, Sent } from "../../message.ts";
 
 export interface GuestService {
-  /** Sets the password of an account in the guest. The cluster does not keep it. */
+  /** Sets the password of an account in the guest. The cluster does not store it. */
   SetGuestPassword: Rpc<SetGuestPasswordRequest__Output, SetGuestPasswordResponse__Output>;
   /** Adds SSH keys to an account in the guest, or removes them. */
   ChangeGuestKeys: Rpc<ChangeGuestKeysRequest__Output, ChangeGuestKeysResponse__Output>;
-  /** The guest writes out its file systems and holds back further writes, so that its disks can be copied. */
+  /** Flushes and freezes the guest's file systems, so that its disks can be copied consistently. */
   QuiesceVm: Rpc<QuiesceVmRequest__Output, QuiesceVmResponse__Output>;
-  /** The guest writes again. Only for who has quiesced it. Refused if it has not been quiesced until now. */
+  /** Thaws the guest's file systems. Only the user who froze them can call it. Fails if they did not stay frozen until now. */
   UnquiesceVm: Rpc<UnquiesceVmRequest__Output, UnquiesceVmResponse__Output>;
 }
 
@@ -27,9 +27,9 @@ export interface ChangeGuestKeysRequest__Output {
   vm: string;
   /** The account in the guest. */
   user: string;
-  /** Public keys, as ~/.ssh/id_ed25519.pub has them. */
+  /** Public keys, in the format of ~/.ssh/id_ed25519.pub. */
   sshKeys: string[];
-  /** Take them away. */
+  /** Remove the keys instead of adding them. */
   remove: boolean;
 }
 export type ChangeGuestKeysRequest = Sent<ChangeGuestKeysRequest__Output>;
@@ -39,7 +39,7 @@ export type ChangeGuestKeysResponse = Sent<ChangeGuestKeysResponse__Output>;
 
 export interface QuiesceVmRequest__Output {
   vm: string;
-  /** After this time the guest writes again by itself: 1 s to 10 minutes. 0: 30 s. */
+  /** The file systems thaw automatically after this time: 1 second to 10 minutes. Defaults to 30 seconds. */
   durationMs: number;
   requestId: string;
 }

@@ -5,19 +5,19 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 import type { PendingReason__Output } from "./vm.ts";
 
 export interface HaService {
-  /** What the cluster survives, with proof or without; who waits for what; failovers. */
+  /** Reports which failures the cluster is proven to survive, and what nodes and VMs are waiting for. */
   GetHa: Rpc<GetHaRequest__Output, GetHaResponse__Output>;
-  /** Per loss: which VMs recover where and when, which do not and why. Changes nothing. */
+  /** For each failure, predicts which VMs would restart where and when, and why the others would not. Changes nothing. */
   ForecastHa: Rpc<ForecastHaRequest__Output, ForecastHaResponse__Output>;
 }
 
 export interface GetHaRequest__Output {
-  /** Losses to survive; absent: as ha.tolerate says, or one node where that is 0. */
+  /** The number of node failures to check. Defaults to ha.tolerate, or 1 if that is 0. */
   nodes?: number | undefined;
   _nodes?: "nodes" | undefined;
   zones?: boolean | undefined;
   _zones?: "zones" | undefined;
-  /** Names of nodes that are taken to be disabled: what would be if. */
+  /** Nodes to treat as disabled. */
   disabled: string[];
   consistency: Consistency;
 }
@@ -26,39 +26,39 @@ export type GetHaRequest = Sent<GetHaRequest__Output>;
 export interface GetHaResponse__Output {
   /** Capacity only; `protection` has the HA verdict. One of: protected, overcommitted, unproven. `protected`: the cluster is proven to survive every failure. `overcommitted`: it is proven not to survive one. `unproven`: neither was proven. */
   verdict: "protected" | "overcommitted" | "unproven";
-  /** What was asked. */
+  /** The failures that were checked. */
   nodes: number;
   zones: boolean;
-  /** As set: what would break it waits. 0 and false: it is only told. */
+  /** The configured tolerance. VMs that would break it stay pending. 0 and false mean that it is not enforced. */
   tolerate: number;
   tolerateZones: boolean;
-  /** Losses that are not survived; the first few. */
+  /** The first few failures that the cluster would not survive. */
   unsurvivable: HaUnsurvivableFailure__Output[];
-  /** Losses that are neither shown nor disproven; the first few, and how many. */
+  /** The first few failures whose outcome could not be proven, and their total number. */
   unproven: string[];
   unprovenCount: number;
-  /** How it is shown: losses covered by arithmetic (entries) and by a place for every VM (losses). */
+  /** How many failures were proven survivable by arithmetic, and how many by finding a node for every VM. */
   provenByArithmetic: number;
   provenByPlacement: number;
-  /** The proof passed the independent checker; false where there is none to check. */
+  /** The proof passed the independent checker. False if there is no proof to check. */
   checked: boolean;
-  /** VMs under HA that run, and the running VMs whose disks or images no other node has. */
+  /** The number of running VMs with HA enabled, and the running VMs whose disks or images exist on only one node. */
   haEnabledVms: number;
   unrecoverable: HaVm__Output[];
-  /** Nodes where expiry is no proof, and why. */
+  /** Nodes whose VMs cannot fail over on claim expiry, with the reason. */
   withoutExpiry: HaNode__Output[];
   voters: number;
   votersUnreachable: number;
-  /** Voters that may yet fall silent. */
+  /** How many more voters can fail without losing quorum. */
   votersMayFail: number;
   witnesses: string[];
-  /** What is waited for now, and until when. */
+  /** What nodes and VMs are currently waiting for. */
   waits: HaWait__Output[];
   failovers: Failover__Output[];
   read: ReadInfo__Output | null;
-  /** Pools where a dead node's locks hold up its VMs for longer than the proof takes. */
+  /** Pools in which a failed node's locks delay failover. */
   lockedPools: HaPool__Output[];
-  /** VMs under HA that are ended, and not frozen, when their node has no quorum until their claims run out. */
+  /** HA VMs that are killed rather than frozen when their node loses quorum. */
   killedOnQuorumLoss: HaVm__Output[];
   protection: HaProtection__Output | null;
 }
@@ -78,15 +78,15 @@ export type HaProtection = Sent<HaProtection__Output>;
 
 export interface HaPool__Output {
   pool: string;
-  /** VMs under HA with a disk there. */
+  /** HA VMs with a disk in this pool. */
   vms: number;
-  /** From the node's last heartbeat; 0: until the node is back. */
+  /** How long locks last after the node's last heartbeat. 0 means until the node is back. */
   lockedMs: number;
 }
 export type HaPool = Sent<HaPool__Output>;
 
 export interface HaUnsurvivableFailure__Output {
-  /** Names of nodes that die together, and of the zone where they are a whole one. */
+  /** The nodes that fail together, and their zone if they make up a whole one. */
   failedNodes: string[];
   zone: string;
   /** One of: node, vm, sum, slots, search. */
@@ -96,7 +96,7 @@ export interface HaUnsurvivableFailure__Output {
   resource: "memory" | "cpus" | "";
   needed: number;
   available: number;
-  /** Of slots: MiB or vCPUs of the smallest. */
+  /** For `slots`: the size of the smallest VM, in MiB or vCPUs. */
   size: number;
   text: string;
 }
@@ -114,7 +114,7 @@ export type HaVm = Sent<HaVm__Output>;
 export interface HaNode__Output {
   node: string;
   reason: string;
-  /** What to do about it; empty where its power devices free its VMs instead. */
+  /** How to fix it. Empty if the node has fence devices that release its VMs instead. */
   hint: string;
 }
 export type HaNode = Sent<HaNode__Output>;
@@ -128,11 +128,11 @@ export interface HaWait__Output {
 export type HaWait = Sent<HaWait__Output>;
 
 export interface ForecastHaRequest__Output {
-  /** Names of nodes. Empty: each node alone, and each zone. */
+  /** Node names. If empty, forecasts each node and each zone. */
   nodes: string[];
-  /** They die at the same time; else one forecast each. */
+  /** The nodes fail at the same time. Otherwise there is one forecast per node. */
   together: boolean;
-  /** A zone that dies as a whole. */
+  /** A zone that fails as a whole. */
   zone: string;
   consistency: Consistency;
 }
@@ -147,23 +147,23 @@ export type ForecastHaResponse = Sent<ForecastHaResponse__Output>;
 export interface HaForecast__Output {
   failedNodes: string[];
   zone: string;
-  /** The leader dies, too. */
+  /** The leader is among the failed nodes. */
   leader: boolean;
-  /** What is left can go on. If not, nothing is recovered, and VMs under HA stop everywhere (unless on-quorum-loss: keep). */
+  /** The remaining nodes have quorum. Without it, nothing fails over, and HA VMs stop everywhere (except with `on-quorum-loss: keep`). */
   quorum: boolean;
   vms: HaVmOutcome__Output[];
-  /** recovers, waits, lost: VMs of each. */
+  /** How many VMs would restart, wait, and stay down. */
   recoveredCount: number;
   waitingCount: number;
   downCount: number;
-  /** From the last heartbeat, by the settings: until the proof, and until all that recover are started. */
+  /** The time that the settings allow from the last heartbeat to the proof, and to the start of all VMs. */
   proofMs: number;
   budgetMs: number;
-  /** The same with the starts that were measured; 0 where none was. */
+  /** The same, based on measured start times. 0 if there are no measurements. */
   expectedMs: number;
-  /** Failovers that it was measured on. */
+  /** The number of failovers measured. */
   measured: number;
-  /** From started to running, measured; 0 where none was. */
+  /** The measured time from start to running. 0 if there are no measurements. */
   bootMs: number;
 }
 export type HaForecast = Sent<HaForecast__Output>;
@@ -173,7 +173,7 @@ export interface HaVmOutcome__Output {
   from: string;
   /** One of: recovers, waits, stays-down. `recovers`: restarts elsewhere. `waits`: for a fence, an operator or capacity. `stays-down`: until its node is back. */
   outcome: "recovers" | "waits" | "stays-down";
-  /** Where; empty if it does not recover. */
+  /** The target node. Empty if the VM would not restart. */
   to: string;
   reason: string;
   reasons: PendingReason__Output[];

@@ -5,15 +5,15 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 export interface ImageService {
   ListImages: Rpc<ListImagesRequest__Output, ListImagesResponse__Output>;
   GetImage: Rpc<GetImageRequest__Output, GetImageResponse__Output>;
-  /** Copies an image into a pool, from an address or a file of a node. Answers at once; the task does it. */
+  /** Starts a task that copies an image into a pool, from a URL or a file on a node. */
   ImportImage: Rpc<ImportImageRequest__Output, ImportImageResponse__Output>;
-  /** Makes an image of a disk of a VM that is off, or of another volume. Answers at once; the task does it. */
+  /** Starts a task that creates an image from a stopped VM's disk, or from another volume. */
   CaptureImage: Rpc<CaptureImageRequest__Output, CaptureImageResponse__Output>;
-  /** Takes a piece of an image that the caller has. When all pieces have arrived, ImportImage makes an image of them. */
+  /** Uploads one chunk of an image. After the last chunk, call ImportImage to create the image. */
   UploadImage: Rpc<UploadImageRequest__Output, UploadImageResponse__Output>;
-  /** The bytes of an image. All copies have the same. */
+  /** Streams the contents of an image. */
   DownloadImage: Rpc<DownloadImageRequest__Output, DownloadImageResponse__Output>;
-  /** Deletes all copies. Refused while a VM needs it. VMs that were made from it have their own disks. */
+  /** Deletes all copies of an image. Fails while a VM uses it. VMs created from it have their own disks and are not affected. */
   DeleteImage: Rpc<DeleteImageRequest__Output, DeleteImageResponse__Output>;
 }
 
@@ -21,21 +21,21 @@ export interface Image__Output {
   name: string;
   /** One of: planned, making, ready, deleting, or empty. */
   state: "planned" | "making" | "ready" | "deleting" | "";
-  /** What a guest sees; 0: not known yet. */
+  /** The virtual size, or 0 if it is not known yet. */
   sizeBytes: number;
   /** One of: raw, qcow2, or empty. Empty until it is known. */
   format: "raw" | "qcow2" | "";
   pool: string;
-  /** Names of the nodes that have a copy, if each node has the pool for itself. */
+  /** For a local pool, the nodes that have a copy. */
   nodes: string[];
-  /** Names of the VMs that need it. */
+  /** The VMs that use it. */
   usedBy: string[];
-  /** Address or path that it came from. */
+  /** The URL or path that it was imported from. */
   source: string;
-  /** sha256 or sha512 of its file, in hex; empty: not known yet. */
+  /** The SHA-256 or SHA-512 of its file, in hex. Empty until it is known. */
   checksum: string;
   createdAtMs: number;
-  /** Only this vdc may use it; default: every vdc. */
+  /** The only vdc that can use it. Empty for all vdcs. */
   vdc: string;
 }
 export type Image = Sent<Image__Output>;
@@ -60,21 +60,21 @@ export type GetImageRequest = Sent<GetImageRequest__Output>;
 export interface GetImageResponse__Output {
   image: Image__Output | null;
   read: ReadInfo__Output | null;
-  /** Name of the upload that it was made from; empty: none. */
+  /** The upload that it was created from, if any. */
   upload: string;
 }
 export type GetImageResponse = Sent<GetImageResponse__Output>;
 
 export interface ImportImageRequest__Output {
-  /** Definitions use it: `image: debian`. */
+  /** The name that VM definitions use, as in `image: debian`. */
   name: string;
-  /** Required. Address (https://, http://), name of a well-known cloud image (`debian-13`), absolute path on the node, or `upload:NAME/BYTES`: what UploadImage took under this name, and its size. */
+  /** Required. An http(s) URL, the name of a well-known cloud image (`debian-13`), an absolute path on the node, or `upload:NAME/BYTES` for a finished upload and its size. */
   source: string;
   /** As in ImportVolumeRequest. */
   checksum: string;
-  /** Empty: the pool `default`, or the only one there is. */
+  /** Defaults to the pool `default`, or to the only pool. */
   pool: string;
-  /** Empty: the node that answers. */
+  /** Defaults to the node that handles the call. */
   node: string;
   requestId: string;
 }
@@ -83,7 +83,7 @@ export type ImportImageRequest = Sent<ImportImageRequest__Output>;
 export interface ImportImageResponse__Output {
   image: Image__Output | null;
   taskId: string;
-  /** For a well-known cloud image: where its checksum is from, and whether a signature was checked. For people. */
+  /** For a well-known cloud image: where its checksum came from, and whether a signature was verified. */
   verification: string;
 }
 export type ImportImageResponse = Sent<ImportImageResponse__Output>;
@@ -93,11 +93,11 @@ export interface CaptureImageRequest__Output {
   name: string;
   /** Name or id of a VM, whose first disk becomes the image. */
   vm: string;
-  /** In place of vm: POOL/FILE or id of a volume, such as another disk of a VM. */
+  /** Instead of `vm`: a volume, by POOL/FILE or id. */
   volume: string;
   /** As in ImportImageRequest. */
   pool: string;
-  /** Every vdc may use it. Otherwise only the vdc that the volume belongs to, unless that is `default`, whose images are for all. */
+  /** Make the image available to all vdcs. Otherwise only the volume's vdc can use it; images of the vdc `default` are always shared. */
   allVdcs: boolean;
   requestId: string;
 }
@@ -110,35 +110,35 @@ export interface CaptureImageResponse__Output {
 export type CaptureImageResponse = Sent<CaptureImageResponse__Output>;
 
 export interface UploadImageRequest__Output {
-  /** Chosen by the caller for this file: letters, digits, dashes. After a break the same name goes on where the upload stopped. An upload that gets nothing for a day is deleted. */
+  /** A name for this upload: letters, digits and dashes. Reuse it to resume an interrupted upload. Uploads are deleted after a day of inactivity. */
   upload: string;
-  /** Where this piece begins. A piece that does not begin where the earlier ones end is ignored. */
+  /** The offset of this chunk. A chunk that does not directly follow the previous ones is ignored. */
   offset: number;
-  /** At most 3 MiB. Empty: only asks how much has arrived. */
+  /** At most 3 MiB. Send no data to ask how much has been received. */
   data: Buffer;
   /** As in ImportImageRequest, which must name the same pool and node. */
   pool: string;
   node: string;
-  /** Name of the image that is to be made. If there is one already, this is refused at once, and not when all was sent. */
+  /** The name of the future image, so that a name conflict is reported before the upload rather than after it. */
   image: string;
 }
 export type UploadImageRequest = Sent<UploadImageRequest__Output>;
 
 export interface UploadImageResponse__Output {
-  /** The next piece begins here. */
+  /** The offset of the next chunk. */
   receivedBytes: number;
-  /** Name of the node that keeps the upload. The next requests must name it. */
+  /** The node that stores the upload. Later requests must name it. */
   node: string;
   pool: string;
 }
 export type UploadImageResponse = Sent<UploadImageResponse__Output>;
 
 export interface DownloadImageRequest__Output {
-  /** For nodes: id of the copy that the answering node has. */
+  /** Used between nodes: the id of this node's copy. */
   volume: string;
-  /** How many bytes the caller has already. */
+  /** The offset to start from. */
   from: number;
-  /** Name of the image, in place of volume: the answering node finds a copy. */
+  /** The name of the image, instead of `volume`. Any copy is used. */
   image: string;
 }
 export type DownloadImageRequest = Sent<DownloadImageRequest__Output>;
@@ -157,7 +157,7 @@ export interface DeleteImageRequest__Output {
 export type DeleteImageRequest = Sent<DeleteImageRequest__Output>;
 
 export interface DeleteImageResponse__Output {
-  /** One for each copy. */
+  /** One task per copy. */
   taskIds: string[];
 }
 export type DeleteImageResponse = Sent<DeleteImageResponse__Output>;

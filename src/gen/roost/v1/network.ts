@@ -42,7 +42,7 @@ export interface Network__Output {
 }
 export type Network = Sent<Network__Output>;
 
-/** A port on every node that leads to a port of a VM. It is deleted when the VM releases its address. */
+/** Forwards a port on every node to a port of a VM. It is deleted when the VM releases its address. */
 export interface PortForward__Output {
   name: string;
   /** Defaults to tcp. One of: tcp, udp. */
@@ -61,14 +61,14 @@ export interface PortForward__Output {
 }
 export type PortForward = Sent<PortForward__Output>;
 
-/** A network as one node has it. */
+/** The status of a network on one node. */
 export interface NetworkNode__Output {
   node: string;
-  /** bridged: VMs reach each other and are reached. outgoing: the node may make no bridges, so VMs only reach out. Empty: it is not there. */
+  /** `bridged`: full connectivity. `outgoing`: the node cannot create bridges, so VMs have outbound access only. Empty if the network is not set up. */
   mode: string;
-  /** Why VMs on the node are not on the network as they should be; empty if they are. */
+  /** Why the network is not working on this node. Empty if it is. */
   problem: string;
-  /** By which the node itself reaches VMs; empty if it has none. */
+  /** The address from which the node reaches VMs, if any. */
   address: string;
 }
 export type NetworkNode = Sent<NetworkNode__Output>;
@@ -98,7 +98,7 @@ export interface Firewall__Output {
 export type Firewall = Sent<Firewall__Output>;
 
 export interface ListLeasesRequest__Output {
-  /** Empty: of all networks. */
+  /** Empty for all networks. */
   network: string;
   consistency: Consistency;
   pageSize: number;

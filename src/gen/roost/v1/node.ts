@@ -5,45 +5,45 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 export interface NodeService {
   ListNodes: Rpc<ListNodesRequest__Output, ListNodesResponse__Output>;
   GetNode: Rpc<GetNodeRequest__Output, GetNodeResponse__Output>;
-  /** The node and its fencing as they are, and again after each change of what is told here. Ends with the node's removal. */
+  /** Streams the node and its fencing state, now and after every change, until the node is removed. */
   WatchNode: Rpc<WatchNodeRequest__Output, WatchNodeResponse__Output>;
-  /** Everything leaves the node, live or, if allowed, by a restart elsewhere; nothing new lands on it until UndrainNode. With dry_run only what would happen is answered. */
+  /** Moves all VMs off the node, by live migration or, if allowed, by restarting them elsewhere. No VMs are placed on it until UndrainNode. With `dry_run`, only returns the plan. */
   DrainNode: Rpc<DrainNodeRequest__Output, DrainNodeResponse__Output>;
-  /** Ends a drain, done or not: the node is as it was found. */
+  /** Cancels a drain or ends maintenance, and returns the node to its previous state. */
   UndrainNode: Rpc<UndrainNodeRequest__Output, UndrainNodeResponse__Output>;
-  /** Nothing new lands on a disabled node; what runs there goes on. */
+  /** Stops placing VMs on the node. Its running VMs are not affected. */
   DisableNode: Rpc<DisableNodeRequest__Output, DisableNodeResponse__Output>;
   EnableNode: Rpc<EnableNodeRequest__Output, EnableNodeResponse__Output>;
-  /** Makes sure that a node that does not answer is off, by its power devices; or takes the operator's word for it. Returns when the attempt is committed; ListFencing shows what becomes of it. */
+  /** Powers off an unreachable node through its fence devices, or records the operator's confirmation that it is off. Returns when the attempt has started; follow it with ListFencing. */
   FenceNode: Rpc<FenceNodeRequest__Output, FenceNodeResponse__Output>;
-  /** A power device of a node, new or in the place of the one of its name. It is asked for its power state first. */
+  /** Adds or replaces a fence device, after checking that it reports a power state. */
   SetFencing: Rpc<SetFencingRequest__Output, SetFencingResponse__Output>;
   UnsetFencing: Rpc<UnsetFencingRequest__Output, UnsetFencingResponse__Output>;
-  /** The devices, without their secrets, and the last attempt of each node. */
+  /** Lists fence devices, without secrets, and each node's last fence attempt. */
   ListFencing: Rpc<ListFencingRequest__Output, ListFencingResponse__Output>;
-  /** Asks a node's devices for their power state, from the answering node. */
+  /** Queries the power state of a node's fence devices. */
   TestFencing: Rpc<TestFencingRequest__Output, TestFencingResponse__Output>;
-  /** Labels, zone, partition: from the next placement on. */
+  /** Changes labels, zone or partition. Affects only future placements. */
   UpdateNode: Rpc<UpdateNodeRequest__Output, UpdateNodeResponse__Output>;
-  /** Takes a node out for good; returns when it is done, or with what is in the way. */
+  /** Removes a node permanently. Returns when it is removed, or with what blocks the removal. */
   RemoveNode: Rpc<RemoveNodeRequest__Output, RemoveNodeResponse__Output>;
-  /** The answering node is reached at another address from now on. It goes on listening at the old one until its agent starts anew. */
+  /** Changes the address of the node that handles the call. It also listens on the old address until its agent restarts. */
   SetNodeAddress: Rpc<SetNodeAddressRequest__Output, SetNodeAddressResponse__Output>;
-  /** For nodes: whether the caller is reached at these addresses from the answering node. */
+  /** Used between nodes: checks that the caller is reachable at these addresses. */
   ReachNode: Rpc<ReachNodeRequest__Output, ReachNodeResponse__Output>;
-  /** Parks the claims of the answering node and stops its agent; VMs keep running. */
+  /** Parks this node's claims and stops its agent. Its VMs keep running. */
   StopAgent: Rpc<StopAgentRequest__Output, StopAgentResponse__Output>;
-  /** Gives the answering node a part of a program or package that it is to run. Only root on a node that votes may do this. */
+  /** Uploads one chunk of a roost binary or package to this node. Needs root on a voter. */
   SendProgram: Rpc<SendProgramRequest__Output, SendProgramResponse__Output>;
-  /** Begins an upgrade of the answering node to a program that was sent, or with dry_run only says what it would do. Refused if the program is not signed, is older than the running one, or does not fit the cluster. Only root on a node that votes may do this. */
+  /** Starts upgrading this node to an uploaded binary or package. Fails if it is unsigned, older, or incompatible with the cluster. With `dry_run`, only checks. Needs root on a voter. */
   UpgradeNode: Rpc<UpgradeNodeRequest__Output, UpgradeNodeResponse__Output>;
-  /** How far the last upgrade of the answering node is, or how it ended. */
+  /** Returns the progress or result of this node's last upgrade. */
   GetUpgrade: Rpc<GetUpgradeRequest__Output, GetUpgradeResponse__Output>;
-  /** What a node's agent and keeper have written to their logs, oldest line first. Followed, new lines come as they are written. */
+  /** Streams the logs of a node's agent and keeper, oldest line first. */
   WatchLog: Rpc<WatchLogRequest__Output, WatchLogResponse__Output>;
-  /** What the hypervisor of the answering node says of a VM that no roost has made. For nodes, which ask each other when it is adopted. */
+  /** Used between nodes: describes an unmanaged libvirt VM on this node, in order to adopt it. */
   DescribeForeign: Rpc<DescribeForeignRequest__Output, DescribeForeignResponse__Output>;
-  /** What there is on the answering node: domains, volumes, registrations with its keeper. */
+  /** Lists the domains, volumes and keeper registrations on this node. */
   InspectNode: Rpc<InspectNodeRequest__Output, InspectNodeResponse__Output>;
 }
 
@@ -78,46 +78,46 @@ export interface Node__Output {
   bridges: string[];
   peerId: number;
   reserveMib: number;
-  /** A VM of one partition never lands in another. */
+  /** VMs run only on nodes of their own partition. */
   partition: string;
-  /** Null where the agent could not find it out. */
+  /** Null if the agent could not determine it. */
   cpuTopology: CpuTopology__Output | null;
-  /** Models and features that a guest can have here; only in GetNode. */
+  /** The CPU models and features available to guests. Only set by GetNode. */
   cpuModels: string[];
   cpuFeatures: string[];
-  /** What VMs can have here besides a BIOS: uefi, uefi-secure; only in GetNode. */
+  /** The firmware available besides BIOS: uefi, uefi-secure. Only set by GetNode. */
   firmwares: string[];
-  /** VMs can have a TPM here; only in GetNode. */
+  /** Whether VMs can have a TPM. Only set by GetNode. */
   tpm: boolean;
-  /** What the executables of the node's probes folder printed, for requirements and rank, and what went wrong with them. */
+  /** The values printed by the node's probes, for use in `requirements` and `rank`, and any probe errors. */
   values: { [key: string]: string };
   probeProblems: string[];
-  /** What is wrong with the node itself, in a few words each. */
+  /** Short descriptions of problems on the node. */
   problems: string[];
-  /** Measured, in coarse steps; unset where it is not measured. */
+  /** Measured free memory, rounded. Unset if it is not measured. */
   freeMemoryMib?: number | undefined;
   _freeMemoryMib?: "freeMemoryMib" | undefined;
   cpuUsedPercent?: number | undefined;
   _cpuUsedPercent?: "cpuUsedPercent" | undefined;
-  /** Logical CPUs that belong to one VM alone. */
+  /** Logical CPUs that are dedicated to a VM. */
   pinnedCpus: number;
-  /** Joined as a witness: no VM ever lands there. */
+  /** The node is a witness and never runs VMs. */
   witness: boolean;
   /** The node is never promoted to voter. */
   nonVoter: boolean;
-  /** Somebody has said that it goes for good, and it is not gone yet. */
+  /** The node is being removed. */
   removing: boolean;
-  /** What is waited for with it, and until when; empty if for nothing. */
+  /** What the node is waiting for, if anything. */
   waitingFor: string;
-  /** When its certificate ends, wall clock ms; 0 where it has not said so yet. It is renewed long before. */
+  /** When its certificate expires, or 0 if unknown. Certificates are renewed automatically. */
   certificateExpiresAtMs: number;
-  /** The last sign of life of a node that is unreachable, wall clock ms; 0 for all others. */
+  /** The last heartbeat of an unreachable node. 0 for other nodes. */
   unreachableSinceMs: number;
-  /** Its VMs are to leave, or have left. */
+  /** Set while the node is draining or in maintenance. */
   drain: Drain__Output | null;
-  /** A planned restart is under way: nobody recovers its VMs before. 0: not parked. */
+  /** During a planned restart, the time until which its VMs do not fail over. Otherwise 0. */
   parkedUntilMs: number;
-  /** VMs that no roost has made. Those that run are counted in cpus_used and memory_used_mib. */
+  /** Unmanaged libvirt VMs. Running ones count toward cpus_used and memory_used_mib. */
   foreign: ForeignVm__Output[];
 }
 export type Node = Sent<Node__Output>;
@@ -134,21 +134,21 @@ export type ForeignVm = Sent<ForeignVm__Output>;
 export interface Drain__Output {
   actor: string;
   startedAtMs: number;
-  /** 0: none. */
+  /** 0 for no time limit. */
   limitMs: number;
   allowRestart: boolean;
   parallel: number;
-  /** Nothing runs there any more. */
+  /** No VMs are running on the node. */
   done: boolean;
   blocked: DrainBlock__Output[];
 }
 export type Drain = Sent<Drain__Output>;
 
-/** A VM that cannot leave now. */
+/** A VM that currently cannot leave the node. */
 export interface DrainBlock__Output {
   vm: string;
   reasons: string[];
-  /** Waiting does not help: it shall run, and has files in a pool that is local to the node. */
+  /** Waiting will not help, because the VM has files in a local pool. */
   permanent: boolean;
 }
 export type DrainBlock = Sent<DrainBlock__Output>;
@@ -158,7 +158,7 @@ export interface DrainStep__Output {
   vm: string;
   /** One of: migrate, restart, wait, blocked. */
   action: "migrate" | "restart" | "wait" | "blocked";
-  /** For migrate. */
+  /** The target node, for `migrate`. */
   to: string;
   reasons: string[];
 }
@@ -167,11 +167,11 @@ export type DrainStep = Sent<DrainStep__Output>;
 export interface DrainNodeRequest__Output {
   node: string;
   dryRun: boolean;
-  /** After it the drain is given up and the node is as it was; 0 for never. */
+  /** Cancel the drain after this time. 0 for no limit. */
   limitMs: number;
-  /** VMs that cannot move while they run are shut down and started elsewhere. */
+  /** Shut down VMs that cannot be live-migrated, and start them elsewhere. */
   allowRestart: boolean;
-  /** VMs that leave at once; 0 for 2. */
+  /** How many VMs to migrate at once. Defaults to 2. */
   parallel: number;
   requestId: string;
 }
@@ -204,23 +204,23 @@ export type CpuTopology = Sent<CpuTopology__Output>;
 
 export interface NumaNode__Output {
   id: number;
-  /** Ids of logical CPUs, threads of one core beside each other. */
+  /** Logical CPU ids, with sibling threads adjacent. */
   cpus: number[];
   memoryMib: number;
 }
 export type NumaNode = Sent<NumaNode__Output>;
 
 export interface WatchLogRequest__Output {
-  /** Empty: the answering node. */
+  /** Defaults to the node that handles the call. */
   node: string;
-  /** How many of the last lines; 0: 200. */
+  /** How many lines to return from the end of the log. Defaults to 200. */
   lines: number;
   follow: boolean;
 }
 export type WatchLogRequest = Sent<WatchLogRequest__Output>;
 
 export interface WatchLogResponse__Output {
-  /** Wall clock of the node; 0 if the line has no time. */
+  /** By the node's clock. 0 if the line has no timestamp. */
   timeMs: number;
   /** One of: debug, info, warn, error. */
   level: "debug" | "info" | "warn" | "error";
@@ -232,7 +232,7 @@ export interface UpdateNodeRequest__Output {
   node: string;
   setLabels: { [key: string]: string };
   removeLabels: string[];
-  /** Unset leaves it as it is; empty takes it away. */
+  /** Unset leaves it unchanged. An empty string removes it. */
   zone?: string | undefined;
   _zone?: "zone" | undefined;
   partition?: string | undefined;
@@ -293,7 +293,7 @@ export type WatchNodeRequest = Sent<WatchNodeRequest__Output>;
 
 export interface WatchNodeResponse__Output {
   node: Node__Output | null;
-  /** Null without devices. */
+  /** Null if the node has no fence devices. */
   fencing: NodeFencing__Output | null;
 }
 export type WatchNodeResponse = Sent<WatchNodeResponse__Output>;
@@ -322,7 +322,7 @@ export type EnableNodeResponse = Sent<EnableNodeResponse__Output>;
 
 export interface FenceNodeRequest__Output {
   node: string;
-  /** The operator has seen that the node is off: no device is asked. */
+  /** The operator confirms that the node is powered off. No fence device is used. */
   confirmed: boolean;
   requestId: string;
 }
@@ -330,7 +330,7 @@ export type FenceNodeRequest = Sent<FenceNodeRequest__Output>;
 
 export interface FenceNodeResponse__Output {
   node: Node__Output | null;
-  /** Of the attempt that is under way; 0 with confirmed. */
+  /** The number of the attempt in progress. 0 with `confirmed`. */
   attempt: number;
 }
 export type FenceNodeResponse = Sent<FenceNodeResponse__Output>;
@@ -338,23 +338,23 @@ export type FenceNodeResponse = Sent<FenceNodeResponse__Output>;
 export interface FenceDevice__Output {
   /** Unique among the node's devices. */
   name: string;
-  /** All devices of a level must be off together; the next level is tried when one is not. 0 is 1. */
+  /** All devices of a level must be off at the same time; if that fails, the next level is tried. Defaults to 1. */
   level: number;
-  /** redfish, or a program that speaks the fence-agents' contract: fence_ipmilan. */
+  /** `redfish`, or a fence agent such as fence_ipmilan. */
   agent: string;
   options: { [key: string]: string };
   /** Only in requests. */
   secrets: { [key: string]: string };
-  /** Only in answers: the names of the secrets that are set. */
+  /** Only in responses: the names of the stored secrets. */
   secretNames: string[];
-  /** From the request to the observed off; 0 is 30 s. */
+  /** How long to wait for the node to power off. Defaults to 30 seconds. */
   timeoutMs: number;
 }
 export type FenceDevice = Sent<FenceDevice__Output>;
 
 export interface FenceStep__Output {
   atMs: number;
-  /** Node that tried; empty for what concerns none. */
+  /** The node that performed the step, if any. */
   node: string;
   text: string;
 }
@@ -364,15 +364,15 @@ export interface FenceAttempt__Output {
   id: number;
   /** One of: open, done, failed, cancelled. `done`: the node was confirmed to be powered off. */
   state: "open" | "done" | "failed" | "cancelled";
-  /** By the leader itself, not by an order. */
+  /** Started by the leader rather than by an operator. */
   auto: boolean;
   actor: string;
   reason: string;
   startedAtMs: number;
   tries: number;
-  /** Node that is at it; empty between tries. */
+  /** The node that is performing it. Empty between tries. */
   executor: string;
-  /** The last few. */
+  /** The most recent steps. */
   steps: FenceStep__Output[];
 }
 export type FenceAttempt = Sent<FenceAttempt__Output>;
@@ -388,7 +388,7 @@ export type NodeFencing = Sent<NodeFencing__Output>;
 export interface SetFencingRequest__Output {
   node: string;
   device: FenceDevice__Output | null;
-  /** Without asking the device, or what its agent knows of options. */
+  /** Do not contact the device, or check the options against its agent. */
   skipValidation: boolean;
   requestId: string;
 }
@@ -401,7 +401,7 @@ export type SetFencingResponse = Sent<SetFencingResponse__Output>;
 
 export interface UnsetFencingRequest__Output {
   node: string;
-  /** Empty for all. */
+  /** Empty for all devices. */
   device: string;
   requestId: string;
 }
@@ -440,16 +440,16 @@ export type TestedFenceDevice = Sent<TestedFenceDevice__Output>;
 
 export interface TestFencingResponse__Output {
   devices: TestedFenceDevice__Output[];
-  /** Name of the node that asked them. */
+  /** The node that queried the devices. */
   testedFrom: string;
 }
 export type TestFencingResponse = Sent<TestFencingResponse__Output>;
 
 export interface RemoveNodeRequest__Output {
   node: string;
-  /** It does not answer and never will; refused for a node that is alive. */
+  /** The node has failed permanently. Rejected if the node is responding. */
   dead: boolean;
-  /** Only with dead: the operator has seen that the machine is off. Ends its claims, so that its VMs may start elsewhere at once. */
+  /** With `dead`: the operator confirms that the host is powered off, so its VMs can start elsewhere immediately. */
   confirmed: boolean;
   requestId: string;
 }
@@ -461,7 +461,7 @@ export interface RemoveNodeResponse__Output {
 export type RemoveNodeResponse = Sent<RemoveNodeResponse__Output>;
 
 export interface SetNodeAddressRequest__Output {
-  /** host or host:port of its API; without a port it keeps its own. Other nodes use the port after it. */
+  /** The API's host or host:port. Without a port, the current one is kept. Nodes use the next port among themselves. */
   address: string;
 }
 export type SetNodeAddressRequest = Sent<SetNodeAddressRequest__Output>;
@@ -472,33 +472,33 @@ export interface SetNodeAddressResponse__Output {
 export type SetNodeAddressResponse = Sent<SetNodeAddressResponse__Output>;
 
 export interface ReachNodeRequest__Output {
-  /** host:port each. */
+  /** Each is host:port. */
   addresses: string[];
 }
 export type ReachNodeRequest = Sent<ReachNodeRequest__Output>;
 
 export interface ReachNodeResponse__Output {
-  /** Those of the addresses at which somebody else answers, or nobody. */
+  /** The addresses at which the caller did not respond. */
   unreachable: string[];
 }
 export type ReachNodeResponse = Sent<ReachNodeResponse__Output>;
 
 export interface StopAgentRequest__Output {
-  /** How long the claims stay parked; 0 takes ten minutes. */
+  /** How long the claims stay parked. Defaults to ten minutes. */
   parkMs: number;
-  /** Stop without a word to the others: for a node without quorum, left out or removed. Its HA VMs end with their claims. */
+  /** Stop without notifying the cluster, for a node that has no quorum or was removed. Its HA VMs stop when their claims expire. */
   withoutParking: boolean;
-  /** The keeper must end with it: refused while VMs under HA run here. */
+  /** Stop the keeper too. Rejected while HA VMs are running on the node. */
   all: boolean;
 }
 export type StopAgentRequest = Sent<StopAgentRequest__Output>;
 
 export interface StopAgentResponse__Output {
-  /** 0: not parked. */
+  /** 0 if the claims were not parked. */
   parkedMs: number;
-  /** Without this node too few voters are there: until one is back nothing can be changed, and HA VMs of all nodes end with their claims. */
+  /** The cluster loses quorum without this node: it becomes read-only, and HA VMs on all nodes stop when their claims expire. */
   losesQuorum: boolean;
-  /** VMs under HA that run here, by name: the keeper stays for them. */
+  /** The HA VMs on this node, for which the keeper keeps running. */
   haVms: string[];
 }
 export type StopAgentResponse = Sent<StopAgentResponse__Output>;
@@ -521,19 +521,19 @@ export type DetachedDisk = Sent<DetachedDisk__Output>;
 
 export interface InspectNodeResponse__Output {
   nodeId: string;
-  /** Of the replicated state that the node had when it looked. */
+  /** The node's revision at the time of the inspection. */
   revision: number;
-  /** Why its hypervisor could not be asked; empty if it could. */
+  /** Why its hypervisor could not be queried. Empty on success. */
   hypervisorProblem: string;
   domains: FoundDomain__Output[];
-  /** Why its keeper could not be asked; empty if it could. */
+  /** Why its keeper could not be queried. Empty on success. */
   keeperProblem: string;
   registrations: FoundRegistration__Output[];
-  /** Volumes of VMs only. */
+  /** Only volumes that belong to VMs. */
   volumes: FoundVolume__Output[];
   /** Pools that could not be listed. */
   missingPools: PoolStatus__Output[];
-  /** Open with the hypervisor, that of this look not counted. */
+  /** Open hypervisor sessions, excluding this inspection's own. */
   sessions: number;
   detachedDisks: DetachedDisk__Output[];
 }
@@ -543,7 +543,7 @@ export interface FoundDomain__Output {
   vmId: string;
   generation: number;
   name: string;
-  /** defined, running, paused, shutting-down. */
+  /** The libvirt state: defined, running, paused or shutting-down. */
   state: string;
 }
 export type FoundDomain = Sent<FoundDomain__Output>;
@@ -551,7 +551,7 @@ export type FoundDomain = Sent<FoundDomain__Output>;
 export interface FoundRegistration__Output {
   vmId: string;
   generation: number;
-  /** live, dying, gone. */
+  /** The keeper's phase: live, dying or gone. */
   phase: string;
 }
 export type FoundRegistration = Sent<FoundRegistration__Output>;
@@ -566,17 +566,17 @@ export interface FoundVolume__Output {
 export type FoundVolume = Sent<FoundVolume__Output>;
 
 export interface SendProgramRequest__Output {
-  /** Of the whole file, in hex. */
+  /** The SHA-256 of the whole file, in hex. */
   sha256: string;
   size: number;
-  /** Where this part begins: as many bytes as the node has. Without data the node only says how many it has. */
+  /** The offset of this chunk, which must equal the bytes received so far. Send no data to ask for that number. */
   offset: number;
   data: Buffer;
 }
 export type SendProgramRequest = Sent<SendProgramRequest__Output>;
 
 export interface SendProgramResponse__Output {
-  /** Bytes of the file that the node has. */
+  /** The bytes received so far. */
   received: number;
 }
 export type SendProgramResponse = Sent<SendProgramResponse__Output>;
@@ -600,7 +600,7 @@ export type GetUpgradeRequest__Output = Record<never, never>;
 export type GetUpgradeRequest = Sent<GetUpgradeRequest__Output>;
 
 export interface GetUpgradeResponse__Output {
-  /** Null: there was none. */
+  /** Null if the node has never been upgraded. */
   upgrade: Upgrade__Output | null;
 }
 export type GetUpgradeResponse = Sent<GetUpgradeResponse__Output>;
@@ -608,13 +608,13 @@ export type GetUpgradeResponse = Sent<GetUpgradeResponse__Output>;
 export interface Upgrade__Output {
   /** One of: planned, running, done, failed, same. `same`: the node already runs this program. */
   phase: "planned" | "running" | "done" | "failed" | "same";
-  /** Versions with their commits: 0.1.0 (abcdef0). */
+  /** Versions with their commits, such as `0.1.0 (abcdef0)`. */
   from: string;
   to: string;
   /** Why it failed, and what to do. */
   reason: string;
   hint: string;
-  /** Of the file, in hex. */
+  /** The SHA-256 of the file, in hex. */
   sha256: string;
   beganMs: number;
   endedMs: number;
@@ -636,7 +636,7 @@ export interface DescribeForeignResponse__Output {
   isLocalTime: boolean;
   disks: ForeignDisk__Output[];
   nics: ForeignNic__Output[];
-  /** Parts that only this host has; why it cannot be adopted; what it would not have any more. For people. */
+  /** For display: what ties the VM to this host, what prevents adopting it, and what it would lose. */
   bound: string[];
   faults: string[];
   leftOut: string[];

@@ -3,25 +3,25 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface PolicyService {
-  /** What is wrong with policies, also under the loss of any one node or zone. Changes nothing. */
+  /** Checks policies for conflicts, also after the failure of any one node or zone. Changes nothing. */
   LintPolicies: Rpc<LintPoliciesRequest__Output, LintPoliciesResponse__Output>;
   ListZones: Rpc<ListZonesRequest__Output, ListZonesResponse__Output>;
   SetZone: Rpc<SetZoneRequest__Output, SetZoneResponse__Output>;
 }
 
-/** One rule for its members. Exactly one of: nodes (by name, by label, or both), zones, place. */
+/** A placement rule for a group of VMs. Set exactly one of: nodes (by name, label or both), zones, place. */
 export interface Policy__Output {
   id: string;
   name: string;
-  /** Unset is true. */
+  /** Defaults to true. */
   enabled?: boolean | undefined;
   _enabled?: "enabled" | undefined;
   /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes. */
   rule: string;
-  /** Of preferences: higher first, then by id. Unset takes 1. */
+  /** The priority of a preference; higher wins. Defaults to 1. */
   weight?: number | undefined;
   _weight?: "weight" | undefined;
-  /** VMs by name, id or unique prefix of an id; names in answers. */
+  /** VMs, by name, id or unique id prefix. Responses contain names. */
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
@@ -32,40 +32,40 @@ export interface Policy__Output {
   /** One of: same-node, different-nodes, or empty. */
   place: string;
   revision: number;
-  /** In answers: the names of all VMs that are members now. */
+  /** In responses: the names of all current members. */
   vms: string[];
-  /** Running members that are not where the policy wants them; at most 200. */
+  /** Up to 200 running members that violate the policy. */
   violations: PolicyViolation__Output[];
 }
 export type Policy = Sent<Policy__Output>;
 
-/** What is wrong with policies. */
+/** A problem with one or more policies. */
 export interface PolicyFinding__Output {
-  /** impossible, no-node, no-members, one-zone, prefer-secondary, no-room, after-loss. */
+  /** The kind of problem: impossible, no-node, no-members, one-zone, prefer-secondary, no-room or after-loss. */
   code: string;
-  /** error, warning. */
+  /** Either error or warning. */
   severity: string;
   message: string;
-  /** The smallest set that causes it: without any one of them it does not happen. */
+  /** The smallest set of policies that causes the problem. */
   policies: string[];
   vms: string[];
-  /** Names of nodes, or `zone NAME`, each of whose loss alone brings it about; empty if nothing has to fail. */
+  /** Nodes, or `zone NAME`, whose failure would cause the problem. Empty if it exists already. */
   lost: string[];
 }
 export type PolicyFinding = Sent<PolicyFinding__Output>;
 
-/** A running VM that is not where a policy wants it. */
+/** A running VM that violates a policy. */
 export interface PolicyViolation__Output {
   policy: string;
   vm: string;
   node: string;
-  /** must be on n1, n2 */
+  /** What the policy requires, such as `must be on n1, n2`. */
   wish: string;
 }
 export type PolicyViolation = Sent<PolicyViolation__Output>;
 
 export interface LintPoliciesRequest__Output {
-  /** Linted as if they were on beside those of the cluster; empty lints all that are on. */
+  /** Policies to check as if they were enabled in addition to the existing ones. If empty, all enabled policies are checked. */
   drafts: Policy__Output[];
   /** Only these, by name or id. */
   policies: string[];
@@ -75,14 +75,14 @@ export type LintPoliciesRequest = Sent<LintPoliciesRequest__Output>;
 export interface LintPoliciesResponse__Output {
   findings: PolicyFinding__Output[];
   violations: PolicyViolation__Output[];
-  /** False if not every loss could be tried within the limit. */
+  /** False if the search limit was reached before all failures were checked. */
   complete: boolean;
 }
 export type LintPoliciesResponse = Sent<LintPoliciesResponse__Output>;
 
 export interface Zone__Output {
   name: string;
-  /** primary, secondary; empty for none. */
+  /** Either primary or secondary. Empty if the zone has no role. */
   role: string;
   /** Names of its nodes. */
   nodes: string[];
@@ -102,7 +102,7 @@ export type ListZonesResponse = Sent<ListZonesResponse__Output>;
 
 export interface SetZoneRequest__Output {
   zone: string;
-  /** primary, secondary, or none. */
+  /** Either primary, secondary or none. */
   role: string;
   requestId: string;
 }

@@ -6,7 +6,7 @@ export interface PoolService {
   GetPoolSecrets: Rpc<GetPoolSecretsRequest__Output, GetPoolSecretsResponse__Output>;
   /** The storage drivers, with their settings. */
   ListPoolDrivers: Rpc<ListPoolDriversRequest__Output, ListPoolDriversResponse__Output>;
-  /** A node is to use the pool's folder as it finds it: on a new disk, or left by a node or pool that is no more. Deletes nothing in it. */
+  /** Lets a node use the pool's directory as it is: on a new disk, or left behind by a removed node or pool. Deletes nothing. */
   TakeOverPool: Rpc<TakeOverPoolRequest__Output, TakeOverPoolResponse__Output>;
 }
 
@@ -38,10 +38,10 @@ export type Pool = Sent<Pool__Output>;
 export interface PoolFinding__Output {
   /** One of: error, warning. */
   severity: "error" | "warning";
-  /** Names of the nodes that have it. */
+  /** The affected nodes. */
   nodes: string[];
   message: string;
-  /** What to do about it. */
+  /** How to fix it. */
   hint: string;
 }
 export type PoolFinding = Sent<PoolFinding__Output>;
@@ -52,9 +52,9 @@ export interface PoolOnNode__Output {
   problem: string;
   totalBytes: number;
   freeBytes: number;
-  /** Of a shared pool: type and source of its file system, `nfs4 san:/vms`; empty: not found out. */
+  /** For a shared pool, the type and source of its file system, such as `nfs4 san:/vms`. Empty if unknown. */
   fileSystem: string;
-  /** What its volumes take once their guests have filled them. One node counts that for a shared pool; the others say 0. */
+  /** The provisioned size of its volumes. For a shared pool, one node reports it and the others report 0. */
   promisedBytes: number;
 }
 export type PoolOnNode = Sent<PoolOnNode__Output>;
@@ -85,7 +85,7 @@ export type PoolSetting = Sent<PoolSetting__Output>;
 
 export interface TakeOverPoolRequest__Output {
   name: string;
-  /** Empty for a shared pool: any node that answers. */
+  /** Can be empty for a shared pool. */
   node: string;
   requestId: string;
 }

@@ -528,7 +528,7 @@ export type GetPolicyResponse = Sent<GetPolicyResponse__Output>;
 export interface CreatePolicyRequest__Output {
   /** Required. */
   name: string;
-  /** VMs by name, id or unique prefix of an id; names in answers. */
+  /** VMs, by name, id or unique id prefix. Responses contain names. */
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
@@ -540,10 +540,10 @@ export interface CreatePolicyRequest__Output {
   nodeLabels: { [key: string]: string };
   /** Names of zones, or `primary`, `secondary`. */
   zones: string[];
-  /** Of preferences: higher first, then by id. Unset takes 1. */
+  /** The priority of a preference; higher wins. Defaults to 1. */
   weight?: number | undefined;
   _weight?: "weight" | undefined;
-  /** Unset is true. */
+  /** Defaults to true. */
   enabled?: boolean | undefined;
   _enabled?: "enabled" | undefined;
   /** Repeating a request with the same id returns the first response. */
@@ -562,7 +562,7 @@ export type CreatePolicyResponse = Sent<CreatePolicyResponse__Output>;
 export interface UpdatePolicyRequest__Output {
   /** Required. */
   name: string;
-  /** VMs by name, id or unique prefix of an id; names in answers. */
+  /** VMs, by name, id or unique id prefix. Responses contain names. */
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
@@ -574,10 +574,10 @@ export interface UpdatePolicyRequest__Output {
   nodeLabels: { [key: string]: string };
   /** Names of zones, or `primary`, `secondary`. */
   zones: string[];
-  /** Of preferences: higher first, then by id. Unset takes 1. */
+  /** The priority of a preference; higher wins. Defaults to 1. */
   weight?: number | undefined;
   _weight?: "weight" | undefined;
-  /** Unset is true. */
+  /** Defaults to true. */
   enabled?: boolean | undefined;
   _enabled?: "enabled" | undefined;
   /** Repeating a request with the same id returns the first response. */

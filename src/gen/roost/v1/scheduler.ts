@@ -4,24 +4,24 @@ import type { Consistency, ReadInfo__Output, Remedy__Output } from "./common.ts"
 import type { PendingReason__Output, VmDefinition__Output } from "./vm.ts";
 
 export interface SchedulerService {
-  /** Regenerates every node's verdict on a VM's last decision, or an earlier one, by planning again on the view of then. */
+  /** Replays a VM's placement decision on the state of that time, and returns the verdict for every node. */
   ExplainVm: Rpc<ExplainVmRequest__Output, ExplainVmResponse__Output>;
-  /** Plans a recorded stretch again: the same bytes, or who would be elsewhere under other settings. */
+  /** Replays recorded plans, to verify them or to see how other settings would have changed them. */
   ReplayPlans: Rpc<ReplayPlansRequest__Output, ReplayPlansResponse__Output>;
-  /** Plays statements on a copy of the state with the production code; changes nothing. */
+  /** Runs a what-if script on a copy of the state, using the real scheduler. Changes nothing. */
   WhatIf: Rpc<WhatIfRequest__Output, WhatIfResponse__Output>;
-  /** Live migrations that would even out the cluster, step by step, each proven to fit; moves nothing. */
+  /** Plans a series of live migrations that would balance the cluster. Changes nothing. */
   PlanRebalance: Rpc<PlanRebalanceRequest__Output, PlanRebalanceResponse__Output>;
-  /** The cluster as a plan file (docs/reference/planfile.md). */
+  /** Exports the cluster as a plan file (docs/reference/planfile.md). */
   ExportPlanFile: Rpc<ExportPlanFileRequest__Output, ExportPlanFileResponse__Output>;
 }
 
 export interface ExplainVmRequest__Output {
-  /** Name, id or the beginning of an id. */
+  /** Name, id or unique prefix of an id. */
   vm: string;
-  /** Revision of the decision; 0 for the last one. */
+  /** The revision of the decision. Defaults to the latest one. */
   revision: number;
-  /** A node for which to say the smallest change that would make the VM fit now, or `all`; empty for none. */
+  /** A node name, or `all`: also return the smallest change that would make the VM fit there now. */
   whyNot: string;
   consistency: Consistency;
 }
@@ -31,17 +31,17 @@ export interface ExplainVmResponse__Output {
   vmId: string;
   vm: string;
   state: string;
-  /** Where it is now; empty for nowhere. */
+  /** The VM's current node, if any. */
   node: string;
-  /** Absent if no scheduler of this cluster has decided about it. */
+  /** Absent if the VM has never been scheduled in this cluster. */
   decision: PlacementDecision__Output | null;
-  /** Every node at the moment of the decision, the best first; empty where it cannot be regenerated. */
+  /** The verdict for every node at the time of the decision, best first. Empty if the decision cannot be replayed. */
   verdicts: NodeVerdict__Output[];
-  /** The plan made again is the recorded one, byte for byte. */
+  /** The replayed plan is identical to the recorded one. */
   identical: boolean;
-  /** Why it cannot be regenerated, or what differs; empty if all is well. */
+  /** Why the decision cannot be replayed, or how the replay differs. Empty otherwise. */
   problem: string;
-  /** Every node as things are now; only for a VM that waits. */
+  /** For a pending VM, the current verdict for every node. */
   verdictsNow: NodeVerdict__Output[];
   whyNot: WhyNot__Output[];
   read: ReadInfo__Output | null;
@@ -49,30 +49,30 @@ export interface ExplainVmResponse__Output {
 export type ExplainVmResponse = Sent<ExplainVmResponse__Output>;
 
 export interface PlacementDecision__Output {
-  /** Of the command that carried it, and of the view it was made on. */
+  /** The revisions of the decision, and of the state that it was based on. */
   revision: number;
   viewRevision: number;
   atMs: number;
-  /** Empty if no node would do. */
+  /** Empty if no node was suitable. */
   node: string;
-  /** Lowest wins; absent if none. */
+  /** The lowest score wins. Absent if there is none. */
   score?: number | undefined;
   _score?: "score" | undefined;
-  /** Nodes refused, by reason code. */
+  /** The number of rejected nodes, by reason code. */
   refused: { [key: string]: number };
-  /** The best at that moment, at most 5. */
+  /** Up to five of the best nodes at that time. */
   top: NodeScore__Output[];
   /** One of: balanced, compact, search, or empty. `proven` is set if no plan places more of the VMs that were planned together. */
   method: "balanced" | "compact" | "search" | "";
   proven: boolean;
-  /** VMs planned together, and how many of them each way placed; empty where the certificate is out of retention, -1 where a way was not tried. */
+  /** How many VMs were planned together, and how many each method placed. Empty if the plan is no longer stored; -1 for a method that was not tried. */
   vms: number;
   placedBalanced: number;
   placedCompact: number;
   placedSearch: number;
   seed: string;
   digest: string;
-  /** It moved there live, and for what: no plan was recorded, so method, scores and numbers of VMs are empty. Empty: it was placed. */
+  /** Set if the VM was live-migrated there rather than placed. In that case there is no plan, method or score. */
   migrationReason: string;
 }
 export type PlacementDecision = Sent<PlacementDecision__Output>;
@@ -87,17 +87,17 @@ export interface NodeVerdict__Output {
   nodeId: string;
   node: string;
   chosen: boolean;
-  /** Lowest wins; absent if refused. */
+  /** The lowest score wins. Absent if the node was rejected. */
   score?: number | undefined;
   _score?: "score" | undefined;
-  /** The score's halves; absent where another rule scored. */
+  /** The two parts of the score. Absent if another scoring rule was used. */
   cpuScore?: number | undefined;
   _cpuScore?: "cpuScore" | undefined;
   memoryScore?: number | undefined;
   _memoryScore?: "memoryScore" | undefined;
   /** 0 is preferred; a higher tier is used only if no lower one is left. */
   tier: number;
-  /** All reasons against it in the order of the filter chain. */
+  /** All reasons for rejecting the node, in filter order. */
   refusals: Refusal__Output[];
 }
 export type NodeVerdict = Sent<NodeVerdict__Output>;
@@ -112,13 +112,13 @@ export type Refusal = Sent<Refusal__Output>;
 export interface WhyNot__Output {
   node: string;
   fits: boolean;
-  /** False if none of the changes known helps. */
+  /** False if no known change would make the VM fit. */
   possible: boolean;
-  /** All are needed together; no smaller set does. */
+  /** A minimal set of changes, all of which are needed. */
   changes: PlacementChange__Output[];
-  /** Other sets of as few. */
+  /** Other sets of the same size. */
   alternatives: PlacementChanges__Output[];
-  /** False if not every set of as few changes was tried. */
+  /** False if not all sets of this size were tried. */
   exact: boolean;
 }
 export type WhyNot = Sent<WhyNot__Output>;
@@ -132,16 +132,16 @@ export interface PlacementChange__Output {
   /** One of: state, label, request, move, policy, network, storage, stop, shrink, definition, setting. */
   kind: "state" | "label" | "request" | "move" | "policy" | "network" | "storage" | "stop" | "shrink" | "definition" | "setting";
   text: string;
-  /** Absent: no single command makes this change. */
+  /** Absent if no single command makes this change. */
   remedy: Remedy__Output | null;
 }
 export type PlacementChange = Sent<PlacementChange__Output>;
 
 export interface ReplayPlansRequest__Output {
-  /** Revisions of the commands that carried plans, both included; 0 for the oldest and the newest kept. */
+  /** An inclusive range of revisions. 0 means the oldest or newest stored. */
   fromRevision: number;
   toRevision: number;
-  /** Settings that shall be others than they were. */
+  /** Settings to override in the replay. */
   settings: { [key: string]: string };
   consistency: Consistency;
 }
@@ -149,7 +149,7 @@ export type ReplayPlansRequest = Sent<ReplayPlansRequest__Output>;
 
 export interface ReplayPlansResponse__Output {
   plans: ReplayedPlan__Output[];
-  /** The oldest revision whose view can be made again. */
+  /** The oldest revision that can be replayed. */
   oldestRevision: number;
   read: ReadInfo__Output | null;
 }
@@ -163,7 +163,7 @@ export interface ReplayedPlan__Output {
   kind: "start" | "recover" | "migrate";
   vms: number;
   placed: number;
-  /** VMs placed by the plan made again; -1 where its view is out of retention. */
+  /** The number of VMs placed in the replay, or -1 if the state of that time is no longer stored. */
   placedOnReplay: number;
   identical: boolean;
   differences: PlanDifference__Output[];
@@ -172,7 +172,7 @@ export type ReplayedPlan = Sent<ReplayedPlan__Output>;
 
 export interface PlanDifference__Output {
   vm: string;
-  /** Empty for no node. */
+  /** Empty if the VM has no node. */
   before: string;
   after: string;
   reasons: PendingReason__Output[];
@@ -180,9 +180,9 @@ export interface PlanDifference__Output {
 export type PlanDifference = Sent<PlanDifference__Output>;
 
 export interface WhatIfRequest__Output {
-  /** Required. `fail n1; add 20 web; drain n2`. */
+  /** Required. For example `fail n1; add 20 web; drain n2`. */
   script: string;
-  /** Models for `add` beside the cluster's own VMs. */
+  /** Templates for `add`, in addition to the cluster's own VMs. */
   definitions: VmDefinition__Output[];
   consistency: Consistency;
 }
@@ -190,9 +190,9 @@ export type WhatIfRequest = Sent<WhatIfRequest__Output>;
 
 export interface WhatIfResponse__Output {
   steps: WhatIfStep__Output[];
-  /** VMs that are wanted and have no node at the end. */
+  /** VMs that should be running but have no node at the end. */
   stranded: StrandedVm__Output[];
-  /** HA VMs that lost their node in a failure, and how many of them run again. */
+  /** How many HA VMs lost their node, and how many of them restarted. */
   haFailed: number;
   haRecovered: number;
   nodes: WhatIfNode__Output[];
@@ -211,7 +211,7 @@ export type WhatIfStep = Sent<WhatIfStep__Output>;
 
 export interface WhatIfMove__Output {
   vm: string;
-  /** Empty for no node. */
+  /** Empty if the VM has no node. */
   from: string;
   to: string;
   memoryMib: number;
@@ -240,7 +240,7 @@ export interface WhatIfNode__Output {
 }
 export type WhatIfNode = Sent<WhatIfNode__Output>;
 
-/** Shares of the ready nodes' memory limits that VMs hold; spread is the standard deviation. */
+/** Memory allocation of the ready nodes, as fractions of their limits. `spread` is the standard deviation. */
 export interface MemoryBalance__Output {
   mean: number;
   spread: number;
@@ -249,13 +249,13 @@ export interface MemoryBalance__Output {
 export type MemoryBalance = Sent<MemoryBalance__Output>;
 
 export interface PlanRebalanceRequest__Output {
-  /** Memory that may travel in all, MiB; absent for no limit. */
+  /** The maximum total memory to migrate. Absent for no limit. */
   maxMib?: number | undefined;
   _maxMib?: "maxMib" | undefined;
-  /** At most so many migrations; absent for no limit. */
+  /** The maximum number of migrations. Absent for no limit. */
   maxSteps?: number | undefined;
   _maxSteps?: "maxSteps" | undefined;
-  /** Stop when no migration lowers the score by so much; absent for 0.001. */
+  /** Stop when no migration improves the score by this much. Defaults to 0.001. */
   minGain?: number | undefined;
   _minGain?: "minGain" | undefined;
   consistency: Consistency;
@@ -263,15 +263,15 @@ export interface PlanRebalanceRequest__Output {
 export type PlanRebalanceRequest = Sent<PlanRebalanceRequest__Output>;
 
 export interface PlanRebalanceResponse__Output {
-  /** Of the view that was planned on. */
+  /** The revision that the plan is based on. */
   viewRevision: number;
-  /** Standard deviations of memory and of vCPUs in use over the ready nodes, added up; 0 is even. */
+  /** The sum of the standard deviations of memory and vCPU allocation across ready nodes. 0 is perfectly balanced. */
   scoreBefore: number;
   scoreAfter: number;
   movedMib: number;
   /** Why there are no more steps. One of: min-gain, max-mib, max-steps. */
   stopReason: "min-gain" | "max-mib" | "max-steps";
-  /** In this order: each is proven with those before it done. */
+  /** In order: each step is valid once the previous ones are done. */
   steps: RebalanceStep__Output[];
   read: ReadInfo__Output | null;
 }
@@ -281,12 +281,12 @@ export interface RebalanceStep__Output {
   vm: string;
   from: string;
   to: string;
-  /** What travels. */
+  /** The memory to transfer. */
   memoryMib: number;
-  /** Of the whole cluster. */
+  /** The score of the whole cluster. */
   scoreBefore: number;
   scoreAfter: number;
-  /** The target just before: with the VM added both are within their limits, while the VM still counts on its source. */
+  /** The target's allocation before this step. The VM fits on both nodes for the duration of the migration. */
   usedMib: number;
   limitMib: number;
   vcpus: number;
@@ -294,20 +294,20 @@ export interface RebalanceStep__Output {
   /** Absent if vCPUs are not limited. */
   limitVcpus?: number | undefined;
   _limitVcpus?: "limitVcpus" | undefined;
-  /** CPUs of its own there, where it asks for them. */
+  /** The CPUs dedicated to the VM on the target, if it is pinned. */
   cpus: number[];
 }
 export type RebalanceStep = Sent<RebalanceStep__Output>;
 
 export interface ExportPlanFileRequest__Output {
-  /** With the history, so that the file can be replayed. */
+  /** Include the scheduler's history, so that the file can be replayed. */
   history: boolean;
   consistency: Consistency;
 }
 export type ExportPlanFileRequest = Sent<ExportPlanFileRequest__Output>;
 
 export interface ExportPlanFileResponse__Output {
-  /** JSON. */
+  /** The plan file, as JSON. */
   text: string;
   read: ReadInfo__Output | null;
 }

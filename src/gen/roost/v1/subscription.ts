@@ -2,15 +2,15 @@
 import type { Rpc, Sent } from "../../message.ts";
 
 export interface SubscriptionService {
-  /** Says that the reader has dealt with all events up to a revision. It never goes back, so it may be repeated. */
+  /** Acknowledges all events up to a revision. Idempotent: the position never moves backward. */
   AcknowledgeEvents: Rpc<AcknowledgeEventsRequest__Output, AcknowledgeEventsResponse__Output>;
 }
 
 export interface Subscription__Output {
   name: string;
-  /** A user's name; root@ for root of any node. */
+  /** A user name, or `root@` for root on any node. */
   owner: string;
-  /** Events up to and with this revision are not sent again. */
+  /** Events up to and including this revision are not sent again. */
   acknowledged: number;
   acknowledgedAtMs: number;
   /** One of: current, behind, overrun. An overrun subscription has missed events that are no longer stored. */
@@ -20,7 +20,7 @@ export interface Subscription__Output {
 export type Subscription = Sent<Subscription__Output>;
 
 export interface AcknowledgeEventsRequest__Output {
-  /** Its name. An admin names that of another user as OWNER/NAME. */
+  /** The subscription's name. Admins can refer to another user's as OWNER/NAME. */
   subscription: string;
   revision: number;
 }

@@ -6,26 +6,26 @@ export interface TaskService {
   /** Newest first. */
   ListTasks: Rpc<ListTasksRequest__Output, ListTasksResponse__Output>;
   GetTask: Rpc<GetTaskRequest__Output, GetTaskResponse__Output>;
-  /** The task now and at each change of it; the stream ends with the task. */
+  /** Streams the task, now and after every change, until it finishes. */
   WatchTask: Rpc<WatchTaskRequest__Output, WatchTaskResponse__Output>;
-  /** Waiting, it is dropped; running, its present job is ended and what was done is undone. */
+  /** Cancels a task. If it is running, its current job is aborted and completed jobs are rolled back. */
   CancelTask: Rpc<CancelTaskRequest__Output, CancelTaskResponse__Output>;
   /** Runs a job on a VM in the background. It blocks no other task of the VM, and follows the VM to another node. */
   StartTask: Rpc<StartTaskRequest__Output, StartTaskResponse__Output>;
 }
 
-/** How many jobs may run at the same time. */
+/** Concurrency limits for jobs. */
 export interface LimitService {
   ListLimits: Rpc<ListLimitsRequest__Output, ListLimitsResponse__Output>;
-  /** Which pools a task's jobs need, and who is before it. */
+  /** Shows which slots a task's jobs need, and what is ahead of them in the queue. */
   ExplainLimits: Rpc<ExplainLimitsRequest__Output, ExplainLimitsResponse__Output>;
 }
 
 export interface Task__Output {
-  /** `t12`. */
+  /** For example `t12`. */
   id: string;
   number: number;
-  /** deploy, recover, shutdown, force-shutdown, restart, force-restart, pause, unpause, delete, migrate, move-disks, import-volume, delete-volume. */
+  /** For example deploy, recover, shutdown, restart, delete, migrate, move-disks or import-volume. */
   action: string;
   /** One of: vm, volume, image, network, node. */
   objectKind: "vm" | "volume" | "image" | "network" | "node";
@@ -35,33 +35,33 @@ export interface Task__Output {
   /** One of: waiting, running, rolling-back, done, failed, cancelled, unknown. */
   state: "waiting" | "running" | "rolling-back" | "done" | "failed" | "cancelled" | "unknown";
   actor: string;
-  /** Why it was made: `asked`, `attempt 2 of 6 after: …`. */
+  /** Why the task was created, such as a user's request or a retry. */
   cause: string;
   createdAtMs: number;
-  /** 0 where it has not come to that. */
+  /** 0 until that has happened. */
   startedAtMs: number;
   endedAtMs: number;
   targetNode: string;
   jobs: Job__Output[];
-  /** Who wants it to end; empty if nobody does. */
+  /** Who cancelled it, if anyone. */
   cancelledBy: string;
   cancelledAtMs: number;
-  /** The first failure; null if there was none. */
+  /** The first failure, if any. */
   error: TaskError__Output | null;
-  /** What it waits for now. */
+  /** What it is currently waiting for. */
   waits: TaskWait__Output[];
-  /** What happened and what to do, in words; empty for a task that is done. */
+  /** What happened and what to do about it. Empty if the task succeeded. */
   summary: string;
   advice: string[];
-  /** The task that goes on where this one ended; empty if there is none. */
+  /** The follow-up task, if any. */
   followedBy: string;
-  /** What it needs beside its object. */
+  /** Other objects that it uses. */
   uses: TaskUse__Output[];
 }
 export type Task = Sent<Task__Output>;
 
 export interface Job__Output {
-  /** Place in the tree: `0`, `1`, `1.0`. */
+  /** The position in the tree, such as `0`, `1` or `1.0`. */
   path: string;
   name: string;
   /** One of: waiting, sent, done, failed, unknown, skipped, undo-waiting, undo-sent, undone. */
@@ -70,19 +70,19 @@ export interface Job__Output {
   node: string;
   nodeId: string;
   generation: number;
-  /** Pool whose slot it holds; empty for none. */
+  /** The slot pool that it occupies, if any. */
   slot: string;
   sentAtMs: number;
   endedAtMs: number;
-  /** What went wrong last; null if nothing did. */
+  /** The most recent error, if any. */
   error: TaskError__Output | null;
   retryAtMs: number;
   steps: TaskStep__Output[];
-  /** Null where nothing measures it. */
+  /** Null if the job does not report progress. */
   progress: JobProgress__Output | null;
-  /** What its undo does; empty where it has none. */
+  /** The action that rolls it back, if any. */
   undo: string;
-  /** Setting of its time limit, and that limit now; empty and 0 for none. */
+  /** The setting that controls its timeout, and that timeout. Empty and 0 if it has none. */
   limitSetting: string;
   limitMs: number;
   /** Its parameters as a JSON object. Empty if it has none. */
@@ -102,7 +102,7 @@ export interface TaskUse__Output {
 export type TaskUse = Sent<TaskUse__Output>;
 
 export interface TaskError__Output {
-  /** timeout, disk-held, cancelled, lost, or the kind of the fault. */
+  /** Either timeout, disk-held, cancelled, lost, or the kind of error. */
   code: string;
   message: string;
   hint: string;
@@ -119,7 +119,7 @@ export type TaskStep = Sent<TaskStep__Output>;
 export interface JobProgress__Output {
   description: string;
   done: number;
-  /** 0: not known. */
+  /** 0 if unknown. */
   total: number;
   /** One of: bytes, percent. */
   unit: "bytes" | "percent";
@@ -127,14 +127,14 @@ export interface JobProgress__Output {
 export type JobProgress = Sent<JobProgress__Output>;
 
 export interface TaskWait__Output {
-  /** Job that waits; empty: the task as a whole. */
+  /** The waiting job. Empty if the whole task is waiting. */
   path: string;
   /** One of: turn, scheduler, slot, node, back-off, guest, worker. */
   kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker";
   text: string;
-  /** Wall clock at which it is over; 0: not known. */
+  /** When the wait ends, or 0 if unknown. */
   untilMs: number;
-  /** With slot: the pool, and place in its queue, from 1. */
+  /** For `slot`: the slot pool, and the position in its queue, from 1. */
   pool: string;
   queuePosition: number;
 }
@@ -144,7 +144,7 @@ export interface ListTasksRequest__Output {
   consistency: Consistency;
   pageSize: number;
   pageToken: string;
-  /** Name, id or unique prefix of an id; also the id of a VM that is gone. */
+  /** Name, id or unique prefix of an id. The id of a deleted VM also works. */
   vm: string;
   node: string;
   /** Only these states; `open` is waiting, running and rolling-back. */
@@ -186,7 +186,7 @@ export interface StartTaskRequest__Output {
   vm: string;
   /** Required. The name of the job. `roost task start --help` lists the jobs and their parameters. */
   job: string;
-  /** Write a string parameter as it is, and any other as JSON. */
+  /** Strings are passed as they are, and other values as JSON. */
   params: { [key: string]: string };
   requestId: string;
 }
@@ -225,13 +225,13 @@ export interface LimitPool__Output {
   kind: "compute" | "device" | "backup";
   /** Name of the node, or of the device or backup manager. */
   connection: string;
-  /** Empty: of the connection as a whole. */
+  /** Empty for the limit of the whole connection. */
   vdc: string;
   limit: number;
-  /** Which setting says so, or that the driver has no more. */
+  /** The setting or driver that imposes the limit. */
   reason: string;
   holders: LimitHolder__Output[];
-  /** In the order in which they get their turn. */
+  /** In queue order. */
   waiting: LimitHolder__Output[];
 }
 export type LimitPool = Sent<LimitPool__Output>;
@@ -242,7 +242,7 @@ export interface LimitHolder__Output {
   job: string;
   objectName: string;
   vdc: string;
-  /** Since when it holds the slot, or waits for one. */
+  /** When it acquired the slot, or started waiting for one. */
   sinceMs: number;
 }
 export type LimitHolder = Sent<LimitHolder__Output>;
@@ -260,16 +260,16 @@ export interface ExplainLimitsResponse__Output {
 }
 export type ExplainLimitsResponse = Sent<ExplainLimitsResponse__Output>;
 
-/** One job of the task and the slot it takes. */
+/** One job of the task and the slot that it needs. */
 export interface LimitExplanation__Output {
   path: string;
   job: string;
   state: string;
-  /** Null: it takes no slot, or it is not known yet of which pool, `reason` says. */
+  /** Null if the job needs no slot or its pool is not known yet; see `reason`. */
   pool: LimitPool__Output | null;
-  /** From 1; 0: it does not wait for a slot. */
+  /** The position in the queue, from 1. 0 if it is not waiting for a slot. */
   queuePosition: number;
-  /** How long until its turn, judged by the jobs before; -1: nothing to go by. */
+  /** The estimated wait, based on earlier jobs. -1 if there is no estimate. */
   expectedMs: number;
   reason: string;
 }

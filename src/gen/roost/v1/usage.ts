@@ -3,18 +3,18 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { UnreachableNode__Output } from "./doctor.ts";
 
 export interface UsageService {
-  /** Asks all nodes. Those that do not answer are named. */
+  /** Collects current usage from all nodes, and lists those that did not respond. */
   ListUsage: Rpc<ListUsageRequest__Output, ListUsageResponse__Output>;
-  /** One VM's or one node's, oldest first. */
+  /** Returns the usage history of one VM or node, oldest first. */
   GetUsageHistory: Rpc<GetUsageHistoryRequest__Output, GetUsageHistoryResponse__Output>;
-  /** What a node tells Prometheus, in its text format 0.0.4. Programs read the same at /metrics. */
+  /** Returns a node's metrics in the Prometheus text format 0.0.4, as served at /metrics. */
   GetMetrics: Rpc<GetMetricsRequest__Output, GetMetricsResponse__Output>;
 }
 
 export interface Usage__Output {
-  /** How busy its CPUs are on average, 0 to 100. */
+  /** Average CPU utilization, 0 to 100. */
   cpuPercent: number;
-  /** Of a node: what is not available for anything new. Of a VM: what its process takes on the node. */
+  /** For a node, the memory that is not available. For a VM, the memory that its process uses on the node. */
   memoryBytes: number;
   /** Bytes per second. */
   diskReadRate: number;
@@ -45,9 +45,9 @@ export interface VmUsage__Output {
 export type VmUsage = Sent<VmUsage__Output>;
 
 export interface ListUsageRequest__Output {
-  /** Only these nodes and their VMs; empty: all. */
+  /** Only these nodes and their VMs. Empty for all. */
   nodes: string[];
-  /** Only what the answering node has measured itself. Nodes ask each other for this. */
+  /** Used between nodes: return only this node's own measurements. */
   localOnly: boolean;
 }
 export type ListUsageRequest = Sent<ListUsageRequest__Output>;
@@ -60,32 +60,32 @@ export interface ListUsageResponse__Output {
 export type ListUsageResponse = Sent<ListUsageResponse__Output>;
 
 export interface GetUsageHistoryRequest__Output {
-  /** One of the two. */
+  /** Set either `vm` or `node`. */
   vm: string;
   node: string;
-  /** How far back, up to a day; 0: an hour. The further back, the further apart are the points: 5 s, 1 min, 5 min. */
+  /** How far back to go, up to a day. Defaults to an hour. Longer windows have coarser points: 5 seconds, 1 minute or 5 minutes apart. */
   windowMs: number;
-  /** Only what the answering node has measured itself. */
+  /** Return only this node's own measurements. */
   localOnly: boolean;
 }
 export type GetUsageHistoryRequest = Sent<GetUsageHistoryRequest__Output>;
 
 export interface GetUsageHistoryResponse__Output {
   stepMs: number;
-  /** Where nothing was measured, there is no point. */
+  /** Periods without measurements have no points. */
   points: UsagePoint__Output[];
 }
 export type GetUsageHistoryResponse = Sent<GetUsageHistoryResponse__Output>;
 
 export interface UsagePoint__Output {
-  /** The middle of the time for which it is the average. */
+  /** The midpoint of the averaged interval. */
   atMs: number;
   usage: Usage__Output | null;
 }
 export type UsagePoint = Sent<UsagePoint__Output>;
 
 export interface GetMetricsRequest__Output {
-  /** Empty: the node that answers. */
+  /** Defaults to the node that handles the call. */
   node: string;
 }
 export type GetMetricsRequest = Sent<GetMetricsRequest__Output>;

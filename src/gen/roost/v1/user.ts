@@ -2,38 +2,38 @@
 import type { Rpc, Sent } from "../../message.ts";
 
 export interface UserService {
-  /** Who calls, what he may do, and which nodes take his calls. */
+  /** Returns the caller's identity and roles, and the nodes that they can call. */
   GetCaller: Rpc<GetCallerRequest__Output, GetCallerResponse__Output>;
   ListUsers: Rpc<ListUsersRequest__Output, ListUsersResponse__Output>;
   GetUser: Rpc<GetUserRequest__Output, GetUserResponse__Output>;
-  /** The first user has to be an admin. Before there is one, everybody with a certificate of the cluster may do everything. */
+  /** Creates a user. The first one must be an admin; until it exists, any certificate of the cluster has full access. */
   CreateUser: Rpc<CreateUserRequest__Output, CreateUserResponse__Output>;
   UpdateUser: Rpc<UpdateUserRequest__Output, UpdateUserResponse__Output>;
-  /** How people can log in. For the page before a login, so it needs no certificate. */
+  /** Lists the available login methods. Needs no certificate. */
   GetLoginMethods: Rpc<GetLoginMethodsRequest__Output, GetLoginMethodsResponse__Output>;
-  /** By name and password. Needs no certificate, and is asked of nodes that vote only. The session is sent like a token. */
+  /** Logs in with a password. Needs no certificate, and works only on voters. Send the returned session as a bearer token. */
   Login: Rpc<LoginRequest__Output, LoginResponse__Output>;
-  /** Begins a login at the identity provider: the user has to open the URL in a browser. Needs no certificate. */
+  /** Starts a login at the identity provider, and returns the URL to open in a browser. Needs no certificate. */
   BeginProviderLogin: Rpc<BeginProviderLoginRequest__Output, BeginProviderLoginResponse__Output>;
-  /** Ends it, after the provider has sent the browser back. */
+  /** Completes the login after the provider has redirected the browser back. */
   FinishProviderLogin: Rpc<FinishProviderLoginRequest__Output, FinishProviderLoginResponse__Output>;
-  /** A link that logs a browser in as the caller: good once, for a minute, also without a quorum. Only the node that answers knows it. */
+  /** Creates a link that logs a browser in as the caller. It is valid once, for a minute, on this node, and works without quorum. */
   CreateLoginLink: Rpc<CreateLoginLinkRequest__Output, CreateLoginLinkResponse__Output>;
-  /** The session of such a link. Needs no certificate. */
+  /** Exchanges a login link for a session. Needs no certificate. */
   UseLoginLink: Rpc<UseLoginLinkRequest__Output, UseLoginLinkResponse__Output>;
   /** Returns a single-use ticket for each other voter, with which a browser continues its session there. Needs a session, but no quorum. */
   CreateHandoverLinks: Rpc<CreateHandoverLinksRequest__Output, CreateHandoverLinksResponse__Output>;
   /** Exchanges a handover ticket for the session that requested it. Needs no certificate. */
   UseHandoverTicket: Rpc<UseHandoverTicketRequest__Output, UseHandoverTicketResponse__Output>;
-  /** The identity provider (OpenID Connect) at which users may log in. Its roles follow from claims. */
+  /** Returns the OpenID Connect identity provider, with the rules that map claims to roles. */
   GetProvider: Rpc<GetProviderRequest__Output, GetProviderResponse__Output>;
   SetProvider: Rpc<SetProviderRequest__Output, SetProviderResponse__Output>;
   UnsetProvider: Rpc<UnsetProviderRequest__Output, UnsetProviderResponse__Output>;
-  /** Ends the session that makes this call, on all nodes. */
+  /** Ends the caller's current session on all nodes. */
   EndSession: Rpc<EndSessionRequest__Output, EndSessionResponse__Output>;
   /** Ends all sessions of the caller. */
   EndSessions: Rpc<EndSessionsRequest__Output, EndSessionsResponse__Output>;
-  /** Ends his sessions, too. Has no request id: a repeat does the same. */
+  /** Sets a password and ends the user's sessions. Idempotent, so it takes no request id. */
   SetPassword: Rpc<SetPasswordRequest__Output, SetPasswordResponse__Output>;
   /** Generates a secret for an authenticator app. Nothing is stored until EnableTotp confirms it. */
   CreateTotpSecret: Rpc<CreateTotpSecretRequest__Output, CreateTotpSecretResponse__Output>;
@@ -41,19 +41,19 @@ export interface UserService {
   EnableTotp: Rpc<EnableTotpRequest__Output, EnableTotpResponse__Output>;
   /** Disables the caller's two-factor authentication, or lets an admin reset another user's. */
   DisableTotp: Rpc<DisableTotpRequest__Output, DisableTotpResponse__Output>;
-  /** Ends all certificates, tokens and sessions that the user has now, and his password. He stays a user, and may be given new ones. */
+  /** Revokes the user's password, certificates, tokens and sessions. The user remains, and can get new credentials. */
   RevokeUser: Rpc<RevokeUserRequest__Output, RevokeUserResponse__Output>;
   DeleteUser: Rpc<DeleteUserRequest__Output, DeleteUserResponse__Output>;
-  /** Its text is in this answer and nowhere else. Callers send it as metadata: `authorization: Bearer TEXT`. */
+  /** Creates an API token, which is returned only once. Send it as metadata: `authorization: Bearer TOKEN`. */
   CreateUserToken: Rpc<CreateUserTokenRequest__Output, CreateUserTokenResponse__Output>;
   RevokeUserToken: Rpc<RevokeUserTokenRequest__Output, RevokeUserTokenResponse__Output>;
 }
 
-/** Roles: viewer, operator, admin. Each may do what those before it may. */
+/** A user's roles. Each of viewer, operator and admin includes the previous one. */
 export interface Grants__Output {
   /** The role in the whole cluster. One of: viewer, operator, admin, none, or empty. In a request, `none` removes it. */
   role: string;
-  /** In single vdcs, by their names. */
+  /** Roles in individual vdcs, by vdc name. */
   vdcs: { [key: string]: string };
 }
 export type Grants = Sent<Grants__Output>;
@@ -75,9 +75,9 @@ export type User = Sent<User__Output>;
 
 export interface UserToken__Output {
   name: string;
-  /** At most these, and never more than the user has at the time of the call. */
+  /** The token's roles, limited to those that the user has at the time of each call. */
   grants: Grants__Output | null;
-  /** Of the methods that change something it may call only these, such as RestartVm. Empty: all that its grants allow. */
+  /** The only mutating methods that it can call, such as RestartVm. Empty for all that its roles allow. */
   allowedMethods: string[];
   createdAtMs: number;
   expiresAtMs: number;
@@ -89,22 +89,22 @@ export type GetCallerRequest__Output = Record<never, never>;
 export type GetCallerRequest = Sent<GetCallerRequest__Output>;
 
 export interface GetCallerResponse__Output {
-  /** `alice`, or `root@NODE` for whoever uses the socket of a node. */
+  /** A user name, or `root@NODE` for calls through a node's local socket. */
   name: string;
   grants: Grants__Output | null;
-  /** Name of the token that was shown; empty: another proof. */
+  /** The name of the API token used, if any. */
   token: string;
-  /** When the certificate, token or session ends, wall clock; 0: never. */
+  /** When the certificate, token or session expires. 0 for never. */
   expiresAtMs: number;
   clusterId: string;
   clusterName: string;
-  /** Those that vote first. */
+  /** Voters come first. */
   endpoints: Endpoint__Output[];
-  /** The answering node. */
+  /** The node that responded. */
   nodeId: string;
   /** The CA's certificate, PEM. */
   caCertificate: string;
-  /** False: the cluster has no users yet, and everybody with a certificate is an admin. */
+  /** False if the cluster has no users yet, so that every certificate has admin access. */
   hasUsers: boolean;
   /** The caller's session is too old for changes that grant access, such as setting another user's password. */
   needsRecentLogin: boolean;
@@ -115,7 +115,7 @@ export interface Endpoint__Output {
   nodeId: string;
   /** host:port of its API. */
   address: string;
-  /** Only nodes that vote take changes, and only they may be shown a token. */
+  /** Only voters accept changes and tokens. */
   voter: boolean;
 }
 export type Endpoint = Sent<Endpoint__Output>;
@@ -158,10 +158,10 @@ export type CreateUserResponse = Sent<CreateUserResponse__Output>;
 
 export interface UpdateUserRequest__Output {
   user: string;
-  /** Absent: as it is. */
+  /** Absent leaves it unchanged. */
   description?: string | undefined;
   _description?: "description" | undefined;
-  /** Roles to be given, or with `none` taken away. What is not named stays as it is. */
+  /** Roles to grant, or `none` to remove one. Roles that are not mentioned stay unchanged. */
   grants: Grants__Output | null;
   requestId: string;
 }
@@ -176,7 +176,7 @@ export type GetLoginMethodsRequest__Output = Record<never, never>;
 export type GetLoginMethodsRequest = Sent<GetLoginMethodsRequest__Output>;
 
 export interface GetLoginMethodsResponse__Output {
-  /** URL of the identity provider; empty: there is none. Everybody can have a password. */
+  /** The URL of the identity provider, if any. Password login is always available. */
   provider: string;
 }
 export type GetLoginMethodsResponse = Sent<GetLoginMethodsResponse__Output>;
@@ -250,14 +250,14 @@ export interface UseHandoverTicketResponse__Output {
 export type UseHandoverTicketResponse = Sent<UseHandoverTicketResponse__Output>;
 
 export interface BeginProviderLoginRequest__Output {
-  /** Required. Where the provider sends the browser back to: http://127.0.0.1:PORT/…, or an https address. */
+  /** Required. Where the provider redirects the browser: http://127.0.0.1:PORT/… or an https URL. */
   redirectUri: string;
 }
 export type BeginProviderLoginRequest = Sent<BeginProviderLoginRequest__Output>;
 
 export interface BeginProviderLoginResponse__Output {
   url: string;
-  /** To be kept until the browser is back, for ten minutes at most. */
+  /** Pass this to FinishProviderLogin within ten minutes. */
   ticket: string;
 }
 export type BeginProviderLoginResponse = Sent<BeginProviderLoginResponse__Output>;
@@ -265,7 +265,7 @@ export type BeginProviderLoginResponse = Sent<BeginProviderLoginResponse__Output
 export interface FinishProviderLoginRequest__Output {
   /** Required. */
   ticket: string;
-  /** Required. The whole URL that the browser was sent back to. */
+  /** Required. The full URL that the browser was redirected to. */
   callbackUrl: string;
 }
 export type FinishProviderLoginRequest = Sent<FinishProviderLoginRequest__Output>;
@@ -277,26 +277,26 @@ export interface FinishProviderLoginResponse__Output {
 export type FinishProviderLoginResponse = Sent<FinishProviderLoginResponse__Output>;
 
 export interface Provider__Output {
-  /** URL, below which /.well-known/openid-configuration is. */
+  /** The base URL of /.well-known/openid-configuration. */
   issuer: string;
   clientId: string;
-  /** Empty: `openid profile email`. */
+  /** Defaults to `openid profile email`. */
   scope: string;
-  /** The claim that is the user's name in the cluster; empty: preferred_username. */
+  /** The claim that holds the user name. Defaults to preferred_username. */
   nameClaim: string;
   rules: RoleRule__Output[];
   hasSecret: boolean;
 }
 export type Provider = Sent<Provider__Output>;
 
-/** A user who has this value in this claim gets the role. */
+/** Grants a role to users whose claim has this value. */
 export interface RoleRule__Output {
-  /** Claims within claims: realm_access.roles */
+  /** Use dots for nested claims: realm_access.roles. */
   claim: string;
   value: string;
   /** One of: viewer, operator, admin. */
   role: string;
-  /** Empty: in the whole cluster. */
+  /** Empty for a cluster-wide role. */
   vdc: string;
 }
 export type RoleRule = Sent<RoleRule__Output>;
@@ -305,7 +305,7 @@ export type GetProviderRequest__Output = Record<never, never>;
 export type GetProviderRequest = Sent<GetProviderRequest__Output>;
 
 export interface GetProviderResponse__Output {
-  /** Absent: none is set. */
+  /** Absent if no provider is configured. */
   provider: Provider__Output | null;
 }
 export type GetProviderResponse = Sent<GetProviderResponse__Output>;
@@ -313,7 +313,7 @@ export type GetProviderResponse = Sent<GetProviderResponse__Output>;
 export interface SetProviderRequest__Output {
   /** Required. */
   provider: Provider__Output | null;
-  /** Of the client; empty: the one of before if issuer and client are the same, else none. */
+  /** If empty, the stored secret is kept as long as the issuer and client are unchanged. */
   clientSecret: string;
   requestId: string;
 }
@@ -345,11 +345,11 @@ export type EndSessionsResponse__Output = Record<never, never>;
 export type EndSessionsResponse = Sent<EndSessionsResponse__Output>;
 
 export interface SetPasswordRequest__Output {
-  /** Empty: the caller himself. */
+  /** Defaults to the caller. */
   user: string;
-  /** Empty: he has none any more. */
+  /** Empty removes the password. */
   password: string;
-  /** Needed if the caller changes his own password. */
+  /** Needed when callers change their own password. */
   oldPassword: string;
 }
 export type SetPasswordRequest = Sent<SetPasswordRequest__Output>;
@@ -400,7 +400,7 @@ export type DisableTotpResponse = Sent<DisableTotpResponse__Output>;
 export interface RevokeUserRequest__Output {
   user: string;
   requestId: string;
-  /** Only the certificate with this serial number, in hex. The audit log has it. Empty: everything. */
+  /** Revoke only the certificate with this serial number, in hex, as shown in the audit log. Empty revokes all credentials. */
   serial: string;
 }
 export type RevokeUserRequest = Sent<RevokeUserRequest__Output>;
@@ -418,14 +418,14 @@ export type DeleteUserResponse__Output = Record<never, never>;
 export type DeleteUserResponse = Sent<DeleteUserResponse__Output>;
 
 export interface CreateUserTokenRequest__Output {
-  /** Empty: the caller himself. */
+  /** Defaults to the caller. */
   user: string;
-  /** To tell it from the user's other tokens. */
+  /** Unique among the user's tokens. */
   name: string;
-  /** Absent: all that the user has. */
+  /** Defaults to all of the user's roles. */
   grants: Grants__Output | null;
   allowedMethods: string[];
-  /** 0: 90 days, or less if the caller's own certificate or token ends before. */
+  /** Defaults to 90 days, or less if the caller's own certificate or token expires sooner. */
   ttlMs: number;
   requestId: string;
 }
@@ -435,13 +435,13 @@ export interface CreateUserTokenResponse__Output {
   token: string;
   info: UserToken__Output | null;
   caCertificate: string;
-  /** Those that vote. */
+  /** The voters. */
   endpoints: Endpoint__Output[];
 }
 export type CreateUserTokenResponse = Sent<CreateUserTokenResponse__Output>;
 
 export interface RevokeUserTokenRequest__Output {
-  /** Empty: the caller himself. */
+  /** Defaults to the caller. */
   user: string;
   name: string;
   requestId: string;

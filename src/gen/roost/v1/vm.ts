@@ -3,145 +3,157 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Consistency, FieldViolation__Output, ReadInfo__Output } from "./common.ts";
 
 export interface VmService {
-  /** Answers as soon as the VMs are in the replicated state; never waits for a hypervisor. */
+  /** Creates VMs. Returns as soon as they are committed, without waiting for a hypervisor. */
   CreateVm: Rpc<CreateVmRequest__Output, CreateVmResponse__Output>;
-  /** What preparing the disks of such VMs on the answering node would run into; makes nothing. For nodes, which ask each other for a plan. */
+  /** Used between nodes: checks whether the disks of these VMs could be created on this node. Changes nothing. */
   CheckDisks: Rpc<CheckDisksRequest__Output, CheckDisksResponse__Output>;
-  /** Makes a VM of the cluster of one that the hypervisor of a node has already and that is off. Its disks stay where they are. */
+  /** Imports a stopped libvirt VM into the cluster. Its disks stay where they are. */
   AdoptVm: Rpc<AdoptVmRequest__Output, AdoptVmResponse__Output>;
   ListVms: Rpc<ListVmsRequest__Output, ListVmsResponse__Output>;
   GetVm: Rpc<GetVmRequest__Output, GetVmResponse__Output>;
-  /** Also of a VM that was deleted, as long as the task that deleted it is kept. */
+  /** Returns a VM's state history. Works for a deleted VM while its delete task is still stored. */
   GetVmHistory: Rpc<GetVmHistoryRequest__Output, GetVmHistoryResponse__Output>;
-  /** The VM gets another definition, as a whole. What a running VM cannot take at once waits until it is restarted. */
+  /** Replaces the VM's definition. Changes that cannot be applied to a running VM take effect after its next restart. */
   UpdateVm: Rpc<UpdateVmRequest__Output, UpdateVmResponse__Output>;
   StartVm: Rpc<StartVmRequest__Output, StartVmResponse__Output>;
-  /** Live: a running VM goes on elsewhere; answered when it has begun. Cold: a stopped VM is at home on another node. */
+  /** Starts the live migration of a running VM, or assigns a stopped VM to another node. */
   MigrateVm: Rpc<MigrateVmRequest__Output, MigrateVmResponse__Output>;
-  /** Gives up a live migration under way; the VM goes on where it is. One that was handed over is not taken back. */
+  /** Aborts a live migration, so that the VM keeps running on its source. Has no effect after the handover. */
   AbortMigration: Rpc<AbortMigrationRequest__Output, AbortMigrationResponse__Output>;
   ShutdownVm: Rpc<ShutdownVmRequest__Output, ShutdownVmResponse__Output>;
-  /** Its own disks go with it. A protected VM is refused. */
+  /** Deletes a VM and its own disks. Fails if it has deletion protection. */
   DeleteVm: Rpc<DeleteVmRequest__Output, DeleteVmResponse__Output>;
-  /** Brings a deleted VM back, off, with its definition, disks and addresses. */
+  /** Restores a VM from the trash, stopped, with its definition, disks and addresses. */
   UndeleteVm: Rpc<UndeleteVmRequest__Output, UndeleteVmResponse__Output>;
-  /** Deleted VMs whose disks are kept (setting trash.keepMs). */
+  /** Lists deleted VMs whose disks are still in the trash (see the setting trash.keepMs). */
   ListTrash: Rpc<ListTrashRequest__Output, ListTrashResponse__Output>;
-  /** Deletes their disks now. */
+  /** Permanently deletes VMs in the trash. */
   EmptyTrash: Rpc<EmptyTrashRequest__Output, EmptyTrashResponse__Output>;
-  /** Sets or takes away `protected` of its definition. */
+  /** Turns deletion protection on or off. */
   ProtectVm: Rpc<ProtectVmRequest__Output, ProtectVmResponse__Output>;
-  /** The guest's CPUs stand still, its memory stays. */
+  /** Pauses the guest's CPUs. Its memory stays allocated. */
   PauseVm: Rpc<PauseVmRequest__Output, PauseVmResponse__Output>;
   UnpauseVm: Rpc<UnpauseVmRequest__Output, UnpauseVmResponse__Output>;
   /** Asks the guest to reboot, or resets it. */
   RestartVm: Rpc<RestartVmRequest__Output, RestartVmResponse__Output>;
-  /** The data of lost disks are given up: the next start makes their volumes anew. One that is there then is used as it is. */
+  /** Gives up the data of lost disks, so that the next start recreates their volumes. A volume that has reappeared by then is used as it is. */
   ReplaceDisks: Rpc<ReplaceDisksRequest__Output, ReplaceDisksResponse__Output>;
-  /** A VM that is off gets its own disks, and the state of its firmware and TPM, in another pool. It keeps the old ones until all copies are whole and compared. Then the old files go into the trash. Meanwhile it cannot be started, changed or deleted. */
+  /** Moves a stopped VM's disks, and its firmware and TPM state, to another pool. The originals go to the trash only after all copies are verified. The VM cannot be started, changed or deleted in the meantime. */
   MoveDisks: Rpc<MoveDisksRequest__Output, MoveDisksResponse__Output>;
-  /** The VM now and at each change of it, until the caller hangs up. */
+  /** Streams the VM, now and after every change. */
   WatchVm: Rpc<WatchVmRequest__Output, WatchVmResponse__Output>;
 }
 
-/** Driver-neutral definition. People write it in YAML with the same fields (src/model/vm/definition-format.ts), in this order. */
+/** The driver-neutral definition of a VM. The YAML format has the same fields, in the same order. */
 export interface VmDefinition__Output {
-  /** Required. */
+  /** Required. 1 to 63 lowercase letters, digits and dashes. */
   name: string;
-  /** Required. */
+  /** Required. The number of vCPUs. */
   cpus: number;
-  /** Required. */
+  /** Required. The amount of memory. */
   memoryMib: number;
-  /** As in `uname -m`. One of: x86_64, aarch64, riscv64, ppc64le, s390x, or empty. The default is that of the answering node. */
+  /** The CPU architecture, as in `uname -m`. One of: x86_64, aarch64, riscv64, ppc64le, s390x, or empty. Defaults to that of the node that handles the call. */
   arch: string;
+  /** Direct kernel boot. If unset, the VM boots from its disks. */
   boot: Boot__Output | null;
+  /** Disks and CD drives. */
   disks: Disk__Output[];
+  /** Network interfaces. By default, one on the network `default`. */
   nics: Nic__Output[];
-  /** It has no NIC at all: people write `nics: []`. Unset, and `nics` is empty: it gets one on the network `default`. */
+  /** The VM has no NICs (`nics: []` in YAML). Otherwise an empty `nics` means one NIC on the network `default`. */
   noNics: boolean;
-  /** Unset: the guest gets no seed, and is as its image has it. */
+  /** The cloud-init configuration. If unset, the guest gets no cloud-init disk. */
   context: Context__Output | null;
+  /** Key-value pairs that policies, firewalls and `-l` select by. */
   labels: { [key: string]: string };
-  /** For people: what it is for, whom to ask. May have lines. */
+  /** Free text, such as the VM's purpose and owner. Can have several lines. */
   description: string;
-  /** One of: never, on-failure, always, or empty. The default is on-failure. */
+  /** The restart policy. One of: never, on-failure, always, or empty. The default is on-failure. */
   restart: string;
+  /** High availability. */
   ha: Ha__Output | null;
-  /** Tenant and scope of settings; empty takes default. */
+  /** The vdc that owns the VM. Defaults to `default`. */
   vdc: string;
-  /** Only nodes of this partition; empty is the one without a name. */
+  /** Run only on nodes in this partition. If empty, only on nodes without a partition. */
   partition: string;
-  /** Condition over node values that must hold, and number that replaces the score, highest first: docs/reference/expressions.md. */
+  /** An expression that a node must satisfy to run the VM. */
   requirements: string;
+  /** An expression that replaces the scheduler's score. The node with the highest value wins. */
   rank: string;
-  /** Unset: its CPUs are shared. */
+  /** Dedicated CPUs. If unset, the VM shares CPUs with others. */
   cpuPinning: CpuPinning__Output | null;
+  /** The CPU model and features. */
   cpu: Cpu__Output | null;
   /** CPU sockets; must divide cpus. 0: one socket, except that adopted VMs and VMs created before feature level 5 keep their topology. */
   sockets: number;
-  /** What the firmware tries first: targets of disks, or cdrom for all CDs. The other disks follow, and then the other CDs. */
+  /** The boot order, as disk targets, or `cdrom` for all CDs. Unlisted disks come next, then unlisted CDs. */
   bootOrder: string[];
-  /** What the guest's hardware clock shows. One of: utc, local, or empty. The default is utc; Windows expects local. */
+  /** The time base of the guest's hardware clock. One of: utc, local, or empty. The default is utc; Windows expects local. */
   clock: string;
-  /** One of: bios, uefi, uefi-secure, or empty. The default is bios. `uefi-secure` boots only systems that Microsoft has signed (secure boot). */
+  /** One of: bios, uefi, uefi-secure, or empty. The default is bios. `uefi-secure` enables Secure Boot with Microsoft's keys. */
   firmware: string;
   /** A versioned machine type such as pc-q35-7.2, or latest for the newest that all nodes have at each start. Empty: the VM keeps the one it last ran with. */
   machineType: string;
-  /** A TPM 2.0 of its own, as Windows 11 asks for. */
+  /** Adds a TPM 2.0, which Windows 11 requires. */
   tpm: boolean;
-  /** One of: windows, other, or empty. `windows` gives the guest Hyper-V's interface and the timers that Windows expects. */
+  /** One of: windows, other, or empty. `windows` enables the Hyper-V enlightenments and the timers that Windows expects. */
   os: string;
-  /** It cannot be deleted before that is taken away. */
+  /** Deletion protection. */
   protected: boolean;
-  /** A watchdog device (i6300esb): if the guest starts it and then stops feeding it, the VM has crashed, and restart says what follows. */
+  /** Adds a watchdog device (i6300esb). If the guest arms it and then stops resetting it, the VM counts as crashed and its restart policy applies. */
   watchdog: boolean;
 }
 export type VmDefinition = Sent<VmDefinition__Output>;
 
-/** Logical CPUs of the node that are the VM's alone. */
+/** Dedicates logical CPUs of the node to the VM. */
 export interface CpuPinning__Output {
   /** One of: one, any, or empty. `one`: all CPUs and the memory come from one NUMA node. The default is any. */
   numa: string;
 }
 export type CpuPinning = Sent<CpuPinning__Output>;
 
-/** What the guest sees as its CPU. */
+/** The CPU that the guest sees. */
 export interface Cpu__Output {
-  /** As libvirt names it, or `host`; empty leaves it to the driver. */
+  /** A libvirt CPU model, or `host`. By default, the best model that still allows live migration. */
   model: string;
-  /** Features that the node must have and the guest gets. */
+  /** CPU features that the guest needs. It runs only on nodes that have them. */
   features: string[];
 }
 export type Cpu = Sent<Cpu__Output>;
 
 export interface Boot__Output {
-  /** `POOL/FILE`. */
+  /** The kernel to boot directly, as `POOL/FILE`. */
   kernel: string;
+  /** The initial RAM disk, as `POOL/FILE`. */
   initrd: string;
+  /** The kernel command line. */
   cmdline: string;
 }
 export type Boot = Sent<Boot__Output>;
 
 export interface Disk__Output {
+  /** The pool that stores the disk. */
   pool: string;
-  /** `POOL/FILE` it is made from; empty for an empty disk. */
+  /** The volume to copy, as `POOL/FILE`. Empty for a blank disk. */
   source: string;
-  /** Name of an image that it is made from, instead of a source. Answers have the source that this was. */
+  /** The image to copy, instead of `source`. Responses contain the resolved `source`. */
   image: string;
-  /** 0 takes the source's size. */
+  /** Defaults to the size of the source. */
   sizeBytes: number;
-  /** Unset is true: the VM gets a copy of its own, deleted with it. */
+  /** If true (the default), the VM gets its own copy of the source, which is deleted with the VM. */
   clone?: boolean | undefined;
   _clone?: "clone" | undefined;
   /** One of: raw, qcow2, or empty. The default is qcow2. */
   format: string;
+  /** The device name, such as vda. By default, the next free one. */
   target: string;
   /** One of: virtio, sata, scsi, ide, or empty. */
   bus: string;
   /** One of: disk, cdrom, or empty. */
   device: string;
+  /** The guest cannot write to the disk. */
   readonly: boolean;
-  /** Several VMs may write to the source at once; raw, clone: false, and without image lock. */
+  /** Lets several VMs write to the source at once, without locking. Needs `format: raw` and `clone: false`. */
   shareable: boolean;
   /** One of: none, writeback, writethrough, default, or empty. */
   cache: string;
@@ -150,48 +162,48 @@ export interface Disk__Output {
 }
 export type Disk = Sent<Disk__Output>;
 
-/** What the guest is told at its first boot, by a disk that cloud-init reads (NoCloud). It also gets its addresses by that. Answers have the password, user_data and the contents of files only for operators. For others a text in their place says that they are hidden. */
+/** The guest's cloud-init configuration, including its addresses. For viewers, responses hide the password, user_data and file contents. */
 export interface Context__Output {
-  /** Empty takes the VM's name. */
+  /** Defaults to the VM's name. */
   hostname: string;
-  /** The account that the keys and the password are for, with all rights. Empty takes the image's own. */
+  /** The account that gets the keys, the password and sudo access. Defaults to the image's own user. */
   user: string;
-  /** Public keys, as ~/.ssh/id_ed25519.pub has them. */
+  /** Public keys, in the format of ~/.ssh/id_ed25519.pub. */
   sshKeys: string[];
-  /** Its hash, as `openssl passwd -6` prints it; empty: no password. */
+  /** A password hash, as printed by `openssl passwd -6`. Empty for no password. */
   password: string;
-  /** More for cloud-init, as it is; what it says goes before the rest. */
+  /** Additional cloud-init user-data. It takes precedence over the other fields. */
   userData: string;
-  /** Contents by absolute path in the guest. */
+  /** Files to write, by absolute path in the guest. */
   files: { [key: string]: string };
-  /** Format of the disk from which the guest reads this. One of: nocloud, configdrive, or empty. The default is nocloud. */
+  /** The cloud-init data source. One of: nocloud, configdrive, or empty. The default is nocloud. */
   format: string;
-  /** When this number rises, cloud-init does its work again at the next start. A change never lowers it. */
+  /** Increase this to run cloud-init again at the next start. It never decreases. */
   reruns: number;
 }
 export type Context = Sent<Context__Output>;
 
 export interface Nic__Output {
-  /** A virtual network. Without network and bridge: `default`. */
+  /** A virtual network. Defaults to `default` unless `bridge` is set. */
   network: string;
-  /** Its address in the network; empty takes a free one. */
+  /** The address in that network. By default, a free one. */
   ip: string;
-  /** A bridge that the nodes have. That of a virtual network is made by roost, and need not be named. */
+  /** An existing bridge on the hosts, instead of a virtual network. */
   bridge: string;
-  /** Empty takes the one that belongs to the address in the network, or on a bridge one of its own. */
+  /** By default, derived from the IP address, or generated for a NIC on a bridge. */
   mac: string;
   /** One of: virtio, e1000, e1000e, or empty. */
   model: string;
-  /** A program in the folder nic-scripts of each node's data folder. The node runs it when the card comes up there. */
+  /** A script in the nic-scripts directory of each node's data directory. It runs when the NIC comes up on that node. */
   script: string;
 }
 export type Nic = Sent<Nic__Output>;
 
 export interface Ha__Output {
-  /** Unset: on where all pools are shared. */
+  /** Defaults to true if all of the VM's pools are shared. */
   enabled?: boolean | undefined;
   _enabled?: "enabled" | undefined;
-  /** Higher is recovered first. */
+  /** The restart priority. VMs with a higher number restart first. */
   priority: number;
   /** What happens when its node has no quorum for the duration of a claim. One of: freeze, kill, keep, or empty. `keep`: the VM keeps running, and moves only after a release, a fence or an operator's confirmation. The default is the setting ha.onQuorumLoss. */
   onQuorumLoss: string;
@@ -207,7 +219,7 @@ export interface Vm__Output {
   stateSinceMs: number;
   reason: string;
   definition: VmDefinition__Output | null;
-  /** Node of the claim; empty if no node may run it now. */
+  /** The node that holds the VM's claim, if any. */
   nodeId: string;
   node: string;
   generation: number;
@@ -221,31 +233,31 @@ export interface Vm__Output {
   history: HistoryEntry__Output[];
   failures: number;
   homeNode: string;
-  /** Kept from the scheduler until started by hand. */
+  /** The VM is not scheduled until it is started manually. */
   hold: boolean;
-  /** Only this node will do. */
+  /** The VM must run on this node. */
   requestedNode: string;
-  /** Logical CPUs of its node that are its alone; empty if it is not pinned. */
+  /** The logical CPUs dedicated to the VM. Empty if it is not pinned. */
   pinnedCpus: number[];
-  /** Why it runs without the pinning it asked for; empty if it does not. */
+  /** Why the VM is running without the requested CPU pinning, if it is. */
   unpinnedReason: string;
-  /** Names of the policies that are on and that it is a member of. */
+  /** The enabled policies that apply to the VM. */
   policies: string[];
-  /** Its tasks that have not ended, in the order in which they run. */
+  /** Its unfinished tasks, in execution order. */
   tasks: string[];
-  /** What it waits for, and until when; empty if for nothing. */
+  /** What the VM is waiting for, if anything. */
   waitingFor: string;
-  /** What it will be from its next start on. Unset: that is `definition`. */
+  /** The definition that takes effect after the next restart. Unset if no restart is pending. */
   nextDefinition: VmDefinition__Output | null;
-  /** The fields in which `next_definition` differs, by the names that people write. */
+  /** The fields in which `next_definition` differs, by their YAML names. */
   restartPendingFields: string[];
   /** The machine type that it last ran with, such as pc-i440fx-7.2; empty if none has been recorded. */
   machineType: string;
-  /** In the order of its network cards. */
+  /** In NIC order. */
   addresses: VmAddress__Output[];
-  /** Its guest agent has told its addresses since the VM started. */
+  /** The guest agent has reported addresses since the VM started. */
   hasGuestAgent: boolean;
-  /** Who has quiesced its file systems, and until when; empty and 0 if nobody has. */
+  /** Who froze its file systems, and until when. Empty and 0 if they are not frozen. */
   quiescedBy: string;
   quiescedUntilMs: number;
   /** Set if the request has `with_ha`, and in the dry run of a create. `ha_enabled` only says that HA is enabled. */
@@ -290,16 +302,16 @@ export type HistoryEntry = Sent<HistoryEntry__Output>;
 export interface CreateVmRequest__Output {
   /** Required. */
   definitions: VmDefinition__Output[];
-  /** Only this node will do. */
+  /** The VM must run on this node. */
   node: string;
-  /** Keep from the scheduler. */
+  /** Do not schedule the VMs until they are started manually. */
   hold: boolean;
-  /** Leave it stopped. */
+  /** Create the VMs without starting them. */
   stopped: boolean;
-  /** Create nothing: answer where the VMs would be placed now or why they would wait, and refuse what preparing their disks would run into. */
+  /** Create nothing. Returns where the VMs would be placed or why they would be pending, and fails if their disks could not be created. */
   dryRun: boolean;
   requestId: string;
-  /** With `node`: take it although a preference of a policy, or of zones, is for others. */
+  /** With `node`: use it even if a policy or zone preference favors other nodes. */
   force: boolean;
   /** A login password for the guests, in plain text. Only its hash is stored, as `context.password` of each definition. */
   password: string;
@@ -309,22 +321,22 @@ export type CreateVmRequest = Sent<CreateVmRequest__Output>;
 export interface CreateVmResponse__Output {
   vms: Vm__Output[];
   revision: number;
-  /** For each VM the task that starts it; empty for one that is held or stays off. */
+  /** For each VM, the task that starts it. Empty for a VM that is held or stopped. */
   tasks: string[];
-  /** In a dry run: what could not be found out. */
+  /** In a dry run: checks that could not be performed. */
   skippedChecks: string[];
-  /** What is allowed and seldom meant, such as a MAC address that another VM has, too. */
+  /** Valid but suspicious settings, such as a duplicate MAC address. */
   warnings: string[];
 }
 export type CreateVmResponse = Sent<CreateVmResponse__Output>;
 
 export interface UpdateVmRequest__Output {
   vm: string;
-  /** Required. The VM's `next_definition` if it has one, else its `definition`, with the changes. A NIC without ip and mac keeps those that it has. */
+  /** Required. The VM's `next_definition`, or else its `definition`, with your changes. A NIC without ip and mac keeps its current ones. */
   definition: VmDefinition__Output | null;
-  /** The VM's revision when it was looked at: refused if somebody has changed its definition since. 0: not checked. */
+  /** The revision that the change is based on. The call fails if the definition has changed since. 0 skips the check. */
   revision: number;
-  /** Change nothing: answer how the VM would be. */
+  /** Change nothing, and return the VM as it would be. */
   dryRun: boolean;
   requestId: string;
   /** Proceed even if QEMU holds the only current copy of a disk. */
@@ -334,20 +346,20 @@ export type UpdateVmRequest = Sent<UpdateVmRequest__Output>;
 
 export interface UpdateVmResponse__Output {
   vm: Vm__Output | null;
-  /** What is allowed and seldom meant. */
+  /** Valid but suspicious settings. */
   warnings: string[];
-  /** Gives the running VM its new disks and network cards, and takes others away. Empty: there is nothing to do. */
+  /** The task that hot-plugs and unplugs disks and NICs, if any. */
   task: string;
 }
 export type UpdateVmResponse = Sent<UpdateVmResponse__Output>;
 
 export interface AdoptVmRequest__Output {
   node: string;
-  /** Name or id that it has there. */
+  /** The domain's name or UUID in libvirt. */
   domain: string;
-  /** Its name in the cluster; empty takes the one that it has. */
+  /** The VM's name in the cluster. Defaults to the domain's name. */
   name: string;
-  /** Change nothing: return the VM as it would be. */
+  /** Change nothing, and return the VM as it would be. */
   dryRun: boolean;
   requestId: string;
 }
@@ -355,7 +367,7 @@ export type AdoptVmRequest = Sent<AdoptVmRequest__Output>;
 
 export interface AdoptVmResponse__Output {
   vm: Vm__Output | null;
-  /** What would be different, for people. */
+  /** How the adopted VM differs from the original. */
   notes: string[];
 }
 export type AdoptVmResponse = Sent<AdoptVmResponse__Output>;
@@ -380,11 +392,11 @@ export interface ListVmsRequest__Output {
   consistency: Consistency;
   pageSize: number;
   pageToken: string;
-  /** `key=value` on labels, all must hold. */
+  /** Label selectors as `key=value`. All must match. */
   labels: string[];
-  /** Only VMs of this node. */
+  /** Only VMs on this node. */
   node: string;
-  /** Only these, by id. One that does not exist any more is left out. */
+  /** Only VMs with these ids. Unknown ids are ignored. */
   ids: string[];
   /** Adds the HA verdict of each VM. */
   withHa?: boolean | undefined;
@@ -416,7 +428,7 @@ export interface GetVmResponse__Output {
 export type GetVmResponse = Sent<GetVmResponse__Output>;
 
 export interface GetVmHistoryRequest__Output {
-  /** Name, id or unique prefix of an id; of several deleted VMs of a name the last. */
+  /** Name, id or unique prefix of an id. If several deleted VMs had the name, the most recent one is used. */
   vm: string;
   consistency: Consistency;
 }
@@ -434,7 +446,7 @@ export interface StartVmRequest__Output {
   vm: string;
   node: string;
   requestId: string;
-  /** With `node`: take it although a preference of a policy, or of zones, is for others. */
+  /** With `node`: use it even if a policy or zone preference favors other nodes. */
   force: boolean;
 }
 export type StartVmRequest = Sent<StartVmRequest__Output>;
@@ -447,9 +459,9 @@ export type StartVmResponse = Sent<StartVmResponse__Output>;
 
 export interface MigrateVmRequest__Output {
   vm: string;
-  /** Empty: where the scheduler says; live only. */
+  /** The target node. For a live migration, the scheduler chooses one if this is empty. */
   node: string;
-  /** Take the node although a preference of a policy, or of zones, is for others. Also migrate if QEMU holds the only current copy of a disk. */
+  /** Use the node even if a policy or zone preference favors others, and migrate even if QEMU holds the only current copy of a disk. */
   force: boolean;
   requestId: string;
   /** One of: live, cold, or empty. The default is live for a running VM and cold for a stopped one. */
@@ -459,7 +471,7 @@ export type MigrateVmRequest = Sent<MigrateVmRequest__Output>;
 
 export interface MigrateVmResponse__Output {
   vm: Vm__Output | null;
-  /** Of a live migration; empty for a stopped VM, and for one that is there already. */
+  /** The live migration's task. Empty for a stopped VM, or one that is already on the target. */
   task: string;
 }
 export type MigrateVmResponse = Sent<MigrateVmResponse__Output>;
@@ -490,12 +502,12 @@ export interface ShutdownVmResponse__Output {
 export type ShutdownVmResponse = Sent<ShutdownVmResponse__Output>;
 
 export interface DeleteVmRequest__Output {
-  /** Name, id, or a unique prefix of an id of 8 characters or more. Whoever has looked at the VM names its id: a name may be another VM's by now. */
+  /** Name, id, or a unique id prefix of at least 8 characters. Prefer the id, because the name may belong to another VM by now. */
   vm: string;
   requestId: string;
-  /** The VM's revision when it was looked at: refused if anything of it has changed since. 0: as it is now. */
+  /** The revision that the caller last saw. The call fails if the VM has changed since. 0 skips the check. */
   revision: number;
-  /** Its disks are deleted at once; else they are kept in the trash for a while. */
+  /** Delete the disks immediately instead of moving them to the trash. */
   now: boolean;
   /** Proceed even if QEMU holds the only current copy of a disk. */
   force: boolean;
@@ -511,9 +523,9 @@ export interface DeleteVmResponse__Output {
 export type DeleteVmResponse = Sent<DeleteVmResponse__Output>;
 
 export interface UndeleteVmRequest__Output {
-  /** Name that it had, id, or a unique prefix of an id. */
+  /** The former name, the id, or a unique prefix of the id. */
   vm: string;
-  /** Empty: the name that it had. */
+  /** Defaults to the former name. */
   name: string;
   requestId: string;
 }
@@ -540,9 +552,9 @@ export interface TrashedVm__Output {
   name: string;
   deletedAtMs: number;
   deletedBy: string;
-  /** When its disks are deleted for good. */
+  /** When its disks are deleted permanently. */
   expiresAtMs: number;
-  /** Its disks, as POOL/FILE, and their sizes together as far as they are known. */
+  /** Its disks, as POOL/FILE, and their total known size. */
   volumes: string[];
   sizeBytes: number;
   vdc: string;
@@ -550,21 +562,21 @@ export interface TrashedVm__Output {
 export type TrashedVm = Sent<TrashedVm__Output>;
 
 export interface EmptyTrashRequest__Output {
-  /** Names or ids; none: all. */
+  /** Names or ids. Empty for all. */
   vms: string[];
   requestId: string;
 }
 export type EmptyTrashRequest = Sent<EmptyTrashRequest__Output>;
 
 export interface EmptyTrashResponse__Output {
-  /** That delete the disks. */
+  /** The tasks that delete the disks. */
   tasks: string[];
 }
 export type EmptyTrashResponse = Sent<EmptyTrashResponse__Output>;
 
 export interface ReplaceDisksRequest__Output {
   vm: string;
-  /** Required. By target: vda. */
+  /** Required. Disk targets, such as vda. */
   disks: string[];
   requestId: string;
 }
@@ -577,7 +589,7 @@ export type ReplaceDisksResponse = Sent<ReplaceDisksResponse__Output>;
 
 export interface MoveDisksRequest__Output {
   vm: string;
-  /** Required. Where to. With a pool that is local to each node they go to the VM's home node. */
+  /** Required. The target pool. For a local pool, the disks go to the VM's home node. */
   pool: string;
   requestId: string;
 }
@@ -648,7 +660,7 @@ export type WatchVmRequest = Sent<WatchVmRequest__Output>;
 
 export interface WatchVmResponse__Output {
   vm: Vm__Output | null;
-  /** True: the VM is gone; the last message. */
+  /** The VM was deleted. This is the last message. */
   deleted: boolean;
 }
 export type WatchVmResponse = Sent<WatchVmResponse__Output>;

@@ -5,39 +5,39 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 export interface VolumeService {
   ListVolumes: Rpc<ListVolumesRequest__Output, ListVolumesResponse__Output>;
   GetVolume: Rpc<GetVolumeRequest__Output, GetVolumeResponse__Output>;
-  /** Copies an image into a pool, from a file of a node or from an address. Answers at once; the task does it. */
+  /** Starts a task that copies a disk image into a pool, from a URL or a file on a node. */
   ImportVolume: Rpc<ImportVolumeRequest__Output, ImportVolumeResponse__Output>;
-  /** Deletes its data for good. Refused while a VM needs it. */
+  /** Permanently deletes a volume. Fails while a VM uses it. */
   DeleteVolume: Rpc<DeleteVolumeRequest__Output, DeleteVolumeResponse__Output>;
 }
 
 export interface Volume__Output {
   id: string;
-  /** As definitions refer to it: POOL/FILE. */
+  /** POOL/FILE, as used in VM definitions. */
   name: string;
   pool: string;
   file: string;
-  /** Of a pool that each node has for itself: where it lies. Empty: all nodes see it. */
+  /** For a local pool, the node that stores it. Empty for a shared pool. */
   node: string;
-  /** What a guest sees; 0: not known yet. */
+  /** The virtual size, or 0 if it is not known yet. */
   sizeBytes: number;
   /** One of: raw, qcow2, or empty. Empty until it is known. */
   format: "raw" | "qcow2" | "";
   vdc: string;
   /** One of: planned, making, ready, trash, deleting. `planned`: created when its VM starts. `trash`: its VM was deleted, or the disk was removed from it. */
   state: "planned" | "making" | "ready" | "trash" | "deleting";
-  /** Names of the VMs that need it. */
+  /** The VMs that use it. */
   usedBy: string[];
-  /** What it was copied from; empty: nothing. */
+  /** What it was copied from, if anything. */
   source: string;
   createdAtMs: number;
-  /** Name of the VM that it is attached to or, in the trash, was removed from; empty: none. */
+  /** The VM that it is attached to or, in the trash, was removed from. */
   vm: string;
-  /** A file that VMs use as it is; roost does not delete it. */
+  /** A file that VMs use in place. roost never deletes it. */
   inPlace: boolean;
   /** It outlives its VM: only DeleteVolume deletes it. */
   standalone: boolean;
-  /** Id of the volume that this is a second copy of, during or after a move to another pool; empty: none. */
+  /** During or after a move to another pool, the id of the volume that this is a copy of. */
   copyOf: string;
 }
 export type Volume = Sent<Volume__Output>;
@@ -57,7 +57,7 @@ export interface ListVolumesResponse__Output {
 export type ListVolumesResponse = Sent<ListVolumesResponse__Output>;
 
 export interface GetVolumeRequest__Output {
-  /** POOL/FILE, an id, or the beginning of one. */
+  /** POOL/FILE, id or unique prefix of an id. */
   volume: string;
   consistency: Consistency;
 }
@@ -70,14 +70,14 @@ export interface GetVolumeResponse__Output {
 export type GetVolumeResponse = Sent<GetVolumeResponse__Output>;
 
 export interface ImportVolumeRequest__Output {
-  /** POOL/FILE. A name that ends in .raw or .qcow2 says which format it gets; else it keeps its own. */
+  /** POOL/FILE. A name ending in .raw or .qcow2 converts the image to that format. */
   name: string;
-  /** Absolute path of the image on the node, or its address, which begins with https:// or http://. */
+  /** An absolute path on the node, or an http(s) URL. */
   path: string;
-  /** Empty: the node that answers. */
+  /** Defaults to the node that handles the call. */
   node: string;
   requestId: string;
-  /** Of an image at an address: its sha256 or sha512, in hex. Needed for http://, where anybody on the way can change the data. */
+  /** For a URL, the file's SHA-256 or SHA-512 in hex. Needed for http://, which is not protected against tampering. */
   checksum: string;
 }
 export type ImportVolumeRequest = Sent<ImportVolumeRequest__Output>;
