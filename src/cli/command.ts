@@ -16,12 +16,12 @@ export class RoostCommand extends Command {
     return new RoostCommand(this.#io, name);
   }
 
-  /** The format that `-o` asks for. */
+  /** The format selected with `-o`. */
   outputFormat(): Format {
     return parseFormat(this.optsWithGlobals<GlobalOptions>().output);
   }
 
-  /** Like `action`, but `run` gets an open session before the arguments, the options and the command. */
+  /** Like `action`, but `run` receives an open session as its first argument. */
   sessionAction<Args extends unknown[]>(run: (session: Session, ...args: Args) => Promise<void>, { votersOnly = false } = {}): this {
     return this.action((...args) => withSession(this.#io, this, (session) => run(session, ...(args as Args)), { votersOnly }));
   }

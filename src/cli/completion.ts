@@ -1,12 +1,12 @@
-/** Makes completion scripts from the program itself, so that no command or option can be missing. */
+/** Generates completion scripts from the command tree, so that they always cover every command and option. */
 import type { Command } from "commander";
 import { findKind } from "../model/resources.ts";
 
-/** What the last word of a command can be, in addition to subcommands and options: `vms`, `files`, or "" for nothing. */
+/** What a command's argument completes to: `vms`, `files`, or "" for nothing. */
 type CompletionKind = string;
 
 interface CompletionSpec {
-  /** Words that lead here: `vm list`. */
+  /** The command's words: `vm list`. */
   path: string[];
   subcommands: { name: string; about: string }[];
   options: { name: string; about: string; takesValue: boolean }[];
@@ -36,7 +36,7 @@ function isHidden(command: Command): boolean {
   return (command as unknown as { _hidden?: boolean })._hidden === true;
 }
 
-/** Every command that people see, the program itself first. */
+/** Every visible command, starting with the root. */
 export function listCompletionSpecs(program: Command): CompletionSpec[] {
   const globals = program.options.filter((option) => option.long !== "--version");
   const visit = (command: Command, path: string[]): CompletionSpec[] => {
@@ -52,7 +52,7 @@ export function listCompletionSpecs(program: Command): CompletionSpec[] {
           about: option.description,
           takesValue: option.required || option.optional,
         })),
-        { name: "--help", about: "help", takesValue: false },
+        { name: "--help", about: "Show help", takesValue: false },
       ],
       names: completionKind(command, path),
     };
@@ -61,7 +61,7 @@ export function listCompletionSpecs(program: Command): CompletionSpec[] {
   return visit(program, []);
 }
 
-/** Options whose value is a name or a file, wherever they are. */
+/** Options whose value completes to a name or a file, on any command. */
 const OPTION_KINDS: Record<string, CompletionKind> = {
   "--node": "nodes",
   "--vm": "vms",
@@ -90,7 +90,7 @@ export function bashScript(program: Command): string {
       return `    ${quote(spot.path.join(" "))}) subcommands=${quote(words)} options=${quote(options)} names=${quote(spot.names)} ;;`;
     })
     .join("\n");
-  return `# bash completion of roost. Load it with: source <(roost completion bash)
+  return `# bash completion for roost. Load it with: source <(roost completion bash)
 _roost_names() {
   COMPREPLY=($(compgen -W "$(roost __complete "$1" 2>/dev/null)" -- "$cur"))
 }
@@ -139,10 +139,10 @@ complete -F _roost roost
 `;
 }
 
-/** zsh runs the bash function through its own compatibility layer: one list of words, one logic. */
+/** zsh runs the bash function through its compatibility layer, so there is only one implementation. */
 export function zshScript(program: Command): string {
   return `#compdef roost
-# zsh completion of roost. Load it with: source <(roost completion zsh)
+# zsh completion for roost. Load it with: source <(roost completion zsh)
 autoload -U +X bashcompinit && bashcompinit
 ${bashScript(program)}`;
 }
@@ -159,7 +159,7 @@ export function fishScript(program: Command): string {
       ...(spot.names === "" ? [] : [`${head} -a ${quote(`(roost __complete ${spot.names} 2>/dev/null)`)}`]),
     ];
   });
-  return `# fish completion of roost. Load it with: roost completion fish | source
+  return `# fish completion for roost. Load it with: roost completion fish | source
 function __roost_at
   set -l words (commandline -opc | string match -v -- '-*')
   set -e words[1]

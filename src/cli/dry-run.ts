@@ -29,6 +29,7 @@ const READ_ONLY: ReadonlySet<string> = new Set([
   "boot-script",
   "what-if",
   "log",
+  "logs",
   "runs",
   "limits",
   "top",
@@ -60,11 +61,11 @@ export const NO_DRY_RUN: ReadonlySet<string> = new Set([
 
 /** How calls of handlers are reported. A handler that is not listed here or in `guardHandlers` is reported by its name. */
 const HOST_STEPS: Readonly<Record<string, string>> = {
-  up: "start this host's node, and create a cluster if its data directory is empty",
+  up: "start the agent on this host, and create a cluster if its data directory is empty",
   join: "join this host to the cluster and start its agent",
   install: "install roost as a service on this host",
   uninstall: "remove the roost service and its networks from this host",
-  upgrade: "replace roost on this host and restart its agent",
+  upgrade: "upgrade roost on this host and restart its agent",
   readdress: "write the new addresses to this host's data directory",
 } satisfies Partial<Record<keyof Handlers, string>>;
 
@@ -94,10 +95,10 @@ export class DryRun implements ActiveDryRun {
 
   /** Adds `--dry-run` and its alias `--plan` to a command, if it changes something. */
   addTo(command: Command, name: string): void {
-    if (command.commands.length > 0 || READ_ONLY.has(command.name()) || READ_ONLY.has(name) || NO_DRY_RUN.has(name)) return;
+    if (READ_ONLY.has(command.name()) || READ_ONLY.has(name) || NO_DRY_RUN.has(name)) return;
     const has = (flag: string): boolean => command.options.some(({ long }) => long === flag);
     const hasOwnPreview = has("--dry-run") || has("--plan");
-    if (!has("--dry-run")) command.option("--dry-run", "show what would change, and change nothing");
+    if (!has("--dry-run")) command.option("--dry-run", "Show what would change without changing it");
     if (!has("--plan")) command.addOption(new Option("--plan").hideHelp());
     command.hook("preAction", () => {
       const { dryRun, plan, output } = command.optsWithGlobals<GlobalOptions & { dryRun?: boolean; plan?: boolean }>();
@@ -189,5 +190,5 @@ export class DryRun implements ActiveDryRun {
 
 function explainOldNode(error: unknown): never {
   if (asRoostError(error).fault.kind !== "unsupported") throw error;
-  throw precondition("this node's version of roost has no dry runs", "nothing was changed; upgrade the node");
+  throw precondition("this node's version of roost does not support dry runs", "nothing was changed; upgrade the node first");
 }

@@ -12,7 +12,7 @@ export const EXIT = {
   unavailable: 5,
   timeout: 6,
   denied: 7,
-  /** --wait: the object ended in another state than the one that was asked for. */
+  /** With `--wait`: the operation finished without reaching the requested state. */
   goal: 8,
   interrupted: 130,
 } as const;
@@ -33,7 +33,7 @@ const EXIT_BY_KIND: Record<ErrorInfo["kind"], number> = {
   internal: EXIT.failed,
 };
 
-/** Thrown to end with this code, when everything has been printed. */
+/** Thrown to exit with this code after all output has been printed. */
 export class Exit extends Error {
   readonly code: number;
 
@@ -47,18 +47,23 @@ export function toExitCode(error: RoostError): number {
   return EXIT_BY_KIND[error.fault.kind];
 }
 
-/** Prints what is wrong, where, and what to do. `subject` is the item that failed, if there are several. */
+/** Prints the error and its hint, and returns the exit code. `subject` names the item that failed in a batch. */
 export function printError(io: Io, thrown: unknown, subject?: string): number {
   const error = asRoostError(thrown);
   const head = colorize(io, "red", "error:", "err");
   const who = subject === undefined ? "" : ` ${subject}:`;
-  const { fault } = error;
+  const fault = withFlagNames(io, error.fault);
   if (fault.kind === "invalid" && fault.violations.length > 1) {
-    io.err(`${head}${who} ${fault.violations.length} faults\n`);
+    io.err(`${head}${who} ${fault.violations.length} validation errors\n`);
     for (const { field, message } of fault.violations) io.err(`  ${sanitizeLines(field === "" ? message : `${field}: ${message}`)}\n`);
   } else {
     io.err(`${head}${who} ${sanitizeLines(describeError(fault))}\n`);
   }
   if (error.hint !== undefined) io.err(`${colorize(io, "cyan", "hint:", "err")} ${sanitizeLines(error.hint)}\n`);
   return toExitCode(error);
+}
+
+function withFlagNames({ flagName }: Io, fault: ErrorInfo): ErrorInfo {
+  if (fault.kind !== "invalid" || flagName === undefined) return fault;
+  return { ...fault, violations: fault.violations.map(({ field, message }) => ({ field: flagName(field), message })) };
 }

@@ -1,15 +1,15 @@
-/** Words of Proxmox VE, Incus and virsh, for people who type them out of habit. Words that mean exactly the same are aliases of the commands instead. */
+/** Suggestions for people who type Proxmox VE, Incus or virsh commands out of habit. Exact synonyms are command aliases instead. */
 import type { Command } from "commander";
 
-/** What roost calls it. A group has some of these commands, or none. */
+/** Foreign verb → roost verbs. Only those that the command group has are suggested. */
 const ALIASES: Readonly<Record<string, readonly string[]>> = {
   add: ["create", "import"],
   clone: ["create"],
   config: ["set"],
   define: ["create"],
   delete: ["remove"],
-  // virsh turns a VM off, Proxmox VE deletes it.
-  destroy: ["force-shutdown", "delete"],
+  // In virsh this powers a VM off; in Proxmox VE it deletes the VM.
+  destroy: ["stop", "delete"],
   download: ["import"],
   evacuate: ["drain"],
   exec: ["ssh"],
@@ -17,9 +17,8 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
   maintenance: ["drain"],
   new: ["create"],
   remove: ["delete"],
-  reset: ["force-restart"],
+  reset: ["restart"],
   resize: ["set"],
-  resume: ["unpause"],
   rm: ["remove"],
   run: ["create"],
   show: ["list"],
@@ -28,10 +27,10 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
   upload: ["import"],
 };
 
-/** What `roost WORD` may mean where the word belongs to no VM. */
+/** Foreign nouns → top-level roost commands. */
 const TOP_LEVEL_ALIASES: Readonly<Record<string, string>> = { bridge: "network", status: "cluster show", storage: "pool" };
 
-/** Commands that the unknown word may mean, as they are typed after those of the group. */
+/** Returns the commands that an unknown word may have meant, relative to `group`. */
 export function suggestCommands(word: string, group: Command): string[] {
   const has = (at: Command, name: string): boolean => at.commands.some((one) => one.name() === name || one.aliases().includes(name));
   const within = (at: Command): string[] => (Object.hasOwn(ALIASES, word) ? (ALIASES[word] ?? []).filter((name) => has(at, name)) : []);

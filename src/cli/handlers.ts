@@ -1,49 +1,49 @@
-/** Functions of higher layers that the command line calls. src/main.ts provides them, and they are loaded only when they are called. */
+/** Higher-layer functions that the CLI calls. src/main.ts supplies them and loads each one lazily. */
 import type { ConfigKey } from "../model/node/config.ts";
 import type { ReaddressReport, RecoverOptions, RecoverReport, RejoinReport, RestoreReport } from "../model/cluster/offline-reports.ts";
 
-/** Flags as the user wrote them. The daemon combines them with the environment and the config file (resolveConfig). */
+/** Flags as the user typed them. The daemon merges them with the environment and the config file (resolveConfig). */
 export interface DaemonOptions {
   flags: Partial<Record<ConfigKey, string>>;
   /** Path of the config file, or null for `<data>/config.yaml` if there is one. */
   configFile: string | null;
-  /** Stay in the foreground and log to standard error. Otherwise start a daemon, and return when it serves. */
+  /** Stay in the foreground and log to standard error. Otherwise start a daemon and return once it is serving. */
   foreground: boolean;
 }
 
-/** Handlers that are processes of their own resolve with the exit code. */
+/** Handlers that run as a whole process resolve to its exit code. */
 export interface Handlers {
-  /** Makes a cluster with one node in an empty data directory, or starts the node that is in the directory. */
+  /** Starts the node in the data directory, or creates a single-node cluster if the directory is empty. */
   up: (options: DaemonOptions & { clusterName: string | null }) => Promise<number>;
-  /** `abandon` asks the user whether the listed contents of this host's present cluster may be deleted. */
+  /** `abandon` asks the user to confirm deleting the listed contents of this host's current cluster. */
   join: (
     token: string,
     options: DaemonOptions & { witness?: boolean; abandon?: ((losses: readonly string[]) => Promise<void>) | false },
   ) => Promise<number>;
   /** The daemon itself. `up` and `join` start it without --foreground. */
   daemon: (options: DaemonOptions) => Promise<number>;
-  /** The process that owns the deadlines. Its arguments are only for the agent that starts it. */
+  /** The process that enforces claim deadlines. Its arguments are private to the agent that starts it. */
   keeper: (words: string[]) => Promise<number>;
-  /** Installs this program as the host's service, or removes it. Returns a line for each thing that was done or left unchanged. */
+  /** Installs this binary as a system service. Returns one line for each step performed or skipped. */
   install: () => Promise<string[]>;
   uninstall: (options: { onlyNetworks: boolean }) => Promise<string[]>;
-  /** Gives this host's node another version of roost. Throws if the earlier one had to be restored. */
+  /** Upgrades this host's node to another binary. Throws if the upgrade was rolled back. */
   upgrade: (file: string, dataDir: string) => Promise<UpgradeResult>;
-  /** Waits for the end of the process that upgrades the node, and finishes the upgrade if that process has not. */
+  /** Waits for the upgrading process to exit, and completes the upgrade if it did not. */
   superviseUpgrade: (dataDir: string, pid: number) => Promise<void>;
   openToSend: (path: string) => Promise<UploadSource>;
-  /** The packages in this program, with their licences. */
+  /** The bundled packages and their licenses. */
   licenses: () => Promise<string>;
   /** The Markdown pages of the documentation, by path without extension. */
   docs: () => Promise<Map<string, string>>;
-  /** The feature level of this program. */
+  /** The feature level of this binary. */
   level: () => Promise<number>;
-  /** For a stopped agent, on its data directory. Without `yes` nothing is changed. */
+  /** Works on the data directory of a stopped agent. Changes nothing without `yes`. */
   recover: (options: RecoverOptions) => Promise<RecoverReport>;
   rejoin: (options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }) => Promise<RejoinReport>;
-  /** Problems that prevent this host from being a good node. Needs no agent. */
+  /** Checks whether this host is fit to be a node. Works without an agent. */
   checkHost: (flags: DaemonOptions["flags"]) => Promise<HostFindingResult[]>;
-  /** For a stopped agent. `addresses`: by the names of the nodes. */
+  /** Requires a stopped agent. `addresses` is keyed by node name. */
   readdress: (options: { dataDir: string; addresses: ReadonlyMap<string, string> }) => Promise<ReaddressReport>;
   restore: (options: {
     file: string;
@@ -54,15 +54,15 @@ export interface Handlers {
     generation: number | null;
     yes: boolean;
   }) => Promise<RestoreReport>;
-  /** Paths of files, `-` for standard input. */
+  /** Takes file paths; `-` is standard input. */
   schedulerPlan: (files: { cluster: string; request: string }) => Promise<OfflineResult>;
   schedulerExplain: (
     files: { cluster: string; request: string },
     question: { vm: string; whyNot: string | null },
   ) => Promise<OfflineResult>;
-  /** Makes the plan of a request again, and compares it with an earlier answer. Without a request, uses the recording in the cluster's file. */
+  /** Plans a request again and compares the result with an earlier one. Without a request, replays the recording in the cluster file. */
   schedulerReplay: (files: { cluster: string; request: string | null }, options: ReplayOptions) => Promise<OfflineResult>;
-  /** Migrations that spread the load of a cluster in a file. Null: no limit; `minGain` absent: the default. */
+  /** Plans migrations that balance the cluster in a file. A null limit means unlimited. */
   schedulerRebalance: (
     cluster: string,
     options: { maxMib: number | null; maxSteps: number | null; minGain?: number },
@@ -72,14 +72,14 @@ export interface Handlers {
 
 export interface UpgradeResult {
   node: string;
-  /** For people: `0.1.0 (abcdef0)`. */
+  /** A display version: `0.1.0 (abcdef0)`. */
   from: string;
   to: string;
-  /** The node ran this very program already. */
+  /** The node was already running this exact binary. */
   isSame: boolean;
 }
 
-/** A file that is sent in parts. */
+/** A file to upload in chunks. */
 export interface UploadSource {
   /** In hex. */
   sha256: string;
@@ -89,16 +89,16 @@ export interface UploadSource {
 }
 
 export interface ReplayOptions {
-  /** Path of what `plan -o json` printed before; null to compare two plans of now. */
+  /** Path of earlier `plan -o json` output; null to compare two fresh plans. */
   answer: string | null;
-  /** Revisions of a recording. */
+  /** The range of revisions to replay. */
   from: number;
   to: number;
-  /** Settings for which another value is used, as the user wrote them. */
+  /** Setting overrides, as the user typed them. */
   settings: Record<string, string>;
 }
 
-/** The answer of a command without a cluster: data for programs, a table for people. */
+/** The result of an offline command, both as JSON and as a table. */
 export interface OfflineResult {
   json: unknown;
   table: { head: string[]; rows: string[][] };

@@ -2,16 +2,16 @@ import type { RpcClient } from "../base/rpc/client.ts";
 
 export interface NewFile {
   write: (bytes: Uint8Array) => Promise<void>;
-  /** The file has its name on the disk when this resolves. */
+  /** Resolves once the file is durable under its final name. */
   commit: () => Promise<void>;
-  /** Nothing of it is left. */
+  /** Deletes what was written. */
   discard: () => Promise<void>;
 }
 
-/** A text in a file of its own, which the user changes in an editor. */
+/** A temporary file that the user edits. */
 export interface Draft {
   path: string;
-  /** Returns the text when the editor has ended. */
+  /** Opens the editor and returns the text after it exits. */
   edit: () => Promise<string>;
   /** Deletes the file. */
   discard: () => Promise<void>;
@@ -19,9 +19,9 @@ export interface Draft {
 
 export interface RawIo {
   input: () => AsyncIterable<Uint8Array>;
-  /** Resolves when the bytes are taken. */
+  /** Resolves once the bytes are flushed. */
   write: (bytes: Uint8Array) => Promise<void>;
-  /** From now on each key comes as it is pressed, Ctrl-C too. Returns how to end that; null if standard input is no terminal. */
+  /** Delivers each keystroke immediately, including Ctrl-C. Returns a function that restores the terminal; null if standard input is not one. */
   enterRawMode: () => (() => void) | null;
 }
 
@@ -32,43 +32,45 @@ export interface ActiveDryRun {
   skip(step: string): never;
 }
 
-/** Everything outside of the command line, passed in, so that commands run in tests as in a shell. */
+/** The CLI's whole environment. It is injected so that commands behave the same in tests as in a shell. */
 export interface Io {
-  /** Adds nothing to the text. */
+  /** Does not append a newline. */
   out: (text: string) => void;
   err: (text: string) => void;
   env: Record<string, string | undefined>;
-  /** Standard output is a terminal: use colours, and cut tables to its width. */
+  /** Standard output is a terminal, so colors may be used. */
   isTerminal: boolean;
-  /** Standard error is a terminal: update the progress in place. */
+  /** Standard error is a terminal. */
   isErrTerminal: boolean;
-  /** Standard output, if it is a terminal on which a text can take the place of the one before; otherwise null. */
+  /** Redraws the whole terminal; null if standard output cannot do that. */
   screen: { show: (text: string) => void } | null;
   nowMs: () => number;
   newId: () => string;
   readFile: (path: string) => Promise<string>;
   writeFile: (path: string, text: string) => Promise<void>;
-  /** Whether other users of this machine can read that file; null: the target of standard output. Nobody else can read a pipe or a terminal. */
+  /** Whether other local users can read the file, or standard output if `path` is null. Pipes and terminals count as private. */
   isWorldReadable: (path: string | null) => boolean;
-  /** Writes a file completely or not at all, readable only by its owner. Refuses if it exists already. */
+  /** Creates a private file atomically. Fails if it already exists. */
   createFile: (path: string) => Promise<NewFile>;
   readStdin: () => Promise<string>;
   /** Standard input and output as bytes. */
   raw: RawIo;
   /** Runs another program on the user's terminal, and returns its exit code. */
   run: (command: readonly [string, ...string[]]) => Promise<number>;
-  /** The program and the arguments with which roost is started again. */
+  /** The command line that starts another roost process. */
   ownProgram: readonly string[];
-  /** Asks for a line that is not shown while it is typed; null if there is no terminal. */
+  /** Prompts for a line without echo; null without a terminal. */
   askSecret: ((question: string) => Promise<string>) | null;
-  /** Asks a question on the terminal, and returns the answer, which may be empty; null if there is no terminal. */
+  /** Prompts for a line, which may be empty; null without a terminal. */
   ask: ((question: string) => Promise<string>) | null;
-  /** Makes a draft with this file name; null if there is no terminal for an editor. */
+  /** Creates a draft with this file name; null without a terminal. */
   openDraft: ((name: string, text: string) => Promise<Draft>) | null;
   homeDir: string;
   /** The dry run that is in progress; null if the command runs for real. */
   dryRun?: () => ActiveDryRun | null;
-  /** Given when the user interrupts. */
+  /** Translates the field of a validation error to the flag of the running command that sets it. */
+  flagName?: (field: string) => string;
+  /** Aborts when the user interrupts the command. */
   signal: AbortSignal;
 }
 
@@ -84,13 +86,13 @@ export function guardDryRun(io: Io, client: RpcClient): RpcClient {
 const ANSI_CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 } as const;
 export type Color = keyof typeof ANSI_CODES;
 
-/** Colours only on a terminal; https://no-color.org */
+/** Uses color only on a terminal, and honors https://no-color.org. */
 export function colorize(io: Io, color: Color, text: string, where: "out" | "err" = "out"): string {
   const on = (where === "out" ? io.isTerminal : io.isErrTerminal) && (io.env["NO_COLOR"] ?? "") === "" && io.env["TERM"] !== "dumb";
   return on ? `\u001b[${ANSI_CODES[color]}m${text}\u001b[0m` : text;
 }
 
-/** Returns a function that paints each state in its colour, and leaves other states plain. */
+/** Returns a function that colors the given states and leaves others plain. */
 export function statePainter(colours: Readonly<Record<string, Color>>): (io: Io, state: string) => string {
   return (io, state) => (colours[state] === undefined ? state : colorize(io, colours[state], state));
 }

@@ -1,4 +1,4 @@
-/** Connects the command line with the real process. The rest of the CLI does not touch the process. */
+/** Wires the CLI to the real process. The rest of the CLI goes through `Io`. */
 import { fstatSync, statSync } from "node:fs";
 import { mkdir, readdir, readFile, realpath, rename, writeFile } from "node:fs/promises";
 import { homedir } from "node:os";
@@ -14,10 +14,10 @@ import { createFile, rawIo } from "./process-io.ts";
 import { promptLine, promptSecret } from "./input/prompt.ts";
 import { runProgram } from "./program.ts";
 
-/** Runs `roost ARGV`, and returns the exit code. If a client command is interrupted, it is 130. Daemons handle interrupts themselves. */
+/** Runs `roost ARGV`. An interrupted client command exits with 130; daemons handle signals themselves. */
 export async function runCli(argv: readonly string[], handlers: Handlers): Promise<number> {
   const abort = new AbortController();
-  // If the reader goes away (`| head`), this is not an error.
+  // A closed pipe (`| head`) is not an error.
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     if (error.code === "EPIPE") process.exit(0);
     throw error;
@@ -40,7 +40,7 @@ export async function runCli(argv: readonly string[], handlers: Handlers): Promi
     readFile: (path) => readFile(path, "utf8"),
     writeFile: async (path, text) => {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
-      // The file is written completely or not at all, because a context has the only copy of its key.
+      // Write atomically, because a context file holds the only copy of its key.
       const place = await realpath(path).catch(() => path);
       await writeFile(`${place}.partial`, text, { mode: 0o600 });
       await rename(`${place}.partial`, place);
@@ -81,7 +81,7 @@ async function flushAndExit(code: number): Promise<never> {
   process.exit(code);
 }
 
-/** Writes over what is there, line by line, so that nothing flickers. What does not fit is left out. */
+/** Overwrites the screen line by line to avoid flicker, and drops the lines that do not fit. */
 function redrawScreen(text: string): void {
   const lines = escapeControl(text)
     .split("\n")

@@ -1,11 +1,10 @@
-/** Standard streams as bytes, and files that are written completely or not at all. */
+/** Binary standard streams and atomic file creation. */
 import { open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { RoostError } from "../base/errors.ts";
 import type { NewFile, RawIo } from "./io.ts";
 
-// Standard input and output as bytes, for what a guest prints and for programs that use roost as a connection.
-
+/** For guest output, and for programs that use roost as a tunnel. */
 export const rawIo: RawIo = {
   input: () => process.stdin,
   write: (bytes) => new Promise((resolve) => void process.stdout.write(bytes, () => resolve())),
@@ -17,19 +16,17 @@ export const rawIo: RawIo = {
   },
 };
 
-// Writes files completely or not at all.
-
 export async function createFile(path: string): Promise<NewFile> {
   const partial = `${path}.partial`;
   const refused = (thrown: unknown): never => {
-    throw new RoostError({ kind: "precondition", reason: `cannot write ${path}: ${(thrown as Error).message}` }, "choose another place", {
+    throw new RoostError({ kind: "precondition", reason: `cannot write ${path}: ${(thrown as Error).message}` }, "choose another path", {
       cause: thrown,
     });
   };
   const taken = await open(path, "r").catch(() => null);
   await taken?.close();
-  if (taken !== null) throw new RoostError({ kind: "exists", what: "file", name: path }, "choose another name");
-  // Delete what an earlier attempt has left, because other users may be able to read it.
+  if (taken !== null) throw new RoostError({ kind: "exists", what: "file", name: path }, "choose another file name");
+  // A leftover from an earlier attempt may be readable by other users, so do not reuse it.
   await rm(partial, { force: true }).catch(refused);
   const file = await open(partial, "wx", 0o600).catch(refused);
   return {

@@ -1,5 +1,5 @@
-/** The whole command line as one commander program. Nothing large is imported here, because help and completion must start at once. */
-import { type Command, CommanderError, Option } from "commander";
+/** Builds the command tree. Heavy modules are imported lazily, so that help and completion start quickly. */
+import { type Command, CommanderError, Help, Option } from "commander";
 import { invalid, notFound } from "../base/errors.ts";
 import { didYouMean } from "../base/text/suggest.ts";
 import { CONFIG_KEYS, fileKey } from "../model/node/config.ts";
@@ -29,7 +29,9 @@ import { addTopCommand } from "./commands/cluster/top.ts";
 import { addTrashCommands } from "./commands/vm/trash.ts";
 import { addUpgradeCommand } from "./commands/node/upgrade.ts";
 import { addUserCommands } from "./commands/access/user.ts";
-import { listAllVms } from "./commands/vm/lifecycle.ts";
+import { listAllVms } from "./commands/vm/select.ts";
+import { WAIT } from "./client/follow-task.ts";
+import { YES } from "./input/confirm.ts";
 import { addVmCommands } from "./commands/vm/vm.ts";
 import { addImageCommands, listImages } from "./commands/storage/image.ts";
 import { addVolumeCommands, listVolumes } from "./commands/storage/volume.ts";
@@ -40,7 +42,9 @@ import { DryRun } from "./dry-run.ts";
 import { addDocsCommand } from "./commands/docs.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
-import { EXAMPLES, TOPICS } from "./help.ts";
+import { applySummaries, formatOverview } from "./command-groups.ts";
+import { toFlagName } from "./flag-names.ts";
+import { TOPICS } from "./help.ts";
 import type { Io } from "./io.ts";
 import { suggestCommands } from "./foreign-commands.ts";
 import { parseFormat, printValue } from "./output/format.ts";
@@ -50,7 +54,7 @@ import { type GlobalOptions, type Session, withSession } from "./client/session.
 export interface ProgramOptions {
   io: Io;
   handlers: Handlers;
-  /** Names of the files in a directory; empty if there is none. */
+  /** Lists the file names in a directory; empty if it does not exist. */
   listDir: (path: string) => Promise<string[]>;
 }
 
@@ -68,16 +72,19 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   const { listDir } = options;
   const program = new RoostCommand(io, "roost");
   program
-    .description("Turns a handful of Linux hosts into one place to run virtual machines.")
-    .version(versionLine(), "-V, --version", "version, commit and runtime")
-    .option("-o, --output <form>", "table, wide, json or yaml", "table")
-    .option("--timeout <duration>", "time limit of a call (default 15s), or of --wait (default 5m)")
-    .option("--context <name|file>", "which cluster to call, and as which user (roost help environment)")
-    .option("--socket <path>", "socket of the agent on this host")
-    .option("--stale", "read the state of the node that answers, without asking the others; it may be old")
-    .configureHelp({ showGlobalOptions: false, sortSubcommands: false })
+    .description("Run virtual machines on a cluster of Linux hosts.")
+    .version(versionLine(), "-V, --version", "Show the version")
+    .option("-o, --output <format>", "Output format: table, wide, json or yaml", "table")
+    .option("--timeout <duration>", "Time limit for a request (15s) or --wait (5m)")
+    .option("--context <name|file>", "Cluster and user to connect as")
+    .option("--socket <path>", "Socket of the local agent")
+    .option("--stale", "Read the node's local state, even without quorum")
+    .configureHelp({
+      subcommandTerm: (command) => command.name(),
+      formatHelp: (command, helper) => formatOverview(command, { all: false }) ?? Help.prototype.formatHelp.call(helper, command, helper),
+    })
+    .helpOption("-h, --help", "Show help")
     .helpCommand(false)
-    .addHelpText("after", EXAMPLES)
     .configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} })
     .showSuggestionAfterError(false)
     .exitOverride();
@@ -117,23 +124,25 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addBuiltinCommands(program, io, { handlers, listDir });
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });
+    applySummaries(command);
+    if (command.commands.length > 0) continue;
     dryRun.addTo(command, commandPath(command).join(" "));
-    // Whatever is asked of an agent of this host can name it by its data directory, as `roost up` does.
-    const hasOwn = (flag: string): boolean => command.options.some(({ long }) => long === flag);
-    if (command.commands.length === 0 && !hasOwn("--data"))
-      command.addOption(new Option("--data <dir>", "data folder of the agent on this host that is asked").hideHelp());
-    if (command.commands.length === 0 && !hasOwn("--token-file"))
-      command.addOption(new Option("--token-file <file>", "an API token to call with, in place of what the context has").hideHelp());
-    if (command !== program) {
-      command
-        .helpCommand(false)
-        .addHelpText(
-          "after",
-          "\nFor all commands: -o table|wide|json|yaml, --timeout 30s, --context NAME, --token-file FILE, --data DIR, --stale\n",
-        );
-    }
+    addCommonOptions(command);
   }
   return program;
+}
+
+const GLOBAL_OPTIONS_NOTE = "\nGlobal options: -o table|wide|json|yaml, --timeout 30s, --context NAME,\n  --token-file FILE, --data DIR, --stale";
+
+/** Adds, as hidden options, the flags that work everywhere unless the command defines its own. */
+function addCommonOptions(command: Command): void {
+  const has = (flag: string): boolean => command.options.some(({ long }) => long === flag);
+  const add = (option: Option): void => void (has(option.long ?? "") || command.addOption(option.hideHelp()));
+  add(new Option("--data <dir>", "Data directory of the local agent"));
+  add(new Option("--token-file <file>", "Authenticate with the API token in this file"));
+  // Scripts can pass these to any command that makes changes, even if it never prompts or is already synchronous.
+  if (has("--dry-run")) for (const [flags, description] of [YES, WAIT]) add(new Option(flags, description));
+  command.addHelpText("after", GLOBAL_OPTIONS_NOTE);
 }
 
 function allCommands(command: Command): Command[] {
@@ -143,8 +152,9 @@ function allCommands(command: Command): Command[] {
 function addBuiltinCommands(program: Command, io: Io, { handlers, listDir }: Pick<ProgramOptions, "handlers" | "listDir">): void {
   program
     .command("help [words...]")
-    .description("help on a command or a topic")
-    .action((words: string[]) => {
+    .description("Show help for a command or topic")
+    .option("-a, --all", "Include rarely used commands")
+    .action((words: string[], { all = false }: { all?: boolean }) => {
       const topic = TOPICS[words.join(" ")];
       if (topic !== undefined) return io.out(topic);
       let at: Command = program;
@@ -157,16 +167,18 @@ function addBuiltinCommands(program: Command, io: Io, { handlers, listDir }: Pic
             words.join(" "),
             didYouMean(word, known)
               .trim()
-              .replace(/^\(|\)$/g, "") || "roost help lists them",
+              .replace(/^\(|\)$/g, "") || "list them with `roost help --all`",
           );
         }
         at = next;
       }
-      io.out(at.helpInformation() + (at === program ? EXAMPLES : ""));
+      const overview = formatOverview(at, { all });
+      if (overview === null) at.outputHelp();
+      else io.out(overview);
     });
   program
     .command("version")
-    .description("version, commit and runtime; -o json also has the feature level")
+    .description("Show the version, commit and runtime. With `-o json`, also show the feature level.")
     .action(async (_options: object, command: Command) => {
       const format = parseFormat(command.optsWithGlobals<GlobalOptions>().output);
       if (format !== "json" && format !== "yaml") return io.out(`${versionLine()}\n`);
@@ -174,17 +186,17 @@ function addBuiltinCommands(program: Command, io: Io, { handlers, listDir }: Pic
     });
   program
     .command("licenses")
-    .description("the packages that this program has in it, with their licences")
+    .description("Show the licenses of bundled packages")
     .action(async () => io.out(await handlers.licenses()));
   program
     .command("completion <shell>")
-    .description("print a completion script for bash, zsh or fish")
+    .description("Print a completion script for bash, zsh or fish")
     .action((shell: string) => {
       const script = Object.hasOwn(SHELLS, shell) ? SHELLS[shell as keyof typeof SHELLS] : undefined;
       if (script === undefined) throw invalid("shell", `expected bash, zsh or fish, not ${JSON.stringify(shell)}`);
       io.out(script(program));
     });
-  // Names for completion scripts. Silent about errors: a shell that completes is no place for them.
+  // Called by the completion scripts. Errors are ignored, because they would garble the user's prompt.
   program.command("__complete <kind>", { hidden: true }).action(async (kind: string, _options: object, command: Command) => {
     const names = await completionNames(io, kind, command, listDir).catch(() => []);
     io.out(names.map((name) => `${name}\n`).join(""));
@@ -218,10 +230,13 @@ async function namesInCluster(session: Session, kind: string): Promise<string[]>
   return resourceKind === undefined ? [] : namesOf(await listResources(session, resourceKind));
 }
 
-/** Runs one command line and answers the exit code; never throws, never ends the process. */
+/** Runs one command line and returns its exit code. Never throws or exits the process. */
 export async function runProgram(argv: readonly string[], options: ProgramOptions): Promise<number> {
-  const dryRun = new DryRun(options.io, options.handlers);
-  const code = await parseAndRun(options.io, buildProgram(options, dryRun), argv);
+  let running: Command | null = null;
+  const io: Io = { ...options.io, flagName: (field) => (running === null ? field : toFlagName(running, field)) };
+  const dryRun = new DryRun(io, options.handlers);
+  const program = buildProgram(options, dryRun).hook("preAction", (_program, command) => void (running = command));
+  const code = await parseAndRun(io, program, argv);
   await dryRun.report(code);
   return code;
 }
@@ -233,7 +248,7 @@ async function parseAndRun(io: Io, program: Command, argv: readonly string[]): P
   }
   try {
     await program.parseAsync([...argv], { from: "user" });
-    // What follows for ever ends in no other way; scripts shall see that it was cut.
+    // Commands that follow a stream return normally when interrupted, but scripts need to see the interruption.
     return io.signal.aborted ? EXIT.interrupted : EXIT.ok;
   } catch (error) {
     if (error instanceof Exit) return error.code;
@@ -245,7 +260,7 @@ async function parseAndRun(io: Io, program: Command, argv: readonly string[]): P
 
 function usageError(io: Io, program: Command, argv: readonly string[], error: CommanderError): number {
   if (error.exitCode === 0 || error.code === "commander.help") return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
-  // The deepest command that the words name: its help is what is wanted, and its words are what could be meant.
+  // Find the deepest command named, to suggest its subcommands, options and help.
   let at = program;
   for (const word of argv) {
     const next = at.commands.find((command) => command.name() === word || command.aliases().includes(word));
@@ -261,7 +276,7 @@ function usageError(io: Io, program: Command, argv: readonly string[], error: Co
   const message = error.message.replace(/^error: /, "").split("\n")[0] ?? "";
   const line = ["roost", ...commandPath(at)].join(" ");
   const isOfGuest = error.code === "commander.unknownOption" && at.registeredArguments.some((argument) => argument.name() === "command");
-  const hint = isOfGuest ? `put -- before the guest's command: ${line} VM -- ping -c1 web2` : `${line} --help`;
+  const hint = isOfGuest ? `put \`--\` before the guest command, as in \`${line} VM -- ping -c1 web2\`` : `see \`${line} --help\``;
   return printError(io, invalid("", `${message}${meant}`, hint));
 }
 

@@ -1,12 +1,12 @@
 /** The commands that every declared resource kind gets: list, show, create, set and delete (src/model/resource.ts). */
 import { Option } from "commander";
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid } from "../base/errors.ts";
 import { fetchAllPages } from "../base/pagination.ts";
-import { findViolatedField, listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import { capitalize } from "../base/text/case.ts";
 import { apiNames, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
+import { listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import type { RoostCommand } from "./command.ts";
-import { readInput, getViolations } from "./commands/vm/create.ts";
+import { readInput } from "./commands/vm/create.ts";
 import { confirm, YES } from "./input/confirm.ts";
 import { type Io, colorize } from "./io.ts";
 import { formatTime } from "./output/time.ts";
@@ -53,35 +53,35 @@ export async function writeResource(
 export function addResourceCommands(program: RoostCommand, io: Io, kind: ResourceKind): RoostCommand {
   const { name: argument } = kind;
   const [noun, nouns] = [kindNoun(kind), kindPluralNoun(kind)];
-  const group = program.command(kind.name).summary(`manage ${nouns}`).description(kind.description);
+  const group = program.command(kind.name).summary(`Manage ${nouns}`).description(kind.description);
   const action =
     <Argument, Options>(run: (session: Session, kind: ResourceKind, argument: Argument, options: Options) => Promise<void>) =>
     (given: Argument, options: Options, command: RoostCommand) =>
-      // A node that is not a voter must never see a secret, because its owner could keep it.
+      // Never send a secret to a non-voter: it is less trusted, and could record it.
       withSession(io, command, (session) => run(session, kind, given, options), { votersOnly: givesSecret(kind, options as Values) });
 
   group
     .command("list")
     .alias("ls")
-    .description(`list ${nouns}`)
+    .description(`List ${nouns}`)
     .sessionAction((session) => list(session, kind));
-  group.command(`show <${argument}...>`).description(`show the details of ${nouns}`).action(action(show));
+  group.command(`show <${argument}...>`).description(`Show details of ${nouns}`).action(action(show));
 
-  const createCommand = group.command("create <name>").description(`create a ${noun}`).action(action(create));
+  const createCommand = group.command("create <name>").description(`Create a ${noun}`).action(action(create));
   for (const field of listFields(kind)) addOptions(createCommand, field);
   createCommand.addHelpText("after", `\nExample:\n  roost ${kind.name} create ${kind.example}`);
 
   const mutable = listFields(kind).filter(({ immutable }) => immutable !== true);
   if (mutable.length > 0) {
     const setCommand = group.command(`set <${argument}>`).alias("update").action(action(set));
-    setCommand.description(`change a ${noun}; options that you omit keep their values, and "" clears one`);
+    setCommand.summary(`Change a ${noun}`).description(`Change a ${noun}. Omitted options keep their values; pass "" to clear one.`);
     for (const field of mutable) addOptions(setCommand, field);
-    setCommand.option("--if-revision <n>", "fail unless it is at this revision");
+    setCommand.option("--if-revision <n>", "Fail unless this is the current revision");
   }
   group
     .command(`delete <${argument}...>`)
     .alias("rm")
-    .description(`delete ${nouns}`)
+    .description(`Delete ${nouns}`)
     .option(...YES)
     .action(action(remove));
   return group;
@@ -98,10 +98,11 @@ const PLACEHOLDERS = {
 };
 
 function addOptions(command: RoostCommand, field: NamedField): void {
-  const { flag, type, help, secret, choices, default: initial } = field;
-  if (secret === true) command.option(`${flag} <file>`, `file with the ${help}; - reads standard input`);
+  const { flag, type, secret, choices, default: initial } = field;
+  const help = capitalize(field.help);
+  if (secret === true) command.option(`${flag} <file>`, `${help} (read from a file; - for standard input)`);
   else if (type === "boolean")
-    command.option(flag, help).addOption(new Option(`--no-${field.key}`, `the opposite of ${flag}`).hideHelp(initial !== "true"));
+    command.option(flag, help).addOption(new Option(`--no-${field.key}`, `Turn off ${flag}`).hideHelp(initial !== "true"));
   else
     command.option(
       `${flag} <${PLACEHOLDERS[type]}>`,
@@ -167,21 +168,15 @@ async function set(session: Session, kind: ResourceKind, name: string, options: 
   const values = await readOptions(session, kind, options);
   const updateMask = Object.keys(values);
   if (updateMask.length === 0)
-    throw invalid("options", "expected at least one thing to change", `roost ${kind.name} set --help lists them`);
+    throw invalid("", "nothing to change", `see \`roost ${kind.name} set --help\` for the options`);
   const ifRevision = parseField({ type: "integer" }, [(options["ifRevision"] as string | undefined) ?? ""], "--if-revision");
   await save(session, kind, "Update", { name, ...values, updateMask, ifRevision });
 }
 
-/** Creates or updates a resource and prints the result. Errors name the flags that the user typed. */
+/** Creates or updates a resource and prints the result. */
 export async function save(session: Session, kind: ResourceKind, verb: "Create" | "Update", request: Values, done?: string): Promise<void> {
   const { io, format } = session;
-  const { resource, warnings } = await writeResource(session, kind, verb, request).catch((error: unknown) => {
-    const violations = getViolations(error)?.map(({ field: path, message }) => {
-      const found = findViolatedField(kind, path);
-      return { field: found === undefined ? path : longFlag(found.field), message };
-    });
-    throw violations === undefined ? error : new RoostError({ kind: "invalid", violations }, (error as RoostError).hint);
-  });
+  const { resource, warnings } = await writeResource(session, kind, verb, request);
   if (isHumanFormat(format)) io.out(`${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`);
   else await printValue(io, format, session.json(apiNames(kind).type)(resource));
   printWarnings(io, warnings);

@@ -1,10 +1,10 @@
-/** Tells a context that trusts another CA than the cluster's from a cluster that is down. To gRPC both are a failed connection. */
+/** Distinguishes a context that trusts the wrong CA from a cluster that is down. gRPC reports both as a failed connection. */
 import { asRoostError, denied } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
 
 const PROBE_TIMEOUT_MS = 1_000;
 
-/** The same client. If no node can be called, it looks whether their certificates are the reason, and says so. */
+/** Wraps a client so that, when no node is reachable, it checks whether their certificates are the cause. */
 export function withCaMismatchHint(client: RpcClient, endpoints: readonly string[], ca: string): RpcClient {
   const explained = async (thrown: unknown): Promise<unknown> => {
     if (asRoostError(thrown).fault.kind !== "unavailable") return thrown;
@@ -13,8 +13,8 @@ export function withCaMismatchHint(client: RpcClient, endpoints: readonly string
     const strange = endpoints.filter((_, i) => answers[i] === true);
     if (strange.length === 0) return thrown;
     return denied(
-      `the certificate of ${strange.join(", ")} is not from the CA that this context trusts`,
-      "if the cluster has got a new CA (roost cluster rotate-ca), this context has ended: get a new one from an admin, or log in with roost login HOST:PORT; if it has not, somebody else answers there",
+      `the certificate of ${strange.join(", ")} is not signed by the CA that this context trusts`,
+      "if the cluster's CA was rotated, get a new context from an admin or run `roost login HOST:PORT`; otherwise, a different server is responding at that address",
     );
   };
   return {

@@ -1,15 +1,15 @@
 /**
- * Finds out which nodes a context may trust. A removed node keeps its certificate, and its address may still be in the context. So the nodes
- * themselves are asked now and then, and what more than half of them say counts. No node can vouch for itself.
+ * Keeps a context's list of trusted nodes current. A removed node keeps its certificate, and its address may still be in the context, so the
+ * nodes are polled periodically and only what more than half of them report is accepted. No node can vouch for itself.
  */
 import type { RpcClient } from "../../base/rpc/client.ts";
 import type { ContextFile } from "./context.ts";
 
-/** After this time a context is out of date. */
+/** How long a context's node list stays fresh. */
 const REFRESH_INTERVAL_MS = 3_600_000;
-/** Nodes that take longer to answer are not asked. */
+/** Slower nodes are skipped. */
 const QUERY_TIMEOUT_MS = 1_000;
-/** Enough for a majority, without asking too many. */
+/** Enough to outvote a lying node without querying the whole cluster. */
 const MAX_QUERIED = 5;
 const MAX_ENDPOINTS = 16;
 
@@ -40,7 +40,7 @@ export async function refreshContext(context: ContextFile, nowMs: number, open: 
   );
   const members = majorityMembers(answers.map((answer) => answer?.members ?? null));
   if (members.length === 0) return { ...context, seenMs: nowMs };
-  // Addresses that somebody has chosen, as behind a router, are kept as long as a node answers there.
+  // Keep custom endpoints, such as ones behind NAT, as long as a member responds there.
   const working = queried.filter((_, i) => members.some(({ id }) => id === answers[i]?.nodeId));
   const endpoints = [...new Set([...working, ...members.map(({ address }) => address)])].slice(0, MAX_ENDPOINTS);
   const voters = members.filter(({ votes }) => votes).map(({ id }) => id);
@@ -57,7 +57,7 @@ export async function renewForCurrentCa(context: ContextFile, client: RpcClient)
     import("node:crypto"),
     import("../../base/rpc/peer-certificate.ts"),
   ]);
-  // The CA of before is trusted until the change is finished, and not for ever.
+  // A context that still trusts two CAs is renewed too, so that it drops the old one after the rotation.
   if (splitPem(ca).length === 1 && isSignedBy(new X509Certificate(cert), caCertificate)) return context;
   const { createKeyAndRequest } = await import("../../base/crypto/certificate-request.ts");
   const { keyPem: key, requestPem: certificateRequest } = await createKeyAndRequest();
@@ -66,12 +66,12 @@ export async function renewForCurrentCa(context: ContextFile, client: RpcClient)
   return { ...context, ca: answer.caCertificate, cert: answer.certificate, key };
 }
 
-/** The nodes that more than half of the answers name. Null: no answer. Empty if less than half of the nodes answered. */
+/** Returns the nodes listed in more than half of the responses, or none if fewer than half responded. Null means no response. */
 export function majorityMembers(responses: readonly (readonly Member[] | null)[]): Member[] {
   const answers = responses.filter((answer) => answer !== null);
   if (2 * answers.length < responses.length) return [];
   const isMost = (some: readonly Member[]): boolean => 2 * some.length > answers.length;
-  // Each answer counts once for a node, however often it names it.
+  // Count a node once per response, even if it is listed repeatedly.
   const reported = answers.flatMap((answer) => [...new Map(answer.map((member) => [member.id, member])).values()]);
   return [...Map.groupBy(reported, ({ id }) => id).values()].filter(isMost).map((all) => {
     const usual = all.find(({ address }) => isMost(all.filter((other) => other.address === address))) ?? all[0]!;
@@ -79,7 +79,7 @@ export function majorityMembers(responses: readonly (readonly Member[] | null)[]
   });
 }
 
-/** The node that answers, and the nodes that it knows. Nodes that vote come first, because they accept every call. */
+/** Returns the responding node and the members it knows. Voters come first, because they accept every call. */
 async function queryMembers(client: RpcClient): Promise<{ nodeId: string; members: Member[] }> {
   const { endpoints, nodeId } = await client.call("UserService", "GetCaller", {}, { timeoutMs: QUERY_TIMEOUT_MS });
   return { nodeId, members: endpoints.map(({ nodeId: id, address, voter }) => ({ id, address, votes: voter })) };

@@ -1,4 +1,4 @@
-/** Which cluster is called, and as which user: from a context file, or by the local socket. */
+/** Selects the cluster and the credentials: a context file, or the local socket. */
 import { denied, invalid, RoostError } from "../../base/errors.ts";
 import type { CallLimits, RpcClient } from "../../base/rpc/client.ts";
 import { CONFIG_RULES, socketPath } from "../../model/node/config.ts";
@@ -8,21 +8,21 @@ import { guardDryRun, type Io } from "../io.ts";
 import { withCaMismatchHint } from "./ca-mismatch.ts";
 import { toYaml } from "../output/format.ts";
 
-/** A cluster, and a user of it. `roost context issue` and `roost user token create --out` write such files. */
+/** A cluster's address and a user's credentials, as written by `roost context issue` and `roost user token create --out`. */
 export interface ContextFile {
   name: string;
-  /** `host:port` of the nodes' APIs. Any of them will do, and those that do not answer are skipped. */
+  /** The API `host:port` of each node. Unresponsive ones are skipped. */
   endpoints: string[];
-  /** PEM texts. */
+  /** PEM, like `cert` and `key`. */
   ca: string;
-  /** Absent if the context has a token instead, or gets one from elsewhere. */
+  /** Absent if a token is used instead. */
   cert?: string;
   key?: string;
   /** An API token. */
   token?: string;
   /** Node ids at the last refresh, and its wall-clock ms (context-refresh.ts). If absent, any node with a certificate is trusted. */
   nodes?: string[];
-  /** Those of them that vote. A token is sent only to these. */
+  /** The voters among `nodes`. A token is sent only to these. */
   voters?: string[];
   seenMs?: number;
 }
@@ -31,7 +31,7 @@ export function contextsDir(io: Io): string {
   return `${io.env["XDG_CONFIG_HOME"] ?? `${io.homeDir}/.config`}/roost`;
 }
 
-const CONTEXT_HINT = "roost context issue --out FILE makes one";
+const CONTEXT_HINT = "create one with `roost context issue --out FILE`";
 
 export async function readContext(io: Io, path: string): Promise<ContextFile> {
   let text: string;
@@ -44,7 +44,7 @@ export async function readContext(io: Io, path: string): Promise<ContextFile> {
   const value = readYaml(path, text, CONTEXT_HINT) as Partial<ContextFile> | null;
   const { name = "default", endpoints, ca, cert, key, token, nodes, voters, seenMs } = value ?? {};
   if (!Array.isArray(endpoints) || endpoints.length === 0 || typeof ca !== "string")
-    throw invalid(path, "is not a context file: expected endpoints, ca, and cert with key, or token", CONTEXT_HINT);
+    throw invalid(path, "not a context file: expected `endpoints`, `ca`, and either `cert` and `key` or `token`", CONTEXT_HINT);
   return {
     name: String(name),
     endpoints: endpoints.map(String),
@@ -70,9 +70,9 @@ export interface Target {
   endpoints: string[];
   tls?: { ca: string; cert?: string; key?: string };
   token?: string;
-  /** The only nodes that may answer; absent: any. */
+  /** If set, only these nodes are trusted. */
   nodes?: string[];
-  /** The context that it is from. */
+  /** The context that this target came from. */
   file?: { path: string; context: ContextFile };
   /** How this target was chosen, for messages. */
   from: string;
@@ -82,13 +82,13 @@ export interface TargetFlags {
   context?: string;
   socket?: string;
   data?: string;
-  /** With an API token. */
+  /** Path of a file with an API token. */
   tokenFile?: string;
 }
 
 const TOKEN_VARIABLE = "ROOST_API_TOKEN";
 
-/** The API token that is used instead of the context's own; null: none was given. */
+/** Returns the API token that overrides the context's credentials, or null. */
 async function readApiToken(io: Io, { tokenFile }: TargetFlags): Promise<string | null> {
   const file = tokenFile ?? io.env[`${TOKEN_VARIABLE}_FILE`];
   const text = file === undefined || file === "" ? io.env[TOKEN_VARIABLE] : file === "-" ? await io.readStdin() : await io.readFile(file);
@@ -96,8 +96,8 @@ async function readApiToken(io: Io, { tokenFile }: TargetFlags): Promise<string 
 }
 
 /**
- * The first that is given counts: --socket, --data, --context, ROOST_CONTEXT, ROOST_SOCKET, the socket in ROOST_DATA, `roost context use`, the
- * default socket. A context with a slash is a path, otherwise a name in the config directory.
+ * In order of precedence: --socket, --data, --context, ROOST_CONTEXT, ROOST_SOCKET, ROOST_DATA, `roost context use`, the default socket.
+ * A context with a slash is a path; otherwise it is a name in the config directory.
  */
 export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target> {
   if (flags.socket !== undefined) return { endpoints: [absolute(flags.socket)], from: "--socket" };
@@ -116,8 +116,8 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
   if (token !== null) {
     throw invalid(
       "",
-      "an API token was given, and no context says where the cluster is",
-      "`roost user token create --out FILE` writes both into one file, for --context FILE or ROOST_CONTEXT",
+      "an API token requires a context with the cluster's address",
+      "run `roost user token create --out FILE` to write both to one file, then pass it with `--context` or ROOST_CONTEXT",
     );
   }
   return { endpoints: [socketPath(CONFIG_RULES.data.initial)], from: "the default" };
@@ -126,11 +126,11 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
 async function fromFile(io: Io, { chosen, token: given, from }: { chosen: string; token: string | null; from: string }): Promise<Target> {
   const path = chosen.includes("/") ? chosen : `${contextsDir(io)}/${chosen}.yaml`;
   const context = await readContext(io, path);
-  if (io.isWorldReadable(path)) io.err(`warning: other users of this machine can read the key in ${path}: chmod 600 ${path}\n`);
+  if (io.isWorldReadable(path)) io.err(`warning: other users on this machine can read the key in ${path}; run \`chmod 600 ${path}\`\n`);
   const { endpoints, ca, cert, key, voters } = context;
   const token = given ?? context.token;
   if (token === undefined && (cert === undefined || key === undefined))
-    throw invalid(path, "has neither a certificate with its key nor a token", CONTEXT_HINT);
+    throw invalid(path, "the context contains neither a certificate and key nor a token", CONTEXT_HINT);
   if (token === undefined) await warnIfExpiring(io, context, path);
   const nodes = token === undefined ? context.nodes : (voters ?? context.nodes);
   return {
@@ -143,7 +143,7 @@ async function fromFile(io: Io, { chosen, token: given, from }: { chosen: string
   };
 }
 
-/** When the context's certificate ends, wall clock ms, and its user. Null if it cannot be read; then TLS reports what is wrong. */
+/** Returns the certificate's user and expiry time. Null if it cannot be parsed; TLS then reports the problem. */
 export async function readContextCertificate({ cert }: Pick<ContextFile, "cert">): Promise<{ user: string; endsMs: number } | null> {
   if (cert === undefined) return null;
   const { X509Certificate } = await import("node:crypto");
@@ -157,7 +157,7 @@ export async function readContextCertificate({ cert }: Pick<ContextFile, "cert">
 
 const EXPIRY_WARNING_MS = 30 * 86_400_000;
 
-/** Users' certificates are not renewed automatically, because their owners decide where the keys are. */
+/** User certificates are not renewed automatically, because their owners decide where the keys are stored. */
 async function warnIfExpiring(io: Io, context: ContextFile, path: string): Promise<void> {
   const certificate = await readContextCertificate(context);
   if (certificate === null) return;
@@ -166,13 +166,13 @@ async function warnIfExpiring(io: Io, context: ContextFile, path: string): Promi
   const issue = `roost context issue --user ${user}`;
   if (leftMs <= 0) {
     throw denied(
-      `the certificate in ${path} ended ${formatDuration(-leftMs)} ago by this machine's clock`,
-      `\`${issue}\`, run as root on a node or with a valid context, makes a new one`,
+      `the certificate in ${path} expired ${formatDuration(-leftMs)} ago, according to this machine's clock`,
+      `get a new one with \`${issue}\`, as root on a node or from a valid context`,
     );
   }
   if (leftMs > EXPIRY_WARNING_MS) return;
   io.err(
-    `warning: the certificate in ${path} ends in ${formatDuration(leftMs)}; until then you can use it for \`${issue}\`, which makes a new one\n`,
+    `warning: the certificate in ${path} expires in ${formatDuration(leftMs)}; renew it before then with \`${issue}\`\n`,
   );
 }
 
@@ -187,7 +187,7 @@ export async function connect({ endpoints, tls, token, nodes }: Target): Promise
   return tls === undefined ? client : withCaMismatchHint(client, endpoints, tls.ca);
 }
 
-/** Asks the nodes for the members of the cluster, if the last time is long ago. The user notices nothing of this. */
+/** Silently refreshes the context's node list if it is out of date. */
 export async function refreshIfStale(io: Io, { file, ...target }: Target): Promise<void> {
   if (file === undefined || isFresh(file.context, io.nowMs())) return;
   const { createClient } = await import("../../base/rpc/client.ts");
@@ -197,7 +197,7 @@ export async function refreshIfStale(io: Io, { file, ...target }: Target): Promi
   await io.writeFile(file.path, await serializeContext(context)).catch(() => {});
 }
 
-/** The same context, if the nodes that vote do not answer. It is tried again at the next refresh. */
+/** Returns the context unchanged if no voter responds. The next refresh tries again. */
 async function withCurrentCa(context: ContextFile, target: Omit<Target, "file">): Promise<ContextFile> {
   const { voters = [], endpoints } = context;
   if (target.token !== undefined || voters.length === 0) return context;
@@ -208,7 +208,7 @@ async function withCurrentCa(context: ContextFile, target: Omit<Target, "file">)
     .finally(() => client.close());
 }
 
-/** The id of a key that only this process has. */
+/** A long lifetime is safe, because the key never leaves this process. */
 const FAILOVER_CERT_TTL_MS = 30 * 24 * 3_600_000;
 
 /** Returns a client that fails over to other nodes; over a socket it obtains a certificate for that. The caller must close it. */
@@ -219,14 +219,14 @@ export async function connectWithFailover(
 ): Promise<RpcClient> {
   const { createClient } = await import("../../base/rpc/client.ts");
   const target = await failoverTarget(io, flags, { client, limits }).catch(async (thrown: unknown) => {
-    // A node that does not vote gives out no certificates. Its own socket is all that root has there.
+    // A non-voter does not issue certificates, so fall back to its local socket.
     if (thrown instanceof RoostError && thrown.fault.kind === "precondition") return await resolveTarget(io, flags);
     throw thrown;
   });
   return guardDryRun(io, createClient(target));
 }
 
-/** A client of exactly one node, even if a context names several. The caller must close it. */
+/** Returns a client for exactly one node, even if the context lists several. The caller must close it. */
 export async function connectToNode(
   io: Io,
   flags: TargetFlags,
@@ -249,7 +249,7 @@ async function failoverTarget(
   if (target.tls !== undefined) return target;
   const { createKeyAndRequest } = await import("../../base/crypto/certificate-request.ts");
   const { keyPem: key, requestPem: certificateRequest } = await createKeyAndRequest();
-  // The certificate is for the caller: root of this node.
+  // An empty user means the caller, which is root on this node.
   const request = { user: "", certificateRequest, ttlMs: FAILOVER_CERT_TTL_MS };
   const { endpoints, caCertificate: ca, certificate: cert } = await client.call("ClusterService", "IssueCertificate", request, limits);
   return { endpoints: [...target.endpoints, ...endpoints], tls: { ca, cert, key } };

@@ -1,4 +1,4 @@
-/** Gets an image from the cluster. After a break it goes on, at whichever node answers: all copies have the same bytes. */
+/** Downloads an image. An interrupted download resumes from any node, because all copies are identical. */
 import { createHash } from "node:crypto";
 import { asRoostError, isRetryable, RoostError, unavailable } from "../../base/errors.ts";
 import { sleep } from "../../base/async/sleep.ts";
@@ -7,7 +7,7 @@ import { EXIT, Exit } from "../exit.ts";
 import type { Session } from "./session.ts";
 import { TRANSFER_RETRY_MS, TRANSFER_TIMEOUT_MS, TransferProgress } from "../output/transfer-progress.ts";
 
-/** @throws RoostError `damaged` if the bytes do not have the image's checksum. They have been written by then. */
+/** @throws RoostError `damaged` on a checksum mismatch, after all bytes have been written */
 export async function downloadImage(
   { client, io }: Session,
   { name, checksum }: Image__Output,
@@ -32,7 +32,7 @@ export async function downloadImage(
         heardMs = io.nowMs();
         text.report(received, total);
       }
-      if (received < total) throw unavailable("the image ended too early");
+      if (received < total) throw unavailable("the download was cut short");
     } catch (thrown) {
       if (io.signal.aborted) throw new Exit(EXIT.interrupted);
       if (received === 0 || !isRetryable(asRoostError(thrown).fault) || io.nowMs() - heardMs > TRANSFER_TIMEOUT_MS) throw thrown;
@@ -42,6 +42,6 @@ export async function downloadImage(
   if (checksum !== "" && hash.digest("hex") !== checksum)
     throw new RoostError(
       { kind: "damaged", what: `image ${name}` },
-      "a node's disk may have changed it: delete the image and import it again",
+      "the stored copy may be corrupt; delete the image and import it again",
     );
 }

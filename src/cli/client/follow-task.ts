@@ -1,7 +1,6 @@
-/** `--wait`: follows a task to its end, job by job. If the task fails and another one continues, it follows that one. */
+/** Implements `--wait`: prints a task's progress until it finishes. */
 import { RoostError } from "../../base/errors.ts";
 import { TransferRate } from "../../base/async/transfer-rate.ts";
-import { formatDuration } from "../../base/units.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { isDryRun, colorize } from "../io.ts";
@@ -9,14 +8,16 @@ import type { Session } from "./session.ts";
 import { formatSpeed, formatTaskLine } from "../output/task.ts";
 import { watchWithRetry } from "./watch.ts";
 
+export const WAIT = ["-w, --wait", "Wait until the operation finishes (see --timeout)"] as const;
+
 export interface FollowOptions {
-  /** If another task continues this one (the next attempt of a start, the start of a restart), this is not the end. */
+  /** Also follow successor tasks, such as the retry of a start or the second half of a restart. */
   onward: boolean;
   /** The state that counts as success; default `done`. */
   goal?: "done" | "cancelled";
 }
 
-/** Resolves when the task is done. Throws Exit with code `goal` if it ended otherwise, and `timeout` if it took too long. */
+/** Resolves when the task reaches the goal. Throws `Exit` if it finishes in another state, and `timeout` if it takes too long. */
 export async function followTask(session: Session, task: { id: string; name: string }, options: FollowOptions): Promise<void> {
   const { io } = session;
   if (isDryRun(io)) return;
@@ -54,16 +55,16 @@ export async function followTask(session: Session, task: { id: string; name: str
       continue;
     }
     if (ended.state === goal) return;
-    const how = ended.state === "failed" ? "failed" : `is ${ended.state}`;
+    const how = ended.state === "failed" ? "failed" : ended.state === "cancelled" ? "was cancelled" : `is ${ended.state}`;
     io.err(
-      `${colorize(io, "red", "error:", "err")} ${ended.action} of ${task.name} ${how}${ended.error === null ? "" : `: ${ended.error.message}`}\n`,
+      `${colorize(io, "red", "error:", "err")} task ${ended.id} (${ended.action} ${task.name}) ${how}${ended.error === null ? "" : `: ${ended.error.message}`}\n`,
     );
     const todo = ended.error === null || ended.error.hint === "" ? "" : `${ended.error.hint}; `;
-    io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}roost task show ${ended.id}\n`);
+    io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}see \`roost task show ${ended.id}\` for details\n`);
     throw new Exit(EXIT.goal);
   }
   throw new RoostError(
-    { kind: "timeout", what: `waiting for task ${id} of ${task.name}`, afterMs: session.waitMs },
-    `the task continues: follow it with roost task watch ${id}, or wait longer than ${formatDuration(session.waitMs)} with --timeout`,
+    { kind: "timeout", what: `waiting for task ${id} (${task.name})`, afterMs: session.waitMs },
+    `the task is still running; follow it with \`roost task watch ${id}\`, or use a longer \`--timeout\``,
   );
 }

@@ -1,4 +1,4 @@
-/** A port of this machine that leads to a VM, for programs that can only connect to an address. */
+/** Forwards a local TCP port to a VM, for programs that can only connect to an address. */
 import { createServer, type Socket } from "node:net";
 import { asRoostError, precondition, type RoostError } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
@@ -18,13 +18,13 @@ export async function openLocalPort(
   const sockets = new Set<Socket>();
   const server = createServer({ noDelay: true }, (socket) => {
     sockets.add(socket);
-    socket.on("error", () => {}); // it closes, too
+    socket.on("error", () => {}); // "close" follows
     socket.once("close", () => sockets.delete(socket));
     relay(client, target, socket, signal).catch((thrown: unknown) => failed(asRoostError(thrown)));
   });
   await new Promise<void>((resolve, reject) => {
-    server.once("error", (error) => reject(precondition(`port ${port}: ${error.message}`)));
-    // No other machine may come this way, because nobody asks who it is.
+    server.once("error", (error) => reject(precondition(`cannot listen on port ${port}: ${error.message}`)));
+    // Loopback only, because connections are not authenticated.
     server.listen(port, "127.0.0.1", resolve);
   });
   return {

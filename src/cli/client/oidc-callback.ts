@@ -1,11 +1,11 @@
-/** Listens on this machine for the browser that the identity provider sends back after a login (RFC 8252, section 7.3). */
+/** Receives the identity provider's redirect on a loopback port (RFC 8252, section 7.3). */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 
 export interface OAuthCallback {
-  /** Where the provider has to send the browser. */
+  /** The URI that the provider must redirect the browser to. */
   redirectUri: string;
-  /** The whole URL that the browser came with. */
+  /** The full URL of the redirect. */
   url: Promise<string>;
   close: () => void;
 }
@@ -21,7 +21,7 @@ export async function listenForCallback(): Promise<OAuthCallback> {
     server.on("request", (request, response) => {
       const isIt = request.url?.startsWith("/done?") === true;
       response.writeHead(isIt ? 200 : 404, { "content-type": "text/plain; charset=utf-8", connection: "close" });
-      response.end(isIt ? "roost goes on in your terminal. You can close this page.\n" : "");
+      response.end(isIt ? "You can close this page and return to your terminal.\n" : "");
       if (isIt) resolve(own + (request.url ?? ""));
     });
   });

@@ -1,14 +1,14 @@
-/** Makes text that others wrote, in names, paths and messages, safe for a terminal. Only this file does so. */
+/** Sanitizes untrusted text in API responses, such as names, paths and messages, before it reaches a terminal. */
 import { sanitize, sanitizeLines } from "../../base/text/sanitize.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
 import { type Format, isHumanFormat } from "../output/format.ts";
 
-/** Fields with several lines of text, which roost itself has written. */
+/** Multi-line fields that roost generates itself. */
 const MULTILINE_FIELDS: ReadonlySet<string> = new Set(["summary", "certificate", "caCertificate"]);
-/** Texts of a VM's definition whose lines and tabs must stay, because `vm set`, `edit` and `export` pass them on. No table shows them as they are. */
+/** Definition fields that keep their newlines and tabs, because `vm set`, `edit` and `export` pass them on. No table prints them verbatim. */
 const VERBATIM_FIELDS = /\.(?:definition|nextDefinition)\.(?:description$|context\.userData$|context\.files\.)/;
 
-/** Programs get each text as it is. For people every text in an answer is on one line, with its special characters visible. */
+/** For tables, flattens each string to one line and makes control characters visible. JSON and YAML get the original strings. */
 export function sanitizingClient(format: Format, client: RpcClient): RpcClient {
   if (!isHumanFormat(format)) return client;
   return {

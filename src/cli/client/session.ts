@@ -1,4 +1,4 @@
-/** What every client command needs: its options, a client that is closed afterwards, and a result for each of several items. */
+/** What client commands share: global options, a connection, and running an action on several items. */
 import type { Command } from "commander";
 import { invalid } from "../../base/errors.ts";
 import { rejectShortPrefix } from "../../base/ids.ts";
@@ -18,7 +18,7 @@ export interface GlobalOptions {
   timeout?: string;
   context?: string;
   socket?: string;
-  /** The data directory of the agent on this host that is called. */
+  /** The data directory of the local agent to call. */
   data?: string;
   stale?: boolean;
   /** File with an API token. */
@@ -35,14 +35,14 @@ export interface Session {
   isStructured: boolean;
   /** Prints a value as JSON, or as YAML if that is the format. */
   print: (value: unknown) => Promise<void>;
-  /** Prints API messages of one type, such as `Vm`: a table, or an array for programs. */
+  /** Prints API messages of one type, such as `Vm`, as a table or an array. */
   printList: <T extends object>(type: Parameters<typeof jsonEncoder>[0], rows: T[], columns: Column<T>[]) => Promise<void>;
   /** The encoder for `-o json` and `-o yaml` of an API message, such as `Vm`. */
   json: typeof jsonEncoder;
   consistency: Consistency;
-  /** Limits of one call. */
+  /** The limits for a single call. */
   limits: { timeoutMs: number; signal: AbortSignal };
-  /** How long --wait follows, ms. */
+  /** The time limit for `--wait`. */
   waitMs: number;
 }
 
@@ -111,7 +111,7 @@ export async function showEach<T>(
   }
 }
 
-/** Whether the command destroys objects. Then the first few characters of an id are not enough (base/ids.ts). */
+/** How to resolve names. With `destroys`, a short ID prefix is rejected (base/ids.ts). */
 export interface NameCheck<T> {
   what: string;
   find: (name: string) => Promise<T>;
@@ -132,7 +132,7 @@ export async function findAll<T extends { id: string; name: string }>(
       found.set(name, row);
     });
   } catch (thrown) {
-    if (thrown instanceof Exit && names.length > 1) io.err("nothing was done\n");
+    if (thrown instanceof Exit && names.length > 1) io.err("Nothing was changed.\n");
     throw thrown;
   }
   const rows = names.flatMap((name) => found.get(name) ?? []);
@@ -160,7 +160,7 @@ export async function forEachItem(io: Io, items: string[], act: (item: string) =
   if (failed !== undefined) throw new Exit(failed);
 }
 
-/** The same as forEachItem, for the objects that findAll has found. */
+/** Like `forEachItem`, for the objects that `findAll` returns. */
 export async function forEachRow<T extends { name: string }>(io: Io, rows: readonly T[], act: (row: T) => Promise<void>): Promise<void> {
   const byName = new Map(rows.map((row) => [row.name, row]));
   await forEachItem(io, [...byName.keys()], async (name) => {

@@ -1,4 +1,4 @@
-/** Sends an image to a node, in pieces. After a break it goes on with what the node does not have yet. */
+/** Uploads an image in chunks. An interrupted upload resumes where it stopped. */
 import { createHash } from "node:crypto";
 import { asRoostError, invalid, isRetryable, RoostError, unavailable } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -10,16 +10,16 @@ import type { Session } from "./session.ts";
 import { TRANSFER_RETRY_MS, TRANSFER_TIMEOUT_MS, TransferProgress } from "../output/transfer-progress.ts";
 
 const CHUNK_BYTES = 2 ** 20;
-/** A slow line needs this long for a piece. */
+/** Generous, for slow links. */
 const CHUNK_TIMEOUT_MS = 60_000;
 
 interface UploadTarget {
-  /** Of the image that is to be made. */
+  /** The name of the new image. */
   image: string;
   pool: string;
 }
 
-/** What ImportImage needs to make an image of it. */
+/** What ImportImage needs to turn the upload into an image. */
 export interface UploadResult {
   source: string;
   checksum: string;
@@ -27,12 +27,12 @@ export interface UploadResult {
   pool: string;
 }
 
-/** A file's upload is named by its content. So the same command goes on where an earlier one was ended. */
+/** The upload is identified by the file's hash, so running the same command again resumes it. */
 export async function uploadFile(session: Session, { sha256, size, read }: UploadSource, place: UploadTarget): Promise<UploadResult> {
   const sender = new Uploader(session, sha256, place, size);
   for (let at = await sender.queryOffset(); at < size;) {
     const piece = await read(at, CHUNK_BYTES);
-    if (piece.length === 0) throw new RoostError({ kind: "conflict", reason: "the file became shorter while it was sent" });
+    if (piece.length === 0) throw new RoostError({ kind: "conflict", reason: "the file was truncated during the upload" });
     at = await sender.send(at, piece);
   }
   return sender.result(size, sha256);
@@ -47,8 +47,8 @@ export async function uploadInput(session: Session, place: UploadTarget): Promis
     hash.update(piece);
     for (const end = sent + piece.length; sent < end;) {
       const received = await sender.send(sent, piece.subarray(piece.length - (end - sent)));
-      // What was read from a pipe cannot be read again.
-      if (received < sent) throw unavailable("the node has lost a part of the image", "begin again");
+      // A pipe cannot be rewound.
+      if (received < sent) throw unavailable("the node lost part of the upload", "run the command again");
       sent = received;
     }
   }
@@ -72,14 +72,14 @@ class Uploader {
     this.#progress = new TransferProgress(session.io, image, "sent");
   }
 
-  /** How much the node has from an earlier try. */
+  /** Returns how many bytes the node has from an earlier attempt. */
   async queryOffset(): Promise<number> {
     const received = await this.send(0, new Uint8Array());
-    if (received > 0) this.#session.io.err(`${this.#image}: goes on after ${formatBytes(received)}, which are there already\n`);
+    if (received > 0) this.#session.io.err(`${this.#image}: resuming the upload at ${formatBytes(received)}\n`);
     return received;
   }
 
-  /** Returns how much the node has now. */
+  /** Returns how many bytes the node now has. */
   async send(offset: number, data: Uint8Array): Promise<number> {
     const { receivedBytes, node, pool } = await this.#call(offset, data);
     this.#at = { node, pool };
@@ -88,7 +88,7 @@ class Uploader {
   }
 
   result(bytes: number, checksum: string): UploadResult {
-    if (bytes === 0) throw invalid("source", "expected an image, not an empty file");
+    if (bytes === 0) throw invalid("source", "the file is empty");
     return { source: `upload:${this.#upload}/${bytes}`, checksum, ...this.#at };
   }
 
@@ -102,16 +102,16 @@ class Uploader {
       } catch (thrown) {
         if (io.signal.aborted) throw new Exit(EXIT.interrupted);
         const { fault, message } = asRoostError(thrown);
-        // If not even the first call is answered, nothing was begun that is worth waiting for.
+        // If even the first call fails, there is no progress worth waiting for.
         if (!isRetryable(fault) || this.#at.node === "" || io.nowMs() - startedMs > TRANSFER_TIMEOUT_MS) throw thrown;
-        if (isFirst) io.err(`${this.#image}: ${message}; trying again\n`);
+        if (isFirst) io.err(`${this.#image}: ${message}; retrying\n`);
         await sleep(TRANSFER_RETRY_MS, io.signal);
       }
     }
   }
 }
 
-/** The same bytes in pieces of equal size, except for the last. */
+/** Regroups a stream into chunks of CHUNK_BYTES; the last may be shorter. */
 async function* rechunk(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
   let waiting: Uint8Array[] = [];
   let bytes = 0;

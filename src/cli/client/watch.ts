@@ -1,4 +1,4 @@
-/** Follows streams for as long as the user waits, even if nodes go away or the leader changes. */
+/** Follows a stream across node failures and leader changes. */
 import { asRoostError } from "../../base/errors.ts";
 import { sleep } from "../../base/async/sleep.ts";
 import { EXIT, Exit } from "../exit.ts";
@@ -6,7 +6,7 @@ import type { Session } from "./session.ts";
 
 const RETRY_MS = 500;
 
-/** Returns what the streams of `open` contain, one after the other, until `deadlineMs` (`io.nowMs()`). Throws Exit if it is interrupted. */
+/** Reopens the stream until `deadlineMs` on the `io.nowMs()` clock. Throws `Exit` if interrupted. */
 export async function* watchWithRetry<T>(
   { io }: Session,
   deadlineMs: number,
@@ -18,7 +18,7 @@ export async function* watchWithRetry<T>(
     } catch (error) {
       const { fault } = asRoostError(error);
       if (fault.kind !== "timeout" && fault.kind !== "unavailable") throw error;
-      // The node that answered has gone, or there is no leader for a moment. Try again.
+      // The node went away, or there is briefly no leader.
       if (fault.kind === "unavailable") await sleep(Math.min(RETRY_MS, Math.max(0, deadlineMs - io.nowMs())), io.signal);
     }
     if (io.signal.aborted) throw new Exit(EXIT.interrupted);

@@ -11,11 +11,12 @@ import { type DefinitionFile, parseFile, splitField } from "../input/definition-
 import { type Io, isDryRun } from "../io.ts";
 import { isHumanFormat, printValue, toYaml } from "../output/format.ts";
 import { listResources, printWarnings, writeResource } from "../resource.ts";
+import { WAIT } from "../client/follow-task.ts";
 import { type Session, withSession } from "../client/session.ts";
 import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm/update.ts";
 import { locateViolations, readInput, getViolations } from "./vm/create.ts";
 import { listVolumes } from "./storage/volume.ts";
-import { listAllVms } from "./vm/lifecycle.ts";
+import { listAllVms } from "./vm/select.ts";
 
 const VM = "vm";
 const KIND_NAMES = [...RESOURCE_KINDS.map(({ name }) => name), VM];
@@ -36,7 +37,7 @@ interface Outcome {
   warnings: string[];
 }
 
-/** What a dry run says about some documents, and how to carry it out. */
+/** The dry-run result for some documents, and a function that applies them. */
 interface Plan {
   outcomes: Outcome[];
   /** Each field starts with `definitions[INDEX].`. */
@@ -46,24 +47,32 @@ interface Plan {
   run: (report: (outcome: Outcome) => void) => Promise<void>;
 }
 
+interface ApplyOptions {
+  file: string;
+  yes?: boolean;
+  /** Wait for new VMs to start. */
+  wait?: boolean;
+}
+
 export function addManifestCommands(program: RoostCommand, io: Io): void {
   program
     .command("apply")
-    .description("create or update the resources and VMs in a manifest (roost help manifest)")
-    .requiredOption("-f, --file <file>", "YAML or JSON; - reads standard input")
-    .option("--dry-run", "show what would change, and change nothing")
+    .description("Create or update the resources and VMs in a manifest (see `roost help manifest`).")
+    .requiredOption("-f, --file <file>", "YAML or JSON file; - reads standard input")
+    .option("--dry-run", "Show what would change without changing it")
     .option(...YES)
-    .action((options: { file: string; yes?: boolean }, command: RoostCommand) =>
+    .option(...WAIT)
+    .action((options: ApplyOptions, command: RoostCommand) =>
       // The manifest may contain secrets.
-      withSession(io, command, (session) => apply(session, options.file, options.yes === true), { votersOnly: true }),
+      withSession(io, command, (session) => apply(session, options), { votersOnly: true }),
     );
   program
     .command("export [kind...]")
-    .description("print a manifest of the cluster's resources and VMs, without secrets and disk contents")
+    .description("Print the cluster's resources and VMs as a manifest, without secrets or disk contents.")
     .sessionAction((session, kinds: string[]) => exportManifest(session, kinds));
 }
 
-/** @param defaultKind for documents that name none */
+/** @param defaultKind for documents without a `kind` */
 export function parseManifest(name: string, text: string, defaultKind = ""): Promise<DefinitionFile<Document>> {
   const read = (plain: unknown): { input: Document; violations: Violation[] } => {
     const { kind: given = defaultKind, ...fields } = plain as Values;
@@ -78,12 +87,12 @@ export function parseManifest(name: string, text: string, defaultKind = ""): Pro
   return parseFile(name, text, {
     list: "items",
     name: "resource",
-    hint: "roost help manifest shows one",
+    hint: "see `roost help manifest` for an example",
     read: (plain) => read(plain ?? {}),
   });
 }
 
-async function apply(session: Session, path: string, yes: boolean): Promise<void> {
+async function apply(session: Session, { file: path, yes = false, wait = false }: ApplyOptions): Promise<void> {
   const { io } = session;
   const { name, text } = await readInput(session, path);
   const file = await parseManifest(name, text);
@@ -97,7 +106,7 @@ async function apply(session: Session, path: string, yes: boolean): Promise<void
   check(findDuplicates(documents));
 
   const stages = splitIntoStages(documents);
-  const plans = await planAhead(session, stages);
+  const plans = await planAhead(session, stages, wait);
   check(plans.flatMap(({ violations }) => violations));
   try {
     if (isDryRun(io)) {
@@ -113,7 +122,7 @@ async function apply(session: Session, path: string, yes: boolean): Promise<void
     const losses = plans.flatMap((plan) => plan.losses);
     await confirm(io, losses, REMOVE_DISKS_QUESTION, yes);
     for (const [i, stage] of stages.entries()) {
-      const plan = plans[i] ?? (await planStage(session, stage));
+      const plan = plans[i] ?? (await planStage(session, stage, wait));
       check(plan.violations);
       if (i >= plans.length) await confirm(io, plan.losses, REMOVE_DISKS_QUESTION, yes);
       await plan.run((outcome) => outcomes.push(outcome));
@@ -144,24 +153,25 @@ function splitIntoStages(documents: readonly Indexed[]): Indexed[][] {
 }
 
 /** Plans the stages up to the first that changes something a later one may refer to. The rest can only be checked once that has been applied. */
-async function planAhead(session: Session, stages: readonly Indexed[][]): Promise<Plan[]> {
+async function planAhead(session: Session, stages: readonly Indexed[][], wait: boolean): Promise<Plan[]> {
   const plans: Plan[] = [];
   for (const stage of stages) {
-    const plan = await planStage(session, stage);
+    const plan = await planStage(session, stage, wait);
     plans.push(plan);
     if (plan.outcomes.some(({ kind, result }) => result !== "unchanged" && findKind(kind)?.scope !== "cluster")) break;
   }
   return plans;
 }
 
-function planStage(session: Session, stage: readonly Indexed[]): Promise<Plan> {
-  return stage[0]?.kind === undefined ? planVms(session, stage) : planResources(session, stage);
+function planStage(session: Session, stage: readonly Indexed[], wait: boolean): Promise<Plan> {
+  return stage[0]?.kind === undefined ? planVms(session, stage, wait) : planResources(session, stage);
 }
 
-async function planVms(session: Session, documents: readonly Indexed[]): Promise<Plan> {
+async function planVms(session: Session, documents: readonly Indexed[], wait: boolean): Promise<Plan> {
   const plan = await planVmChanges(
     session,
     documents.map(({ input }) => input as DefinitionInput),
+    { wait },
   );
   const toOutcomes = (results: typeof plan.results): Outcome[] => results.summarize().map((one) => ({ kind: VM, ...one }));
   return {
@@ -214,7 +224,7 @@ async function writeDocument(
   return resource.revision === before.revision ? toOutcome(document, "unchanged") : toOutcome(document, "updated", warnings);
 }
 
-/** Attributes a refusal to its document, so that it is reported with a line number beside the others. */
+/** Attributes an error to its document, so that it is reported with a line number like the others. */
 function toViolations(kind: ResourceKind, { index }: Indexed, error: unknown): Violation[] {
   const { fault, message: reason } = asRoostError(error);
   if (!["invalid", "precondition", "not-found", "exists", "exhausted"].includes(fault.kind)) throw error;
@@ -248,7 +258,7 @@ async function exportManifest(session: Session, names: readonly string[]): Promi
     if (wanted.length === 0 ? kind.scope === "owner" : !wanted.includes(kind.name)) continue;
     const resources = await listResources(session, kind).catch((error: unknown) => {
       if (wanted.length > 0 || !(error instanceof RoostError) || error.fault.kind !== "denied") throw error;
-      printWarnings(io, [`${kind.plural} are left out, because you are not allowed to list them`]);
+      printWarnings(io, [`${kind.plural} were skipped, because you do not have permission to list them`]);
       return [];
     });
     documents.push(...resources.map((resource) => writeManifest(kind, resource)));

@@ -1,9 +1,9 @@
-/** Asks before something is destroyed. */
+/** Confirmation prompts for destructive commands. */
 import { invalid } from "../../base/errors.ts";
 import { EXIT, Exit } from "../exit.ts";
 import { type Io, isDryRun } from "../io.ts";
 
-export const YES = ["-y, --yes", "do not ask for a confirmation; needed in scripts"] as const;
+export const YES = ["-y, --yes", "Skip the confirmation prompt"] as const;
 
 /** Returns once the user confirms or passed `--yes`. `losses` lists what would be lost; if it is empty, there is no prompt. */
 export async function confirm(io: Io, losses: readonly string[], question: string, yes: boolean): Promise<void> {
@@ -12,11 +12,11 @@ export async function confirm(io: Io, losses: readonly string[], question: strin
   if (io.ask === null)
     throw invalid(
       "--yes",
-      "is needed, because there is no terminal to ask on",
-      "nothing was done; use --yes to do it without a confirmation",
+      "required when not running in a terminal",
+      "nothing was changed; add `--yes` to confirm",
     );
   const answer = (await io.ask(`${question} [y/N] `)).toLowerCase();
   if (answer === "y" || answer === "yes") return;
-  io.err("nothing was done\n");
+  io.err("Cancelled. Nothing was changed.\n");
   throw new Exit(io.signal.aborted ? EXIT.interrupted : EXIT.failed);
 }

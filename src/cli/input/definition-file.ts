@@ -1,12 +1,12 @@
-/** Files with VM definitions or manifests: one or several YAML documents, `vms: [...]`, or a JSON array. Faults have a line and column. */
+/** Parses VM definitions and manifests: YAML documents, `vms: [...]`, or a JSON array. Errors carry a line and column. */
 import { type DefinitionInput, readDefinition } from "../../model/vm/definition-format.ts";
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 
 export interface DefinitionFile<T> {
   definitions: T[];
-  /** Faults in the form of the file, with the index of their definition. There may be several at one place. */
+  /** Structural errors in the file, each with the index of its definition. */
   faults: FileViolation[];
-  /** The place of a field in the file, such as `vm.yaml:4:9`. If the field is missing, the place of the nearest part around it. */
+  /** Returns a field's position, such as `vm.yaml:4:9`, or that of its closest parent if the field is missing. */
   locate: (index: number, field: string) => FilePosition;
 }
 
@@ -16,16 +16,16 @@ interface FileViolation {
   message: string;
 }
 
-/** What a file is of. */
+/** Describes the documents in a file. */
 interface FileKind<T> {
-  /** Key of a list of them. */
+  /** The top-level key that may hold a list of documents. */
   list: string;
   name: string;
   hint: string;
   read: (plain: unknown) => { input: T; violations: Violation[] };
 }
 
-const VMS: FileKind<DefinitionInput> = { list: "vms", name: "VM", hint: "roost help vm-file shows one", read: readDefinition };
+const VMS: FileKind<DefinitionInput> = { list: "vms", name: "VM", hint: "see `roost help vm-file` for an example", read: readDefinition };
 
 export const parseVmFile = (name: string, text: string): Promise<DefinitionFile<DefinitionInput>> => parseFile(name, text, VMS);
 
@@ -37,9 +37,9 @@ export interface FilePosition {
 
 const MAX_BYTES = 4 * 2 ** 20;
 
-/** Throws `invalid` if the file is not YAML. All other faults are returned, together with what could be read. */
+/** Throws `invalid` if the file is not YAML. Other errors are returned along with whatever could be parsed. */
 export async function parseFile<T>(name: string, text: string, kind: FileKind<T>): Promise<DefinitionFile<T>> {
-  if (text.length > MAX_BYTES) throw invalid(name, "expected at most 4 MiB");
+  if (text.length > MAX_BYTES) throw invalid(name, "the file is larger than 4 MiB");
   const { isMap, isScalar, isSeq, LineCounter, parseAllDocuments } = await import("yaml");
   const { keepAsWritten } = await import("../../base/text/yaml.ts");
   const lines = new LineCounter();
@@ -53,12 +53,12 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
     document.errors.map((error) => ({ field: place(error.pos[0]).text, message: error.message })),
   );
   if (broken.length > 0)
-    throw new RoostError({ kind: "invalid", violations: broken }, `the file is not valid YAML, so no ${kind.name} was checked`);
+    throw new RoostError({ kind: "invalid", violations: broken }, "fix the YAML syntax and try again");
 
   const roots: { node: unknown; plain: unknown }[] = [];
   for (const document of documents) {
     const node: unknown = document.contents;
-    // Empty text between two lines of dashes, or after the last, is not a document.
+    // Skip the empty documents that a doubled or trailing `---` produces.
     if (node === null || (isScalar(node) && node.value === null)) continue;
     keepAsWritten(document);
     const plain: unknown = document.toJS({ maxAliasCount: 100 });
@@ -70,7 +70,7 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
       roots.push({ node, plain });
     }
   }
-  if (roots.length === 0) throw invalid(name, `expected at least one ${kind.name} definition, found none`, kind.hint);
+  if (roots.length === 0) throw invalid(name, `the file contains no ${kind.name} definitions`, kind.hint);
 
   const definitions: T[] = [];
   const faults: FileViolation[] = [];
@@ -88,7 +88,7 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
       if (isMap(at)) {
         const pair = at.items.find((item) => isScalar(item.key) && String(item.key.value) === part[0]);
         next = pair?.value;
-        // Use the place of the key, because the value may be on another line, or missing.
+        // Point at the key, because the value may be missing or on another line.
         offset = nodeOffset(pair?.key) ?? offset;
         if (pair === undefined) break;
       } else if (isSeq(at)) {
@@ -108,7 +108,7 @@ function nodeOffset(node: unknown): number | null {
   return Array.isArray(range) && typeof range[0] === "number" ? range[0] : null;
 }
 
-/** Divides the field of an answer, such as `definitions[2].disks[0].size` or `drafts[1].nodes[0]`, into index and field. */
+/** Splits a violation's field, such as `definitions[2].disks[0].size`, into the definition's index and the rest of the path. */
 export function splitField(field: string): { index: number; field: string } {
   const match = /^(?:definitions|drafts)\[(\d+)\]\.?(.*)$/.exec(field);
   return match === null ? { index: 0, field } : { index: Number(match[1]), field: match[2] ?? "" };

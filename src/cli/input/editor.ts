@@ -1,11 +1,11 @@
-/** Texts that people change in their editor. */
+/** Lets the user edit text in their editor. */
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runInteractiveWith } from "../../base/process/interactive.ts";
 import type { Draft } from "../io.ts";
 
-/** Makes a file that only this user can read. It stays until it is discarded, so that nothing is lost if something goes wrong. */
+/** Creates a private temporary file. It stays until it is discarded, so that edits survive a failure. */
 export async function openDraft(name: string, text: string): Promise<Draft> {
   const dir = await mkdtemp(join(tmpdir(), "roost-edit-"));
   const path = join(dir, name);

@@ -1,12 +1,13 @@
-/** Where `roost join` gets its token from. Never from the command line, because every user of the host can read it with `ps`. */
+/** Reads the token for `roost join`. It is never taken from the command line, which every local user can see with `ps`. */
 import { invalid } from "../../base/errors.ts";
 import type { Io } from "../io.ts";
 
 const TOKEN_VARIABLE = "ROOST_TOKEN";
 
 export const TOKEN_HELP = `
-The command asks for the token of \`roost token create\`. A script can give it in --token-file FILE, on standard input, or in ${TOKEN_VARIABLE}, but not as an argument:
-every user of this host could read it there, and join before this node does.
+Prompts for a token from \`roost token create\`. In scripts, pass the token with
+\`--token-file\`, on standard input, or in ${TOKEN_VARIABLE}. It is not accepted as an
+argument, because other users on this host could read it and join first.
 `;
 
 /** @throws RoostError if there is no token, or if it was given as an argument */
@@ -14,20 +15,20 @@ export async function readToken(io: Io, { file, argument }: { file: string | und
   if (argument !== undefined && !argument.includes("roost1."))
     throw invalid(
       "",
-      "roost join takes no address or name",
-      "`roost token create` on a node of the cluster prints a token, which has the addresses; `roost join` asks for it",
+      "`roost join` does not take an address or a name",
+      "run `roost token create` on a cluster node, then run `roost join` here and paste the token; it contains the addresses",
     );
   if (argument !== undefined) {
     throw invalid(
       "",
-      "every user of this host can read a token on the command line",
-      "run `roost join` without it; the command asks for the token, or reads it from --token-file FILE or standard input. Somebody may have seen this token: revoke it with `roost token revoke`, and make another",
+      "a token on the command line is visible to every user on this host",
+      "revoke it with `roost token revoke` and create a new one; then enter it at the `roost join` prompt, or pass it with `--token-file FILE` or on standard input",
     );
   }
   const given = file === undefined ? io.env[TOKEN_VARIABLE] : file === "-" ? await io.readStdin() : await io.readFile(file);
-  // Processes that this one starts do not need it.
+  // Keep the token out of child processes.
   delete io.env[TOKEN_VARIABLE];
   const text = given ?? (io.askSecret === null ? await io.readStdin() : await io.askSecret("Join token: "));
   if (text.trim() !== "") return text.trim();
-  throw invalid("", "no join token was given", "`roost token create` on a node of the cluster prints one");
+  throw invalid("", "no join token was given", "run `roost token create` on a cluster node to get one");
 }

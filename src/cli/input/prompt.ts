@@ -1,4 +1,4 @@
-/** What somebody types at the terminal. */
+/** Terminal prompts. */
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 import { EXIT, Exit } from "../exit.ts";
@@ -7,12 +7,12 @@ import { EXIT, Exit } from "../exit.ts";
 export function promptSecret(question: string): Promise<string> {
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: process.stdin, output: nowhere, terminal: true });
-  // Until here the terminal shows what is typed.
+  // Prompt only now, once echo is off.
   process.stderr.write(question);
   return new Promise<string>((resolve, reject) => {
     lines.once("line", resolve);
     lines.once("SIGINT", () => reject(new Exit(EXIT.interrupted)));
-    // After a line this has no effect any more.
+    // Handles end of input; a no-op if a line was already read.
     lines.once("close", () => resolve(""));
   }).finally(() => {
     lines.close();
@@ -20,10 +20,10 @@ export function promptSecret(question: string): Promise<string> {
   });
 }
 
-/** Reads a line, shown as it is typed; empty if there is none. */
+/** Reads a line with echo. Returns "" at end of input. */
 export async function promptLine(question: string, signal: AbortSignal): Promise<string> {
   process.stderr.write(question);
-  // Without terminal mode an interrupt stays a signal, and the terminal itself shows and corrects the line.
+  // Without terminal mode, Ctrl-C stays a signal and the terminal handles echo and line editing.
   const lines = createInterface({ input: process.stdin, terminal: false, signal });
   for await (const line of lines) return line.trim();
   return "";

@@ -8,5 +8,5 @@ export function escapeControl(text: string): string {
 }
 
 const ESCAPE = 0x1b;
-/** Matches a colour; or any control character except tab and line feed; or a character that changes the direction of text or ends a line. */
+/** Matches a color code, a control character other than tab and newline, a bidi control, or a Unicode line break. */
 const CONTROL_PATTERN = /\p{Cc}\[\d*m|[^\P{Cc}\t\n]|[\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;

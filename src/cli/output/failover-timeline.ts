@@ -1,4 +1,4 @@
-/** The time line of a failover for people: each step counted from the last heartbeat, and the total compared with the time limit. */
+/** Formats a failover's timeline: each step relative to the last heartbeat, and the total against the time budget. */
 import type { Failover__Output } from "../../gen/roost/v1/cluster.ts";
 import { colorize, type Io } from "../io.ts";
 import { formatTime } from "./time.ts";
@@ -7,14 +7,14 @@ function formatSeconds(ms: number): string {
   return `+${(ms / 1000).toFixed(2)}s`;
 }
 
-/** `+4.25s` is counted from the last heartbeat. Steps that have not come yet are left out. */
+/** Steps that have not happened yet are omitted. */
 export function formatTimeline(io: Io, failover: Failover__Output): string {
   const begin = failover.lastHeartbeatMs;
   const steps: [number, string][] = [
-    [failover.lastHeartbeatMs, `last heartbeat of ${failover.fromNode}`],
-    [failover.suspectMs, "suspect"],
-    [failover.proofMs, `proof by ${failover.proofKind}: ${failover.proof}`],
-    [failover.plannedMs, `planned on ${failover.toNode}`],
+    [failover.lastHeartbeatMs, `last heartbeat from ${failover.fromNode}`],
+    [failover.suspectMs, `${failover.fromNode} became unreachable`],
+    [failover.proofMs, `proof (${failover.proofKind}): ${failover.proof}`],
+    [failover.plannedMs, `scheduled on ${failover.toNode}`],
     [failover.startedMs, `started on ${failover.toNode}`],
     [failover.runningMs, `running on ${failover.toNode}`],
   ];
@@ -27,15 +27,15 @@ export function formatTimeline(io: Io, failover: Failover__Output): string {
 }
 
 function formatBudget(io: Io, { lastHeartbeatMs, startedMs, budgetMs }: Failover__Output): string {
-  if (startedMs === 0) return `not started yet; budget ${formatSeconds(budgetMs).slice(1)} from the last heartbeat`;
+  if (startedMs === 0) return `not started yet; the budget is ${formatSeconds(budgetMs).slice(1)} from the last heartbeat`;
   const tookMs = startedMs - lastHeartbeatMs;
-  const text = `started within ${formatSeconds(tookMs).slice(1)} of ${formatSeconds(budgetMs).slice(1)} budget`;
-  return tookMs <= budgetMs ? colorize(io, "green", text) : colorize(io, "yellow", `${text}: ${formatSeconds(tookMs - budgetMs)} over`);
+  const text = `started after ${formatSeconds(tookMs).slice(1)} (budget ${formatSeconds(budgetMs).slice(1)})`;
+  return tookMs <= budgetMs ? colorize(io, "green", text) : colorize(io, "yellow", `${text}, ${formatSeconds(tookMs - budgetMs).slice(1)} over budget`);
 }
 
-/** There is no time limit for a person. Only the time after his word counts for roost. */
+/** Manual fencing has no budget, so only the time after the operator's confirmation is reported. */
 function formatSinceProof({ proofMs, startedMs }: Failover__Output): string {
   return startedMs === 0
-    ? "not started yet; it waited for a person, so there is no time limit"
-    : `started ${formatSeconds(startedMs - proofMs).slice(1)} after a person confirmed it; there is no time limit`;
+    ? "not started yet (fenced manually, so no budget applies)"
+    : `started ${formatSeconds(startedMs - proofMs).slice(1)} after manual fencing (no budget applies)`;
 }

@@ -1,4 +1,4 @@
-/** The four forms of an answer. Tables are for people and may change. Scripts can rely on json and yaml (docs/reference/cli-json.md). */
+/** The output formats. Tables may change between versions; scripts can rely on JSON and YAML (docs/reference/cli-json.md). */
 import { invalid } from "../../base/errors.ts";
 import { sanitizeJson, sanitizeLines } from "../../base/text/sanitize.ts";
 import type { Io } from "../io.ts";
@@ -13,7 +13,7 @@ export function parseFormat(text: string): Format {
   return found;
 }
 
-/** Programs get each text as it is. */
+/** Tables are sanitized for terminals; the other formats preserve every string. */
 export function isHumanFormat(format: Format): format is "table" | "wide" {
   return format === "table" || format === "wide";
 }
@@ -37,7 +37,7 @@ export async function printList<T>(io: Io, format: Format, rows: T[], columns: C
   );
 }
 
-/** The rows as a table with all these columns. */
+/** Formats the rows as a table, including wide columns. */
 export function formatColumns<T>(rows: readonly T[], columns: readonly Column<T>[]): string {
   return formatTable(
     columns.map(({ header }) => header),
@@ -56,7 +56,7 @@ export async function toYaml(value: unknown): Promise<string> {
   return stringify(value, { lineWidth: 0, aliasDuplicateObjects: false }).replaceAll(/[^\t]+/g, sanitizeLines);
 }
 
-/** One object of a stream. */
+/** Prints one object of a stream as a line of JSON. */
 export function printLine(io: Io, value: object): void {
   io.out(`${sanitizeJson(JSON.stringify(value))}\n`);
 }

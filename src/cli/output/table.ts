@@ -1,9 +1,9 @@
 /** Tables without borders. Each column is as wide as its widest cell, with two spaces between columns and none after the last. */
 import stringWidth from "string-width";
 
-/** `alignRight`: the headers of columns with numbers. Without rows only the header is printed. */
+/** `alignRight` lists the headers of numeric columns. */
 export function formatTable(headers: string[], rows: string[][], alignRight: readonly string[] = []): string {
-  // Errors of other programs may have several lines, but a row has only one.
+  // Errors from other programs may span several lines.
   const lines = [headers, ...rows.map((cells) => headers.map((_, i) => cells[i]?.replaceAll("\n", " ") || "-"))];
   const widths = lines.map((cells) => cells.map((cell) => stringWidth(cell)));
   const widest = headers.map((_, column) => widths.reduce((max, line) => Math.max(max, line[column]!), 0));
@@ -22,7 +22,7 @@ export function formatTable(headers: string[], rows: string[][], alignRight: rea
     .join("");
 }
 
-/** `key: value` lines with the values in one column; empty values are left out. */
+/** Formats aligned `key: value` lines, skipping empty values. */
 export function formatFields(rows: [string, string][]): string {
   const shown = rows.filter(([, value]) => value !== "");
   const keyWidth = shown.reduce((longest, [key]) => Math.max(longest, key.length), 0);

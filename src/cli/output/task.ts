@@ -1,4 +1,4 @@
-/** Describes a task for people: what happened, what was undone, what it waits for, and what to do. */
+/** Formats a task: its jobs, what was rolled back, what it is waiting for, and what to do next. */
 import type { TransferRate } from "../../base/async/transfer-rate.ts";
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import type { Job__Output, Task__Output } from "../../gen/roost/v1/task.ts";
@@ -17,12 +17,12 @@ export const colorTaskState = statePainter({
   undone: "yellow",
 });
 
-/** Duration in ms; until now if it is still going on, null if it has not begun. */
+/** Counts up to now if it is still running. Null if it has not started. */
 export function elapsedMs(io: Io, startedMs: number, endedMs: number): number | null {
   return startedMs === 0 ? null : (endedMs === 0 ? io.nowMs() : endedMs) - startedMs;
 }
 
-/** `850ms`, `12.4s`, and from a minute on like other durations. */
+/** `850ms`, `12.4s`, or the usual duration format from one minute up. */
 export function formatElapsed(ms: number): string {
   if (ms < 1_000) return `${Math.max(0, Math.round(ms))}ms`;
   return ms < 60_000 ? `${(ms / 1_000).toFixed(1)}s` : formatDuration(ms);
@@ -30,12 +30,12 @@ export function formatElapsed(ms: number): string {
 
 export function formatProgress({ progress }: Pick<Job__Output, "progress">): string {
   if (progress === null) return "";
-  const amount = (value: number): string => (progress.unit === "bytes" ? formatBytes(value) : `${value} %`);
-  const share = progress.total > 0 && progress.unit === "bytes" ? `, ${Math.floor((progress.done / progress.total) * 100)} %` : "";
+  const amount = (value: number): string => (progress.unit === "bytes" ? formatBytes(value) : `${value}%`);
+  const share = progress.total > 0 && progress.unit === "bytes" ? `, ${Math.floor((progress.done / progress.total) * 100)}%` : "";
   return `${progress.description}: ${amount(progress.done)}${progress.total > 0 && progress.unit === "bytes" ? ` of ${amount(progress.total)}` : ""}${share}`;
 }
 
-/** `, 12.5MiB/s, 1m20s left`; empty if it is not known. */
+/** `, 12.5 MiB/s, 1m20s left`; empty if unknown. */
 export function formatSpeed(speed: ReturnType<TransferRate["estimate"]>): string {
   if (speed === null) return "";
   const left = speed.leftMs === 0 ? "" : `, ${formatDuration(Math.max(1_000, speed.leftMs))} left`;
@@ -57,7 +57,7 @@ function indentedName({ path, name }: Job__Output): string {
 function jobTable(io: Io, task: Task__Output): string {
   const beginMs = task.createdAtMs;
   return formatTable(
-    ["JOB", "STATE", "NODE", "TRY", "BEGAN", "TOOK", "NOTE"],
+    ["JOB", "STATE", "NODE", "ATTEMPT", "STARTED", "DURATION", "NOTE"],
     task.jobs.map((job) => {
       const took = elapsedMs(io, job.sentAtMs, job.endedAtMs);
       return [
@@ -70,23 +70,23 @@ function jobTable(io: Io, task: Task__Output): string {
         jobNote(job),
       ];
     }),
-    ["TRY", "BEGAN", "TOOK"],
+    ["ATTEMPT", "STARTED", "DURATION"],
   );
 }
 
 export function formatTask(io: Io, task: Task__Output): string {
   const took = elapsedMs(io, task.startedAtMs, task.endedAtMs);
   const waited = task.startedAtMs === 0 ? elapsedMs(io, task.createdAtMs, task.endedAtMs) : task.startedAtMs - task.createdAtMs;
-  const head = `${colorize(io, "bold", task.id)}  ${task.action} of ${task.objectKind} ${task.objectName}: ${colorTaskState(io, task.state)}\n`;
+  const head = `${colorize(io, "bold", task.id)}  ${task.action} ${task.objectKind === "vm" ? "VM" : task.objectKind} ${task.objectName}: ${colorTaskState(io, task.state)}\n`;
   let text = head;
   text += formatFields([
-    ["Asked by", `${task.actor}${task.cause === "" || task.cause === "asked" ? "" : `: ${task.cause}`}`],
+    ["Requested by", `${task.actor}${task.cause === "" || task.cause === "asked" ? "" : `: ${task.cause}`}`],
     ["VDC", task.vdc],
     ["Created", formatTime(task.createdAtMs)],
-    ["Waited", waited === null || waited < 1_000 ? "" : formatElapsed(waited)],
-    [task.endedAtMs === 0 ? "Runs for" : "Took", took === null ? "" : formatElapsed(took)],
+    ["Queued for", waited === null || waited < 1_000 ? "" : formatElapsed(waited)],
+    [task.endedAtMs === 0 ? "Elapsed" : "Duration", took === null ? "" : formatElapsed(took)],
     ["Cancelled", task.cancelledBy === "" ? "" : `by ${task.cancelledBy}, ${formatTime(task.cancelledAtMs)}`],
-    ["To node", task.targetNode],
+    ["Target node", task.targetNode],
   ]);
   if (task.summary !== "") text += `\n${task.summary}\n`;
   text += `\n${jobTable(io, task)}`;
@@ -100,7 +100,7 @@ export function formatTask(io: Io, task: Task__Output): string {
     }
   }
   if (task.waits.length > 0) {
-    text += "\nWaits:\n";
+    text += "\nWaiting for:\n";
     for (const wait of task.waits) text += `  ${formatWait(io, task, wait)}\n`;
   }
   if (task.advice.length > 0) text += `\nWhat to do:\n${task.advice.map((line) => `  ${line}\n`).join("")}`;
@@ -110,17 +110,17 @@ export function formatTask(io: Io, task: Task__Output): string {
 export function formatWait(io: Io, task: Task__Output, wait: Task__Output["waits"][number]): string {
   const name = task.jobs.find((job) => job.path === wait.path)?.name;
   const left = wait.untilMs - io.nowMs();
-  const until = wait.untilMs > 0 && left > 0 ? `, for ${formatElapsed(left)} yet` : "";
+  const until = wait.untilMs > 0 && left > 0 ? ` (${formatElapsed(left)} left)` : "";
   return `${name === undefined ? "" : `${name}: `}${wait.text}${until}`;
 }
 
-/** How far the task is, in one line: for lists, and for `--wait`. */
+/** The task's progress on one line, for lists and `--wait`. */
 export function formatTaskLine(io: Io, task: Task__Output): string {
   const open = task.jobs.filter((job) => job.state === "sent" || job.state === "undo-sent");
   if (task.endedAtMs !== 0) return task.summary === "" ? task.state : `${task.state}: ${firstSentence(task.summary)}`;
   const doing = open.map((job) => {
     const progress = formatProgress(job);
-    const verb = job.state === "undo-sent" ? `undoing ${job.name}` : job.name;
+    const verb = job.state === "undo-sent" ? `rolling back ${job.name}` : job.name;
     return `${verb}${job.node === "" ? "" : ` on ${job.node}`}${progress === "" ? "" : ` (${progress})`}`;
   });
   const waits = task.waits.filter((wait) => wait.kind !== "worker").map((wait) => formatWait(io, task, wait));

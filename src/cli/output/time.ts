@@ -1,4 +1,4 @@
-/** People read and write local time with its UTC offset; programs get Unix milliseconds. */
+/** Tables and flags use local time with its UTC offset; JSON uses Unix milliseconds. */
 import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/units.ts";
 
@@ -20,12 +20,12 @@ const TIMESTAMP_PATTERN = /^\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,3})
 export function parseTime(option: string, text: string, nowMs: number): number {
   const ago = parseDuration(text);
   if (ago.ok) return nowMs - ago.value;
-  // Otherwise a day without a time would be read as UTC.
+  // Date.parse would read a bare date as UTC.
   const ms = TIMESTAMP_PATTERN.test(text) ? Date.parse(text.length === 10 ? `${text}T00:00` : text.replace(" ", "T")) : Number.NaN;
   if (Number.isFinite(ms)) return ms;
   const example = formatTime(nowMs);
   throw invalid(
     option,
-    `expected a time such as "${example}" or ${example.slice(0, 10)}, or how long ago, 2h, not ${JSON.stringify(text)}`,
+    `expected a time such as "${example}", a date such as ${example.slice(0, 10)}, or an age such as 2h, not ${JSON.stringify(text)}`,
   );
 }

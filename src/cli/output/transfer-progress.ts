@@ -1,10 +1,10 @@
-/** Says now and then how far a long transfer of bytes is. */
+/** Periodically prints the progress of a long transfer. */
 import { TransferRate } from "../../base/async/transfer-rate.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Io } from "../io.ts";
 import { formatSpeed } from "./task.ts";
 
-/** How long a transfer waits for a node that does not answer. One that is restarted, or a line that is down, is back by then. */
+/** How long a transfer waits for an unresponsive node: enough for a restart or a brief network outage. */
 export const TRANSFER_TIMEOUT_MS = 300_000;
 export const TRANSFER_RETRY_MS = 1_000;
 const PROGRESS_INTERVAL_MS = 5_000;
@@ -23,13 +23,13 @@ export class TransferProgress {
     this.#reportedMs = io.nowMs();
   }
 
-  /** @param total null: not known */
+  /** @param total null if unknown */
   report(done: number, total: number | null): void {
     const nowMs = this.#io.nowMs();
     const speed = formatSpeed(this.#speed.estimate({ done, total: total ?? done }, nowMs));
     if (nowMs - this.#reportedMs < PROGRESS_INTERVAL_MS) return;
     this.#reportedMs = nowMs;
-    const share = total === null ? "" : ` of ${formatBytes(total)}, ${Math.floor((done / total) * 100)} %`;
-    this.#io.err(`${this.#name}: ${formatBytes(done)}${share} ${this.#verb}${speed}\n`);
+    const share = total === null ? "" : ` of ${formatBytes(total)} (${Math.floor((done / total) * 100)}%)`;
+    this.#io.err(`${this.#name}: ${this.#verb} ${formatBytes(done)}${share}${speed}\n`);
   }
 }

@@ -1,18 +1,21 @@
 /** Formats a VM's state and its HA warnings. */
+import { formatCount } from "../../base/text/plural.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 
-/** The VM's state for people, with the reason if it is not the wanted one. */
+/** The VM's state and node, with the reason if it is not in its desired state. */
 export function formatVmStatus(vm: Vm__Output): string {
   if (vm.state === "deleted") return vm.state;
   const where = vm.node === "" ? "" : ` on ${vm.node}`;
-  const reasons = vm.pendingReasons.map(
-    (reason) => `${reason.nodes} ${reason.nodes === 1 ? "node" : "nodes"}: ${reason.code} (${reason.detail})`,
-  );
+  const reasons = vm.pendingReasons.map(formatPendingReason);
   const why = reasons.length > 0 ? reasons.join("; ") : vm.reason;
   return `${vm.state}${where}${why === "" ? "" : `: ${why}`}`;
 }
 
-/** Returns the VM's own warnings, and one more if it would not be HA-protected for another reason that the user did not choose. */
+export function formatPendingReason({ nodes, code, detail }: Vm__Output["pendingReasons"][number]): string {
+  return `${detail} (${code}, ${formatCount(nodes, "node")})`;
+}
+
+/** Returns the VM's warnings, plus one if it would lack HA protection for a reason that the user did not choose. */
 export function listPlannedWarnings({ name, warnings, ha }: Vm__Output): string[] {
   const isCovered = ha === null || ["protected", "not-running", "ha-off", "local-disk"].includes(ha.code);
   return [...warnings, ...(isCovered ? [] : [`would not be HA-protected: ${ha.reason}`])].map((text) => `${name}: ${text}`);

@@ -1,4 +1,4 @@
-/** roost vm adopt, and vm list --foreign: VMs that libvirt has and roost did not make. */
+/** `roost vm adopt` and `roost vm list --foreign`: libvirt VMs that roost does not manage. */
 import { invalid, notFound } from "../../../base/errors.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";
 import { formatMib } from "../../../base/units.ts";
@@ -17,7 +17,7 @@ interface UnmanagedRow {
   memoryMib: number;
 }
 
-/** @param node only those on this node; empty: on all */
+/** @param node limits the list to this node; empty for all nodes */
 export async function printUnmanaged(session: Session, node: string): Promise<void> {
   await printList(
     session.io,
@@ -25,7 +25,7 @@ export async function printUnmanaged(session: Session, node: string): Promise<vo
     await fetchUnmanaged(session, node),
     [
       { header: "NAME", cell: (vm) => vm.name },
-      { header: "STATE", cell: (vm) => vm.state },
+      { header: "STATE", cell: (vm) => (vm.state === "off" ? "stopped" : vm.state) },
       { header: "NODE", cell: (vm) => vm.node },
       { header: "CPUS", cell: (vm) => String(vm.cpus), right: true },
       { header: "MEMORY", cell: (vm) => formatMib(vm.memoryMib), right: true },
@@ -50,16 +50,17 @@ async function fetchUnmanaged({ call, consistency }: Session, only: string): Pro
 
 export function addAdopt(vm: RoostCommand, io: Io): void {
   vm.command("adopt <domain>")
-    .description("make a VM of the cluster of one that libvirt has already on a node (roost vm list --foreign); it must be off")
-    .option("--node <node>", "where it is, if several nodes have one of that name")
-    .option("--name <name>", "its name in the cluster, if it is to have another one")
-    .option("--dry-run", "show what would change, and change nothing")
+    .description("Import an existing libvirt VM into the cluster. The VM must be stopped. Find candidates with `roost vm list --foreign`.")
+    .option("--node <node>", "Node to import from, if several have a VM with this name")
+    .option("--name <name>", "Name for the VM in the cluster (default: its libvirt name)")
+    .option("--dry-run", "Show what would change without changing it")
     .option(...YES)
     .addHelpText(
       "after",
       `
-Its disks stay where they are, and it keeps its machine: firmware, network addresses, devices. The folder of its disks must be a pool (roost pool create).
-libvirt's own definition goes away when roost starts the VM for the first time. Until then nothing of it has changed.
+The VM keeps its disks, firmware, devices and network addresses. The directory
+that holds its disks must be a pool (see \`roost pool create\`). Its libvirt
+definition is left untouched until roost first starts the VM, and then removed.
 `,
     )
     .sessionAction(async (session, domain: string, options: { node?: string; name?: string; dryRun?: boolean; yes?: boolean }) => {
@@ -70,13 +71,13 @@ libvirt's own definition goes away when roost starts the VM for the first time. 
       const name = planned.vm?.name ?? domain;
       if (options.dryRun === true) {
         for (const note of planned.notes) io.err(`${name}: ${note}\n`);
-        return io.out(`${name}: can be adopted from ${node}\n`);
+        return io.out(`${name}: would be adopted from ${node}\n`);
       }
       const losses = planned.notes.map((note) => `${name}: ${note}`);
       await confirm(io, losses, `Adopt ${name}?`, options.yes === true);
       const { vm: made } = await call("VmService", "AdoptVm", { ...request, requestId: io.newId() });
       if (made !== null && (format === "json" || format === "yaml")) return await printValue(io, format, session.json("Vm")(made));
-      io.out(`${name}: adopted from ${node}; roost vm start ${name} starts it\n`);
+      io.out(`${name}: adopted from ${node}; start it with \`roost vm start ${name}\`\n`);
     });
 }
 
@@ -85,10 +86,10 @@ async function findDomainNode(session: Session, domain: string): Promise<string>
   const [only] = found;
   if (only === undefined)
     throw notFound(
-      "VM of libvirt",
+      "libvirt VM",
       domain,
-      "roost vm list --foreign lists them; a new one is seen within 30 seconds, or at once with --node",
+      "list them with `roost vm list --foreign`; a new VM can take 30s to appear, unless you pass `--node`",
     );
-  if (found.length > 1) throw invalid("--node", `is needed: ${found.map(({ node }) => node).join(" and ")} have a VM named ${domain}`);
+  if (found.length > 1) throw invalid("--node", `required, because ${found.map(({ node }) => node).join(" and ")} each have a VM named ${domain}`);
   return only.node;
 }

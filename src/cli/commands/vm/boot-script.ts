@@ -12,7 +12,7 @@ export function bootScript(network: NetworkInfo): string {
     .flatMap(([ip, mac]) => (mac === undefined ? [] : [`    ${mac}) ip=${ip} ;;\n`]));
   const resolver = [...listNameServers(network).map((server) => `nameserver ${server}`), ...(domain === "" ? [] : [`search ${domain}`])];
   const more = [
-    // The first network of a VM is its way out.
+    // The VM's first network provides the default route.
     ...(gateway === "" ? [] : [`ip route | grep -q '^default' || ip route add default via ${gateway} dev "$nic"`]),
     ...(resolver.length === 0 ? [] : [`printf '%s\\n' ${resolver.map((line) => `'${line}'`).join(" ")} > /etc/resolv.conf`]),
   ];
@@ -34,7 +34,7 @@ ${more.map((line) => `  ${line}\n`).join("")}done
 `;
 }
 
-/** On a LAN the VMs ask the network's servers themselves. Elsewhere the gateway does it for them. */
+/** On a LAN, VMs query the network's DNS servers directly. Otherwise the gateway forwards their queries. */
 function listNameServers({ hostBridge, gateway, dns }: NetworkInfo): readonly string[] {
   if (hostBridge !== "" && dns.length > 0) return dns;
   return gateway === "" ? [] : [gateway];

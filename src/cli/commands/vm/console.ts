@@ -1,5 +1,6 @@
-/** roost vm console: the serial console of a VM, as if this terminal were plugged into it. */
+/** `roost vm console`, `logs` and `vnc`: a VM's serial console and screen. */
 import { setTimeout } from "node:timers/promises";
+import { Option } from "commander";
 import { SharedIterator } from "../../../base/async/handover.ts";
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import { openLocalPort } from "../../client/local-port.ts";
@@ -7,36 +8,48 @@ import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { printError } from "../../exit.ts";
 import type { Io } from "../../io.ts";
-import { getVm } from "./lifecycle.ts";
+import { getVm } from "./select.ts";
 
 /** Ctrl-], as in telnet and virsh. */
 const ESCAPE_KEY = 0x1d;
 const RETRY_MS = 1_000;
-/** By so many of the last bytes the place is found again after a lost connection. */
+/** How much recent output is sent to find the position again after a reconnect. */
 const RESUME_MARKER_BYTES = 256;
-/** What programs of the guest may have left: another screen, colours, a hidden cursor, marks around what is pasted. */
+/** Undoes what the guest may have left on: the alternate screen, colors, a hidden cursor and bracketed paste. */
 const TERMINAL_RESET = "\u001b[?1049l\u001b[0m\u001b[?25h\u001b[?2004l";
 
 export function addConsoleCommands(vm: RoostCommand): void {
   vm.command("console <vm>")
-    .description("the serial console of a VM, wherever it runs; begins with its last output; Ctrl-] leaves")
-    .option("--last", "print its last output, and end")
+    .description("Attach to the serial console of a VM, starting with its recent output. Press Ctrl-] to detach.")
+    .addOption(new Option("--last", "Same as `roost vm logs`").hideHelp())
     .sessionAction((session, name: string, { last = false }: { last?: boolean }) =>
-      last ? printBacklog(session, name) : attach(session, name),
+      last ? printLog(session, name, false) : attach(session, name),
     );
+
+  vm.command("logs <vm>")
+    .alias("log")
+    .description("Print the recent serial console output of a VM. This also works for a stopped VM, for example after a failed boot.")
+    .option("-f, --follow", "Keep printing new output until the VM stops")
+    .sessionAction((session, name: string, { follow = false }: { follow?: boolean }) => printLog(session, name, follow));
 }
 
-async function printBacklog({ io, client }: Session, vm: string): Promise<void> {
-  const requests = { first: { target: { vm, kind: "serial", noFollow: true } }, more: emptyInput() };
+async function printLog({ io, client }: Session, vm: string, follow: boolean): Promise<void> {
+  const requests = { first: { target: { vm, kind: "serial", noFollow: !follow } }, more: emptyInput() };
   const decoder = new TextDecoder();
-  for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
-    if (status !== "") io.err(`${status}\n`);
-    // A terminal shows control characters as text, so that old output changes nothing on it. Files get all of them.
-    if (io.isTerminal) io.out(decoder.decode(data, { stream: true }).replaceAll("\r", ""));
-    else await io.raw.write(data);
+  let isEmpty = true;
+  try {
+    for await (const { status, data } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
+      if (status !== "") io.err(`[${status}]\n`);
+      isEmpty &&= data.length === 0;
+      // On a terminal, control characters are escaped so that old output cannot drive it. Files and pipes get the raw bytes.
+      if (io.isTerminal) io.out(decoder.decode(data, { stream: true }).replaceAll("\r", ""));
+      else await io.raw.write(data);
+    }
+  } finally {
+    // Color codes are let through, and the guest may have left one active.
+    if (io.isTerminal) io.out("\u001b[0m");
   }
-  // Colours pass, and the guest may have left one on, or have hidden what follows.
-  if (io.isTerminal) io.out("\u001b[0m");
+  if (isEmpty && !io.signal.aborted) io.err(`VM ${vm} has not written to its serial console. If it did not start, see \`roost vm show ${vm}\`.\n`);
 }
 
 async function* emptyInput(): AsyncGenerator<never> {}
@@ -48,7 +61,7 @@ async function attach({ io, client }: Session, vm: string): Promise<void> {
   const giveBack = io.raw.enterRawMode();
   let after: Buffer = Buffer.alloc(0);
   let isReached = false;
-  if (giveBack !== null) io.err("Ctrl-] leaves\n");
+  if (giveBack !== null) io.err("Press Ctrl-] to detach.\n");
   try {
     while (!signal.aborted) {
       try {
@@ -64,7 +77,7 @@ async function attach({ io, client }: Session, vm: string): Promise<void> {
       } catch (thrown) {
         const error = asRoostError(thrown);
         if (!isReached || error.fault.kind !== "unavailable") throw error;
-        io.err(`[${error.message}: trying again]\n`);
+        io.err(`[${error.message}; reconnecting]\n`);
         await setTimeout(RETRY_MS, undefined, { signal }).catch(() => {});
       }
     }
@@ -85,7 +98,7 @@ async function* readKeystrokes(io: Io, leave: () => void): AsyncGenerator<{ data
   }
 }
 
-/** The first one that is installed is opened. */
+/** In order of preference. */
 const VIEWERS: ((port: number) => [string, ...string[]])[] = [
   (port) => ["remote-viewer", `vnc://127.0.0.1:${port}`],
   (port) => ["vncviewer", `127.0.0.1::${port}`],
@@ -94,15 +107,15 @@ const VIEWERS: ((port: number) => [string, ...string[]])[] = [
 
 export function addVncCommand(vm: RoostCommand): void {
   vm.command("vnc <vm>")
-    .description("open the screen of a VM in a VNC viewer, or say at which local address it is")
-    .option("--port <port>", "local port (default: a free one); then no viewer is opened")
+    .description("Open the screen of a VM in a VNC viewer. If none is installed, print a local address to connect to.")
+    .option("--port <port>", "Listen on this local port instead of opening a viewer")
     .sessionAction((session, name: string, { port }: { port?: string }) => showScreen(session, name, port));
 }
 
 async function showScreen(session: Session, name: string, wanted: string | undefined): Promise<void> {
   const { io, client } = session;
   if (wanted !== undefined && !/^[1-9]\d{0,4}$/.test(wanted))
-    throw invalid("--port", `expected a number such as 5901, not ${JSON.stringify(wanted)}`);
+    throw invalid("--port", `expected a port number such as 5901, not ${JSON.stringify(wanted)}`);
   const { id } = await getVm(session, name);
   const target = { vm: id, kind: "vnc" };
   await probeScreen(session, target);
@@ -111,21 +124,20 @@ async function showScreen(session: Session, name: string, wanted: string | undef
   try {
     const hasDesktop = (io.env["DISPLAY"] ?? io.env["WAYLAND_DISPLAY"] ?? "") !== "";
     if (wanted === undefined && hasDesktop && (await launchViewer(io, local.port))) return;
-    io.out(`the screen of ${name} is at 127.0.0.1:${local.port}, for every VNC viewer on this machine, until you interrupt this command\n`);
+    io.out(`Connect a VNC viewer to 127.0.0.1:${local.port} to see the screen of ${name}. Any user on this machine can connect. Press Ctrl-C to stop.\n`);
     if (!io.signal.aborted) await new Promise((resolve) => io.signal.addEventListener("abort", resolve, { once: true }));
   } finally {
     local.close();
   }
 }
 
-/** Throws what is wrong before a viewer is opened, because that could not say it. */
+/** Surfaces errors before a viewer opens, because the viewer could not display them. */
 async function probeScreen({ io, client }: Session, target: { vm: string; kind: string }): Promise<void> {
-  const nothing = async function* (): AsyncGenerator<never> {};
-  for await (const _ of client.connect("ConsoleService", "ConnectVm", { first: { target }, more: nothing() }, { signal: io.signal }))
+  for await (const _ of client.connect("ConsoleService", "ConnectVm", { first: { target }, more: emptyInput() }, { signal: io.signal }))
     return;
 }
 
-/** Resolves when the viewer was closed. False if there is none. */
+/** Resolves when the viewer exits. Returns false if none is installed. */
 async function launchViewer(io: Io, port: number): Promise<boolean> {
   for (const viewer of VIEWERS) {
     try {

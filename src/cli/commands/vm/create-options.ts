@@ -1,4 +1,4 @@
-/** One VM as the options of `roost vm create` say it, without a file. */
+/** Builds a VM definition from the flags of `roost vm create`. */
 import { parseDiskSize } from "../../../model/vm/definition-options.ts";
 import { invalid } from "../../../base/errors.ts";
 import { formatBytesExact } from "../../../base/units.ts";
@@ -7,27 +7,29 @@ import { getImage } from "../storage/image.ts";
 import { parseIntOption, parseKeyValue } from "../../../base/text/option-values.ts";
 import type { Session } from "../../client/session.ts";
 
-/** Flags and help. */
-export const NEW_VM_OPTIONS: readonly (readonly [flags: string, about: string])[] = [
-  ["--image <image>", "what the VM's disk is copied from (roost image list)"],
-  ["--cdrom <image...>", "images in its CD drives. Without --image its disk is empty, and the first CD boots"],
-  [
-    "--os <system>",
-    "windows: firmware, TPM, clock, disk and network card as Windows 11 wants them for its installation (roost docs firmware)",
+/** Heading → flags and their help. None of these can be combined with `--file`. */
+export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [flags: string, description: string])[]>> = {
+  Hardware: [
+    ["--image <image>", "Image to create the disk from (see `roost image list`)"],
+    ["--cdrom <image...>", "ISO images to attach; without --image, the VM gets an empty disk and boots from the first one"],
+    ["--cpus <n>", "Number of virtual CPUs (default: 2)"],
+    ["--sockets <n>", "Number of CPU sockets; must divide --cpus (default: 1)"],
+    ["--memory <size>", "Memory size (default: 2GiB)"],
+    ["--disk <size>", "Disk size (default: 20GiB, or the image's size if larger)"],
+    ["--pool <pool>", "Pool for the disk (default: a shared pool if there is one, otherwise the image's pool)"],
+    ["--network <network...>", "Networks to connect to, one NIC each, or `none` (default: the default network)"],
+    ["--ip <address>", "Static IP address for the first NIC (default: assigned automatically)"],
+    ["--os <system>", "Use `windows` for the firmware and devices that Windows 11 needs (see `roost docs firmware`)"],
+    ["--firmware <firmware>", "Firmware: bios or uefi (default: bios)"],
+    ["--secure-boot", "Use UEFI with Secure Boot"],
+    ["--tpm", "Add a TPM 2.0"],
   ],
-  ["--cpus <number>", "default: 2"],
-  ["--sockets <number>", "CPU sockets; must divide --cpus (default: 1)"],
-  ["--memory <size>", "default: 2GiB"],
-  ["--disk <size>", "size of its disk (default: 20GiB, or the image's if that is larger)"],
-  ["--pool <pool>", "where its disk is made (default: the shared pool if there is one, else where the image is)"],
-  ["--network <network...>", "a network card in each of these networks; none: no card (default: default)"],
-  ["--firmware <firmware>", "bios or uefi (default: bios)"],
-  ["--secure-boot", "UEFI that starts only signed systems"],
-  ["--tpm", "a TPM 2.0 of its own"],
-  ["--user <name>", "account in the guest that the SSH keys are for (default: the image's own)"],
-  ["--label <key=value...>", "labels, for policies and lists"],
-  ["--vdc <vdc>", "the tenant that it belongs to"],
-];
+  Metadata: [
+    ["--label <key=value...>", "Labels for selectors, policies and firewalls"],
+    ["--vdc <vdc>", "Virtual datacenter (tenant) that owns the VM"],
+  ],
+  "Cloud-init": [["--user <name>", "User to create in the guest (default: the image's default user)"]],
+};
 
 export interface NewVmOptions {
   image?: string;
@@ -39,6 +41,7 @@ export interface NewVmOptions {
   disk?: string;
   pool?: string;
   network?: string[];
+  ip?: string;
   firmware?: string;
   secureBoot?: true;
   tpm?: true;
@@ -49,14 +52,14 @@ export interface NewVmOptions {
 
 const DEFAULTS = { cpus: 2, memoryMib: 2_048, diskBytes: 20 * 2 ** 30 };
 
-/** The definition as a file would say it. */
+/** Returns the definition in the format of a definition file. */
 export async function definitionFromFlags(session: Session, name: string, options: NewVmOptions): Promise<Record<string, unknown>> {
-  const { image, cdrom = [], os, cpus, memory, disk, pool, network = [], tpm, user, label = [], vdc } = options;
+  const { image, cdrom = [], os, cpus, memory, disk, pool, network = [], ip, tpm, user, label = [], vdc } = options;
   if (image === undefined && cdrom.length === 0 && disk === undefined)
     throw invalid(
-      "image",
-      "expected the name of an image",
-      "roost image list shows them; --cdrom installs from a CD; -f FILE makes other VMs",
+      "--image",
+      "required",
+      "choose one from `roost image list`, install from an ISO with `--cdrom`, or pass a definition with `-f FILE`",
     );
   const isWindows = os === "windows";
   const minimums = isWindows ? { ...DEFAULTS, ...WINDOWS_PRESET.least } : DEFAULTS;
@@ -69,14 +72,20 @@ export async function definitionFromFlags(session: Session, name: string, option
     ...(isWindows ? WINDOWS_PRESET.disk : {}),
   };
   const cds = cdrom.map((one) => ({ ...(one.includes("/") ? { source: one } : { image: one }), device: "cdrom" }));
-  const nics = network.length === 0 && isWindows ? [{}] : network.filter((one) => one !== "none").map((one) => ({ network: one }));
+  const nics = network.length === 0 && (isWindows || ip !== undefined) ? [{}] : network.filter((one) => one !== "none").map((one) => ({ network: one }));
+  if (ip !== undefined && nics.length === 0) throw invalid("--ip", "cannot be combined with `--network none`");
+  const toNic = (nic: object, i: number): object => ({
+    ...nic,
+    ...(i === 0 && ip !== undefined ? { ip } : {}),
+    ...(isWindows ? WINDOWS_PRESET.nic : {}),
+  });
   return {
     name,
     cpus: cpus === undefined ? minimums.cpus : parseIntOption("cpus", cpus, 1, 10_000),
     ...(options.sockets === undefined ? {} : { sockets: parseIntOption("sockets", options.sockets, 1, 10_000) }),
     memory: memory ?? minimums.memoryMib,
     disks: [first, ...cds],
-    ...(nics.length > 0 || network.length > 0 ? { nics: nics.map((nic) => ({ ...nic, ...(isWindows ? WINDOWS_PRESET.nic : {}) })) } : {}),
+    ...(nics.length > 0 || network.length > 0 ? { nics: nics.map(toNic) } : {}),
     ...(isWindows ? WINDOWS_PRESET.machine : os === undefined ? {} : { os }),
     ...(firmware === undefined ? {} : { firmware }),
     ...(tpm === undefined ? {} : { tpm }),
@@ -88,6 +97,6 @@ export async function definitionFromFlags(session: Session, name: string, option
 
 function chooseFirmware({ firmware, secureBoot }: NewVmOptions): string | undefined {
   if (secureBoot !== true) return firmware;
-  if (firmware === "bios") throw invalid("--secure-boot", "needs UEFI, and --firmware says bios");
+  if (firmware === "bios") throw invalid("--secure-boot", "cannot be combined with `--firmware bios`");
   return "uefi-secure";
 }

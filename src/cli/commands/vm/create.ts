@@ -1,39 +1,78 @@
-/** roost vm create: shows every fault of a file with its line, both those of the file itself and those that the cluster finds. */
+/** `roost vm create`. Reports all errors in a file at once, with line numbers, whether the CLI or the cluster found them. */
+import { Option } from "commander";
 import { type DefinitionInput, readDefinition } from "../../../model/vm/definition-format.ts";
 import { invalid, notFound, RoostError, type Violation } from "../../../base/errors.ts";
 import { parseKeyLines } from "../../../base/crypto/authorized-keys.ts";
+import { formatCount } from "../../../base/text/plural.ts";
+import { validateGuestPassword } from "../../../model/vm/cloud-init.ts";
 import { formatMib } from "../../../base/units.ts";
-import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import type { CreateVmResponse__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import { formatVmStatus, listPlannedWarnings } from "../../output/vm-status.ts";
 import { colorize } from "../../io.ts";
 import { followTask } from "../../client/follow-task.ts";
-import { definitionFromFlags, type NewVmOptions } from "./create-options.ts";
+import type { RoostCommand } from "../../command.ts";
+import { readNewPassword } from "../../input/new-password.ts";
+import { DEFINITION_OPTIONS, definitionFromFlags, type NewVmOptions } from "./create-options.ts";
 import { printValue } from "../../output/format.ts";
-import { forEachItem, type Session } from "../../client/session.ts";
+import { forEachRow, type Session } from "../../client/session.ts";
 import { type DefinitionFile, type FilePosition, parseVmFile, splitField } from "../../input/definition-file.ts";
-import { formatTable } from "../../output/table.ts";
+import { formatFields, formatTable } from "../../output/table.ts";
 
-export interface CreateOptions extends NewVmOptions {
+interface CreateOptions extends NewVmOptions {
   file?: string;
   node?: string;
   hold?: boolean;
   stopped?: boolean;
   dryRun?: boolean;
-  plan?: boolean;
   wait?: boolean;
   force?: boolean;
   sshKey?: string[];
+  password?: string | true;
+  userData?: string;
 }
 
-const HINT = "nothing was created; roost help vm-file shows a whole definition";
+const HINT = "nothing was created; see `roost help vm-file` for a complete example";
 
-/** @param vmName of the VM that the options describe; undefined: a file has all definitions */
-export async function createVms(session: Session, vmName: string | undefined, options: CreateOptions): Promise<void> {
+export function addCreateCommand(vm: RoostCommand): void {
+  const create = vm
+    .command("create [name]")
+    .description("Create and start a VM from an image or an ISO, or create VMs from a file of definitions (see `roost help vm-file`).");
+  for (const [heading, options] of Object.entries(DEFINITION_OPTIONS)) {
+    create.optionsGroup(`${heading} options:`);
+    for (const [flags, description] of options) create.option(flags, description);
+  }
+  create
+    .option("--ssh-key <file...>", "Files with SSH public keys to authorize")
+    .option("--password [password]", "Console login password; omit the value to be prompted, or to read standard input. Only a hash is stored")
+    .option("--user-data <file>", "File with cloud-init user data; - reads standard input")
+    .optionsGroup("Options:")
+    .option("-f, --file <file>", "YAML or JSON definitions; - reads standard input")
+    .option("--node <node>", "Run only on this node")
+    .option("--force", "With --node, override `prefer` policies")
+    .option("--stopped", "Create the VM without starting it")
+    .option("--hold", "Keep the VM pending until you run `roost vm start`")
+    .option("--dry-run", "Validate the VM and show where it would run, without creating it")
+    .option("-w, --wait", "Wait until the VM is running, then show how to log in")
+    .addHelpText(
+      "after",
+      `
+Examples:
+  roost vm create web1 --image debian --ssh-key ~/.ssh/id_ed25519.pub --wait
+  roost vm create db1 --image debian --user ann --password --ip 10.200.0.50
+  roost vm create win1 --os windows --cdrom win11`,
+    )
+    .sessionAction((session, name: string | undefined, options: CreateOptions) => createVms(session, name, options));
+}
+
+/** @param vmName the VM that the flags describe; undefined if the definitions come from a file */
+async function createVms(session: Session, vmName: string | undefined, options: CreateOptions): Promise<void> {
   const { io, call, client } = session;
   const { name, file } = vmName === undefined ? await loadDefinitions(session, options) : await fromOptions(session, vmName, options);
-  const keys = await readKeys(session, options.sshKey ?? []);
+  const context = await readContextFlags(session, options);
+  const explain = (violations: Violation[]): RoostError =>
+    vmName === undefined ? locateViolations(file, name, violations, HINT) : mergeFlagViolations(file, violations);
   const request = {
-    definitions: file.definitions.map((definition) => withKeys(definition, keys)),
+    definitions: file.definitions.map((definition) => withContext(definition, context)),
     node: options.node ?? "",
     hold: options.hold ?? false,
     stopped: options.stopped ?? false,
@@ -44,16 +83,16 @@ export async function createVms(session: Session, vmName: string | undefined, op
     call("VmService", "CreateVm", { ...request, dryRun });
 
   if (file.faults.length > 0) {
-    // What could be read is checked by the cluster too, so that one look at the file is enough.
+    // Have the cluster validate whatever did parse, so that the user can fix everything in one pass.
     const more = await create(true).then(
       () => [],
       (error: unknown) => getViolations(error) ?? [],
     );
-    throw locateViolations(file, name, more, HINT);
+    throw explain(more);
   }
   const answer = await create(false).catch((error: unknown) => {
     const violations = getViolations(error);
-    throw violations === null ? error : locateViolations(file, name, violations, HINT);
+    throw violations === null ? error : explain(violations);
   });
   const structured = session.format === "json" || session.format === "yaml" ? session.format : null;
   if (options.dryRun === true) {
@@ -62,11 +101,11 @@ export async function createVms(session: Session, vmName: string | undefined, op
     const warning = colorize(io, "yellow", "warning:", "err");
     for (const vm of answer.vms) {
       if (vm.pendingReasons.length > 0)
-        io.err(`${warning} ${vm.name} would wait: ${vm.pendingReasons.map(({ detail }) => detail).join("; ")}\n`);
+        io.err(`${warning} ${vm.name} would stay pending: ${vm.pendingReasons.map(({ detail }) => detail).join("; ")}\n`);
       for (const text of listPlannedWarnings(vm)) io.err(`${warning} ${text}\n`);
     }
     for (const text of [...answer.warnings, ...answer.skippedChecks]) io.err(`${warning} ${text}\n`);
-    io.err(`${answer.vms.length === 1 ? "1 VM" : `${answer.vms.length} VMs`} would be created; nothing was\n`);
+    io.err(`Dry run: ${formatCount(answer.vms.length, "VM")} would be created.\n`);
     return;
   }
   for (const text of answer.warnings) io.err(`${colorize(io, "yellow", "warning:", "err")} ${text}\n`);
@@ -74,27 +113,43 @@ export async function createVms(session: Session, vmName: string | undefined, op
   if (structured === null) {
     for (const vm of answer.vms) {
       const task = taskOf.get(vm.id) ?? "";
-      io.out(`${vm.name}: created, ${vm.id}${task === "" ? "" : `, task ${task}`}\n`);
+      io.out(`${vm.name}: created (ID ${vm.id}${task === "" ? "" : `, task ${task}`})\n`);
     }
   }
-  // A VM that is held or stays off has no goal to wait for.
+  // A held or stopped VM has no start to wait for.
   const waits = options.wait === true && options.hold !== true && options.stopped !== true;
   let vms = answer.vms;
   try {
-    if (waits)
-      await forEachItem(
-        io,
-        vms.map((vm) => vm.name),
-        async (name) => {
-          const task = taskOf.get(vms.find((vm) => vm.name === name)?.id ?? "") ?? "";
-          if (task !== "") await followTask(session, { id: task, name }, { onward: true });
-        },
-      );
+    if (waits) await followStarts(session, answer);
   } finally {
     if (waits) vms = await Promise.all(vms.map(async (vm) => (await call("VmService", "GetVm", { vm: vm.id })).vm ?? vm));
     if (structured !== null) await printValue(io, structured, vms.map(session.json("Vm")));
-    else if (waits) for (const vm of vms) io.out(`${vm.name}: ${formatVmStatus(vm)}\n`);
+    else if (waits) for (const vm of vms) io.out(`${vm.name}: ${formatVmStatus(vm)}\n${formatLoginHelp(vm)}`);
   }
+}
+
+/** Waits for newly created VMs to start. */
+export function followStarts(session: Session, { vms, tasks }: Pick<CreateVmResponse__Output, "vms" | "tasks">): Promise<void> {
+  const starts = vms.map(({ name }, i) => ({ name, id: tasks[i] ?? "" })).filter(({ id }) => id !== "");
+  return forEachRow(session.io, starts, (task) => followTask(session, task, { onward: true }));
+}
+
+function formatLoginHelp({ name, state, addresses, definition }: Vm__Output): string {
+  if (state !== "running" || definition === null) return "";
+  const { context, disks } = definition;
+  const user = context?.user ? `as ${context.user}` : "as the image's default user";
+  // Cloud images disable SSH password authentication, so a password only works on the console.
+  const logins = [
+    ...(context !== null && (context.sshKeys.length > 0 || context.password === "") ? [`roost vm ssh ${name}`] : []),
+    ...(context?.password ? [`roost vm console ${name} (${user}, with your password)`] : []),
+  ];
+  const fallback = `roost vm ${disks.some(({ device }) => device === "cdrom") ? "vnc" : "console"} ${name}`;
+  const fields = formatFields([
+    ["Address", addresses.map(({ ip }) => ip).join(", ")],
+    ["Log in", logins[0] ?? fallback],
+    ["Or", logins[1] ?? ""],
+  ]);
+  return fields.replaceAll(/^(?=.)/gm, "  ");
 }
 
 interface Definitions {
@@ -104,33 +159,20 @@ interface Definitions {
 }
 
 async function loadDefinitions(session: Session, options: CreateOptions): Promise<Definitions> {
-  const {
-    file,
-    node: _node,
-    hold: _hold,
-    stopped: _stopped,
-    plan: _plan,
-    dryRun: _dryRun,
-    wait: _wait,
-    force: _force,
-    sshKey: _key,
-    ...ofOne
-  } = options;
+  const { file } = options;
   if (file === undefined)
-    throw invalid("", "expected a file (-f), or the name of a VM and --image", "the name comes first: roost vm create NAME --image IMAGE");
-  const [first] = Object.keys(ofOne);
-  if (first !== undefined)
-    throw invalid(
-      "",
-      `--${first.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} is for a VM without a file`,
-      "write it into the file",
-    );
+    throw invalid("", "expected a VM name, or a file with `-f`", "put the name before the flags: `roost vm create NAME --image IMAGE`");
+  const conflict = Object.values(DEFINITION_OPTIONS)
+    .flat()
+    .map(([flags]) => new Option(flags))
+    .find((option) => option.attributeName() in options);
+  if (conflict !== undefined) throw invalid(conflict.long ?? "", "cannot be combined with `--file`", "set it in the file instead");
   const { name, text } = await readInput(session, file);
   return { name, file: await parseVmFile(name, text) };
 }
 
 async function fromOptions(session: Session, name: string, options: CreateOptions): Promise<Definitions> {
-  if (options.file !== undefined) throw invalid("", "expected either a file or the name of a VM", "the file has the names of its VMs");
+  if (options.file !== undefined) throw invalid("", "a VM name cannot be combined with `--file`", "set the name in the file");
   const { input, violations } = readDefinition(await definitionFromFlags(session, name, options));
   return {
     name,
@@ -142,28 +184,50 @@ async function fromOptions(session: Session, name: string, options: CreateOption
   };
 }
 
-/** All public keys in these files. Any other file, such as a private key, does not leave this machine. */
+/** Reads the public keys in these files. Anything else, such as a private key, is rejected before it leaves this machine. */
 export async function readKeys(session: Session, paths: readonly string[]): Promise<string[]> {
-  const files = await Promise.all(paths.map((path) => readInput(session, path, "if you have no key yet: ssh-keygen -t ed25519")));
+  const files = await Promise.all(paths.map((path) => readInput(session, path, "create a key with `ssh-keygen -t ed25519`")));
   return files.flatMap(({ name, text }) => {
     const keys = parseKeyLines(text);
     if (keys.length === 0 || !keys.every((key) => /^(ssh|ecdsa|sk)-/.test(key)))
-      throw invalid(name, "expected a public key, as ~/.ssh/id_ed25519.pub has it");
+      throw invalid(name, "expected an SSH public key, such as ~/.ssh/id_ed25519.pub");
     return keys;
   });
 }
 
-/** The guests learn the keys at their first boot. */
-function withKeys(definition: DefinitionInput, keys: readonly string[]): DefinitionInput {
-  if (keys.length === 0) return definition;
-  return { ...definition, context: { ...definition.context, sshKeys: [...(definition.context?.sshKeys ?? []), ...keys] } };
+type ContextFlags = Pick<NonNullable<DefinitionInput["context"]>, "sshKeys" | "password" | "userData">;
+
+async function readContextFlags(session: Session, { file, sshKey = [], password, userData }: CreateOptions): Promise<ContextFlags> {
+  const stdinReaders = [file, userData, ...sshKey, password === true && session.io.askSecret === null ? "-" : ""].filter((path) => path === "-");
+  if (stdinReaders.length > 1) throw invalid("", "only one option can read standard input", "pass the others as files");
+  return {
+    ...(sshKey.length === 0 ? {} : { sshKeys: await readKeys(session, sshKey) }),
+    ...(userData === undefined ? {} : { userData: (await readInput(session, userData)).text }),
+    ...(password === undefined ? {} : { password: await hashPassword(session, password) }),
+  };
 }
 
-/** A file's text, or standard input's for `-`, with the name for messages. */
+/** Hashed here rather than by the API, so that the password never leaves this machine. */
+async function hashPassword({ io }: Session, given: string | true): Promise<string> {
+  const password = given === true ? await readNewPassword(io, "Password for the guest user: ") : given;
+  const violations = validateGuestPassword(password);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  const { sha512Crypt } = await import("../../../base/crypto/sha512-crypt.ts");
+  return sha512Crypt(password);
+}
+
+/** SSH keys are added to those in the definition; the other flags override it. */
+function withContext(definition: DefinitionInput, flags: ContextFlags): DefinitionInput {
+  if (Object.keys(flags).length === 0) return definition;
+  const sshKeys = [...(definition.context?.sshKeys ?? []), ...(flags.sshKeys ?? [])];
+  return { ...definition, context: { ...definition.context, ...flags, sshKeys } };
+}
+
+/** Reads a file, or standard input for `-`. `name` is for messages. */
 export async function readInput(
   session: Session,
   path: string,
-  ifMissing = "use - to read standard input",
+  ifMissing = "check the path, or pass `-` to read standard input",
 ): Promise<{ name: string; text: string }> {
   if (path === "-") return { name: "stdin", text: await session.io.readStdin() };
   try {
@@ -179,7 +243,7 @@ export function getViolations(error: unknown): Violation[] | null {
   return error instanceof RoostError && error.fault.kind === "invalid" ? error.fault.violations : null;
 }
 
-/** All faults in the order of the file; what the file itself got wrong is not said twice. */
+/** Merges the file's own errors with the cluster's, in file order and without duplicates. */
 export function locateViolations<T>(file: DefinitionFile<T>, name: string, fromCluster: Violation[], hint: string): RoostError {
   const own = new Set(file.faults.map(({ index, field }) => `${index} ${normalizeField(field)}`));
   const all: { place: FilePosition; field: string; message: string }[] = [];
@@ -187,7 +251,7 @@ export function locateViolations<T>(file: DefinitionFile<T>, name: string, fromC
   for (const { index, field, message } of file.faults) add(index, field, message);
   for (const violation of fromCluster) {
     const { index, field } = splitField(violation.field);
-    // Faults about the request as a whole (`node`, `definitions`) belong to no line.
+    // Errors about the request as a whole have no line number.
     if (index >= file.definitions.length || violation.field === "node" || violation.field === "") {
       all.push({ place: { text: name, line: 0, column: 0 }, field: violation.field, message: violation.message });
     } else if (!own.has(`${index} ${normalizeField(field)}`)) {
@@ -202,12 +266,21 @@ export function locateViolations<T>(file: DefinitionFile<T>, name: string, fromC
   return new RoostError({ kind: "invalid", violations }, hint);
 }
 
-/** `memory` for memoryMib and memory_mib: the same thing in another spelling has the same faults. */
+/** For a VM defined by flags. The fields stay as they are, so that `printError` can name the flags. */
+function mergeFlagViolations(file: DefinitionFile<DefinitionInput>, fromCluster: Violation[]): RoostError {
+  const own = new Set(file.faults.map(({ field }) => normalizeField(field)));
+  const all = [...file.faults, ...fromCluster.filter(({ field }) => !own.has(normalizeField(field)))];
+  // Every disk after the first is a CD.
+  const violations = all.map(({ field, message }) => ({ field: /^disks\[[1-9]/.test(field) ? "--cdrom" : field, message }));
+  return new RoostError({ kind: "invalid", violations }, "nothing was created");
+}
+
+/** Strips the unit, so that `memory`, `memoryMib` and `memory_mib` compare equal. */
 function normalizeField(field: string): string {
   return field.replace(/(?:Mib|_mib)$/, "").replace(/(?:Bytes|_bytes)$/, "");
 }
 
-/** The plan of a create for people. */
+/** The table that a dry run prints. */
 function planTable(vms: Vm__Output[]): string {
   return formatTable(
     ["NAME", "CPUS", "MEMORY", "DISKS", "NICS", "NODE"],

@@ -3,7 +3,7 @@ import { EXPORT_NOTE, exportDefinition, listRedactedKeys } from "../../../model/
 import { colorize } from "../../io.ts";
 import { printValue, toYaml } from "../../output/format.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
-import { getVm } from "./lifecycle.ts";
+import { getVm } from "./select.ts";
 
 export async function exportVms(session: Session, names: string[]): Promise<void> {
   const { io, format } = session;
@@ -18,7 +18,7 @@ export async function exportVms(session: Session, names: string[]): Promise<void
       if (keys.length === 0) return;
       const where = `vdc ${definition.vdc === "" ? "default" : definition.vdc}`;
       io.err(
-        `${colorize(io, "yellow", "warning:", "err")} ${name} is left without ${keys.join(", ")}: only operators of ${where} see that\n`,
+        `${colorize(io, "yellow", "warning:", "err")} ${name} is exported without ${keys.join(", ")}, which only operators of ${where} can see\n`,
       );
     });
   } finally {

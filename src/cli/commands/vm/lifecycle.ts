@@ -1,21 +1,19 @@
-/** Commands for existing VMs, one or several at a time. All names are looked up before anything is done to the first. */
-import { asRoostError, invalid, notFound, precondition } from "../../../base/errors.ts";
+/** Commands that start, stop, migrate and delete VMs, one or many at a time. */
+import { invalid, notFound, precondition } from "../../../base/errors.ts";
 import { rejectShortPrefix } from "../../../base/ids.ts";
-import { fetchAllPages } from "../../../base/pagination.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import { formatBytes } from "../../../base/units.ts";
-import type { ReadInfo__Output } from "../../../gen/roost/v1/common.ts";
 import type { Disk__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import type { RoostCommand } from "../../command.ts";
 import { addUndelete } from "./trash.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { followTask } from "../../client/follow-task.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Io } from "../../io.ts";
-import { findAll, forEachRow, type Session } from "../../client/session.ts";
+import { forEachRow, type Session } from "../../client/session.ts";
 import { formatVmStatus } from "../../output/vm-status.ts";
+import { addBatchCommand, describeVm, findVm, getVm, isBySelector, type Selection, selectVms } from "./select.ts";
 
-export const WAIT = ["-w, --wait", "follow to the goal, up to --timeout (default 5m)"] as const;
-
-interface VerbOptions {
+interface VerbOptions extends Selection {
   wait?: boolean;
   node?: string;
   force?: boolean;
@@ -27,58 +25,18 @@ interface MigrateOptions extends VerbOptions {
   abort?: boolean;
 }
 
-/** A VM as a read found it. */
-export interface FetchedVm extends Vm__Output {
-  /** Its state is from before the node that answered lost the others. */
-  isOld?: boolean;
-}
-
-/** A node that hears its leader knows its state to be younger. */
-const STALE_MS = 3_000;
-
-function toFetchedVm(vm: Vm__Output, read: ReadInfo__Output | null): FetchedVm {
-  return read === null || read.linearizable || (read.ageMs >= 0 && read.ageMs < STALE_MS) ? vm : { ...vm, isOld: true };
-}
-
 interface VmResponse {
   vm: Vm__Output | null;
   task?: string;
 }
 
-export async function getVm(session: Session, name: string, withHa = false): Promise<FetchedVm> {
-  const { vm, read } = await session.call("VmService", "GetVm", { vm: name, withHa, consistency: session.consistency });
-  if (vm === null) throw invalid("vm", "the answer has no VM");
-  return toFetchedVm(vm, read);
-}
-
-export async function listAllVms(session: Session, filter: { labels?: string[]; node?: string; withHa?: boolean }): Promise<FetchedVm[]> {
-  const { call, consistency } = session;
-  return await fetchAllPages(
-    (pageToken) => call("VmService", "ListVms", { ...filter, consistency, pageToken }),
-    ({ vms, read }) => vms.map((vm) => toFetchedVm(vm, read)),
-  );
-}
-
-/** null if it is gone. */
-async function findVm(session: Session, id: string): Promise<Vm__Output | null> {
-  try {
-    return await getVm(session, id);
-  } catch (error) {
-    if (asRoostError(error).fault.kind === "not-found") return null;
-    throw error;
-  }
-}
-
-export const resolveVms = (session: Session, names: string[], destroys = false): Promise<Vm__Output[]> =>
-  findAll(session.io, names, { what: "vm", find: (name) => getVm(session, name), destroys });
-
-/** Makes one call for each VM, by its id. With --wait it follows the task of each. */
+/** Calls the API once for each VM and prints the results. With `--wait`, follows each task first. */
 async function forEachVm(
   session: Session,
   vms: Vm__Output[],
   options: VerbOptions,
   call: (id: string) => Promise<VmResponse>,
-  says: (vm: Vm__Output) => string = formatVmStatus,
+  describe: (vm: Vm__Output) => string = formatVmStatus,
 ): Promise<void> {
   const { io } = session;
   const done = new Map<string, Vm__Output>();
@@ -91,189 +49,235 @@ async function forEachVm(
       done.set(name, waits ? ((await findVm(session, vm.id)) ?? { ...vm, state: "deleted", node: "", reason: "", tasks: [] }) : vm);
     });
   } finally {
-    // In the order in which they were named, not in that of the answers.
+    // Print in the order given, not the order of completion.
     const rows = vms.flatMap(({ name }) => done.get(name) ?? []);
     if (session.isStructured) await session.print(rows.map(session.json("Vm")));
-    else for (const vm of rows) io.out(`${vm.name}: ${says(vm)}${vm.tasks.length === 0 ? "" : ` (${vm.tasks.join(", ")})`}\n`);
-    // A person could take the state from before the task for a refusal.
+    else for (const vm of rows) io.out(`${vm.name}: ${describe(vm)}${vm.tasks.length === 0 ? "" : ` (task ${vm.tasks.join(", ")})`}\n`);
+    // The state printed is from before the task, which could look as if nothing happened.
     const [open] = rows.flatMap(({ tasks }) => tasks);
     if (open !== undefined && options.wait !== true && io.ask !== null)
-      io.err(`it is under way: roost task watch ${open} follows it, and so does --wait\n`);
+      io.err(`In progress. Follow it with \`roost task watch ${open}\`, or use \`--wait\` next time.\n`);
   }
 }
 
 export function addVmVerbs(vm: RoostCommand, io: Io): void {
-  vm.command("start <vm...>")
+  addBatchCommand(vm, "start")
     .alias("deploy")
-    .description("start VMs that are stopped or held")
-    .option("--node <node>", "run only on this node")
-    .option("--force", "with --node: use the node although a policy prefers others; a must policy still applies")
+    .description("Start VMs that are stopped or on hold")
+    .option("--node <node>", "Run only on this node")
+    .option("--force", "With --node, override `prefer` policies; `must` policies still apply")
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions) => {
       const { node = "", force = false } = options;
-      await forEachVm(session, await resolveVms(session, names), options, (id) =>
+      await forEachVm(session, await selectVms(session, names, options), options, (id) =>
         session.call("VmService", "StartVm", { vm: id, node, force, requestId: io.newId() }),
       );
     });
 
-  vm.command("migrate <vm...>")
-    .alias("move")
-    .description("move VMs to another node; running VMs keep running")
-    .option("--node <node>", "target node; for running VMs the scheduler can choose it")
-    .option("--live", "only if the VM runs")
-    .option("--cold", "only if the VM is stopped")
-    .option("--force", "override preferred policies; also migrate if QEMU holds the only copy of a disk, which loses it")
-    .option("--abort", "cancel the migration; the VM stays where it is")
-    .option(...WAIT)
-    .sessionAction(async (session, names: string[], options: MigrateOptions) => {
-      const { node = "", force = false, live = false, cold = false, abort = false } = options;
-      if (live && cold) throw invalid("--cold", "goes without --live");
-      const mode = live ? "live" : cold ? "cold" : "";
-      // Proxmox VE and virsh take the node as the second word.
-      if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
-        throw notFound("vm", names[1] ?? "", `if that is the node: roost vm migrate ${names.join(" --node ")}`);
-      const vms = await resolveVms(session, names);
-      await forEachVm(session, vms, abort ? {} : options, async (id) => {
-        if (abort) return await session.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() });
-        return await session.call("VmService", "MigrateVm", { vm: id, node, force, mode, requestId: io.newId() });
-      });
-    });
-
-  // The second is the word of Proxmox VE. As an alias it would make the help's first column too wide.
-  for (const verb of ["move-disks", "move-disk"])
-    vm.command(`${verb} <vm...>`, { hidden: verb === "move-disk" })
-      .description("move the disks of VMs that are off to another pool; the old files go into the trash")
-      .requiredOption("--pool <pool>", "where to; in a shared pool a VM can migrate, and HA protects it")
-      .option(...WAIT)
-      .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string }) => {
-        const { pool } = options;
-        await forEachVm(
-          session,
-          await resolveVms(session, names),
-          options,
-          (id) => session.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }),
-          (moved) => formatDiskMove(moved, pool),
-        );
-      });
-
-  for (const { verb, alias, method, force, about } of SIMPLE_VERBS) {
-    const command = vm.command(`${verb} <vm...>`).description(about);
-    if (alias !== null) command.alias(alias);
-    if (force === false) command.option("--force", `the same as force-${verb}`);
-    command.option(...WAIT).sessionAction(async (session, names: string[], options: VerbOptions) => {
-      const forces = force === undefined ? undefined : force || options.force === true;
-      const vms = await resolveVms(session, names, forces === true);
-      await forEachVm(session, vms, options, (id) =>
-        session.call("VmService", method, { vm: id, ...(forces === undefined ? {} : { force: forces }), requestId: io.newId() }),
-      );
-    });
-  }
-
+  addPowerVerbs(vm, io);
+  addMigrate(vm, io);
+  addMoveDisks(vm, io);
   addReplaceDisk(vm, io);
   addDelete(vm, io);
   addUndelete(vm, io);
 
   for (const protects of [true, false]) {
-    vm.command(protects ? "protect <vm...>" : "unprotect <vm...>")
-      .description(protects ? "forbid that VMs are deleted" : "let protected VMs be deleted")
-      .sessionAction(async (session, names: string[]) => {
+    const state = protects ? "on" : "off";
+    addBatchCommand(vm, protects ? "protect" : "unprotect")
+      .description(`Turn ${state} deletion protection`)
+      .sessionAction(async (session, names: string[], options: Selection) => {
         await forEachVm(
           session,
-          await resolveVms(session, names),
+          await selectVms(session, names, options),
           {},
           (id) => session.call("VmService", "ProtectVm", { vm: id, protected: protects, requestId: io.newId() }),
-          () => (protects ? "protected: it cannot be deleted" : "not protected any more"),
+          () => `deletion protection is ${state}`,
         );
       });
   }
 }
 
-function formatDiskMove({ definition, warnings }: Vm__Output, pool: string): string {
-  const isThere = (definition?.disks ?? []).every((disk) => !isOwnedDisk(disk) || disk.pool === pool);
-  return isThere ? [`its disks are in pool ${pool}`, ...warnings].join("; ") : `its disks are being copied to pool ${pool}`;
-}
-
-/** Commands that differ only in the method that they call. */
-const SIMPLE_VERBS = [
-  { verb: "shutdown", alias: "stop", method: "ShutdownVm", force: false, about: "ask guests to shut down" },
-  { verb: "force-shutdown", alias: null, method: "ShutdownVm", force: true, about: "power VMs off at once" },
-  { verb: "pause", alias: null, method: "PauseVm", force: undefined, about: "stop the CPUs of guests; their memory stays" },
-  { verb: "unpause", alias: null, method: "UnpauseVm", force: undefined, about: "let the CPUs of paused guests go on" },
-  { verb: "restart", alias: "reboot", method: "RestartVm", force: false, about: "ask guests to reboot" },
-  { verb: "force-restart", alias: null, method: "RestartVm", force: true, about: "reset VMs at once, as their reset button would" },
+const POWER_VERBS = [
+  {
+    verb: "stop",
+    alias: "shutdown",
+    method: "ShutdownVm",
+    description: "Shut down VMs gracefully",
+    forceHelp: "Power off immediately, without asking the guest",
+    forceCommand: "force-shutdown",
+    state: undefined,
+    confirmVerbs: ["Stop", "Power off"],
+  },
+  {
+    verb: "restart",
+    alias: "reboot",
+    method: "RestartVm",
+    description: "Reboot VMs gracefully, and apply their pending changes",
+    forceHelp: "Reset immediately, without asking the guest",
+    forceCommand: "force-restart",
+    state: "running",
+    confirmVerbs: ["Restart", "Reset"],
+  },
 ] as const;
 
-function addDelete(vm: RoostCommand, io: Io): void {
-  vm.command("delete <vm...>")
-    .alias("rm")
-    .description("delete VMs; asks before if a VM runs or has data. The disks are kept for a while (roost trash list)")
-    .option("--now", "also delete the disks at once")
-    .option("--keep-volumes", "keep the volumes, so that you can attach them to another VM; UEFI and TPM state is deleted")
-    .option("--force", "delete even if QEMU holds the only copy of a disk")
+function addPowerVerbs(vm: RoostCommand, io: Io): void {
+  for (const { verb, alias, method, description, forceHelp, forceCommand, state, confirmVerbs } of POWER_VERBS) {
+    const run = async (session: Session, names: string[], options: VerbOptions): Promise<void> => {
+      const { force = false } = options;
+      const vms = await selectVms(session, names, options, { destroys: force, state, confirmVerb: confirmVerbs[force ? 1 : 0] });
+      await forEachVm(session, vms, options, (id) => session.call("VmService", method, { vm: id, force, requestId: io.newId() }));
+    };
+    addBatchCommand(vm, verb)
+      .alias(alias)
+      .description(description)
+      .option("--force", forceHelp)
+      .option(...YES)
+      .option(...WAIT)
+      .sessionAction(run);
+    addBatchCommand(vm, forceCommand, { hidden: true })
+      .description(`Same as \`roost vm ${verb} --force\``)
+      .sessionAction((session, names: string[], options: VerbOptions) => run(session, names, { ...options, force: true }));
+  }
+
+  addBatchCommand(vm, "pause")
+    .description("Pause the CPUs of VMs. Their memory stays allocated.")
     .option(...YES)
     .option(...WAIT)
-    .sessionAction(async (session, names: string[], options: VerbOptions & { yes?: boolean; now?: boolean; keepVolumes?: boolean }) => {
-      const { now = false, keepVolumes = false } = options;
-      const vms = await resolveVms(session, names, true);
-      const guarded = vms.filter((one) => one.definition?.protected === true).map(({ name }) => name);
-      if (guarded.length > 0) {
-        throw precondition(
-          `protected: ${guarded.join(", ")}; nothing was deleted`,
-          `roost vm unprotect ${guarded.join(" ")} lets them be deleted`,
-        );
-      }
-      const losses = vms.flatMap((one) => describeDataLoss(one) ?? []);
-      const kept = now ? [] : vms.filter((one) => describeDataLoss(one) !== null && (one.definition?.disks ?? []).some(isOwnedDisk));
-      const question = losses.length === 1 ? "Delete it?" : `Delete these ${losses.length} VMs?`;
-      await confirm(
-        io,
-        losses,
-        `${question} ${keepVolumes ? "The volumes are kept." : undeleteHint(losses.length, kept.length)}`,
-        options.yes === true,
-      );
-      await forEachVm(session, vms, options, (id) =>
-        session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes, force: options.force === true, requestId: io.newId() }),
+    .sessionAction(async (session, names: string[], options: VerbOptions) => {
+      const vms = await selectVms(session, names, options, { state: "running", confirmVerb: "Pause" });
+      await forEachVm(session, vms, options, (id) => session.call("VmService", "PauseVm", { vm: id, requestId: io.newId() }));
+    });
+
+  addBatchCommand(vm, "unpause")
+    .alias("resume")
+    .description("Resume paused VMs")
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], options: VerbOptions) => {
+      const vms = await selectVms(session, names, options, { state: "paused" });
+      await forEachVm(session, vms, options, (id) => session.call("VmService", "UnpauseVm", { vm: id, requestId: io.newId() }));
+    });
+}
+
+function addMigrate(vm: RoostCommand, io: Io): void {
+  addBatchCommand(vm, "migrate")
+    .alias("move")
+    .description("Migrate VMs to another node. Running VMs are migrated live.")
+    .option("--node <node>", "Target node; required for stopped VMs (default: chosen by the scheduler)")
+    .option("--live", "Fail unless the VM is running")
+    .option("--cold", "Fail unless the VM is stopped")
+    .option("--force", "Override `prefer` policies, and migrate even if that loses a disk whose only copy is held by QEMU")
+    .option("--abort", "Cancel a migration and leave the VM on its current node")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], options: MigrateOptions) => {
+      const { node = "", force = false, live = false, cold = false, abort = false } = options;
+      if (live && cold) throw invalid("--cold", "cannot be combined with `--live`");
+      const mode = live ? "live" : cold ? "cold" : "";
+      // Proxmox VE and virsh take the node as the second argument.
+      if (names.length === 2 && node === "" && (await findVm(session, names[1] ?? "")) === null)
+        throw notFound("VM", names[1] ?? "", `if you meant the target node, run \`roost vm migrate ${names.join(" --node ")}\``);
+      const state = cold ? "stopped" : live || node === "" ? "running" : undefined;
+      const vms = await selectVms(session, names, options, abort ? { state: "migrating" } : { state, confirmVerb: "Migrate" });
+      await forEachVm(session, vms, abort ? {} : options, async (id) => {
+        if (abort) return await session.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() });
+        return await session.call("VmService", "MigrateVm", { vm: id, node, force, mode, requestId: io.newId() });
+      });
+    });
+}
+
+function addMoveDisks(vm: RoostCommand, io: Io): void {
+  addBatchCommand(vm, "move-disks")
+    .alias("move-disk")
+    .description("Move the disks of stopped VMs to another pool. The old copies go to the trash.")
+    .requiredOption("--pool <pool>", "Target pool; live migration and HA require a shared pool")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string }) => {
+      const { pool } = options;
+      await forEachVm(
+        session,
+        await selectVms(session, names, options, { confirmVerb: "Move the disks of" }),
+        options,
+        (id) => session.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }),
+        (moved) => formatDiskMove(moved, pool),
       );
     });
 }
 
-/** Says whether the VMs can be restored. `kept` counts those whose disks go to the trash. */
-function undeleteHint(all: number, kept: number): string {
-  const it = all === 1 ? "it" : "them";
-  if (kept === 0) return `Nothing brings ${it} back.`;
-  return `roost vm undelete brings ${kept === all ? it : "those with disks of their own"} back, for a while.`;
+function formatDiskMove({ definition, warnings }: Vm__Output, pool: string): string {
+  const isDone = (definition?.disks ?? []).every((disk) => !isOwnedDisk(disk) || disk.pool === pool);
+  return isDone ? [`disks are in pool ${pool}`, ...warnings].join("; ") : `moving disks to pool ${pool}`;
+}
+
+function addDelete(vm: RoostCommand, io: Io): void {
+  addBatchCommand(vm, "delete")
+    .alias("rm")
+    .description("Delete VMs. Their disks stay in the trash for a while, so that `roost vm undelete` can restore them.")
+    .option("--now", "Delete the disks immediately, bypassing the trash")
+    .option("--keep-volumes", "Keep the volumes for use by other VMs; UEFI and TPM state is still deleted")
+    .option("--force", "Delete even if QEMU holds the only copy of a disk")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], options: VerbOptions & { now?: boolean; keepVolumes?: boolean }) => {
+      const { now = false, keepVolumes = false, force = false, yes = false } = options;
+      const vms = await selectVms(session, names, options, { destroys: true });
+      const guarded = vms.filter((one) => one.definition?.protected === true).map(({ name }) => name);
+      if (guarded.length > 0) {
+        throw precondition(
+          `deletion protection is on for ${guarded.join(", ")}; nothing was deleted`,
+          `turn it off with \`roost vm unprotect ${guarded.join(" ")}\``,
+        );
+      }
+      // A named VM that is not running and has no data is deleted without a prompt.
+      const listed = vms.filter((one) => isBySelector(options) || one.node !== "" || listDataDisks(one).length > 0);
+      const question = `Delete ${listed.length === 1 ? "this VM" : formatCount(listed.length, "VM")}?`;
+      const outlook = keepVolumes ? "The volumes will be kept." : describeUndo(listed, now);
+      await confirm(io, listed.map(describeDataLoss), `${question} ${outlook}`, yes);
+      await forEachVm(session, vms, options, (id) =>
+        session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes, force, requestId: io.newId() }),
+      );
+    });
+}
+
+/** Only a VM whose disks go to the trash can be restored. */
+function describeUndo(vms: readonly Vm__Output[], bypassesTrash: boolean): string {
+  const restorable = bypassesTrash ? 0 : vms.filter((vm) => listDataDisks(vm).length > 0).length;
+  if (restorable === 0) return "This cannot be undone.";
+  const which = restorable < vms.length ? "those with disks" : restorable === 1 ? "it" : "them";
+  return `You can restore ${which} for a limited time with \`roost vm undelete\`.`;
 }
 
 function addReplaceDisk(vm: RoostCommand, io: Io): void {
   vm.command("replace-disk <vm> <disk>")
-    .description("give up the data of a lost disk: the next start makes a new disk, empty or from its source")
+    .description("Replace a lost disk. The next start creates a new disk, either empty or from the original source.")
     .option(...YES)
     .sessionAction(async (session, text: string, disk: string, options: { yes?: boolean }) => {
       const found = await getVm(session, text);
-      rejectShortPrefix("vm", text, found);
+      rejectShortPrefix("VM", text, found);
       const { id, name } = found;
-      const loss = `this gives up all data that vm ${name} has written to ${disk}; if you can restore the file, do that instead`;
-      await confirm(io, [loss], "Make a new disk?", options.yes === true);
+      const loss = `All data that VM ${name} has written to ${disk} will be lost. If you can restore the disk's file, do that instead.`;
+      await confirm(io, [loss], "Replace the disk?", options.yes === true);
       const { vm: row } = await session.call("VmService", "ReplaceDisks", { vm: id, disks: [disk], requestId: io.newId() });
-      const next = row?.desired === "on" ? "it is tried now" : `roost vm start ${name}`;
-      io.out(`${name}: if ${disk} is still missing at the next start, a new one is made: ${next}\n`);
+      const next = row?.desired === "on" ? "starting it now" : `start it with \`roost vm start ${name}\``;
+      io.out(`${name}: ${disk} will be recreated at the next start if it is still missing; ${next}\n`);
     });
 }
 
-/** What would be lost with a VM; null if it does not run and never had a disk of its own. */
-function describeDataLoss(vm: Vm__Output): string | null {
-  const wasPlaced = vm.node !== "" || vm.homeNode !== "";
-  const disks = wasPlaced ? (vm.definition?.disks ?? []).filter(isOwnedDisk) : [];
-  if (vm.node === "" && disks.length === 0) return null;
-  const where = vm.node === "" ? "" : ` on ${vm.node}`;
-  return `vm ${vm.name} is ${vm.state}${where}${disks.length === 0 ? "" : `; its data: ${disks.map(formatDisk).join(", ")}`}`;
+/** Disks are created when a VM is first placed, so until then it has no data. */
+function listDataDisks(vm: Vm__Output): Disk__Output[] {
+  return vm.node !== "" || vm.homeNode !== "" ? (vm.definition?.disks ?? []).filter(isOwnedDisk) : [];
 }
 
-/** The volume was made for the VM, and is deleted with it. */
+function describeDataLoss(vm: Vm__Output): string {
+  const disks = listDataDisks(vm);
+  return `${describeVm(vm)}${disks.length === 0 ? "" : ` and has ${disks.map(formatDisk).join(", ")}`}`;
+}
+
+/** Whether the volume was created for the VM, and is deleted with it. */
 export function isOwnedDisk({ clone, source }: Disk__Output): boolean {
   return clone !== false || source === "";
 }
 
 export function formatDisk({ target, pool, sizeBytes, source }: Disk__Output): string {
-  return `disk ${target} (${sizeBytes === 0 ? `made from ${source}` : formatBytes(sizeBytes)} in pool ${pool})`;
+  return `disk ${target} (${sizeBytes === 0 ? `copy of ${source}` : formatBytes(sizeBytes)} in pool ${pool})`;
 }

@@ -1,4 +1,4 @@
-/** roost vm ssh and roost vm tunnel: connections to a guest's ports, through the cluster's API. */
+/** `roost vm ssh` and `roost vm tunnel`: connections to guest ports through the cluster API. */
 import { setTimeout } from "node:timers/promises";
 import { invalid, RoostError } from "../../../base/errors.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
@@ -8,7 +8,7 @@ import { EXIT, Exit } from "../../exit.ts";
 import { type GuestLogin, isCloudInitRunning, parseRerunLogin, parseGuestLogin, readKnownHost, updateKnownHosts } from "./ssh-host-keys.ts";
 import type { Io } from "../../io.ts";
 import type { GlobalOptions, Session } from "../../client/session.ts";
-import { getVm } from "./lifecycle.ts";
+import { getVm } from "./select.ts";
 
 const SSH_PORT = 22;
 const RETRY_MS = 1_000;
@@ -21,10 +21,10 @@ interface SshOptions {
 
 export function addSshCommands(vm: RoostCommand): void {
   vm.command("ssh <vm> [command...]")
-    .description("log in to a VM, or run a command there: roost vm ssh web -- uptime; waits while it boots")
-    .option("-l, --login <user>", "account in the guest (default: the one that has your key)")
-    .option("-i, --identity <file>", "private key (default: as ssh does)")
-    .option("--now", "do not wait until cloud-init has finished")
+    .description("Log in to a VM over SSH, or run a command in it: `roost vm ssh web1 -- uptime`. Waits for the VM to finish booting.")
+    .option("-l, --login <user>", "User to log in as (default: the VM's cloud-init user)")
+    .option("-i, --identity <file>", "Private key file (default: the ssh default)")
+    .option("--now", "Do not wait for cloud-init to finish")
     .sessionAction(async (session, target: string, words: string[], given: SshOptions, command: RoostCommand) => {
       const [, login = given.login, name = target] = /^(.+)@(.+)$/.exec(target) ?? [];
       const options = login === undefined ? given : { ...given, login };
@@ -33,12 +33,12 @@ export function addSshCommands(vm: RoostCommand): void {
     });
 
   vm.command("tunnel <vm> <port>")
-    .description("connect standard input and output to a port of a VM, for ssh, rsync and others")
+    .description("Connect standard input and output to a TCP port of a VM, for example as an SSH ProxyCommand.")
     .sessionAction((session, name: string, port: string) => tunnel(session, name, port));
 }
 
 async function tunnel({ io, client, waitMs }: Session, vm: string, port: string): Promise<void> {
-  if (!/^\d{1,5}$/.test(port)) throw invalid("port", `expected a number such as 22, not ${JSON.stringify(port)}`);
+  if (!/^\d{1,5}$/.test(port)) throw invalid("port", `expected a port number such as 22, not ${JSON.stringify(port)}`);
   const more = async function* (): AsyncGenerator<{ data: Uint8Array }> {
     for await (const data of io.raw.input()) yield { data };
   };
@@ -51,7 +51,7 @@ async function tunnel({ io, client, waitMs }: Session, vm: string, port: string)
 
 const isWaiting = (status: string): boolean => status.endsWith("waiting");
 
-/** Resolves when the guest takes connections at that port. */
+/** Resolves once the guest accepts connections on the port. */
 async function waitForPort({ io, client, waitMs }: Session, vm: string, port: number): Promise<void> {
   const requests = { first: { target: { vm, kind: "tcp", port, waitMs } }, more: emptyInput() };
   for await (const { status } of client.connect("ConsoleService", "ConnectVm", requests, { signal: io.signal })) {
@@ -68,9 +68,9 @@ async function ssh(
   const { io } = session;
   const vm = await getVm(session, name);
   const { id, definition } = vm;
-  // The node that answers may be stolen, and ssh would read a dash as one of its options.
+  // The responding node may be compromised, and ssh would parse a leading dash as an option.
   if (![id, definition?.name ?? name].every((word) => /^\w[\w-]*$/.test(word)))
-    throw new RoostError({ kind: "damaged", what: `what the node says of vm ${name}` });
+    throw new RoostError({ kind: "damaged", what: `the node's record of VM ${name}` });
   await waitForPort(session, id, SSH_PORT);
   if (io.signal.aborted) throw new Exit(EXIT.interrupted);
   const knownHosts = knownHostsPath(io);
@@ -79,13 +79,13 @@ async function ssh(
   const login = options.login ?? (definition?.context?.user || user);
   const again = [...io.ownProgram, "vm", "tunnel", id, String(SSH_PORT), ...targetFlags(flags)];
   const settings = {
-    // ssh replaces what follows a percent sign.
+    // ssh expands percent tokens.
     ProxyCommand: again.map(shellQuote).join(" ").replaceAll("%", "%%"),
     HostKeyAlias: hostKeyAlias(vm),
     UserKnownHostsFile: `"${knownHosts}"`,
     GlobalKnownHostsFile: "none",
     HashKnownHosts: "no",
-    // Without keys that the guest has printed, the first login decides which ones are right.
+    // If the guest printed no keys, trust on first use.
     StrictHostKeyChecking: keys.length > 0 ? "yes" : "accept-new",
     CheckHostIP: "no",
   };
@@ -99,14 +99,14 @@ async function ssh(
   ]);
 }
 
-/** The account that `roost vm ssh` logs in to; null: not known. */
+/** The user that `roost vm ssh` logs in as; null if unknown. */
 export async function defaultAccount(session: Session, name: string): Promise<string | null> {
   const vm = await getVm(session, name);
   const { id, definition } = vm;
   return definition?.context?.user || (await learnHostKeys(session.io, vm, await readSerialOutput(session, id))).user;
 }
 
-/** The name under which its host keys are kept. Each rerun makes new ones. */
+/** The VM's name in known_hosts. It changes with each cloud-init rerun, which creates new host keys. */
 function hostKeyAlias({ id, definition }: Vm__Output): string {
   const reruns = definition?.context?.reruns ?? 0;
   return reruns === 0 ? id : `${id}-${reruns}`;
@@ -122,19 +122,19 @@ async function readSerialOutput({ io, client }: Session, vm: string): Promise<st
   return Buffer.concat(parts).toString();
 }
 
-/** The output when cloud-init has finished, or the time is over. */
+/** Returns the serial output once cloud-init has finished or the wait times out. */
 async function waitForCloudInit(session: Session, vm: string, name: string): Promise<string> {
   const { io, waitMs } = session;
   for (let waitedMs = 0; ; waitedMs += RETRY_MS) {
     const output = await readSerialOutput(session, vm);
     if (!isCloudInitRunning(output) || waitedMs >= waitMs) return output;
-    if (waitedMs === 0) io.err(`cloud-init is setting ${name} up: waiting (--now does not)\n`);
+    if (waitedMs === 0) io.err(`Waiting for cloud-init to finish on ${name} (skip with \`--now\`)\n`);
     await setTimeout(RETRY_MS);
     if (io.signal.aborted) throw new Exit(EXIT.interrupted);
   }
 }
 
-/** What the guest has printed counts; otherwise what is known from before. */
+/** Keys printed by the guest take precedence over stored ones. */
 async function learnHostKeys(io: Io, vm: Vm__Output, output: string): Promise<GuestLogin> {
   const knownHosts = knownHostsPath(io);
   const alias = hostKeyAlias(vm);
@@ -144,20 +144,20 @@ async function learnHostKeys(io: Io, vm: Vm__Output, output: string): Promise<Gu
   const known = readKnownHost(file, alias);
   const login = printed.keys.length === 0 ? { ...known, user: printed.user ?? known.user } : printed;
   const after = printed.keys.length === 0 ? file : updateKnownHosts(file, alias, login);
-  // ssh adds to the file, but makes no directory for it.
+  // ssh appends to the file but does not create its directory.
   if (after !== before) await io.writeFile(knownHosts, after);
   return login;
 }
 
 async function* emptyInput(): AsyncGenerator<never> {}
 
-/** How the other process finds the same cluster. It inherits the environment. */
+/** The flags that point a child process at the same cluster. It inherits the environment. */
 function targetFlags({ context, socket, data, tokenFile, timeout }: GlobalOptions): string[] {
   const flags = { "--context": context, "--socket": socket, "--data": data, "--token-file": tokenFile, "--timeout": timeout };
   return Object.entries(flags).flatMap(([flag, value]) => (value === undefined ? [] : [flag, value]));
 }
 
-/** For a shell, which takes everything between single quotes as it is. */
+/** Quotes a word for a POSIX shell. */
 function shellQuote(word: string): string {
   return `'${word.replaceAll("'", "'\\''")}'`;
 }

@@ -1,4 +1,4 @@
-/** roost vm set, edit and apply: three ways to give VMs another definition (docs/how-to/updating-vms.md). */
+/** `roost vm set`, `edit` and `apply`: three ways to change a VM's definition (docs/how-to/updating-vms.md). */
 import { type DefinitionInput, writeDefinition } from "../../../model/vm/definition-format.ts";
 import { asRoostError, invalid, precondition, type Violation } from "../../../base/errors.ts";
 import type { CreateVmResponse__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
@@ -10,22 +10,23 @@ import { confirm, YES } from "../../input/confirm.ts";
 import { type DefinitionFile, parseVmFile, splitField } from "../../input/definition-file.ts";
 import { EXIT, Exit, printError } from "../../exit.ts";
 import { type Draft, type Io } from "../../io.ts";
-import { followTask } from "../../client/follow-task.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
 import { printValue, toYaml } from "../../output/format.ts";
 import { printWarnings } from "../../resource.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
-import { locateViolations, readInput, getViolations } from "./create.ts";
-import { formatDisk, getVm, isOwnedDisk, listAllVms, resolveVms } from "./lifecycle.ts";
+import { followStarts, locateViolations, readInput, getViolations } from "./create.ts";
+import { formatDisk, isOwnedDisk } from "./lifecycle.ts";
+import { addBatchCommand, getVm, listAllVms, type Selection, selectVms } from "./select.ts";
 import { listPlannedWarnings } from "../../output/vm-status.ts";
 
-/** How often a change of single values is repeated when somebody else was faster. */
+/** How often `vm set` tries when it loses a race with another update. */
 const MAX_ATTEMPTS = 5;
-const UNCHANGED_HINT = "nothing was changed; roost help vm-file shows a whole definition";
+const UNCHANGED_HINT = "nothing was changed; see `roost help vm-file` for a complete example";
 
-export const REMOVE_DISKS_QUESTION = "Continue? Removed disks are kept for a day by default; `roost volume list` shows them.";
+export const REMOVE_DISKS_QUESTION = "Continue? Removed disks stay in the trash for one day by default (see `roost volume list`).";
 
-interface ConfirmFlags {
-  yes?: boolean;
+interface ConfirmFlags extends Selection {
+  wait?: boolean;
   force?: boolean;
   dryRun?: boolean;
 }
@@ -35,58 +36,63 @@ interface ApplyOptions extends ConfirmFlags {
 }
 
 export function addVmChanges(vm: RoostCommand): void {
-  vm.command("set <vm...>")
-    .description("change VMs; what a running VM cannot take at once waits for `roost vm restart`")
-    .option("--memory <size>", "such as 2GiB")
-    .option("--cpus <n>", "number of virtual CPUs")
-    .option("--sockets <n>", "number of CPU sockets; must divide the number of CPUs")
-    .option("--machine-type <type>", "such as pc-i440fx-7.2; latest: the newest at each start; keep: the one it last ran with")
-    .option("--disk-size <disk=size...>", "grow disks, such as vda=20GiB or vda=+5GiB")
-    .option("--add-disk <size...>", "add empty disks, such as 20GiB, or POOL/20GiB for another pool than that of the first disk")
-    .option("--attach-volume <volume...>", "attach existing volumes as disks, by id or POOL/FILE; they outlive the VM")
-    .option("--remove-disk <disk...>", "take disks away, such as vdb; their data stay in the trash for a while")
-    .option("--cdrom <image>", "put an image (roost image list) or POOL/FILE into the CD drive; none: take out what is in it")
-    .option("--boot-order <disks>", "what the firmware tries first, such as cdrom or vdb,vda; default: the disks, then the CDs")
-    .option("--add-nic <network...>", "add network cards")
-    .option("--remove-nic <address...>", "take network cards away, by their IP address, MAC address or network")
-    .option("--label <key=value...>", "add labels, or change them")
-    .option("--remove-label <key...>", "take labels away")
-    .option("--ha <on|off|auto>", "whether HA recovers it; auto: if all its pools are shared")
-    .option("--priority <n>", "VMs with a higher number are recovered first")
-    .option("--restart <when>", "never, on-failure or always")
-    .option("--description <text>", "for people")
-    .option("--name <name>", "another name, for a single VM")
-    .option("--rerun", "at the next start cloud-init does its work again, with new SSH host keys")
-    .option("--force", "remove a disk even if QEMU holds its only copy")
-    .option("--dry-run", "show what would change, and change nothing")
+  addBatchCommand(vm, "set")
+    .description("Change the settings of VMs. Some changes take effect after the next `roost vm restart`.")
+    .option("--memory <size>", "Memory size, such as 2GiB")
+    .option("--cpus <n>", "Number of virtual CPUs")
+    .option("--sockets <n>", "Number of CPU sockets; must divide the CPU count")
+    .option("--machine-type <type>", "QEMU machine type, such as pc-i440fx-7.2; `latest` upgrades it at every start, `keep` pins it")
+    .option("--disk-size <disk=size...>", "Grow disks, such as vda=20GiB or vda=+5GiB")
+    .option("--add-disk <size...>", "Add empty disks, such as 20GiB or POOL/20GiB (default pool: the first disk's)")
+    .option("--attach-volume <volume...>", "Attach existing volumes by ID or POOL/FILE; they are not deleted with the VM")
+    .option("--remove-disk <disk...>", "Remove disks, such as vdb, and move them to the trash")
+    .option("--cdrom <image>", "Insert an image or POOL/FILE into the CD drive; `none` ejects it")
+    .option("--boot-order <disks>", "Boot order, such as cdrom or vdb,vda (default: disks, then CDs)")
+    .option("--add-nic <network...>", "Add a NIC on each of these networks")
+    .option("--remove-nic <address...>", "Remove NICs by IP address, MAC address or network")
+    .option("--label <key=value...>", "Add or change labels")
+    .option("--remove-label <key...>", "Remove labels")
+    .option("--ha <on|off|auto>", "Restart the VM on another node if its node fails; `auto` enables this if all its pools are shared")
+    .option("--priority <n>", "HA restart priority; higher numbers restart first")
+    .option("--restart <when>", "Restart policy: never, on-failure or always")
+    .option("--description <text>", "Free-form description")
+    .option("--name <name>", "Rename the VM")
+    .option("--rerun", "Run cloud-init again at the next start; this creates new SSH host keys")
+    .option("--force", "Remove a disk even if QEMU holds its only copy")
+    .option("--dry-run", "Show what would change without changing it")
     .option(...YES)
     .sessionAction((session, names: string[], options: SetOptions & ConfirmFlags) => setVms(session, names, options));
 
   vm.command("rename <vm> <name>")
-    .description("give a VM another name; the same as roost vm set VM --name NAME")
+    .description("Rename a VM")
     .sessionAction((session, before: string, name: string) => setVms(session, [before], { name }));
 
   vm.command("edit <vm>")
-    .description("change the definition of a VM in your editor ($VISUAL, $EDITOR or vi); shows the changes before it makes them")
+    .description("Edit the definition of a VM in $VISUAL, $EDITOR or vi. You can review the changes before they are applied.")
     .sessionAction((session, name: string) => editVm(session, name));
 
   vm.command("apply")
-    .description("make the VMs of a file as the file says: creates what is missing, and changes what differs")
-    .requiredOption("-f, --file <file>", "YAML or JSON (roost help vm-file); - reads standard input")
-    .option("--dry-run", "show what would change, and change nothing")
+    .description("Create or update VMs to match a file of definitions (see `roost help vm-file`).")
+    .requiredOption("-f, --file <file>", "YAML or JSON file; - reads standard input")
+    .option("--dry-run", "Show what would change without changing it")
     .option(...YES)
+    .option(...WAIT)
     .sessionAction((session, options: ApplyOptions) => applyFile(session, options));
 }
 
+/** The options of `vm set` that do not change the definition. */
+const CONTROL_OPTIONS = new Set(["selector", "all", "force", "yes", "wait", "dryRun", "plan", "data", "tokenFile"]);
+
 async function setVms(session: Session, names: string[], options: SetOptions & ConfirmFlags): Promise<void> {
-  const { dryRun = false, plan: _alias, yes = false, force = false, ...wishes } = options;
-  if (Object.keys(wishes).length === 0) throw invalid("options", "expected at least one thing to change", "roost vm set --help lists them");
-  const vms = await resolveVms(session, names);
-  if (options.name !== undefined && vms.length > 1) throw invalid("--name", "is for a single VM");
-  if (wishes.removeDisk !== undefined)
+  const { dryRun = false, yes = false, force = false } = options;
+  if (Object.keys(options).every((key) => CONTROL_OPTIONS.has(key)))
+    throw invalid("", "nothing to change", "see `roost vm set --help` for the options");
+  const vms = await selectVms(session, names, options);
+  if (options.name !== undefined && vms.length > 1) throw invalid("--name", "only one VM can be renamed at a time");
+  if (options.removeDisk !== undefined)
     await confirmDataLoss(
       session.io,
-      vms.flatMap((vm) => describeRemovedDisks(vm, applySetOptions(desiredDefinition(vm), wishes))),
+      vms.flatMap((vm) => describeRemovedDisks(vm, applySetOptions(desiredDefinition(vm), options))),
       yes,
     );
   const results = new Results(session, dryRun);
@@ -95,9 +101,9 @@ async function setVms(session: Session, names: string[], options: SetOptions & C
       for (let tries = 1; ; tries++) {
         const before = await getVm(session, id);
         try {
-          return await results.change(before, applySetOptions(desiredDefinition(before), wishes), force);
+          return await results.change(before, applySetOptions(desiredDefinition(before), options), force);
         } catch (error) {
-          // Only the values that were asked for change. So the change of somebody else stays, too.
+          // Retrying on the fresh definition preserves the other update.
           if (asRoostError(error).fault.kind !== "conflict" || tries === MAX_ATTEMPTS) throw error;
         }
       }
@@ -107,14 +113,14 @@ async function setVms(session: Session, names: string[], options: SetOptions & C
   }
 }
 
-/** A line for each disk of its own that the VM would not have any more. A file may be older than a disk, so its writer may not know of it. */
+/** Lists the VM's own disks that the new definition drops. A file may predate a disk, so this can be unintended. */
 function describeRemovedDisks(before: Vm__Output, { disks }: DefinitionInput): string[] {
   const lost = ((before.nextDefinition ?? before.definition)?.disks ?? []).filter(
     (disk) => isOwnedDisk(disk) && !disks?.some(({ target }) => target === disk.target),
   );
   return lost.map(
     (disk) =>
-      `vm ${before.name} loses its ${formatDisk(disk)}${disk.bus === "virtio" ? `; in the guest it is ${guestDiskPath(disk.target)}` : ""}`,
+      `VM ${before.name} will lose ${formatDisk(disk)}${disk.bus === "virtio" ? `, which is ${guestDiskPath(disk.target)} in the guest` : ""}`,
   );
 }
 
@@ -122,7 +128,7 @@ function confirmDataLoss(io: Io, losses: readonly string[], yes: boolean): Promi
   return confirm(io, losses, REMOVE_DISKS_QUESTION, yes);
 }
 
-/** Refused if somebody has changed the definition since `before`. */
+/** Fails with a conflict if the definition has changed since `before`. */
 async function updateVm(
   { io, call }: Session,
   before: Vm__Output,
@@ -135,17 +141,17 @@ async function updateVm(
   return { before, after: vm ?? before, warnings, task };
 }
 
-type CreateResult = Pick<CreateVmResponse__Output, "vms" | "warnings">;
+type CreateResult = Pick<CreateVmResponse__Output, "vms" | "tasks" | "warnings">;
 
 interface UpdateResult {
   before: Vm__Output;
   after: Vm__Output;
   warnings: string[];
-  /** Gives the running VM its new devices; empty: there are none. */
+  /** The task that hot-plugs new devices; empty if there are none. */
   task: string;
 }
 
-/** What became of each VM, printed in the order in which they were named. */
+/** Collects the outcome for each VM, to print in the order they were named. */
 class Results {
   readonly #session: Session;
   readonly #dryRun: boolean;
@@ -157,7 +163,7 @@ class Results {
     this.#dryRun = dryRun;
   }
 
-  /** Changes the VM, and waits until it has its new disks and NICs, or it is known that they wait for a restart. */
+  /** Updates the VM, and waits until new disks and NICs are attached or deferred to the next restart. */
   async change(before: Vm__Output, definition: DefinitionInput, force = false): Promise<void> {
     const changed = await updateVm(this.#session, before, definition, this.#dryRun, force);
     this.addUpdated(changed);
@@ -170,7 +176,7 @@ class Results {
     }
   }
 
-  /** False until a VM was changed or made. */
+  /** True once a VM has been created or updated. */
   get hasChanges(): boolean {
     return this.#rows.size > 0;
   }
@@ -178,11 +184,11 @@ class Results {
   addUpdated({ before, after, warnings }: Omit<UpdateResult, "task">): void {
     this.#warnings.push(...warnings);
     const changes = describeChanges(before, after);
-    const done = this.#dryRun ? "would be changed" : "changed";
+    const done = this.#dryRun ? "would be updated" : "updated";
     this.#rows.set(before.name, {
       vm: after,
       result: changes.length === 0 ? "unchanged" : "updated",
-      text: changes.length === 0 ? "is so already" : [done, ...changes].join("\n  "),
+      text: changes.length === 0 ? "unchanged" : [done, ...changes].join("\n  "),
     });
   }
 
@@ -210,15 +216,13 @@ class Results {
         rows.map(({ vm }) => json("Vm")(vm)),
       );
     for (const { name, text } of rows) io.out(`${name}: ${text}\n`);
-    const waiting = rows
-      .filter(({ vm, text }) => vm.restartPendingFields.length > 0 && text.includes("after a restart"))
-      .map(({ vm }) => vm.name);
-    if (waiting.length > 0 && !this.#dryRun) io.err(`what waits for a restart takes effect after: roost vm restart ${waiting.join(" ")}\n`);
+    const waiting = rows.filter(({ vm, result }) => result === "updated" && vm.restartPendingFields.length > 0).map(({ vm }) => vm.name);
+    if (waiting.length > 0 && !this.#dryRun) io.err(`Some changes take effect after a restart: \`roost vm restart ${waiting.join(" ")}\`\n`);
   }
 }
 
-const EDIT_HEADER = `# Change what you want, save, and leave the editor. You see the changes before they are made.
-# Leave it as it is to change nothing.
+const EDIT_HEADER = `# Edit the definition, then save and exit. You can review the changes before they are applied.
+# To cancel, exit without changing anything.
 `;
 
 async function editVm(session: Session, name: string): Promise<void> {
@@ -226,8 +230,8 @@ async function editVm(session: Session, name: string): Promise<void> {
   const before = await getVm(session, name);
   if (io.ask === null || io.openDraft === null)
     throw precondition(
-      "there is no terminal for an editor",
-      `roost vm export ${before.name} > FILE, change the file, then: roost vm apply -f FILE`,
+      "`roost vm edit` requires a terminal",
+      `run \`roost vm export ${before.name} > FILE\`, edit the file, then run \`roost vm apply -f FILE\``,
     );
   const draft = await io.openDraft(`${before.name}.yaml`, EDIT_HEADER + (await toYaml(writeDefinition(desiredDefinition(before)))));
   const results = new Results(session, false);
@@ -235,12 +239,12 @@ async function editVm(session: Session, name: string): Promise<void> {
   try {
     const definition = await editUntilValid(session, before, draft, io.ask);
     isSame = definition === null;
-    if (definition === null) io.out(`${before.name}: nothing was changed\n`);
+    if (definition === null) io.out(`${before.name}: unchanged\n`);
     else await results.change(before, definition);
   } finally {
     await results.print([before.name]);
     if (isSame || results.hasChanges) await draft.discard();
-    else io.err(`nothing was changed; your text is kept in ${draft.path}\n`);
+    else io.err(`Nothing was changed. Your edits are saved in ${draft.path}\n`);
   }
 }
 
@@ -256,7 +260,7 @@ async function editUntilValid(
     const tried = await validateDraft(session, before, draft.path, await draft.edit());
     if (tried?.changes.length === 0) return null;
     for (const line of tried?.changes ?? []) io.err(`${line}\n`);
-    const answer = (await ask(tried === null ? "Edit it again? [Y/n] " : "Make these changes? [y/N, e: edit again] ")).toLowerCase();
+    const answer = (await ask(tried === null ? "Edit again? [Y/n] " : "Apply these changes? [y/N, e to edit again] ")).toLowerCase();
     const isYes = answer === "y" || answer === "yes";
     if (tried !== null && isYes) return tried.definition;
     const isAgain = tried === null ? isYes || answer === "" : answer === "e";
@@ -264,7 +268,7 @@ async function editUntilValid(
   }
 }
 
-/** Null if the text has faults; they are printed, with their lines. */
+/** Prints validation errors with their line numbers, and returns null if there are any. */
 async function validateDraft(
   session: Session,
   before: Vm__Output,
@@ -274,7 +278,7 @@ async function validateDraft(
   try {
     const file = await parseVmFile(path, text);
     const [definition, more] = file.definitions;
-    if (definition === undefined || more !== undefined) throw invalid(path, "expected the definition of one VM");
+    if (definition === undefined || more !== undefined) throw invalid(path, "expected exactly one VM definition");
     const { after, warnings } = await updateVm(session, before, definition, true).catch((error: unknown) => {
       throw withLineNumbers(file, path, error);
     });
@@ -292,10 +296,10 @@ function withLineNumbers(file: DefinitionFile<DefinitionInput>, name: string, er
   return violations === null ? error : locateViolations(file, name, violations, UNCHANGED_HINT);
 }
 
-async function applyFile(session: Session, { file: path, dryRun = false, yes = false }: ApplyOptions): Promise<void> {
+async function applyFile(session: Session, { file: path, dryRun = false, yes = false, wait = false }: ApplyOptions): Promise<void> {
   const { name, text } = await readInput(session, path);
   const file = await parseVmFile(name, text);
-  const plan = await planVmChanges(session, file.definitions);
+  const plan = await planVmChanges(session, file.definitions, { wait });
   if (plan.violations.length > 0 || file.faults.length > 0) throw locateViolations(file, name, plan.violations, UNCHANGED_HINT);
   const names = file.definitions.map((definition) => definition.name ?? "");
   if (dryRun) return await plan.results.print(names);
@@ -309,19 +313,19 @@ interface VmPlan {
   violations: Violation[];
   /** The disks that would be removed. */
   losses: string[];
-  /** `report` gets what was done, even if a later VM fails. */
+  /** `report` receives the completed changes, even if a later VM fails. */
   run: (report: (results: Results) => Promise<void>) => Promise<void>;
 }
 
-/** Checks with dry runs how to create the VMs that are missing and change the others. */
-export async function planVmChanges(session: Session, wanted: readonly DefinitionInput[]): Promise<VmPlan> {
+/** Uses dry runs to plan creating the missing VMs and updating the others. */
+export async function planVmChanges(session: Session, wanted: readonly DefinitionInput[], { wait }: { wait: boolean }): Promise<VmPlan> {
   const { io, call } = session;
   const present = new Map((await listAllVms(session, {})).map((vm) => [vm.name, vm]));
   const all = wanted.map((definition, index) => ({ definition, index, before: present.get(definition.name ?? "") }));
   const missing = all.filter(({ before }) => before === undefined);
   const there = all.flatMap(({ before, ...one }) => (before === undefined ? [] : [{ ...one, before }]));
   const create = async (dryRun: boolean): Promise<CreateResult> => {
-    if (missing.length === 0) return { vms: [], warnings: [] };
+    if (missing.length === 0) return { vms: [], tasks: [], warnings: [] };
     const request = { definitions: missing.map(({ definition }) => definition), dryRun, requestId: dryRun ? "" : io.newId() };
     return await call("VmService", "CreateVm", request);
   };
@@ -353,13 +357,15 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
   const run: VmPlan["run"] = async (report) => {
     const done = new Results(session, false);
     try {
-      done.addCreated(await create(false));
+      const created = await create(false);
+      done.addCreated(created);
       const definitions = new Map(there.map(({ before, definition }) => [before.id, definition]));
       await forEachRow(
         io,
         there.map(({ before }) => before),
         async (before) => await done.change(before, definitions.get(before.id) ?? {}),
       );
+      if (wait) await followStarts(session, created);
     } finally {
       await report(done);
     }

@@ -1,11 +1,17 @@
-/** roost vm … */
+/** The `roost vm` command group, and its read-only commands. */
+import { Option } from "commander";
 import { asRoostError } from "../../../base/errors.ts";
 import { formatBytes, formatDuration, formatGeneration, formatMib } from "../../../base/units.ts";
 import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
 import type { Nic__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import type { Firewall__Output, PortForward__Output } from "../../../gen/roost/v1/network.ts";
+import { FIREWALL } from "../../../model/resources/firewall.ts";
+import { PORT_FORWARD } from "../../../model/resources/port-forward.ts";
+import type { ResourceKind } from "../../../model/resource.ts";
+import { listResources } from "../../resource.ts";
 import { describeChanges } from "../../../model/vm/definition-diff.ts";
 import type { RoostCommand } from "../../command.ts";
-import { formatVmStatus } from "../../output/vm-status.ts";
+import { formatPendingReason, formatVmStatus } from "../../output/vm-status.ts";
 import { colorize, type Io, statePainter } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { type Column, printLine } from "../../output/format.ts";
@@ -15,18 +21,18 @@ import { formatPercent, fetchUsage, formatUsage } from "../../output/usage.ts";
 import { addVmTasks } from "../task.ts";
 import { addAdopt, printUnmanaged } from "./adopt.ts";
 import { addConsoleCommands, addVncCommand } from "./console.ts";
-import { type CreateOptions, createVms } from "./create.ts";
-import { NEW_VM_OPTIONS } from "./create-options.ts";
+import { addCreateCommand } from "./create.ts";
 import { exportVms } from "./export.ts";
 import { addVmChanges } from "./update.ts";
 import { addGuestCommands } from "./guest-agent.ts";
 import { addSshCommands } from "./ssh.ts";
-import { addVmVerbs, type FetchedVm, getVm, listAllVms, WAIT } from "./lifecycle.ts";
+import { addVmVerbs } from "./lifecycle.ts";
+import { type FetchedVm, getVm, listAllVms, SELECTOR } from "./select.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 
 export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
-/** Without a quorum VMs under HA do not keep running, and nobody can write down that they stopped. */
+/** Without quorum, HA-protected VMs are frozen or stopped, but the cluster cannot record that. */
 function mayHaveStopped(vm: FetchedVm): boolean {
   return vm.isOld === true && vm.haEnabled && vm.state === "running";
 }
@@ -35,7 +41,7 @@ function formatState(io: Io, vm: FetchedVm): string {
   return mayHaveStopped(vm) ? colorize(io, "yellow", "was running") : colorVmState(io, vm.state);
 }
 
-const STALE_NOTE = "an old state: without a quorum the VM is frozen or ended";
+const STALE_NOTE = "stale state: without quorum, the VM is frozen or stopped";
 
 function columns(io: Io): Column<VmWithUsage>[] {
   return [
@@ -60,11 +66,11 @@ function primaryAddress({ addresses }: Vm__Output): string {
   return addresses.map(({ ip }) => ip).join(",");
 }
 
-const ADDRESS_SOURCES: Record<string, string> = { confirmed: "confirms", guest: "says that it has", lease: "does not have" };
+const ADDRESS_SOURCES: Record<string, string> = { confirmed: "reports", guest: "reports", lease: "does not report" };
 
 function formatGuest({ hasGuestAgent, addresses }: Vm__Output): string {
   if (!hasGuestAgent) return "";
-  return addresses.map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`).join(", ") || "has no address";
+  return addresses.map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`).join(", ") || "reports no address";
 }
 
 function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
@@ -72,41 +78,41 @@ function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
 }
 
 function formatNic({ mac, bridge, network, ip }: Nic__Output): string {
-  return network === "" ? `Nic ${mac}: bridge ${bridge}\n` : `Nic ${mac}: network ${network}, ${ip}\n`;
+  return network === "" ? `NIC ${mac}: bridge ${bridge}\n` : `NIC ${mac}: network ${network}, ${ip}\n`;
 }
 
-/** The most important information: why the VM is not in the wanted state, otherwise its first warning. */
+/** The most important note: why the VM is not in its desired state, or else its first warning. */
 function vmNote(vm: FetchedVm): string {
   if (mayHaveStopped(vm)) return STALE_NOTE;
-  if (vm.desired === "deleted" && vm.state !== "deleted") return "being deleted";
+  if (vm.desired === "deleted" && vm.state !== "deleted") return "deleting";
   if (vm.quiescedBy !== "") return `quiesced ${formatQuiesced(vm)}`;
-  if (vm.hold) return `held: roost vm start ${vm.name}`;
+  if (vm.hold) return `on hold; release it with \`roost vm start ${vm.name}\``;
   const first = vm.pendingReasons[0];
   if (first !== undefined && vm.requestedNode !== "")
-    return `${first.code}: ${first.detail}; after roost vm start ${vm.name} any node may take it`;
-  if (first !== undefined) return `${first.code}: ${first.detail}`;
-  if (vm.unpinnedReason !== "") return `not pinned: ${vm.unpinnedReason}`;
+    return `${first.detail}; run \`roost vm start ${vm.name}\` to allow any node`;
+  if (first !== undefined) return first.detail;
+  if (vm.unpinnedReason !== "") return `CPUs not pinned: ${vm.unpinnedReason}`;
   if (vm.reason !== "") return vm.reason;
   return vm.restartPendingFields.length > 0
-    ? `waits for a restart: ${vm.restartPendingFields.join(", ")}`
+    ? `restart pending: ${vm.restartPendingFields.join(", ")}`
     : shortenWarning(vm.warnings[0] ?? "");
 }
 
-/** Up to the first colon: a list has no room for a warning, which `vm show` prints in full. */
+/** Keeps the part before the first colon. `vm show` prints the full warning. */
 function shortenWarning(warning: string): string {
   return warning.split(": ")[0] ?? "";
 }
 
-/** A node of an older version sends no verdict. */
+/** Older nodes send no verdict. */
 function isHaProtected({ ha, haEnabled }: Vm__Output): boolean {
   return ha === null ? haEnabled : ha.code === "protected";
 }
 
 function formatHa(vm: Vm__Output): string {
-  const priority = `priority ${vm.definition?.ha?.priority ?? 0}`;
-  if (isHaProtected(vm)) return `yes, ${priority}`;
+  const priority = `restart priority ${vm.definition?.ha?.priority ?? 0}`;
+  if (isHaProtected(vm)) return `protected, ${priority}`;
   if (vm.ha?.code === "not-running") return `enabled, ${priority}`;
-  return vm.ha === null ? "no" : `no: ${vm.ha.reason}`;
+  return vm.ha === null ? "no" : `not protected: ${vm.ha.reason}`;
 }
 
 function formatCpu(vm: Vm__Output): string {
@@ -114,107 +120,117 @@ function formatCpu(vm: Vm__Output): string {
   const sockets = definition?.sockets ?? 0;
   const cpus = `${definition?.cpus ?? 0}${sockets > 1 ? ` in ${sockets} sockets` : ""}`;
   if (definition?.cpuPinning === null || definition?.cpuPinning === undefined) return cpus;
-  const placement = definition.cpuPinning.numa === "one" ? "of one NUMA node" : "anywhere on the node";
+  const placement = definition.cpuPinning.numa === "one" ? "within one NUMA node" : "to any free CPUs";
   if (vm.pinnedCpus.length > 0) return `${cpus}, pinned to CPUs ${vm.pinnedCpus.join(",")}`;
-  return vm.unpinnedReason === "" ? `${cpus}, to be pinned ${placement}` : `${cpus}, not pinned: ${vm.unpinnedReason}`;
+  return vm.unpinnedReason === "" ? `${cpus}, will be pinned ${placement}` : `${cpus}, not pinned: ${vm.unpinnedReason}`;
 }
 
-/** With what it uses, if its node could be asked. */
+/** `usage` is set if the VM's node responded. */
 type VmWithUsage = FetchedVm & { usage?: Usage__Output | null };
 
-function formatVm(io: Io, vm: VmWithUsage): string {
+interface NetworkRules {
+  firewalls: Firewall__Output[];
+  forwards: PortForward__Output[];
+}
+
+function formatNetworkRules(vmName: string, { firewalls, forwards }: NetworkRules): string[] {
+  return [
+    ...firewalls
+      .filter(({ matchedVms }) => matchedVms.includes(vmName))
+      .map(({ name, allow }) => `Firewall ${name}: ${allow.length === 0 ? "allows nothing" : `allows ${allow.join(", ")}`}\n`),
+    ...forwards
+      .filter(({ vm }) => vm === vmName)
+      .map(({ name, protocol, port, ip, vmPort }) => `Port forward ${name}: ${protocol}/${port} → ${ip}:${vmPort}\n`),
+  ];
+}
+
+const DESIRED_STATES: Readonly<Record<string, string>> = { on: "running", off: "stopped" };
+
+function formatVm(io: Io, vm: VmWithUsage, rules: NetworkRules): string {
   const definition = vm.definition;
   return [
     formatFields([
       ["Name", vm.name],
-      ["Id", vm.id],
+      ["ID", vm.id],
       ["State", `${formatState(io, vm)} since ${formatTime(vm.stateSinceMs)}`],
       ["Reason", mayHaveStopped(vm) ? STALE_NOTE : vm.reason],
-      ["Waits for", vm.waitingFor],
+      ["Waiting for", vm.waitingFor],
       [
-        "Wanted",
-        vm.desired +
-          (vm.hold ? ", held: the scheduler does not place it" : "") +
+        "Desired state",
+        (DESIRED_STATES[vm.desired] ?? vm.desired) +
+          (vm.hold ? ", on hold (not scheduled)" : "") +
           (vm.requestedNode === "" ? "" : `, only on ${vm.requestedNode}`),
       ],
       ["Node", vm.node === "" ? "" : `${vm.node}, generation ${formatGeneration(vm.generation)}`],
-      ["Home", vm.homeNode],
-      ["Guest", formatGuest(vm)],
+      ["Home node", vm.homeNode],
+      ["Guest agent", formatGuest(vm)],
       ["Quiesced", formatQuiesced(vm)],
       ["HA", formatHa(vm)],
       ["CPUs", formatCpu(vm)],
-      ["About", (definition?.description ?? "").replaceAll(/\s+/g, " ").trim()],
+      ["Description", (definition?.description ?? "").replaceAll(/\s+/g, " ").trim()],
       ["VDC", definition?.vdc ?? ""],
       ["Partition", definition?.partition ?? ""],
-      ["Requires", definition?.requirements ?? ""],
+      ["Requirements", definition?.requirements ?? ""],
       ["Rank", definition?.rank ?? ""],
       ["Policies", vm.policies.join(", ")],
       ["Memory", formatMib(definition?.memoryMib ?? 0)],
       ["Machine type", vm.machineType],
       ["Firmware", definition?.firmware ?? ""],
       ["TPM", definition?.tpm === true ? "yes" : ""],
-      ["System", definition?.os ?? ""],
-      ["Uses", formatUsage(vm.usage)],
+      ["OS", definition?.os ?? ""],
+      ["Usage", formatUsage(vm.usage)],
       ["Labels", formatPairs(definition?.labels ?? {})],
       ["Failures", vm.failures === 0 ? "" : String(vm.failures)],
-      ["Tasks", vm.tasks.length === 0 ? "" : `${vm.tasks.join(", ")} (roost task show ${vm.tasks[0] ?? ""})`],
-      ["Protected", definition?.protected === true ? "yes: it cannot be deleted" : ""],
+      ["Tasks", vm.tasks.length === 0 ? "" : `${vm.tasks.join(", ")} (see \`roost task show ${vm.tasks[0] ?? ""}\`)`],
+      ["Deletion protection", definition?.protected === true ? "on" : ""],
     ]),
     ...(definition?.disks ?? []).map(
       (disk) =>
         `Disk ${disk.target}: pool ${disk.pool}${disk.sizeBytes === 0 ? "" : `, ${formatBytes(disk.sizeBytes)}`}${disk.source === "" ? "" : `, from ${disk.source}`}${disk.volumeId === "" ? "" : `, volume ${disk.volumeId}`}\n`,
     ),
     ...(definition?.nics ?? []).map(formatNic),
+    ...formatNetworkRules(vm.name, rules),
     ...vm.warnings.map((warning) => `${colorize(io, "yellow", "Warning:")} ${warning}\n`),
-    ...describeChanges({ ...vm, nextDefinition: null }, vm).map((line) => `Changed: ${line}\n`),
-    vm.pendingReasons.length === 0 ? "" : "Why no node takes it:\n",
-    ...vm.pendingReasons.map((reason) => `  ${reason.nodes} × ${reason.code}: ${reason.detail}\n`),
+    ...describeChanges({ ...vm, nextDefinition: null }, vm).map((line) => `Pending change: ${line}\n`),
+    vm.pendingReasons.length === 0 ? "" : "No node can run this VM:\n",
+    ...vm.pendingReasons.map((reason) => `  ${formatPendingReason(reason)}\n`),
   ].join("");
 }
 
 export function addVmCommands(program: RoostCommand, io: Io): void {
-  const vm = program.command("vm").description("virtual machines");
+  const vm = program.command("vm").description("Create, run and manage virtual machines.");
 
-  const create = vm
-    .command("create [name]")
-    .description("create a VM from an image or from a CD, or VMs from a file of definitions (roost help vm-file)")
-    .option("-f, --file <file>", "YAML or JSON; - reads standard input")
-    .option("--node <node>", "run only on this node")
-    .option("--force", "with --node: use the node although a policy prefers others")
-    .option("--hold", "do not place it until you start it by hand")
-    .option("--ssh-key <file...>", "public keys that may log in to them, beside those of the file")
-    .option("--stopped", "create it, but do not start it")
-    .option("--dry-run", "say where it would run, or why it would wait, and what is wrong with it and its disks; create nothing")
-    .option(...WAIT)
-    .sessionAction((session, name: string | undefined, options: CreateOptions) => createVms(session, name, options));
-  for (const [flags, about] of NEW_VM_OPTIONS) create.option(flags, about);
+  addCreateCommand(vm);
 
   vm.command("list")
     .alias("ls")
-    .description("all VMs, or those of a node or with labels")
-    .option("--node <node>", "only VMs on this node")
-    .option("-l, --label <key=value...>", "only VMs with all these labels")
-    .option("--foreign", "VMs that libvirt has on the nodes and roost did not make: roost vm adopt takes them over")
-    .sessionAction(async (session, options: { node?: string; label?: string[]; foreign?: boolean }) => {
+    .description("List VMs")
+    .option("--node <node>", "Show only VMs on this node")
+    .option(...SELECTOR)
+    .addOption(new Option("--label <key=value...>").hideHelp())
+    .option("--foreign", "List libvirt VMs that roost does not manage; import them with `roost vm adopt`")
+    .sessionAction(async (session, options: { node?: string; selector?: string[]; label?: string[]; foreign?: boolean }) => {
       if (options.foreign === true) return await printUnmanaged(session, options.node ?? "");
-      const vms = await listAllVms(session, { labels: options.label ?? [], node: options.node ?? "", withHa: true });
+      const labels = [...(options.selector ?? []), ...(options.label ?? [])];
+      const vms = await listAllVms(session, { labels, node: options.node ?? "", withHa: true });
       const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
       await session.printList("Vm", shown, columns(io));
     });
 
   vm.command("show <vm...>")
     .alias("info")
-    .description("all about VMs: definition, state, warnings, why pending")
-    .sessionAction((session, names: string[]) =>
-      showEach(session, names, {
+    .description("Show the state and configuration of VMs")
+    .sessionAction(async (session, names: string[]) => {
+      const [firewalls, forwards] = await Promise.all([listIfAllowed(session, FIREWALL), listIfAllowed(session, PORT_FORWARD)]);
+      await showEach(session, names, {
         find: async (name) => {
           const vm = await getVm(session, name, true);
           return vm.node === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
         },
         json: session.json("Vm"),
-        text: (found) => formatVm(io, found),
-      }),
-    );
+        text: (found) => formatVm(io, found, { firewalls, forwards } as NetworkRules),
+      });
+    });
 
   addVmChanges(vm);
   addVmVerbs(vm, io);
@@ -225,33 +241,42 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
   addVncCommand(vm);
 
   vm.command("history <vm>")
-    .description("all states of a VM, with time, node and reason; also of a deleted VM, as long as its tasks are kept")
+    .description("Show the state changes of a VM. This also works for a deleted VM until its tasks expire.")
     .sessionAction(async (session, name: string) => {
       const { history, deleted, vmId } = await session.call("VmService", "GetVmHistory", { vm: name, consistency: session.consistency });
-      if (deleted) io.err(`${name} was deleted; its id was ${vmId}\n`);
+      if (deleted) io.err(`VM ${name} (ID ${vmId}) has been deleted.\n`);
       await session.printList("HistoryEntry", history, [
         { header: "TIME", cell: (entry) => formatTime(entry.atMs) },
         { header: "STATE", cell: (entry) => colorVmState(io, entry.state) },
         {
-          header: "FOR",
+          header: "DURATION",
           cell: (entry) => formatDuration((history[history.indexOf(entry) + 1]?.atMs ?? io.nowMs()) - entry.atMs),
           right: true,
         },
         { header: "NODE", cell: (entry) => entry.node },
         { header: "GENERATION", cell: (entry) => formatGeneration(entry.generation), right: true, wide: true },
-        { header: "WHY", cell: (entry) => entry.reason },
+        { header: "REASON", cell: (entry) => entry.reason },
       ]);
     });
 
   addVmTasks(vm);
 
   vm.command("export <vm...>")
-    .description("print the definitions of VMs, without their data; `roost vm create` can make new VMs from them")
+    .description("Print VM definitions, without disk contents, in the format that `roost vm create -f` reads.")
     .sessionAction((session, names: string[]) => exportVms(session, names));
 
   vm.command("watch <vm...>")
-    .description("print each change of VMs, until they are deleted or you interrupt it")
+    .description("Print state changes of VMs as they happen")
     .sessionAction((session, names: string[]) => watchVms(session, names));
+}
+
+/** For the text output only. Tenants may not list cluster-wide resources, and older nodes lack some kinds. */
+async function listIfAllowed(session: Session, kind: ResourceKind): Promise<unknown[]> {
+  if (session.isStructured) return [];
+  return await listResources(session, kind).catch((error: unknown) => {
+    if (!["denied", "unsupported"].includes(asRoostError(error).fault.kind)) throw error;
+    return [];
+  });
 }
 
 async function withUsage(session: Session, vms: FetchedVm[], nodes: string[]): Promise<VmWithUsage[]> {
@@ -271,7 +296,7 @@ async function watchVms(session: Session, names: string[]): Promise<void> {
       if (!io.signal.aborted) throw asRoostError(error);
     }
   };
-  // All at once and without the usual limit: each holds one stream only.
+  // No concurrency limit: these streams never finish, so a limit would starve the later VMs.
   const results = await Promise.allSettled(names.map(watchOne));
   const failed = results.find((result) => result.status === "rejected");
   if (failed !== undefined) throw failed.reason;

@@ -1,0 +1,105 @@
+/** Looks up the VMs that a command acts on: by name, by label (`-l`), or all of them (`--all`). */
+import { asRoostError, invalid } from "../../../base/errors.ts";
+import { fetchAllPages } from "../../../base/pagination.ts";
+import { parseKeyValue } from "../../../base/text/option-values.ts";
+import { formatCount } from "../../../base/text/plural.ts";
+import type { ReadInfo__Output } from "../../../gen/roost/v1/common.ts";
+import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import type { VmState } from "../../../model/vm/vm.ts";
+import { findAll, type Session } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { EXIT, Exit, printError } from "../../exit.ts";
+import { confirm } from "../../input/confirm.ts";
+import { formatVmStatus } from "../../output/vm-status.ts";
+
+/** A VM as returned by a read, which may be stale. */
+export interface FetchedVm extends Vm__Output {
+  /** The state dates from before the responding node lost quorum. */
+  isOld?: boolean;
+}
+
+/** A node that is in contact with its leader always has fresher state than this. */
+const STALE_MS = 3_000;
+
+function toFetchedVm(vm: Vm__Output, read: ReadInfo__Output | null): FetchedVm {
+  return read === null || read.linearizable || (read.ageMs >= 0 && read.ageMs < STALE_MS) ? vm : { ...vm, isOld: true };
+}
+
+export async function getVm(session: Session, name: string, withHa = false): Promise<FetchedVm> {
+  const { vm, read } = await session.call("VmService", "GetVm", { vm: name, withHa, consistency: session.consistency });
+  if (vm === null) throw invalid("vm", "the response contains no VM");
+  return toFetchedVm(vm, read);
+}
+
+export async function listAllVms(session: Session, filter: { labels?: string[]; node?: string; withHa?: boolean }): Promise<FetchedVm[]> {
+  const { call, consistency } = session;
+  return await fetchAllPages(
+    (pageToken) => call("VmService", "ListVms", { ...filter, consistency, pageToken }),
+    ({ vms, read }) => vms.map((vm) => toFetchedVm(vm, read)),
+  );
+}
+
+/** Returns null if the VM does not exist. */
+export async function findVm(session: Session, id: string): Promise<Vm__Output | null> {
+  try {
+    return await getVm(session, id);
+  } catch (error) {
+    if (asRoostError(error).fault.kind === "not-found") return null;
+    throw error;
+  }
+}
+
+const resolveVms = (session: Session, names: string[], destroys = false): Promise<Vm__Output[]> =>
+  findAll(session.io, names, { what: "VM", find: (name) => getVm(session, name), destroys });
+
+export const SELECTOR = ["-l, --selector <key=value...>", "Select the VMs that have all these labels"] as const;
+
+export interface Selection {
+  selector?: string[];
+  all?: boolean;
+  yes?: boolean;
+}
+
+/** Adds a command that takes VM names, `-l` or `--all`. */
+export function addBatchCommand(vm: RoostCommand, verb: string, { hidden = false } = {}): RoostCommand {
+  return vm
+    .command(`${verb} [vm...]`, { hidden })
+    .option(...SELECTOR)
+    .option("--all", "Select all VMs");
+}
+
+export function isBySelector({ selector, all }: Selection): boolean {
+  return selector !== undefined || all === true;
+}
+
+export interface SelectionRules {
+  /** Rejects short ID prefixes. */
+  destroys?: boolean;
+  /** With `-l` or `--all`, VMs in other states are skipped. */
+  state?: VmState | undefined;
+  /** With `-l` or `--all`, lists the VMs and asks "VERB 3 VMs?". */
+  confirmVerb?: string | undefined;
+}
+
+/** Resolves the whole selection before anything is changed, so that a typo has no effect. */
+export async function selectVms(session: Session, names: string[], selection: Selection, rules: SelectionRules = {}): Promise<Vm__Output[]> {
+  const { selector: labels = [], all = false, yes = false } = selection;
+  const { destroys = false, state, confirmVerb } = rules;
+  const ways = [names.length > 0, labels.length > 0, all].filter(Boolean).length;
+  if (ways === 0) throw invalid("", "no VMs were specified", "name the VMs, or select them with `-l KEY=VALUE` or `--all`");
+  if (ways > 1) throw invalid("", "VM names, `-l` and `--all` cannot be combined");
+  if (names.length > 0) return await resolveVms(session, names, destroys);
+  for (const label of labels) parseKeyValue("--selector", label);
+  const vms = (await listAllVms(session, { labels })).filter((vm) => vm.desired !== "deleted" && (state === undefined || vm.state === state));
+  if (vms.length === 0) {
+    const what = state === undefined ? "VMs" : `${state} VMs`;
+    printError(session.io, invalid("", all ? `no ${what} found` : `no ${what} match ${labels.join(" ")}`));
+    throw new Exit(EXIT.notFound);
+  }
+  if (confirmVerb !== undefined) await confirm(session.io, vms.map(describeVm), `${confirmVerb} ${formatCount(vms.length, "VM")}?`, yes);
+  return vms;
+}
+
+export function describeVm(vm: Vm__Output): string {
+  return `VM ${vm.name} is ${formatVmStatus({ ...vm, reason: "", pendingReasons: [] })}`;
+}
