@@ -72,7 +72,7 @@ const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
   "vm apply": ["-f db.yaml", /^db: would be created/],
   "vm set": ["web --cpus 2", /^web: would be changed\n {2}cpus: 1 → 2/],
   "vm rename": ["web www", /www/],
-  "vm shutdown": ["web --wait", /^web would stop$/m],
+  "vm stop": ["web --wait", /^web would stop$/m],
   "vm delete": ["web --wait", /^web would be turned off at once, and be deleted$/m],
   "settings set": ["scheduler.enabled off", /scheduler\.enabled/],
   "user delete": ["ann", /ann/],

@@ -2,7 +2,7 @@
 import t from "tap";
 import { sha512Crypt } from "../../../src/base/crypto/sha512-crypt.ts";
 import { createClient } from "../../../src/base/rpc/client.ts";
-import { cliHost, type CliResult } from "../../support/api/cli.ts";
+import { cliHost, type CliResult, startFakeAgents } from "../../support/api/cli.ts";
 
 t.test("two VMs never get one MAC address on one network unseen; a bridge that no node has is told", async (t) => {
   const cli = await cliHost(1);
@@ -52,4 +52,36 @@ t.test("the API hashes a plain-text password, and stores only the hash", async (
   await create("hunter2");
   const [vm] = cli.cluster.store.view().vms.values();
   t.ok(isHashOf("hunter2", vm?.definition.context?.password));
+});
+
+t.test("--password, --user-data and --ip configure the guest, and --wait ends with how to log in", async (t) => {
+  const cli = await cliHost(1);
+  const stopAgents = startFakeAgents(cli.cluster);
+  t.teardown(() => (stopAgents(), cli.close()));
+  const run = (line: string, io = {}): Promise<CliResult> => cli.run(line.split(" "), io);
+  const context = (name: string) => [...cli.cluster.store.view().vms.values()].find((vm) => vm.definition.name === name)?.definition.context;
+  await run("pool create p --path /p --shared");
+  await run("network create lan --subnet 10.20.0.0/24");
+  await stopAgents.quiet();
+  cli.files.set("-", "from stdin\n");
+  cli.files.set("init.yaml", "#cloud-config\npackages: [nginx]\n");
+  cli.files.set("key.pub", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGk7 ann\n");
+  const small = "--disk 1G --memory 64M --cpus 1 --network lan";
+
+  const { out } = await run(`vm create a ${small} --ip 10.20.0.50 --user ann --password --user-data init.yaml --ssh-key key.pub --wait`);
+  t.match(out, /\n {2}Address: 10\.20\.0\.50\n {2}Log in: {2}roost vm ssh a\n {2}Or: +roost vm console a \(as ann, with your password\)\n$/);
+  t.match(context("a"), { user: "ann", userData: "#cloud-config\npackages: [nginx]\n", sshKeys: [/ann$/] });
+  t.ok(isHashOf("from stdin", context("a")?.password));
+
+  t.match((await run(`vm create b ${small} --password --wait`, { askSecret: async () => "typed" })).out, /Log in: {2}roost vm console b/);
+  t.ok(isHashOf("typed", context("b")?.password));
+  t.match(await run(`vm create c ${small} --password`, { askSecret: async (prompt: string) => prompt }), { code: 2, err: /do not match/ });
+  t.match(await run(`vm create c ${small} --password --user-data -`), { code: 2, err: /only one option can read standard input/ });
+  t.match(await run(`vm create c ${small} --ip 10.20.0.50`), { err: /10\.20\.0\.50/ });
+  t.equal(context("c"), undefined);
+
+  await run("firewall create web --vms a --allow tcp/80 icmp");
+  await run("port-forward create ssh-a --port 2222 --vm a --vm-port 22");
+  t.match((await run("vm show a")).out, "Firewall web: allows tcp/80, icmp\nPort forward ssh-a: tcp/2222 → 10.20.0.50:22\n");
+  t.notMatch((await run("vm show b")).out, /Firewall|Port forward/);
 });
