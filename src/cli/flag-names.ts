@@ -1,12 +1,21 @@
 /** Translates the API field in a validation error (`ttl_ms`) to the flag that set it (`--ttl`). */
-import type { Command, Option } from "commander";
+import { type Command, Option } from "commander";
+
+/** An option that declares which API field it sets, because the names may be unrelated. */
+export class FieldOption extends Option {
+  readonly field: string;
+
+  constructor(field: string, flags: string, description: string) {
+    super(flags, description);
+    this.field = field;
+  }
+}
 
 /** Fields whose flag has a different name. Units and plurals are already stripped. */
 const SYNONYMS: Readonly<Record<string, readonly string[]>> = {
   duration: ["for"],
   limit: ["deadline", "time-limit"],
   pause: ["for"],
-  setting: ["set"],
   timeout: ["time-limit"],
   window: ["since"],
 };
@@ -37,7 +46,7 @@ export function toFlagName(command: Command, field: string): string {
   const typed = options.filter((option) => command.getOptionValueSource(option.attributeName()) === "cli");
   const findExact = (among: readonly Option[], name: string): Option | undefined =>
     [name, ...(Object.hasOwn(SYNONYMS, name) ? SYNONYMS[name]! : [])]
-      .map((one) => among.find((option) => normalize(option.name()) === one))
+      .map((one) => among.find((option) => normalize(option instanceof FieldOption ? option.field : option.name()) === one))
       .find(Boolean);
   const isArgument = command.registeredArguments.some((argument) => normalize(argument.name()) === root);
   // `disks[1].size` comes from `--add-disk`, and `from_revision` from `--from`, as long as no other flag could have set it.

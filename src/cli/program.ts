@@ -84,7 +84,6 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
       formatHelp: (command, helper) => formatOverview(command, { all: false }) ?? Help.prototype.formatHelp.call(helper, command, helper),
     })
     .helpOption("-h, --help", "Show help")
-    .helpCommand(false)
     .configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} })
     .showSuggestionAfterError(false)
     .exitOverride();
@@ -124,7 +123,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addBuiltinCommands(program, io, { handlers, listDir });
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });
-    applySummaries(command);
+    applySummaries(command.helpCommand(false));
     if (command.commands.length > 0) continue;
     dryRun.addTo(command, commandPath(command).join(" "));
     addCommonOptions(command);

@@ -7,6 +7,7 @@ import { apiNames, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMes
 import { listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import type { RoostCommand } from "./command.ts";
 import { readInput } from "./commands/vm/create.ts";
+import { FieldOption } from "./flag-names.ts";
 import { confirm, YES } from "./input/confirm.ts";
 import { type Io, colorize } from "./io.ts";
 import { formatTime } from "./output/time.ts";
@@ -98,16 +99,12 @@ const PLACEHOLDERS = {
 };
 
 function addOptions(command: RoostCommand, field: NamedField): void {
-  const { flag, type, secret, choices, default: initial } = field;
+  const { name, flag, type, secret, choices, default: initial } = field;
   const help = capitalize(field.help);
-  if (secret === true) command.option(`${flag} <file>`, `${help} (read from a file; - for standard input)`);
-  else if (type === "boolean")
-    command.option(flag, help).addOption(new Option(`--no-${field.key}`, `Turn off ${flag}`).hideHelp(initial !== "true"));
-  else
-    command.option(
-      `${flag} <${PLACEHOLDERS[type]}>`,
-      [help, choices && `: ${choices.join(", ")}`, initial && ` (default: ${initial})`].join(""),
-    );
+  const add = (flags: string, description: string): RoostCommand => command.addOption(new FieldOption(name, flags, description));
+  if (secret === true) add(`${flag} <file>`, `${help} (read from a file; - for standard input)`);
+  else if (type === "boolean") add(flag, help).addOption(new Option(`--no-${field.key}`, `Turn off ${flag}`).hideHelp(initial !== "true"));
+  else add(`${flag} <${PLACEHOLDERS[type]}>`, [help, choices && `: ${choices.join(", ")}`, initial && ` (default: ${initial})`].join(""));
 }
 
 function getOption({ flag }: NamedField, options: Values): unknown {

@@ -153,12 +153,12 @@ t.test("a context file is found by flag, environment and name", async (t) => {
   cli.files.set("/x/short.yaml", short.out);
   t.match(await cli.run(["vm", "list", "--context", "/x/short.yaml"]), {
     code: 5,
-    err: /^warning: the certificate in \/x\/short.yaml ends in 9d23h; until then you can use it for `roost context issue --user anna`/,
+    err: /^warning: the certificate in \/x\/short.yaml expires in 9d23h; renew it before then with `roost context issue --user anna`/,
   });
   const { user, endsMs } = (await readContextCertificate(parse(short.out) as ContextFile))!;
   t.equal(user, "anna");
   const late = await cli.run(["vm", "list", "--context", "/x/short.yaml"], { nowMs: () => endsMs + 3 * 86_400_000 });
-  t.match(late, { code: 7, err: /ended 3d ago by this machine's clock[^]*roost context issue --user anna/ });
+  t.match(late, { code: 7, err: /expired 3d ago, according to this machine's clock[^]*roost context issue --user anna/ });
 
   cli.files.set("/x/bad.yaml", "endpoints: []");
   t.match(await cli.run(["vm", "list", "--context", "/x/bad.yaml"]), { code: 2, err: /not a context file/ });
@@ -182,7 +182,7 @@ t.test("daemon commands are handed over whole", async (t) => {
 t.test("a join token comes by every way but the command line", async (t) => {
   const cli = await host(t);
   const refused = await cli.run(["join", "roost1.abc"]);
-  t.match(refused, { code: 2, err: /every user of this host can read[^]*--token-file FILE[^]*token revoke/ });
+  t.match(refused, { code: 2, err: /visible to every user on this host[^]*token revoke[^]*--token-file FILE/ });
   t.match(await cli.run(["join"]), { code: 2, err: /no join token was given/ });
   t.same(cli.handled, []);
   cli.files.set("/t", " roost1.file\n");
@@ -235,7 +235,7 @@ t.test("no key gets into a file that others can read", async (t) => {
   });
   t.match(cli.files.get("/x/lab.yaml"), /PRIVATE KEY/);
   t.match(await cli.run(["vm", "list", "--context", "/x/lab.yaml"], { isWorldReadable: isOpenToOthers }), {
-    err: /^warning: other users .* chmod 600 \/x\/lab.yaml$/m,
+    err: /^warning: other users .* `chmod 600 \/x\/lab.yaml`$/m,
   });
   t.match(await cli.run(["token", "create"], { isWorldReadable: isOpenToOthers }), {
     code: 0,
@@ -322,8 +322,8 @@ COMP_WORDS=(${words.map((word) => `'${word}'`).join(" ")}); COMP_CWORD=${words.l
       .split("\n")
       .filter((word) => word !== "");
   };
-  t.same(complete(["roost", "vm", "st"]), ["start"]);
-  t.same(complete(["roost", "-o", "json", "vm", "force"]), ["force-shutdown", "force-restart"]);
+  t.same(complete(["roost", "vm", "st"]), ["start", "stop"]);
+  t.same(complete(["roost", "-o", "json", "vm", "unp"]), ["unpause", "unprotect"]);
   t.same(complete(["roost", "vm", "show", ""]), ["web", "db"]);
   t.same(complete(["roost", "vm", "list", "-o", "w"]), ["wide"]);
   t.same(complete(["roost", "vm", "create", "--st"]), ["--stopped", "--stale"]);
@@ -367,18 +367,18 @@ t.test("the time line of a failover, against its budget", async (t) => {
   });
   t.equal(
     text,
-    `web  1970-01-01 00:00:10Z  n1 → n2  started within 4.60s of 4.75s budget
-     +0.00s  last heartbeat of n1
-     +1.50s  suspect
-     +4.30s  proof by expiry: 4300 ms > 4250
-     +4.35s  planned on n2
+    `web  1970-01-01 00:00:10Z  n1 → n2  started after 4.60s (budget 4.75s)
+     +0.00s  last heartbeat from n1
+     +1.50s  n1 became unreachable
+     +4.30s  proof (expiry): 4300 ms > 4250
+     +4.35s  scheduled on n2
      +4.60s  started on n2
      +5.00s  running on n2
 `,
   );
   t.match(
     formatTimeline(cli.io, { ...base, lastHeartbeatMs: 10_000, suspectMs: 0, proofMs: 14_300, plannedMs: 0, startedMs: 0, runningMs: 0 }),
-    /not started yet; budget 4\.75s/,
+    /not started yet; the budget is 4\.75s/,
   );
   t.match(
     formatTimeline(cli.io, {
@@ -390,17 +390,17 @@ t.test("the time line of a failover, against its budget", async (t) => {
       startedMs: 15_000,
       runningMs: 0,
     }),
-    /\+0\.25s over/,
+    /, 0\.25s over budget/,
   );
   // Somebody came after ten minutes: that is none of roost's time.
   const word = { ...base, proofKind: "operator" as const, budgetMs: 0, lastHeartbeatMs: 10_000, suspectMs: 11_500, proofMs: 610_000 };
   t.match(
     formatTimeline(cli.io, { ...word, plannedMs: 610_050, startedMs: 610_300, runningMs: 610_400 }),
-    /^web {2}1970-01-01 00:00:10Z {2}n1 → n2 {2}started 0\.30s after a person confirmed it; there is no time limit\n/,
+    /^web {2}1970-01-01 00:00:10Z {2}n1 → n2 {2}started 0\.30s after manual fencing \(no budget applies\)\n/,
   );
   t.match(
     formatTimeline(cli.io, { ...word, plannedMs: 0, startedMs: 0, runningMs: 0 }),
-    /not started yet; it waited for a person, so there is no time limit/,
+    /not started yet \(fenced manually, so no budget applies\)/,
   );
 });
 
@@ -447,7 +447,7 @@ t.test("a VM that waits for the node it was asked for says how to take that back
   const reasons = [{ code: "node-not-ready", nodes: 1, detail: "n1: is disabled" }];
   const rejections = [{ vmId: vm?.id ?? "", generation: vm?.generation ?? 0, reasons }];
   await store.propose({ type: "vm.place", placements: [], rejections }, { actor: "test" });
-  t.match((await cli.run(["vm", "list"])).out, /n1: is disabled; after roost vm start a any node may take it/);
+  t.match((await cli.run(["vm", "list"])).out, /n1: is disabled; run `roost vm start a` to allow any node/);
   t.match((await cli.run(["vm", "show", "a"])).out, /only on n1/);
   t.equal((await cli.run(["vm", "start", "a"])).code, 0);
   t.notMatch((await cli.run(["vm", "show", "a"])).out, /only on/);
@@ -493,7 +493,7 @@ t.test("the whole cluster is shut down after a question, and taken back", async 
   const { store } = cli.cluster;
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
   t.match(await cli.run(["cluster", "start"]), { code: 4, err: /it is on/ });
-  t.match(await cli.run(["cluster", "shutdown"]), { code: 2, err: /--yes: is needed/ });
+  t.match(await cli.run(["cluster", "shutdown"]), { code: 2, err: /--yes: required/ });
   t.match(await cli.run(["cluster", "shutdown", "--no-wait"], { ask: async () => "y" }), {
     code: 0,
     out: /cancel with `roost cluster start`/,

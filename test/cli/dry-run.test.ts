@@ -70,7 +70,7 @@ const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
   "token create": ["", /^token\./],
   "vm create": ["-f db.yaml --wait", /^NAME.*\ndb /],
   "vm apply": ["-f db.yaml", /^db: would be created/],
-  "vm set": ["web --cpus 2", /^web: would be changed\n {2}cpus: 1 → 2/],
+  "vm set": ["web --cpus 2", /^web: would be updated\n {2}cpus: 1 → 2/],
   "vm rename": ["web www", /www/],
   "vm stop": ["web --wait", /^web would stop$/m],
   "vm delete": ["web --wait", /^web would be turned off at once, and be deleted$/m],

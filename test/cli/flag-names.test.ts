@@ -11,14 +11,15 @@ t.teardown(() => cli.close());
 
 t.test("errors from the API name the flag", async (t) => {
   await cli.run(["pool", "create", "p", "--path", "/p", "--shared"]);
-  t.match(await cli.run("vm create a --disk 1G --stopped".split(" ")), { code: 0 });
+  await cli.run("network create default --subnet 10.20.0.0/24".split(" "));
+  t.match(await cli.run("vm create a --disk 1G --memory 64M --stopped".split(" ")), { code: 0 });
   cli.files.set("notes.txt", "not for cloud-init");
   const cases = {
     "token create --ttl 9999d": "--ttl",
     "context issue --ttl 99999d": "--ttl",
     "node drain n1 --deadline 30d": "--deadline",
-    "firewall create f --allow tcp/0": "--allow",
-    "port-forward create f --port 22 --vm a --vm-port 70000": "--vm",
+    "firewall create f --vms a --allow tcp/0": "--allow",
+    "port-forward create f --port 22 --vm a --vm-port 70000": "--vm-port",
     "vm create b --disk 1G --memory 1X": "--memory",
     "vm create b --disk 1G --pool nope": "--pool",
     "vm create b --disk 1G --cdrom nope": "--cdrom",
@@ -33,7 +34,7 @@ t.test("errors from the API name the flag", async (t) => {
   };
   for (const [line, flag] of Object.entries(cases)) {
     const { err } = await cli.run(line.split(" "));
-    t.ok(err.startsWith(`error: ${flag}: `), `${line}: ${err}`);
+    t.match(err, new RegExp(`^(error:| ) ${flag}: `, "m"), line);
   }
 });
 

@@ -456,7 +456,7 @@ tap.test("only operators see what a guest is told in secret", async (t) => {
   const io = { out: () => {}, err: (text: string) => void told.push(text), env: {} };
   const call: Session["call"] = (service, method, request) => vic.call(service, method, request, LIMITS);
   await exportVms({ call, io, format: "yaml" } as unknown as Session, ["web1"]);
-  t.match(told.join(""), /web1 is left without context.password, .*: only operators of vdc web see that/);
+  t.match(told.join(""), /web1 is exported without context.password, .*, which only operators of vdc web can see/);
 });
 
 tap.test("the admin of a vdc gives roles in it, and takes nobody over", async (t) => {

@@ -42,7 +42,7 @@ t.test("the same command goes on where an earlier one was ended", async (t) => {
   const path = join(folder, "debian.qcow2");
   await writeFile(path, IMAGE);
   await host.node.uploads.add(SHA256, { offset: 0, data: IMAGE.subarray(0, 2_000_000) });
-  t.match(await host.run(["image", "import", "debian", path], {}, { openToSend }), { code: 0, err: /goes on after 1.91MiB/ });
+  t.match(await host.run(["image", "import", "debian", path], {}, { openToSend }), { code: 0, err: /resuming the upload at 1.9 MiB/ });
   t.same(host.node.offsets, [2_000_000]);
   t.ok((await host.node.arrived()).equals(IMAGE));
 });

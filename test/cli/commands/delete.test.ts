@@ -44,11 +44,11 @@ t.test("one misspelt name, and nothing is touched", async (t) => {
   for (const verb of verbs)
     t.match(
       await cli.run(["vm", ...verb.split(" "), "web", "nope", "db"]),
-      { code: 3, out: "", err: /nope: VM "nope" not found\nnothing was done\n$/ },
+      { code: 3, out: "", err: /nope: VM "nope" not found\nNothing was changed\.\n$/ },
       verb,
     );
   for (const words of ["node disable n2 n9", "node set n2 n9 --zone x", "pool delete images none", "task cancel t1 t99"])
-    t.match(await cli.run(words.split(" ")), { code: 3, out: "", err: /nothing was done\n$/ }, words);
+    t.match(await cli.run(words.split(" ")), { code: 3, out: "", err: /Nothing was changed\.\n$/ }, words);
   t.equal(cli.cluster.store.view().index, before, "no command was proposed");
   t.equal((await cli.run(["vm", "delete", "idle", "idle"])).code, 0, "one that is named twice is one");
 });
@@ -62,8 +62,8 @@ t.test("a script says --yes, a person is asked", async (t) => {
     err:
       "vm web is running on n1; its data: disk vda (10GiB in pool images), disk vdb (made from images/base.qcow2 in pool images)\n" +
       "vm db is running on n1\n" +
-      "error: --yes: is needed, because there is no terminal to ask on\n" +
-      "hint: nothing was done; use --yes to do it without a confirmation\n",
+      "error: --yes: required when not running in a terminal\n" +
+      "hint: nothing was changed; add `--yes` to confirm\n",
   });
   t.equal(await namesOf(cli), "web\ndb\nidle\n");
   t.equal((await cli.run(["vm", "delete", "idle"])).code, 0, "of one that never ran nothing is lost");
@@ -71,10 +71,10 @@ t.test("a script says --yes, a person is asked", async (t) => {
   const asked: string[] = [];
   const answering = (answer: string) => ({ ask: async (question: string) => (asked.push(question), answer) });
   for (const answer of ["", "n", "web"])
-    t.match(await cli.run(["vm", "delete", "web"], answering(answer)), { code: 1, err: /nothing was done/ }, answer);
+    t.match(await cli.run(["vm", "delete", "web"], answering(answer)), { code: 1, err: /Nothing was changed\./ }, answer);
   t.equal(await namesOf(cli), "web\ndb\n");
   t.equal((await cli.run(["vm", "delete", "web"], answering("y"))).code, 0);
-  t.equal(asked.at(-1), "Delete it? roost vm undelete brings it back, for a while. [y/N] ");
+  t.equal(asked.at(-1), "Delete this VM? You can restore it for a limited time with `roost vm undelete`. [y/N] ");
   t.equal((await cli.run(["vm", "delete", "db", "--yes", "--wait"])).code, 0);
   t.match(await cli.run(["node", "remove", "n2"]), { code: 2, err: /Node n2 \(ready, follower\) will be removed permanently/ });
 });

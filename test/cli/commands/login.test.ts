@@ -69,7 +69,7 @@ t.test("a context from before the CA was replaced is told from a cluster that is
   const { certificatePem: ca } = await createCa({ clusterId: "lab", nowMs: Date.now(), serial: newSecret(16) });
   files.set("./old.yaml", await serializeContext({ name: "old", endpoints, ca, token: "a token" }));
   const list = ["vm", "list", "--context", "./old.yaml"];
-  t.match(await host.run(list, { env: {} }), { code: 7, err: /is not from the CA that this context trusts\nhint: .*roost login/ });
+  t.match(await host.run(list, { env: {} }), { code: 7, err: /is not signed by the CA that this context trusts\nhint: .*roost login/ });
   await api.close(0);
   t.match(await host.run(list, { env: {} }), { code: 5, err: /cannot connect/ });
 });

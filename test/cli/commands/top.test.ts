@@ -43,7 +43,7 @@ t.test("the busiest come first, and a silent node is named", async (t) => {
   const json = JSON.parse((await host.run(["top", "-o", "json", "--sort", "memory"])).out) as { vms: { vm: string }[] };
   t.equal(json.vms.length, 2);
   t.match((await host.run(["top", "--sort", "size"])).err, /--sort: expected one of cpu, memory, disk, net/);
-  t.match((await host.run(["vm", "show", "busy"])).out, /Uses: +CPUs 99% busy, 100MiB of memory, disks read 1.5KiB\/s and write 0B\/s/);
+  t.match((await host.run(["vm", "show", "busy"])).out, /Usage: +CPU 99%, memory 100 MiB, disk 1.5 KiB\/s read and 0 B\/s write/);
   t.match((await host.run(["node", "show", "n1"])).out, /Load: +CPUs 12% busy/);
   t.match((await host.run(["vm", "list", "-o", "wide"])).out, /busy .* 99% +100MiB/);
 });

@@ -2,6 +2,7 @@
 import t from "tap";
 import { sha512Crypt } from "../../../src/base/crypto/sha512-crypt.ts";
 import { createClient } from "../../../src/base/rpc/client.ts";
+import { networkBridgeName } from "../../../src/model/network/network.ts";
 import { cliHost, type CliResult, startFakeAgents } from "../../support/api/cli.ts";
 
 t.test("two VMs never get one MAC address on one network unseen; a bridge that no node has is told", async (t) => {
@@ -63,6 +64,11 @@ t.test("--password, --user-data and --ip configure the guest, and --wait ends wi
   await run("pool create p --path /p --shared");
   await run("network create lan --subnet 10.20.0.0/24");
   await stopAgents.quiet();
+  const { store, nodeIds } = cli.cluster;
+  const { id: nodeId, info } = store.view().nodes.get(nodeIds[0]!)!;
+  const networks = [...store.view().networks.values()];
+  const ready = { bridges: networks.map(networkBridgeName), networks: networks.map(({ id }) => ({ networkId: id, problem: "" })) };
+  await store.propose({ type: "node.info", nodeId, info: { ...info!, ...ready } }, { actor: "test" });
   cli.files.set("-", "from stdin\n");
   cli.files.set("init.yaml", "#cloud-config\npackages: [nginx]\n");
   cli.files.set("key.pub", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGk7 ann\n");

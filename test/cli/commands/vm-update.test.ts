@@ -44,19 +44,19 @@ t.test("set changes what is named, says what waits for a restart, and refuses no
   t.teardown(() => cli.close());
   t.same(await cli.run(["vm", "set", "web", "--memory", "256MiB", "--label", "env=prod", "--priority", "5"]), {
     code: 0,
-    out: "web: changed\n  memory: 128MiB → 256MiB, after a restart\n  ha.priority: 0 → 5\n  labels.env: none → prod\n",
-    err: "what waits for a restart takes effect after: roost vm restart web\n",
+    out: "web: updated\n  memory: 128MiB → 256MiB, after a restart\n  ha.priority: 0 → 5\n  labels.env: none → prod\n",
+    err: "Some changes take effect after a restart: `roost vm restart web`\n",
   });
   t.match(await cli.run(["vm", "list"]), { out: /128MiB .*waits for a restart: memory/ });
   t.match(await cli.run(["vm", "show", "web"]), { out: /^Changed: memory: 128MiB → 256MiB, after a restart$/m });
   t.match(await cli.run(["vm", "export", "web"]), { out: /^memory: 256MiB$/m });
-  t.match(await cli.run(["vm", "set", "web", "--memory", "256MiB"]), { code: 0, out: "web: is so already\n", err: "" });
+  t.match(await cli.run(["vm", "set", "web", "--memory", "256MiB"]), { code: 0, out: "web: unchanged\n", err: "" });
   t.match(await cli.run(["vm", "set", "web", "--remove-label", "env", "--dry-run"]), {
-    out: "web: would be changed\n  labels.env: prod → none\n",
+    out: "web: would be updated\n  labels.env: prod → none\n",
   });
   t.match(await cli.run(["vm", "set", "web", "--memory", "much"]), { code: 2, err: /memory: expected/ });
   t.match(await cli.run(["vm", "set", "web", "--disk-size", "vdx=1GiB"]), { code: 2, err: /--disk-size: there is no disk vdx/ });
-  t.match(await cli.run(["vm", "set", "web"]), { code: 2, err: /at least one thing to change/ });
+  t.match(await cli.run(["vm", "set", "web"]), { code: 2, err: /nothing to change/ });
   t.match(await cli.run(["vm", "set", "web", "--memory", "1TiB"]), { code: 2, err: /can never fit/ });
 });
 
@@ -77,12 +77,12 @@ t.test("edit shows the changes first; a faulty text can be edited again, and is 
   t.match(await cli.run(["vm", "edit", "web"], good), {
     code: 0,
     err: /web\.yaml:\d+:\d+: memory: expected[^]*memory: 128MiB → 256MiB/,
-    out: "web: changed\n  memory: 128MiB → 256MiB\n",
+    out: "web: updated\n  memory: 128MiB → 256MiB\n",
   });
   t.ok(good.discarded());
   t.match(await cli.run(["vm", "edit", "web"], editor([], [])), { code: 0, out: "web: nothing was changed\n" });
   const refused = editor([(text) => text.replace("256MiB", "64MiB")], ["n"]);
-  t.match(await cli.run(["vm", "edit", "web"], refused), { code: 1, err: /your text is kept in \/tmp\/web.yaml/ });
+  t.match(await cli.run(["vm", "edit", "web"], refused), { code: 1, err: /Your edits are saved in \/tmp\/web.yaml/ });
   t.notOk(refused.discarded());
   // Somebody else is faster than this editor.
   const late = editor([(text) => text.replace("256MiB", "64MiB")], []);
@@ -90,9 +90,9 @@ t.test("edit shows the changes first; a faulty text can be edited again, and is 
     await cli.run(["vm", "set", "web", "--cpus", "2"]);
     return "y";
   };
-  t.match(await cli.run(["vm", "edit", "web"], late), { err: /your text is kept in \/tmp\/web.yaml[^]*somebody else has changed vm web/ });
+  t.match(await cli.run(["vm", "edit", "web"], late), { err: /Your edits are saved in \/tmp\/web.yaml[^]*somebody else has changed vm web/ });
   t.match(await cli.run(["vm", "show", "web", "-o", "json"]), { out: /"cpus": 2,\s+"memoryMib": 256/ });
-  t.match(await cli.run(["vm", "edit", "web"]), { err: /there is no terminal for an editor/ });
+  t.match(await cli.run(["vm", "edit", "web"]), { err: /requires a terminal/ });
 });
 
 t.test("apply creates what is missing, changes what differs, and checks all of it first", async (t) => {
@@ -104,13 +104,13 @@ t.test("apply creates what is missing, changes what differs, and checks all of i
   };
   const db = "name: db\ncpus: 1\nmemory: 64MiB\n";
   const wish = `${WEB.replace("cpus: 1", "cpus: 2")}---\n${db}`;
-  t.match(await apply(wish, "--dry-run"), { code: 0, out: "web: would be changed\n  cpus: 1 → 2\ndb: would be created\n" });
+  t.match(await apply(wish, "--dry-run"), { code: 0, out: "web: would be updated\n  cpus: 1 → 2\ndb: would be created\n" });
   t.equal(cli.cluster.store.view().vms.size, 1);
   t.match(await apply(`${wish}---\nname: bad\ncpus: 0\nmemory: 64MiB\n`), { code: 2, err: /stdin:10:\d+: cpus: expected/ });
   t.match(await apply(wish.replace("cpus: 2", "cpus: 900")), { code: 2, err: /stdin:2:\d+: cpus: expected/ });
   t.equal(cli.cluster.store.view().vms.size, 1, "nothing was done");
-  t.match(await apply(wish), { code: 0, out: "web: changed\n  cpus: 1 → 2\ndb: created\n" });
-  t.match(await apply(wish), { code: 0, out: "web: is so already\ndb: is so already\n" });
+  t.match(await apply(wish), { code: 0, out: "web: updated\n  cpus: 1 → 2\ndb: created\n" });
+  t.match(await apply(wish), { code: 0, out: "web: unchanged\ndb: unchanged\n" });
 });
 
 t.test("a file takes no disk away by accident", async (t) => {
@@ -145,7 +145,7 @@ t.test("texts keep their lines and tabs in set, edit and export", async (t) => {
   await cli.run(["vm", "set", "web", "--rerun"]);
   await cli.run(["vm", "edit", "web"], editor([(text) => text.replace("cpus: 1", "cpus: 2")], ["y"]));
   cli.files.set("web.yaml", (await cli.run(["vm", "export", "web"])).out);
-  t.equal((await cli.run(["vm", "apply", "-f", "web.yaml"])).out, "web: is so already\n");
+  t.equal((await cli.run(["vm", "apply", "-f", "web.yaml"])).out, "web: unchanged\n");
   const [vm] = cli.cluster.store.view().vms.values();
   t.hasStrict(vm?.definition, { ...texts, cpus: 2, context: { ...texts.context, reruns: 1 } });
 });

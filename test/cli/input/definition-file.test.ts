@@ -48,7 +48,7 @@ t.test("where a number or a boolean is expected, other spellings are refused wit
 
 t.test("roost help vm-file shows a definition that is valid, and names every key", async (t) => {
   const help = TOPICS["vm-file"]!;
-  const example = help.slice(help.indexOf("  name:"), help.indexOf("For several VMs"));
+  const example = help.slice(help.indexOf("  name:"), help.indexOf("To define several VMs"));
   t.same(await faultsOf(example), []);
   for (const wrap of [(x: object) => x, ...["boot", "ha", "cpu", "cpu-pinning", "disks", "nics", "context"].map(inside)]) {
     const known = readDefinition(wrap({ nonsense: 1 }))

@@ -5,9 +5,7 @@ import { formatBytes, formatDuration, formatGeneration, formatMib } from "../../
 import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
 import type { Nic__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import type { Firewall__Output, PortForward__Output } from "../../../gen/roost/v1/network.ts";
-import { FIREWALL } from "../../../model/resources/firewall.ts";
-import { PORT_FORWARD } from "../../../model/resources/port-forward.ts";
-import type { ResourceKind } from "../../../model/resource.ts";
+import { findKind } from "../../../model/resources.ts";
 import { listResources } from "../../resource.ts";
 import { describeChanges } from "../../../model/vm/definition-diff.ts";
 import type { RoostCommand } from "../../command.ts";
@@ -221,7 +219,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
     .alias("info")
     .description("Show the state and configuration of VMs")
     .sessionAction(async (session, names: string[]) => {
-      const [firewalls, forwards] = await Promise.all([listIfAllowed(session, FIREWALL), listIfAllowed(session, PORT_FORWARD)]);
+      const [firewalls, forwards] = await Promise.all([listIfAllowed(session, "firewall"), listIfAllowed(session, "port-forward")]);
       await showEach(session, names, {
         find: async (name) => {
           const vm = await getVm(session, name, true);
@@ -271,9 +269,9 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
 }
 
 /** For the text output only. Tenants may not list cluster-wide resources, and older nodes lack some kinds. */
-async function listIfAllowed(session: Session, kind: ResourceKind): Promise<unknown[]> {
+async function listIfAllowed(session: Session, kind: string): Promise<unknown[]> {
   if (session.isStructured) return [];
-  return await listResources(session, kind).catch((error: unknown) => {
+  return await listResources(session, findKind(kind)!).catch((error: unknown) => {
     if (!["denied", "unsupported"].includes(asRoostError(error).fault.kind)) throw error;
     return [];
   });
