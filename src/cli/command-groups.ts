@@ -106,7 +106,7 @@ const ROOT: Overview = {
     },
   ],
   footer: `Examples:
-  roost image import URL --name debian         Import a cloud image
+  roost image import debian URL                Import a cloud image
   roost vm create web1 --image debian --ssh-key ~/.ssh/id_ed25519.pub --wait
   roost vm ssh web1                            Log in to the new VM
   roost ui                                     Open the web UI
@@ -178,7 +178,7 @@ const VM: Overview = {
     },
   ],
   footer: `Examples:
-  roost image import URL --name debian
+  roost image import debian URL
   roost vm create web1 --image debian --ssh-key ~/.ssh/id_ed25519.pub --wait
   roost vm ssh web1
   roost vm set web1 --memory 4GiB --label app=web
@@ -194,7 +194,8 @@ const OVERVIEWS: Readonly<Record<string, Overview>> = { roost: ROOT, vm: VM };
 /** Gives the subcommands their summaries, which completion scripts and the reference also use. */
 export function applySummaries(command: Command): void {
   for (const { common, rare } of findOverview(command)?.groups ?? [])
-    for (const [name, summary] of Object.entries({ ...common, ...rare })) command.commands.find((one) => one.name() === name)?.summary(summary);
+    for (const [name, summary] of Object.entries({ ...common, ...rare }))
+      command.commands.find((one) => one.name() === name)?.summary(summary);
 }
 
 function findOverview(command: Command): Overview | undefined {

@@ -50,9 +50,18 @@ export function toFlagName(command: Command, field: string): string {
       .find(Boolean);
   const isArgument = command.registeredArguments.some((argument) => normalize(argument.name()) === root);
   // `disks[1].size` comes from `--add-disk`, and `from_revision` from `--from`, as long as no other flag could have set it.
-  const related = typed.filter((option) => option.required && option.name().split("-").some((word) => root.split("-").includes(word)));
+  const related = typed.filter(
+    (option) =>
+      option.required &&
+      option
+        .name()
+        .split("-")
+        .some((word) => root.split("-").includes(word)),
+  );
   const flag =
     names.map((name) => findExact(typed, name)).find(Boolean) ??
-    (isArgument ? undefined : ((nested.length === 0 ? findExact(options, root) : undefined) ?? (related.length === 1 ? related[0] : undefined)));
+    (isArgument
+      ? undefined
+      : ((nested.length === 0 ? findExact(options, root) : undefined) ?? (related.length === 1 ? related[0] : undefined)));
   return flag?.long ?? field;
 }

@@ -131,7 +131,8 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   return program;
 }
 
-const GLOBAL_OPTIONS_NOTE = "\nGlobal options: -o table|wide|json|yaml, --timeout 30s, --context NAME,\n  --token-file FILE, --data DIR, --stale";
+const GLOBAL_OPTIONS_NOTE =
+  "\nGlobal options: -o table|wide|json|yaml, --timeout 30s, --context NAME,\n  --token-file FILE, --data DIR, --stale";
 
 /** Adds, as hidden options, the flags that work everywhere unless the command defines its own. */
 function addCommonOptions(command: Command): void {

@@ -164,8 +164,7 @@ async function create(session: Session, kind: ResourceKind, name: string, option
 async function set(session: Session, kind: ResourceKind, name: string, options: Values): Promise<void> {
   const values = await readOptions(session, kind, options);
   const updateMask = Object.keys(values);
-  if (updateMask.length === 0)
-    throw invalid("", "nothing to change", `see \`roost ${kind.name} set --help\` for the options`);
+  if (updateMask.length === 0) throw invalid("", "nothing to change", `see \`roost ${kind.name} set --help\` for the options`);
   const ifRevision = parseField({ type: "integer" }, [(options["ifRevision"] as string | undefined) ?? ""], "--if-revision");
   await save(session, kind, "Update", { name, ...values, updateMask, ifRevision });
 }

@@ -105,7 +105,7 @@ t.test("removing a disk of a VM on another node needs confirmation", async (t) =
   await host.run(["pool", "create", "p", "--path", "/srv/p", "--shared"]);
   host.files.set("web.yaml", web(2).replace("kind: vm\n", ""));
   t.equal((await host.run(["vm", "create", "-f", "web.yaml", "--node", "n2", "--wait"])).code, 0);
-  t.match(await apply(host, web(1).replace("{pool", "{target: vda, pool")), { code: 2, err: /vm web loses its [^]*--yes/ });
+  t.match(await apply(host, web(1).replace("{pool", "{target: vda, pool")), { code: 2, err: /VM web will lose [^]*--yes/ });
 });
 
 t.test("a policy whose nodes were all removed can still be exported and applied", async (t) => {

@@ -54,7 +54,7 @@ const VALUES: Readonly<Record<string, string>> = { vm: "web", node: "n2", user: 
 
 /** Arguments with which the dry run must succeed, and what it must print. Other commands get VALUES, and may be refused. */
 const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
-  up: ["", /^Would start this host's node/],
+  up: ["", /^Would start the agent/],
   install: ["", /^Would install roost/],
   down: ["", /^Would stop the agent/],
   upgrade: ["new --all", /^Would upgrade n\d, n\d, n\d, in this order/],

@@ -171,9 +171,7 @@ async function warnIfExpiring(io: Io, context: ContextFile, path: string): Promi
     );
   }
   if (leftMs > EXPIRY_WARNING_MS) return;
-  io.err(
-    `warning: the certificate in ${path} expires in ${formatDuration(leftMs)}; renew it before then with \`${issue}\`\n`,
-  );
+  io.err(`warning: the certificate in ${path} expires in ${formatDuration(leftMs)}; renew it before then with \`${issue}\`\n`);
 }
 
 function absolute(path: string): string {

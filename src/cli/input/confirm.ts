@@ -9,12 +9,7 @@ export const YES = ["-y, --yes", "Skip the confirmation prompt"] as const;
 export async function confirm(io: Io, losses: readonly string[], question: string, yes: boolean): Promise<void> {
   if (yes || isDryRun(io) || losses.length === 0) return;
   for (const line of losses) io.err(`${line}\n`);
-  if (io.ask === null)
-    throw invalid(
-      "--yes",
-      "required when not running in a terminal",
-      "nothing was changed; add `--yes` to confirm",
-    );
+  if (io.ask === null) throw invalid("--yes", "required when not running in a terminal", "nothing was changed; add `--yes` to confirm");
   const answer = (await io.ask(`${question} [y/N] `)).toLowerCase();
   if (answer === "y" || answer === "yes") return;
   io.err("Cancelled. Nothing was changed.\n");

@@ -52,8 +52,7 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
   const broken: Violation[] = documents.flatMap((document) =>
     document.errors.map((error) => ({ field: place(error.pos[0]).text, message: error.message })),
   );
-  if (broken.length > 0)
-    throw new RoostError({ kind: "invalid", violations: broken }, "fix the YAML syntax and try again");
+  if (broken.length > 0) throw new RoostError({ kind: "invalid", violations: broken }, "fix the YAML syntax and try again");
 
   const roots: { node: unknown; plain: unknown }[] = [];
   for (const document of documents) {

@@ -30,7 +30,9 @@ function formatBudget(io: Io, { lastHeartbeatMs, startedMs, budgetMs }: Failover
   if (startedMs === 0) return `not started yet; the budget is ${formatSeconds(budgetMs).slice(1)} from the last heartbeat`;
   const tookMs = startedMs - lastHeartbeatMs;
   const text = `started after ${formatSeconds(tookMs).slice(1)} (budget ${formatSeconds(budgetMs).slice(1)})`;
-  return tookMs <= budgetMs ? colorize(io, "green", text) : colorize(io, "yellow", `${text}, ${formatSeconds(tookMs - budgetMs).slice(1)} over budget`);
+  return tookMs <= budgetMs
+    ? colorize(io, "green", text)
+    : colorize(io, "yellow", `${text}, ${formatSeconds(tookMs - budgetMs).slice(1)} over budget`);
 }
 
 /** Manual fencing has no budget, so only the time after the operator's confirmation is reported. */

@@ -60,8 +60,8 @@ t.test("a script says --yes, a person is asked", async (t) => {
     code: 2,
     out: "",
     err:
-      "vm web is running on n1; its data: disk vda (10GiB in pool images), disk vdb (made from images/base.qcow2 in pool images)\n" +
-      "vm db is running on n1\n" +
+      "VM web is running on n1 and has disk vda (10 GiB in pool images), disk vdb (copy of images/base.qcow2 in pool images)\n" +
+      "VM db is running on n1\n" +
       "error: --yes: required when not running in a terminal\n" +
       "hint: nothing was changed; add `--yes` to confirm\n",
   });
@@ -109,11 +109,11 @@ t.test("a few characters of an id name nothing that is to end", async (t) => {
 
 t.test("a protected VM stays", async (t) => {
   const cli = await host(t);
-  t.match(await cli.run(["vm", "protect", "web"]), { code: 0, out: "web: protected: it cannot be deleted\n" });
-  t.match((await cli.run(["vm", "show", "web"])).out, /^Protected: +yes/m);
+  t.match(await cli.run(["vm", "protect", "web"]), { code: 0, out: "web: deletion protection is on\n" });
+  t.match((await cli.run(["vm", "show", "web"])).out, /^Deletion protection: +on/m);
   t.match(await cli.run(["vm", "delete", "db", "web", "--yes"]), {
     code: 4,
-    err: /protected: web; nothing was deleted\nhint: roost vm unprotect web/,
+    err: /deletion protection is on for web; nothing was deleted\nhint: .*roost vm unprotect web/,
   });
   t.match(await namesOf(cli), /web\ndb/);
   t.match((await cli.run(["vm", "export", "web"])).out, /^protected: true$/m);

@@ -66,7 +66,7 @@ t.test("a volume outlives its VM and moves to another one", async (t) => {
   await run("vm delete web --keep-volumes --yes --wait");
   t.match(await run("volume list"), new RegExp(`ready +n1 +- +${id}$`, "m"));
   await run("vm create -f db.yaml --stopped");
-  t.match(await run("vm show db"), `Disk vda: pool local, 1GiB, volume ${id}`);
+  t.match(await run("vm show db"), `Disk vda: pool local, 1 GiB, volume ${id}`);
   t.notMatch(await run("vm apply -f db.yaml"), /exit|→/);
   t.match(await run("export vms"), `volume-id: ${id}`, "a manifest keeps a standalone volume");
   await run("vm set db --remove-disk vda --yes");

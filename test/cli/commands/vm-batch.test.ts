@@ -29,7 +29,11 @@ t.test("the selection must be unambiguous and match something", async (t) => {
 
 t.test("disruptive commands list the VMs and ask first", async (t) => {
   for (const verb of ["stop", "force-shutdown", "restart", "pause", "migrate", "move-disks --pool p", "delete"]) {
-    t.match(await run(`vm ${verb} -l app=web`), { code: 2, err: /^VM web1 is running on n1\nVM web2 is running on n1\nerror: --yes/ }, verb);
+    t.match(
+      await run(`vm ${verb} -l app=web`),
+      { code: 2, err: /^VM web1 is running on n1\nVM web2 is running on n1\nerror: --yes/ },
+      verb,
+    );
     t.match(await run(`vm ${verb} --all`, "n"), { code: 1 }, verb);
   }
   t.equal(questions[0], "Stop 3 VMs? [y/N] ");

@@ -60,14 +60,18 @@ t.test("--password, --user-data and --ip configure the guest, and --wait ends wi
   const stopAgents = startFakeAgents(cli.cluster);
   t.teardown(() => (stopAgents(), cli.close()));
   const run = (line: string, io = {}): Promise<CliResult> => cli.run(line.split(" "), io);
-  const context = (name: string) => [...cli.cluster.store.view().vms.values()].find((vm) => vm.definition.name === name)?.definition.context;
+  const context = (name: string) =>
+    [...cli.cluster.store.view().vms.values()].find((vm) => vm.definition.name === name)?.definition.context;
   await run("pool create p --path /p --shared");
   await run("network create lan --subnet 10.20.0.0/24");
   await stopAgents.quiet();
   const { store, nodeIds } = cli.cluster;
   const { id: nodeId, info } = store.view().nodes.get(nodeIds[0]!)!;
   const networks = [...store.view().networks.values()];
-  const ready = { bridges: networks.map(networkBridgeName), networks: networks.map(({ id }) => ({ networkId: id, problem: "" })) };
+  const ready = {
+    bridges: networks.map(networkBridgeName),
+    networks: networks.map(({ id }) => ({ networkId: id, mode: "bridged" as const, problem: "" })),
+  };
   await store.propose({ type: "node.info", nodeId, info: { ...info!, ...ready } }, { actor: "test" });
   cli.files.set("-", "from stdin\n");
   cli.files.set("init.yaml", "#cloud-config\npackages: [nginx]\n");
@@ -75,7 +79,10 @@ t.test("--password, --user-data and --ip configure the guest, and --wait ends wi
   const small = "--disk 1G --memory 64M --cpus 1 --network lan";
 
   const { out } = await run(`vm create a ${small} --ip 10.20.0.50 --user ann --password --user-data init.yaml --ssh-key key.pub --wait`);
-  t.match(out, /\n {2}Address: 10\.20\.0\.50\n {2}Log in: {2}roost vm ssh a\n {2}Or: +roost vm console a \(as ann, with your password\)\n$/);
+  t.match(
+    out,
+    /\n {2}Address: 10\.20\.0\.50\n {2}Log in: {2}roost vm ssh a\n {2}Or: +roost vm console a \(as ann, with your password\)\n$/,
+  );
   t.match(context("a"), { user: "ann", userData: "#cloud-config\npackages: [nginx]\n", sshKeys: [/ann$/] });
   t.ok(isHashOf("from stdin", context("a")?.password));
 

@@ -47,8 +47,8 @@ t.test("set changes what is named, says what waits for a restart, and refuses no
     out: "web: updated\n  memory: 128MiB → 256MiB, after a restart\n  ha.priority: 0 → 5\n  labels.env: none → prod\n",
     err: "Some changes take effect after a restart: `roost vm restart web`\n",
   });
-  t.match(await cli.run(["vm", "list"]), { out: /128MiB .*waits for a restart: memory/ });
-  t.match(await cli.run(["vm", "show", "web"]), { out: /^Changed: memory: 128MiB → 256MiB, after a restart$/m });
+  t.match(await cli.run(["vm", "list"]), { out: /128 MiB .*restart pending: memory/ });
+  t.match(await cli.run(["vm", "show", "web"]), { out: /^Pending change: memory: 128MiB → 256MiB, after a restart$/m });
   t.match(await cli.run(["vm", "export", "web"]), { out: /^memory: 256MiB$/m });
   t.match(await cli.run(["vm", "set", "web", "--memory", "256MiB"]), { code: 0, out: "web: unchanged\n", err: "" });
   t.match(await cli.run(["vm", "set", "web", "--remove-label", "env", "--dry-run"]), {
@@ -80,7 +80,7 @@ t.test("edit shows the changes first; a faulty text can be edited again, and is 
     out: "web: updated\n  memory: 128MiB → 256MiB\n",
   });
   t.ok(good.discarded());
-  t.match(await cli.run(["vm", "edit", "web"], editor([], [])), { code: 0, out: "web: nothing was changed\n" });
+  t.match(await cli.run(["vm", "edit", "web"], editor([], [])), { code: 0, out: "web: unchanged\n" });
   const refused = editor([(text) => text.replace("256MiB", "64MiB")], ["n"]);
   t.match(await cli.run(["vm", "edit", "web"], refused), { code: 1, err: /Your edits are saved in \/tmp\/web.yaml/ });
   t.notOk(refused.discarded());
@@ -90,7 +90,9 @@ t.test("edit shows the changes first; a faulty text can be edited again, and is 
     await cli.run(["vm", "set", "web", "--cpus", "2"]);
     return "y";
   };
-  t.match(await cli.run(["vm", "edit", "web"], late), { err: /Your edits are saved in \/tmp\/web.yaml[^]*somebody else has changed vm web/ });
+  t.match(await cli.run(["vm", "edit", "web"], late), {
+    err: /Your edits are saved in \/tmp\/web.yaml[^]*somebody else has changed vm web/,
+  });
   t.match(await cli.run(["vm", "show", "web", "-o", "json"]), { out: /"cpus": 2,\s+"memoryMib": 256/ });
   t.match(await cli.run(["vm", "edit", "web"]), { err: /requires a terminal/ });
 });
@@ -129,7 +131,7 @@ t.test("a file takes no disk away by accident", async (t) => {
     err: /disks\[1\].target: is required here: treating this disk as vdb would remove vdc/,
   });
   const older = "{pool: p, size: 1GiB, target: vda}, {pool: p, size: 2GiB, target: vdb}";
-  t.match(await apply(older), { code: 2, err: /vm web loses its disk vdc[^]*--yes/ });
+  t.match(await apply(older), { code: 2, err: /VM web will lose disk vdc[^]*--yes/ });
   t.same(targets(), ["vda", "vdb", "vdc"]);
   t.match(await apply(older, "--yes"), { code: 0, out: /disks\[vdc\]: removed/ });
   await cli.run(["vm", "set", "web", "--remove-disk", "vdb", "--add-disk", "2GiB", "--yes"]);

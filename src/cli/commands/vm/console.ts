@@ -49,7 +49,8 @@ async function printLog({ io, client }: Session, vm: string, follow: boolean): P
     // Color codes are let through, and the guest may have left one active.
     if (io.isTerminal) io.out("\u001b[0m");
   }
-  if (isEmpty && !io.signal.aborted) io.err(`VM ${vm} has not written to its serial console. If it did not start, see \`roost vm show ${vm}\`.\n`);
+  if (isEmpty && !io.signal.aborted)
+    io.err(`VM ${vm} has not written to its serial console. If it did not start, see \`roost vm show ${vm}\`.\n`);
 }
 
 async function* emptyInput(): AsyncGenerator<never> {}
@@ -124,7 +125,9 @@ async function showScreen(session: Session, name: string, wanted: string | undef
   try {
     const hasDesktop = (io.env["DISPLAY"] ?? io.env["WAYLAND_DISPLAY"] ?? "") !== "";
     if (wanted === undefined && hasDesktop && (await launchViewer(io, local.port))) return;
-    io.out(`Connect a VNC viewer to 127.0.0.1:${local.port} to see the screen of ${name}. Any user on this machine can connect. Press Ctrl-C to stop.\n`);
+    io.out(
+      `Connect a VNC viewer to 127.0.0.1:${local.port} to see the screen of ${name}. Any user on this machine can connect. Press Ctrl-C to stop.\n`,
+    );
     if (!io.signal.aborted) await new Promise((resolve) => io.signal.addEventListener("abort", resolve, { once: true }));
   } finally {
     local.close();

@@ -72,7 +72,10 @@ export async function definitionFromFlags(session: Session, name: string, option
     ...(isWindows ? WINDOWS_PRESET.disk : {}),
   };
   const cds = cdrom.map((one) => ({ ...(one.includes("/") ? { source: one } : { image: one }), device: "cdrom" }));
-  const nics = network.length === 0 && (isWindows || ip !== undefined) ? [{}] : network.filter((one) => one !== "none").map((one) => ({ network: one }));
+  const nics =
+    network.length === 0 && (isWindows || ip !== undefined)
+      ? [{}]
+      : network.filter((one) => one !== "none").map((one) => ({ network: one }));
   if (ip !== undefined && nics.length === 0) throw invalid("--ip", "cannot be combined with `--network none`");
   const toNic = (nic: object, i: number): object => ({
     ...nic,

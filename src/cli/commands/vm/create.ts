@@ -43,7 +43,10 @@ export function addCreateCommand(vm: RoostCommand): void {
   }
   create
     .option("--ssh-key <file...>", "Files with SSH public keys to authorize")
-    .option("--password [password]", "Console login password; omit the value to be prompted, or to read standard input. Only a hash is stored")
+    .option(
+      "--password [password]",
+      "Console login password; omit the value to be prompted, or to read standard input. Only a hash is stored",
+    )
     .option("--user-data <file>", "File with cloud-init user data; - reads standard input")
     .optionsGroup("Options:")
     .option("-f, --file <file>", "YAML or JSON definitions; - reads standard input")
@@ -198,7 +201,9 @@ export async function readKeys(session: Session, paths: readonly string[]): Prom
 type ContextFlags = Pick<NonNullable<DefinitionInput["context"]>, "sshKeys" | "password" | "userData">;
 
 async function readContextFlags(session: Session, { file, sshKey = [], password, userData }: CreateOptions): Promise<ContextFlags> {
-  const stdinReaders = [file, userData, ...sshKey, password === true && session.io.askSecret === null ? "-" : ""].filter((path) => path === "-");
+  const stdinReaders = [file, userData, ...sshKey, password === true && session.io.askSecret === null ? "-" : ""].filter(
+    (path) => path === "-",
+  );
   if (stdinReaders.length > 1) throw invalid("", "only one option can read standard input", "pass the others as files");
   return {
     ...(sshKey.length === 0 ? {} : { sshKeys: await readKeys(session, sshKey) }),

@@ -53,6 +53,7 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
 
 async function resolveAccount(session: Session, name: string): Promise<string> {
   const user = await defaultAccount(session, name);
-  if (user === null) throw invalid("--login", `required, because the default user of ${name} is unknown`, "name the user, as in `--login root`");
+  if (user === null)
+    throw invalid("--login", `required, because the default user of ${name} is unknown`, "name the user, as in `--login root`");
   return user;
 }

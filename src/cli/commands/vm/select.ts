@@ -82,7 +82,12 @@ export interface SelectionRules {
 }
 
 /** Resolves the whole selection before anything is changed, so that a typo has no effect. */
-export async function selectVms(session: Session, names: string[], selection: Selection, rules: SelectionRules = {}): Promise<Vm__Output[]> {
+export async function selectVms(
+  session: Session,
+  names: string[],
+  selection: Selection,
+  rules: SelectionRules = {},
+): Promise<Vm__Output[]> {
   const { selector: labels = [], all = false, yes = false } = selection;
   const { destroys = false, state, confirmVerb } = rules;
   const ways = [names.length > 0, labels.length > 0, all].filter(Boolean).length;
@@ -90,7 +95,9 @@ export async function selectVms(session: Session, names: string[], selection: Se
   if (ways > 1) throw invalid("", "VM names, `-l` and `--all` cannot be combined");
   if (names.length > 0) return await resolveVms(session, names, destroys);
   for (const label of labels) parseKeyValue("--selector", label);
-  const vms = (await listAllVms(session, { labels })).filter((vm) => vm.desired !== "deleted" && (state === undefined || vm.state === state));
+  const vms = (await listAllVms(session, { labels })).filter(
+    (vm) => vm.desired !== "deleted" && (state === undefined || vm.state === state),
+  );
   if (vms.length === 0) {
     const what = state === undefined ? "VMs" : `${state} VMs`;
     printError(session.io, invalid("", all ? `no ${what} found` : `no ${what} match ${labels.join(" ")}`));

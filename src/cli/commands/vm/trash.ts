@@ -16,7 +16,9 @@ function selectByName(vms: readonly TrashedVm__Output[], names: readonly string[
 }
 
 export function addTrashCommands(program: RoostCommand, io: Io): void {
-  const trash = program.command("trash").description("Manage deleted VMs. Their disks stay in the trash for a while, so that you can restore them (see `roost docs pools`).");
+  const trash = program
+    .command("trash")
+    .description("Manage deleted VMs. Their disks stay in the trash for a while, so that you can restore them (see `roost docs pools`).");
 
   trash
     .command("list")

@@ -217,7 +217,8 @@ class Results {
       );
     for (const { name, text } of rows) io.out(`${name}: ${text}\n`);
     const waiting = rows.filter(({ vm, result }) => result === "updated" && vm.restartPendingFields.length > 0).map(({ vm }) => vm.name);
-    if (waiting.length > 0 && !this.#dryRun) io.err(`Some changes take effect after a restart: \`roost vm restart ${waiting.join(" ")}\`\n`);
+    if (waiting.length > 0 && !this.#dryRun)
+      io.err(`Some changes take effect after a restart: \`roost vm restart ${waiting.join(" ")}\`\n`);
   }
 }
 

@@ -86,8 +86,7 @@ function vmNote(vm: FetchedVm): string {
   if (vm.quiescedBy !== "") return `quiesced ${formatQuiesced(vm)}`;
   if (vm.hold) return `on hold; release it with \`roost vm start ${vm.name}\``;
   const first = vm.pendingReasons[0];
-  if (first !== undefined && vm.requestedNode !== "")
-    return `${first.detail}; run \`roost vm start ${vm.name}\` to allow any node`;
+  if (first !== undefined && vm.requestedNode !== "") return `${first.detail}; run \`roost vm start ${vm.name}\` to allow any node`;
   if (first !== undefined) return first.detail;
   if (vm.unpinnedReason !== "") return `CPUs not pinned: ${vm.unpinnedReason}`;
   if (vm.reason !== "") return vm.reason;
