@@ -148,7 +148,7 @@ function report(kind: string, result: DrillResult, isOneOfSeveral: boolean): voi
   console.log(JSON.stringify(summary));
 }
 
-/** As docs/how-to/ha.md has it. */
+/** As in docs/explanation/failover-times.md. */
 function tableOf(results: readonly [string, DrillResult][], nodes: number): string {
   const seconds = (ms: number | null): string => (ms === null ? "–" : `${(ms / 1_000).toFixed(2)} s`);
   const load = (loads: readonly number[]): string =>

@@ -8,10 +8,10 @@ export const SETTING_GROUPS = {
   "High availability": "how-to/ha",
   Scheduling: "explanation/scheduler",
   VMs: "how-to/guests",
-  "Migration and host shutdown": "how-to/prepare-hosts",
+  "Migration and host shutdown": "how-to/migrate-vms",
   Networking: "how-to/networks",
   Cluster: "explanation/architecture",
-  Concurrency: "explanation/admission",
+  Concurrency: "explanation/tasks",
 } as const;
 
 interface SettingDisplay {

@@ -63,7 +63,7 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
   const volume = program
     .command("volume")
     .summary("Manage VM disks and other volumes")
-    .description("Manage VM disks and other volumes in storage pools. See `roost docs pools`.");
+    .description("Manage VM disks and other volumes in storage pools. See `roost docs volumes`.");
 
   volume
     .command("list")

@@ -76,7 +76,7 @@ function EmptyState({ isGone }: { isGone: boolean }): JSX.Element {
         {isGone
           ? "Only the latest failover of each VM is stored."
           : "If a node fails, its HA-protected VMs restart on other nodes automatically, and this page shows the timeline. "}
-        {!isGone && <DocsLink page="how-to/ha">How failover works</DocsLink>}
+        {!isGone && <DocsLink page="explanation/high-availability">How failover works</DocsLink>}
       </p>
     </div>
   );

@@ -15,7 +15,7 @@ export function ProofPage(): JSX.Element {
         <h1 aria-live="polite">{describeProtection(value)[0]}.</h1>
         <p class="soft">
           HA protection depends on these conditions. roost rechecks them after every change.{" "}
-          <DocsLink page="how-to/ha">How failover works</DocsLink>
+          <DocsLink page="explanation/high-availability">How failover works</DocsLink>
         </p>
       </div>
       <Conditions proof={value} />

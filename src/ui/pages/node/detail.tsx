@@ -118,7 +118,7 @@ function DownNotice({ node }: { node: Node }): JSX.Element {
           : `${node.name} stopped responding at ${formatTime(node.unreachableSinceMs || node.stateSinceMs)}.`}
       </b>{" "}
       Check the host's power, network and roost service. The node rejoins the cluster automatically when it is back online.{" "}
-      <DocsLink page="how-to/ha">How failover works</DocsLink>
+      <DocsLink page="explanation/high-availability">How failover works</DocsLink>
     </p>
   );
 }

@@ -44,7 +44,7 @@ export function NodeList(): JSX.Element {
           <p class="soft">
             Quorum requires {Math.floor(voters / 2) + 1} of {pluralize(voters, "voter")}.
             {!hasForecasts && ` Filter the list to ${MAX_FORECASTS} nodes or fewer to see the impact of each failing.`}{" "}
-            <DocsLink page="how-to/prepare-hosts">How to manage hosts</DocsLink>
+            <DocsLink page="how-to/nodes">How to add and remove nodes</DocsLink>
           </p>
         </div>
         <FormButton kind="main" role="admin" form={(forms) => forms.addNode()}>
