@@ -4,6 +4,8 @@ import { parseKeyValue } from "../base/text/option-values.ts";
 import * as shape from "../base/text/input-shape.ts";
 import { formatDurationExact, parseDuration } from "../base/units.ts";
 
+export type PickSource = "vms" | "nodes" | "zones" | "networks" | "pool-drivers" | "vm-labels" | "node-labels" | "firewall-rules";
+
 export interface Field {
   type: keyof typeof CODECS;
   /** A noun, for forms. */
@@ -15,6 +17,8 @@ export interface Field {
   default?: string;
   example?: string;
   choices?: readonly string[];
+  /** What a form offers to pick from, if the choices depend on the cluster. */
+  picks?: PickSource;
   required?: true;
   /** It can be set only when the resource is created. */
   immutable?: true;

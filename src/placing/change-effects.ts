@@ -1,5 +1,8 @@
 /** Compares the state before a change with the state after it, and says what differs for each VM. It knows no commands, so it holds for all. Pure. */
-import { listFirewallRules } from "../model/network/firewall.ts";
+import { listAllowedSources, listFirewallRules } from "../model/network/firewall.ts";
+import { formatPort } from "../model/network/port-forward.ts";
+import { listResources } from "../model/resource.ts";
+import { PORT_FORWARD, type PortForward } from "../model/resources/port-forward.ts";
 import { computeHaStatus } from "../model/vm/new-vm.ts";
 import { checkPlacement, findLocalPool } from "../model/placement/constraints.ts";
 import { listVmPolicies } from "../model/placement/policy.ts";
@@ -19,6 +22,8 @@ interface VmInState {
 export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => boolean): DryRunEffect[] {
   const hasOtherRules = before.cluster?.settings !== after.cluster?.settings || diffVm(before.policies, after.policies);
   const hasOtherFirewalls = diffVm(before.firewalls, after.firewalls);
+  const oldForwards = new Map(listResources(PORT_FORWARD, before).map((forward) => [forward.name, forward]));
+  const forwardsByVm = Map.groupBy(listResources(PORT_FORWARD, after), ({ vmId }) => vmId);
   const haLosses = new Map(findHaRegressions(before, after).map(({ vm, reason }) => [vm.id, reason]));
   const found = [...before.vms.values()].filter(isSeen).flatMap((vm) => {
     const { name } = vm.definition;
@@ -39,6 +44,7 @@ export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => b
       haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
       ...(isTouched || hasOtherRules ? [describeNextStart(was, is), ...describePolicies(was, is)] : []),
       ...(isTouched || hasOtherFirewalls ? [describeFirewall(was, is)] : []),
+      ...(forwardsByVm.get(vm.id) ?? []).map((forward) => describeBlockedForward(was, is, oldForwards.get(forward.name), forward)),
     ];
     return all.flatMap((would) => (would === null ? [] : [{ name, would }]));
   });
@@ -112,4 +118,16 @@ function describeFirewall(was: VmInState, is: VmInState): string | null {
   const [before, after] = [was, is].map(({ state, vm }) => listFirewallRules(state, vm.definition)?.join(", "));
   if (before === after) return null;
   return after === undefined ? "be open to all" : after === "" ? "let nothing in" : `let in only ${after}`;
+}
+
+/** Reports a port forward that a firewall would newly block or restrict, whether the firewall, the VM or the forward changes. */
+function describeBlockedForward(was: VmInState, is: VmInState, old: PortForward | undefined, forward: PortForward): string | null {
+  const listSources = ({ state, vm }: VmInState, { protocol, vmPort }: PortForward): string[] | null =>
+    listAllowedSources(listFirewallRules(state, vm.definition), protocol, vmPort);
+  const isNew = old?.vmId !== forward.vmId;
+  const [before, after] = [isNew ? null : listSources(was, old), listSources(is, forward)];
+  if (after === null || before?.every((source) => after.includes(source)) === true) return null;
+  const route = `through port forward ${forward.name} (${formatPort(forward)})`;
+  if (after.length > 0) return `be reachable ${route} only from ${after.join(", ")}`;
+  return `${isNew ? "not" : "no longer"} be reachable ${route}: no firewall rule allows ${forward.protocol}/${forward.vmPort}`;
 }

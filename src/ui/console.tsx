@@ -1,6 +1,6 @@
 /**
- * The window of a VM's console, a document of its own: /console.html?vm=web1. Terminal and screen are large, so each is loaded when it is opened first.
- * The terminal sets styles in a way that the content security policy of the other pages refuses.
+ * The console window, a separate document (/console.html?vm=web1) because the terminal sets styles in a way that the main content security policy
+ * forbids. The terminal and the VNC client are large, so each is loaded on first use.
  */
 import { useSignal } from "@preact/signals";
 import { type JSX, render } from "preact";
@@ -8,8 +8,8 @@ import { useEffect, useRef } from "preact/hooks";
 import { type ConsoleView, isClosed, statusMessage } from "./console/connection.ts";
 
 const VIEWS = {
-  text: { name: "Text", load: () => import("./console/terminal.ts") },
-  screen: { name: "Screen", load: () => import("./console/screen.ts") },
+  text: { name: "Serial", load: () => import("./console/terminal.ts") },
+  screen: { name: "Display", load: () => import("./console/screen.ts") },
 } as const;
 type View = keyof typeof VIEWS;
 
@@ -18,7 +18,7 @@ const vm = address.get("vm") ?? "";
 
 function Console(): JSX.Element {
   const view = useSignal<View>(address.get("view") === "screen" ? "screen" : "text");
-  /** How often it was connected by hand. */
+  /** Incremented by the Reconnect button. */
   const turn = useSignal(0);
   const guest = useSignal<ConsoleView | null>(null);
   const place = useRef<HTMLElement>(null);
@@ -45,7 +45,7 @@ function Console(): JSX.Element {
         </div>
         {isClosed.value && (
           <button type="button" class="main" onClick={() => turn.value++}>
-            Connect again
+            Reconnect
           </button>
         )}
         <div class="pick tight">
@@ -66,14 +66,14 @@ function Console(): JSX.Element {
   );
 }
 
-/** What cannot be typed in a browser: the clipboard as keys, and keys that the browser or the system takes for itself. */
+/** Sends the clipboard as keystrokes, and key combinations that the browser or the OS would intercept. */
 function KeyboardMenu({ guest }: { guest: ConsoleView }): JSX.Element {
   const isOpen = useSignal(false);
   const paste = async (): Promise<void> => {
     try {
       guest.paste(await navigator.clipboard.readText());
     } catch {
-      statusMessage.value = "The browser does not let this page read the clipboard";
+      statusMessage.value = "Your browser blocked access to the clipboard";
     }
     guest.focus();
   };
@@ -83,7 +83,7 @@ function KeyboardMenu({ guest }: { guest: ConsoleView }): JSX.Element {
         Paste
       </button>
       <button type="button" aria-expanded={isOpen.value} onClick={() => (isOpen.value = !isOpen.value)}>
-        Keys
+        Send keys
       </button>
       {isOpen.value && (
         <div class="acts keys">

@@ -4,6 +4,7 @@ import { quiescedUntilMs, listDisplayAddresses } from "../../model/vm/guest-agen
 import { hasRole } from "../../model/access/rbac.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { diffDefinitions } from "../../model/vm/validate.ts";
+import { findStartTime } from "../../model/vm/lifecycle.ts";
 import { redactContext } from "../../model/vm/cloud-init.ts";
 import { type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
 import { nodeUsage, type Usage } from "../../model/placement/capacity.ts";
@@ -96,6 +97,7 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     name: vm.definition.name,
     state: vm.state,
     stateSinceMs: vm.stateSinceMs,
+    startedAtMs: findStartTime(vm) ?? 0,
     reason: resolveNodeNames(view, vm.reason ?? ""),
     definition: toDefinition(vm.definition, isOperator),
     nextDefinition: vm.nextDefinition === undefined ? null : toDefinition(vm.nextDefinition, isOperator),

@@ -89,3 +89,16 @@ export function listFirewallRules(view: Pick<View, "firewalls">, definition: Pic
 export function listParsedRules(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): FirewallRule[] | null {
   return listFirewallRules(view, definition)?.flatMap((rule) => parseFirewallRule(rule) ?? []) ?? null;
 }
+
+/**
+ * Returns the sources that may connect to a port: null for all, and an empty list for none.
+ * @param rules as returned by `listFirewallRules`
+ */
+export function listAllowedSources(rules: readonly string[] | null, protocol: string, port: number): string[] | null {
+  if (rules === null) return null;
+  const matching = rules
+    .flatMap((rule) => parseFirewallRule(rule) ?? [])
+    .filter((rule) => [protocol, "any"].includes(rule.protocol) && (rule.ports === null || (rule.ports[0] <= port && port <= rule.ports[1])));
+  const sources = matching.flatMap(({ from }) => (from === null ? [] : "block" in from ? from.block : from.label.join("=")));
+  return sources.length < matching.length ? null : [...new Set(sources)].toSorted();
+}

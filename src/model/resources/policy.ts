@@ -24,7 +24,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
   permissions: { write: "operator" },
   fields: {
     members: {
-      type: "list",
+      type: "list", picks: "vms",
       label: "VMs",
       help: "VMs that the policy applies to",
       flag: "--vms",
@@ -32,7 +32,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       example: "web1, web2",
     },
     memberLabels: {
-      type: "labels",
+      type: "labels", picks: "vm-labels",
       label: "VM labels",
       help: "also VMs that have all these labels",
       flag: "-l, --label",
@@ -40,15 +40,15 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     },
     rule: { type: "text", label: "Rule", help: "how strict it is; the negative rules need nodes", choices: RULES, required: true },
     place: { type: "text", label: "Affinity", help: "keep the VMs apart or together", choices: AFFINITIES },
-    nodes: { type: "list", label: "Nodes", help: "instead of an affinity: nodes to use or avoid", example: "n1, n2" },
+    nodes: { type: "list", picks: "nodes", label: "Nodes", help: "instead of an affinity: nodes to use or avoid", example: "n1, n2" },
     nodeLabels: {
-      type: "labels",
+      type: "labels", picks: "node-labels",
       label: "Node labels",
       help: "also nodes that have all these labels",
       flag: "--node-label",
       example: "rack=r1",
     },
-    zones: { type: "list", label: "Zones", help: "instead of nodes: zones to use, or primary or secondary" },
+    zones: { type: "list", picks: "zones", label: "Zones", help: "instead of nodes: zones to use, or primary or secondary" },
     weight: { type: "integer", label: "Weight", help: "preferences with a higher weight win", default: "1" },
     enabled: { type: "boolean", label: "Enabled", help: "whether the scheduler follows the policy", default: "true" },
   },

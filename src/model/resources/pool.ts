@@ -30,7 +30,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       example: "/srv/vms",
     },
     shared: { type: "boolean", label: "Shared", help: "all nodes see the same files, as with NFS", immutable: true },
-    driver: { type: "text", label: "Driver", help: "storage driver; `roost pool drivers` lists them", default: "dir", immutable: true },
+    driver: { type: "text", picks: "pool-drivers", label: "Driver", help: "storage driver; `roost pool drivers` lists them", default: "dir", immutable: true },
     settings: { type: "labels", label: "Driver settings", help: "settings of the driver", flag: "--set", immutable: true },
     secrets: { type: "labels", label: "Secret settings", help: "secret settings of the driver, one KEY=VALUE per line", secret: true },
   },

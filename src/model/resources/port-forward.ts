@@ -28,9 +28,9 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
   fields: {
     port: { type: "integer", label: "Node port", help: "port on the nodes", required: true, example: "2222" },
     protocol: { type: "text", label: "Protocol", help: "transport protocol", choices: ["tcp", "udp"], default: "tcp" },
-    vm: { type: "text", label: "VM", help: "VM to forward to", required: true, refersToVms: true, example: "web1" },
+    vm: { type: "text", picks: "vms", label: "VM", help: "VM to forward to", required: true, refersToVms: true, example: "web1" },
     vmPort: { type: "integer", label: "VM port", help: "port on the VM; by default the same as on the nodes", example: "22" },
-    network: { type: "text", label: "Network", help: "needed if the VM is in more than one routed network" },
+    network: { type: "text", picks: "networks", label: "Network", help: "needed if the VM is in more than one routed network" },
   },
   columns: [
     { label: "Port", cell: formatPort },

@@ -76,6 +76,14 @@ export function allowedActions(state: VmState): readonly VmAction[] {
 /** The reason of a VM whose QEMU process received SIGSTOP. */
 export const STOPPED_BY_SIGNAL = "its process was stopped by a signal (SIGSTOP); on its node, kill -CONT PID lets it continue";
 
+const UP_STATES: readonly VmState[] = ["running", "paused", "migrating", "shutdown", "unknown"];
+
+/** Returns when the current run began, or the oldest history entry if the run is older than the history. */
+export function findStartTime({ state, history }: Pick<Vm, "state" | "history">): number | null {
+  if (state === "unknown" || !UP_STATES.includes(state)) return null;
+  return history[history.findLastIndex((entry) => !UP_STATES.includes(entry.state)) + 1]?.atMs ?? null;
+}
+
 export function isStoppedBySignal({ state, reason }: Vm): boolean {
   return state === "paused" && reason === STOPPED_BY_SIGNAL;
 }

@@ -1,23 +1,23 @@
-/** The connection of a console's window to its VM, wherever that runs. */
+/** Connects the console window to its VM, on whichever node it is running. */
 import { signal } from "@preact/signals";
 import type { CreateConsoleTicketResponse__Output } from "../../gen/roost/v1/console.ts";
 import { ApiError, send } from "../client/api.ts";
 
-/** What the window can do with a console, be it text or a screen. */
+/** The interface shared by the serial and VNC consoles. */
 export interface ConsoleView {
-  /** Types a text as keys. */
+  /** Sends text as keystrokes. */
   paste(text: string): void;
-  /** Combinations that a browser does not pass on, by what is printed on the keys. */
+  /** Key combinations that the browser would intercept, by name. */
   keys: Readonly<Record<string, () => void>>;
   focus(): void;
 }
 
-/** What roost says: where the VM is and who else looks at it, what it waits for, or why there is no console. */
+/** The VM's node and the other viewers, or why the console is unavailable. */
 export const statusMessage = signal("");
-/** True: it is not connected again by itself. */
+/** True once automatic reconnection has stopped. */
 export const isClosed = signal(false);
 
-/** How the server ends a connection (docs/how-to/console.md). After all other codes it is worth another try. */
+/** The server's close codes (docs/how-to/console.md). Any other code is retried. */
 const CLOSE_NORMAL = 1000;
 const CLOSE_REJECTED = 4000;
 const RECONNECT_MS = 2_000;
@@ -25,13 +25,13 @@ const RECONNECT_MS = 2_000;
 interface ConsoleTarget {
   vm: string;
   kind: "serial" | "vnc";
-  /** Given when the window shows something else. */
+  /** Aborted when the window switches to the other console. */
   signal: AbortSignal;
-  /** Serial: the last bytes that came, in base64. */
+  /** Serial only: the last bytes received, in base64. */
   after?: () => string;
 }
 
-/** Reconnects until the VM stops or the cluster refuses. `use` gets each connection before any data, and only binary messages. */
+/** Reconnects until the VM stops or the server rejects the connection. `use` gets each connection before any data, and only binary messages. */
 export async function keepConnected(
   { vm, kind, signal, after = () => "" }: ConsoleTarget,
   use: (socket: WebSocket) => void,
@@ -40,24 +40,24 @@ export async function keepConnected(
   while (!signal.aborted) {
     const end = await connectOnce();
     if (signal.aborted) return;
-    if (end.said !== "") statusMessage.value = end.said;
+    if (end.message !== "") statusMessage.value = end.message;
     if (end.isOver) return void (isClosed.value = true);
     await new Promise((done) => setTimeout(done, RECONNECT_MS));
   }
 
-  async function connectOnce(): Promise<{ said: string; isOver: boolean }> {
+  async function connectOnce(): Promise<{ message: string; isOver: boolean }> {
     try {
       const path = `/vms/${encodeURIComponent(vm)}/console-tickets`;
       const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", path, { kind, resumeAfter: after() });
       const { code, reason } = await closed(new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`));
-      if (code === CLOSE_REJECTED) return { said: reason, isOver: true };
-      // A serial console follows the VM by itself, so its end is that of the VM. A screen also ends when the VM moves.
-      if (code === CLOSE_NORMAL) return { said: "", isOver: kind === "serial" };
-      return { said: `${reason || "the connection was lost"}: trying again`, isOver: false };
+      if (code === CLOSE_REJECTED) return { message: reason, isOver: true };
+      // A serial console follows migrations, so it only closes when the VM stops. VNC also closes on a migration.
+      if (code === CLOSE_NORMAL) return { message: "", isOver: kind === "serial" };
+      return { message: `${reason || "Connection lost"}. Reconnecting…`, isOver: false };
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       const isFinal = error.status >= 400 && error.status < 500;
-      return { said: isFinal ? `${error.message} ${error.hint}` : `${error.message} Trying again`, isOver: isFinal };
+      return { message: isFinal ? [error.message, error.hint].filter(Boolean).join("; ") : `${error.message.replace(/\.$/, "")}. Reconnecting…`, isOver: isFinal };
     }
   }
 

@@ -1,6 +1,6 @@
-/** What a guest has printed, as plain lines: for where there is no terminal. */
+/** Converts console output to plain lines, for display outside a terminal. */
 
-/** Titles and other strings, colours and moves of the cursor, short sequences, and single controls but for tab and the ends of lines (ECMA-48). */
+/** ECMA-48 control strings, CSI sequences, other escape sequences, and control characters except tab, CR and LF. */
 // oxlint-disable-next-line no-control-regex
 const CONTROLS = /\x1b[\]P][^\x07\x1b\n]*\x07?|\x1b\[[0-?]*[ -/]*[@-~]|\x1b[ -/]*[0-~]|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/g;
 const MAX_COLUMNS = 240;

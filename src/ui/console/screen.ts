@@ -1,19 +1,18 @@
-/** The VM's screen, with keyboard and pointer. */
-// @ts-expect-error: noVNC has no types. What is used of it is in `Screen`.
+/** The graphical console (VNC). */
+// @ts-expect-error: noVNC has no types. `Screen` declares the part that is used.
 import Rfb from "@novnc/novnc";
 import { type ConsoleView, keepConnected, statusMessage } from "./connection.ts";
 
 interface Screen {
-  /** Fits the picture into the window. */
   scaleViewport: boolean;
   background: string;
-  /** @param code where the key is, as in KeyboardEvent; null: where a US keyboard has it */
+  /** @param code the physical key, as in KeyboardEvent; null assumes a US layout */
   sendKey(keysym: number, code: string | null, down: boolean): void;
   focus(): void;
 }
 const RfbScreen = Rfb as new (place: HTMLElement, socket: WebSocket) => Screen;
 
-/** X11's numbers of keys that are no characters. */
+/** X11 keysyms. */
 const KEY = {
   Ctrl: 0xffe3,
   Alt: 0xffe9,
@@ -32,9 +31,9 @@ const COMBINATIONS: readonly (readonly (keyof typeof KEY)[])[] = [
   ["Alt", "Tab"],
   ["Alt", "F4"],
 ];
-/** Characters that need Shift on a US keyboard, which is what QEMU takes keys for. */
+/** Characters that need Shift on a US layout, which QEMU assumes. */
 const SHIFTED = /[A-Z~!@#$%^&*()_+{}|:"<>?]/;
-/** A guest's keyboard remembers only 16 keys that were not read yet. */
+/** The delay between keystrokes, because the guest's keyboard buffers only 16. */
 const KEY_MS = 20;
 
 export function open(place: HTMLElement, vm: string, signal: AbortSignal): ConsoleView {
@@ -49,8 +48,8 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
     for (const key of keys.toReversed()) screen?.sendKey(key, null, false);
   };
   const type = async (text: string): Promise<void> => {
-    const strange = new Set(text.match(/[^\r\n\t -~]/gu));
-    if (strange.size > 0) return void (statusMessage.value = `nothing was pasted: a US keyboard has no ${[...strange].join(" ")}`);
+    const untypable = new Set(text.match(/[^\r\n\t -~]/gu));
+    if (untypable.size > 0) return void (statusMessage.value = `Cannot paste characters that are not on a US keyboard: ${[...untypable].join(" ")}`);
     for (const character of text.replaceAll("\r\n", "\n")) {
       if (signal.aborted) return;
       const key = character === "\n" ? KEY.Enter : character === "\t" ? KEY.Tab : character.charCodeAt(0);

@@ -4,9 +4,9 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { type ConsoleView, keepConnected, statusMessage } from "./connection.ts";
 
-/** By so many of the last bytes the place is found again after a lost connection. */
+/** After a reconnect, the server resumes the output after these last bytes. */
 const RESUME_MARKER_BYTES = 256;
-/** The server takes messages of at most 256 KiB. */
+/** The server accepts messages of at most 256 KiB. */
 const MESSAGE_BYTES = 64 * 1024;
 const SCROLLBACK_LINES = 10_000;
 
@@ -24,7 +24,7 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
   terminal.open(place);
   const sizes = new ResizeObserver(() => fit.fit());
   sizes.observe(place);
-  // A program that draws on the whole window would not expect another line in it.
+  // A status line would corrupt a full-screen program.
   const stop = effect(() => {
     const line = statusMessage.value;
     if (line !== "" && terminal.buffer.active.type === "normal") terminal.write(`\r\n\u001b[2m── ${line} ──\u001b[0m\r\n`);
@@ -36,8 +36,8 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
   });
 
   let socket: WebSocket | null = null;
-  // The terminal also answers questions of programs, and those in the last output are old: their answers would be typed into somebody's shell. So
-  // nothing is sent before somebody types here.
+  // The terminal responds to queries in the output, including stale ones in the replayed history, and those responses would be typed into the
+  // guest's shell. So nothing is sent until the user types.
   let isUsed = false;
   const use = (): void => void (isUsed = true);
   for (const event of ["keydown", "paste", "input"]) place.addEventListener(event, use, { capture: true, signal });
@@ -46,7 +46,7 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
     for (let at = 0; at < bytes.length; at += MESSAGE_BYTES) socket.send(bytes.subarray(at, at + MESSAGE_BYTES));
   };
   terminal.onData((text) => type(new TextEncoder().encode(text)));
-  // Reports of the mouse are bytes, not characters.
+  // Mouse reports are bytes, not characters.
   terminal.onBinary((bytes) => type(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0))));
 
   let last: number[] = [];

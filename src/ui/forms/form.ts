@@ -1,4 +1,4 @@
-/** What a form is: fields, and the call that their values make. ui/components/form/dialog.tsx draws it, with its plan, its faults and the same as text. */
+/** A form is a set of fields and the API call built from their values. ui/components/form/dialog.tsx renders it. */
 import { parseKeyValue } from "../../base/text/option-values.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 
@@ -6,14 +6,22 @@ export interface FormField {
   label: string;
   value?: string;
   placeholder?: string;
-  /** Texts by value, to choose from. The first is chosen unless `value` says another. */
+  /** Shown below the input. */
+  help?: string;
+  /** Makes it a select: labels by value. The first is selected unless `value` is set. */
   options?: Record<string, string>;
+  /** Makes it a list, whose value is its items separated by commas. `options` are offered for picking. */
+  list?: { of: "names" | "pairs" | "rules"; noun: string; options: readonly string[] };
+  /** The value is `true` or `false`. */
+  isCheckbox?: true;
+  /** Makes it a text area of this height. */
+  lines?: number;
   isNeeded?: true;
-  /** It is not shown, neither here nor in the form's texts. */
+  /** Masked in the input and in the equivalent command. */
   isSecret?: true;
-  /** It has a line of its own. */
+  /** Spans the full width of the form. */
   isWide?: true;
-  /** The fields of the API whose faults are shown here. Absent: that with the field's key. */
+  /** Matches the API fields whose validation errors appear here. Defaults to the field's key. */
   faults?: RegExp;
 }
 
@@ -25,43 +33,43 @@ export interface Call {
 
 export interface Form<Key extends string = string> {
   title: string;
-  /** What will happen. */
+  /** Explains the action, below the title. */
   about: string;
-  /** On the button. */
+  /** The submit button's text. */
   verb: string;
   fields: Record<Key, FormField>;
   /** @throws RoostError `invalid` */
   call(values: Record<Key, string>): Call;
-  /** The line for the shell that does the same. */
+  /** The equivalent CLI command. */
   command(values: Record<Key, string>): string;
-  /** The same as a file, if the command line takes one. `command` is the line that reads it from standard input. */
+  /** The equivalent manifest, if the CLI accepts one. `command` reads it from standard input. */
   yaml?(values: Record<Key, string>): { command: string; text: string } | null;
-  /** Each form shows the plan of its call (docs/reference/rest.md#dry-runs). This adds what the call's own answer says, in sentences. null: its call has no plan. */
-  plan?: ((answer: never) => string[]) | null;
-  /** Warnings in the response to its dry run, shown after what would happen. */
+  /** Adds lines from the call's response to the dry run (docs/reference/rest.md#dry-runs). null: the call has no dry run. */
+  plan?: ((response: never) => string[]) | null;
+  /** Extracts warnings from the dry run's response. */
   warnings?(response: never): string[];
-  /** Its fields show something as it is now, so there is nothing to do until one is changed. */
+  /** The fields show current values, so the form cannot be submitted until one changes. */
   edits?: true;
-  /** It cannot be taken back, so its button waits until the plan is shown. */
+  /** The action is disruptive or cannot be undone, so the form cannot be submitted until the dry run is shown. */
   isFinal?: true;
-  /** Its button waits until this name is typed. */
+  /** A name that the user must type to confirm. */
   confirms?: string;
-  /** What stands in the fields at first, as if somebody had typed it. */
+  /** Prefilled values, which count as edits. */
   typed?: Record<string, string>;
-  /** A text of the answer that is shown only this once. */
-  oneTimeSecret?(answer: never): { about: string; text: string };
-  /** The form that is opened when it is done. */
-  next?(answer: never): Form;
-  /** The page that is opened when it is done. */
+  /** A secret from the response that is shown only once. */
+  oneTimeSecret?(response: never): { about: string; text: string };
+  /** The form to open on success. */
+  next?(response: never): Form;
+  /** The page to open on success. */
   redirectTo?(values: Record<Key, string>): string;
 }
 
-/** Only gives the values the keys of the fields. */
+/** Infers the keys of the values from the fields. */
 export function form<Key extends string>(whole: Form<Key>): Form {
   return whole;
 }
 
-/** A form without fields, whose title is also on its button. */
+/** A form without fields, whose title is also the text of its button. */
 export function confirmForm(title: string, about: string, call: Call, words: readonly string[]): Form {
   return { title, about, verb: title, fields: {}, call: () => call, command: () => formatCommand(words) };
 }
@@ -75,16 +83,20 @@ export function choices(values: readonly string[]): Record<string, string> {
   return Object.fromEntries(values.map((value) => [value, value]));
 }
 
-/** `a=1, b=2`. A comma that is not followed by a key belongs to the value. */
+/** Splits `a=1, b=2`. A comma that is not followed by a key belongs to the value. */
+export function splitPairs(text: string): string[] {
+  return text === "" ? [] : text.split(/\s*,\s*(?=[^\s,=]+=)/);
+}
+
 export function parsePairs(field: string, text: string): Record<string, string> {
-  return text === "" ? {} : Object.fromEntries(text.split(/\s*,\s*(?=[^\s,=]+=)/).map((pair) => parseKeyValue(field, pair)));
+  return Object.fromEntries(splitPairs(text).map((pair) => parseKeyValue(field, pair)));
 }
 
 export function formatPairs(pairs: Readonly<Record<string, string>>): string[] {
   return Object.entries(pairs).map(([key, value]) => `${key}=${value}`);
 }
 
-/** What somebody has made of these pairs by editing their text. */
+/** Returns the pairs that the edited text sets and the keys that it removes. */
 export function diffPairs(
   field: string,
   before: Readonly<Record<string, string>>,

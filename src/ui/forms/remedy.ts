@@ -12,6 +12,7 @@ import { addNode, changeNode, enableNode, fenceNode, undrainNode } from "./node.
 import { setPolicyEnabled } from "./policy.ts";
 import { createResource, deleteResource } from "./resource.ts";
 import { emptyTrash, migrateVm, startVm, stopVm, unpauseVm } from "./vm-lifecycle.ts";
+import { changeCpus, changeMemory } from "./vm-hardware.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 
 function required<Thing>(thing: Thing | null | undefined): Thing {
@@ -39,7 +40,8 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "vm unpause": vmOpener(unpauseVm),
   "vm migrate": vmOpener(migrateVm),
   "vm move-disks": vmOpener(moveDisks),
-  "vm set": vmOpener(changeVm),
+  "vm set": (name, remedy) =>
+    vmOpener("memory" in remedy.options ? changeMemory : "cpus" in remedy.options ? changeCpus : changeVm)(name, remedy),
   "vm replace-disk": vmOpener(replaceDisk),
   "node fence": nodeOpener(fenceNode),
   "node enable": enableNode,

@@ -1,14 +1,20 @@
 /** The create, edit and delete forms of every declared resource kind (src/model/resource.ts). */
-import { formatField, listFields, type NamedField, parseField, type Values, writeManifest } from "../../model/resource-fields.ts";
+import type { ListPoolDriversResponse__Output } from "../../gen/roost/v1/pool.ts";
+import type { ListNetworksResponse__Output } from "../../gen/roost/v1/resource.ts";
+import { formatField, listFields, type NamedField, parseField, type PickSource, type Values, writeManifest } from "../../model/resource-fields.ts";
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
+import { read, send } from "../client/api.ts";
+import { nodes, vmsByName } from "../client/store.ts";
 import { toYaml } from "../format/definition.ts";
 import { formatCommand } from "../format/shell-commands.ts";
+import { listNodeLabels, listVmLabels } from "../view-models/labels.ts";
 import { choices, deleteForm, type Form, type FormField } from "./form.ts";
 
 type Texts = Record<string, string>;
 
-export function createResource(kindName: string): Form {
+/** @param typed values to prefill */
+export async function createResource(kindName: string, typed: Texts = {}): Promise<Form> {
   const kind = findKind(kindName)!;
   const fields = listFields(kind);
   const filled = (texts: Texts): NamedField[] => fields.filter((field) => !["", getDefault(field)].includes(texts[field.name] ?? ""));
@@ -17,7 +23,8 @@ export function createResource(kindName: string): Form {
     title: `Create ${kindNoun(kind)}`,
     about: kind.description,
     verb: `Create ${kindNoun(kind)}`,
-    fields: { name: { label: "Name", isNeeded: true }, ...toFormFields(fields, getDefault) },
+    fields: { name: { label: "Name", isNeeded: true }, ...(await toFormFields(fields, getDefault)) },
+    typed,
     call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
     command: (texts) => resourceCommand([kind.name, "create", texts["name"] ?? ""], filled(texts), texts),
     // A secret would end up in the shell history.
@@ -29,7 +36,7 @@ export function createResource(kindName: string): Form {
   };
 }
 
-export function editResource(kindName: string, resource: ResourceMessage): Form {
+export async function editResource(kindName: string, resource: ResourceMessage): Promise<Form> {
   const kind = findKind(kindName)!;
   const fields = listFields(kind).filter(({ immutable }) => immutable !== true);
   const changed = (texts: Texts): NamedField[] => fields.filter((field) => texts[field.name] !== formatField(field, resource));
@@ -38,7 +45,7 @@ export function editResource(kindName: string, resource: ResourceMessage): Form 
     about: kind.description,
     verb: "Save changes",
     edits: true,
-    fields: toFormFields(fields, (field) => formatField(field, resource)),
+    fields: await toFormFields(fields, (field) => formatField(field, resource)),
     call: (texts) => ({
       method: "PATCH",
       path: getPath(kind, resource),
@@ -66,21 +73,46 @@ function getDefault(field: NamedField): string {
   return field.default ?? (field.type === "boolean" ? "false" : "");
 }
 
-function toFormFields(fields: readonly NamedField[], getValue: (field: NamedField) => string): Record<string, FormField> {
-  const toFormField = (field: NamedField): FormField => ({
+const PICK_SOURCES: Readonly<Record<PickSource, { noun: string; load: () => string[] | Promise<string[]> }>> = {
+  vms: { noun: "VM", load: () => [...vmsByName.value.keys()] },
+  nodes: { noun: "node", load: () => nodes.value.filter(({ witness }) => !witness).map(({ name }) => name) },
+  zones: { noun: "zone", load: () => [...new Set([...nodes.value.flatMap(({ zone }) => zone || []), "primary", "secondary"])] },
+  networks: { noun: "network", load: async () => (await read<ListNetworksResponse__Output>("/networks")).networks.map(({ name }) => name) },
+  "pool-drivers": {
+    noun: "driver",
+    load: async () => (await send<ListPoolDriversResponse__Output>("GET", "/pool-drivers")).drivers.map(({ name }) => name),
+  },
+  "vm-labels": { noun: "label", load: listVmLabels },
+  "node-labels": { noun: "label", load: listNodeLabels },
+  "firewall-rules": { noun: "rule", load: listVmLabels },
+};
+
+async function toFormFields(fields: readonly NamedField[], getValue: (field: NamedField) => string): Promise<Record<string, FormField>> {
+  const toFormField = async (field: NamedField): Promise<FormField> => ({
     label: field.label,
     value: getValue(field) || (field.required === true ? (field.choices?.[0] ?? "") : ""),
     // The API reports either spelling of a field.
     faults: new RegExp(`^${field.name.replaceAll(/(?=[A-Z])/g, "_?")}\\b`, "i"),
+    // These two help texts describe CLI syntax that their pickers replace.
+    ...(field.picks !== "firewall-rules" && field.picks !== "pool-drivers" && { help: field.help }),
     ...(field.example !== undefined && { placeholder: field.example }),
-    ...(field.type === "boolean" && { options: { true: "yes", false: "no" } }),
-    ...(field.choices && {
-      options: { ...(field.required !== true && field.default === undefined && { "": "none" }), ...choices(field.choices) },
-    }),
     ...(field.required === true && { isNeeded: true }),
-    ...(field.secret === true && { isSecret: true }),
+    ...(await chooseInput(field)),
   });
-  return Object.fromEntries(fields.map((field) => [field.name, toFormField(field)]));
+  return Object.fromEntries(await Promise.all(fields.map(async (field) => [field.name, await toFormField(field)] as const)));
+}
+
+async function chooseInput(field: NamedField): Promise<Partial<FormField>> {
+  if (field.secret === true) return { isSecret: true };
+  if (field.type === "boolean") return { isCheckbox: true };
+  const source = field.picks && PICK_SOURCES[field.picks];
+  const options = field.choices ?? (await source?.load());
+  const noun = source?.noun ?? "setting";
+  if (field.type === "labels") return { list: { of: "pairs", noun, options: options ?? [] } };
+  if (options === undefined) return {};
+  if (field.type === "list") return { list: { of: field.picks === "firewall-rules" ? "rules" : "names", noun, options } };
+  const hasValue = field.default !== undefined || (field.required === true && field.choices !== undefined);
+  return { options: { ...(!hasValue && { "": field.required === true ? `Select a ${noun}` : "Not set" }), ...choices(options) } };
 }
 
 /** In JSON, null clears a field. */

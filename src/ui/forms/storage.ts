@@ -1,4 +1,4 @@
-/** Forms about pools, volumes and images. */
+/** Forms for pools, volumes and images. */
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
@@ -10,10 +10,10 @@ import { choices, deleteForm, form, type Form } from "./form.ts";
 
 export function takeOverPool(name: string, node: string): Form {
   return form({
-    title: `Let ${node} take over ${name}`,
+    title: `Take over pool ${name} on ${node}`,
     about:
-      "The node uses the pool's folder as it finds it, and deletes nothing. This is for a new disk. If only a mount is missing, mount it instead.",
-    verb: "Take it over",
+      "The node starts using the pool's directory as it is, without deleting anything. Use this after replacing a disk. If the file system is only unmounted, mount it instead.",
+    verb: "Take over pool",
     isFinal: true,
     fields: {},
     call: () => ({ method: "POST", path: `/pools/${name}/take-over`, body: { node } }),
@@ -25,14 +25,14 @@ export async function importVolume(): Promise<Form> {
   const { pools } = await read<ListPoolsResponse__Output>("/pools");
   return form({
     title: "Import a volume",
-    about: "A disk image is copied into a pool. A VM's definition can then name it as a source.",
-    verb: "Import it",
+    about: "Copies a disk image into a pool. You can then attach it on a VM's Hardware tab.",
+    verb: "Import volume",
     fields: {
-      pool: { label: "Into pool", options: choices(pools.map(({ name }) => name)) },
-      name: { label: "As file", placeholder: "data.qcow2", isNeeded: true },
-      path: { label: "From", placeholder: "https://…, or a path on the node", isNeeded: true, isWide: true, faults: /path|source/ },
-      node: { label: "By node", options: choices(nodes.value.filter(({ witness }) => !witness).map(({ name }) => name)) },
-      checksum: { label: "Its sha256 or sha512" },
+      pool: { label: "Storage pool", options: choices(pools.map(({ name }) => name)) },
+      name: { label: "File name", placeholder: "data.qcow2", isNeeded: true },
+      path: { label: "Source", placeholder: "A URL, or a path on the node", isNeeded: true, isWide: true, faults: /path|source/ },
+      node: { label: "Node", options: choices(nodes.value.filter(({ witness }) => !witness).map(({ name }) => name)) },
+      checksum: { label: "Checksum (optional)", placeholder: "SHA-256 or SHA-512" },
     },
     call: ({ pool, name, ...rest }) => ({ method: "POST", path: "/volumes/import", body: { name: `${pool}/${name}`, ...rest } }),
     command: ({ pool, name, path, node, checksum }) =>
@@ -41,13 +41,13 @@ export async function importVolume(): Promise<Form> {
 }
 
 export function deleteVolume({ id, name, node, sizeBytes }: Volume__Output): Form {
-  const about = `Its data${sizeBytes === 0 ? "" : `, up to ${formatSize(sizeBytes)},`} are deleted for good. It may be their only copy.`;
-  // Several nodes may have one of this name.
+  const about = `This permanently deletes the volume${sizeBytes === 0 ? "" : ` (${formatSize(sizeBytes)})`} and all its data. It cannot be undone.`;
+  // In a local pool, several nodes can have a volume with this name.
   return deleteForm(name, about, `/volumes/${encodeURIComponent(id)}`, ["volume", "delete", node === "" ? name : id]);
 }
 
 export function deleteImage({ name }: Image__Output): Form {
-  return deleteForm(`image ${name}`, "All its copies are deleted for good.", `/images/${encodeURIComponent(name)}`, [
+  return deleteForm(`image ${name}`, "This permanently deletes all copies of the image.", `/images/${encodeURIComponent(name)}`, [
     "image",
     "delete",
     name,

@@ -1,39 +1,43 @@
-/** Forms that start, stop, move and delete a VM. */
+/** Forms that start, stop, migrate and delete a VM. */
 import type { TrashedVm__Output } from "../../gen/roost/v1/vm.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { freeMemoryMib } from "../view-models/sizes.ts";
 import { nodes, type Vm } from "../client/store.ts";
 import { formatNames, formatFree } from "../format/text.ts";
-import { form, type Form, confirmForm } from "./form.ts";
+import { type Call, form, type Form, confirmForm } from "./form.ts";
 
 function post({ id }: Vm, verb: string, body: object = {}) {
   return { method: "POST", path: `/vms/${id}/${verb}`, body };
 }
 
 export function startVm(vm: Vm): Form {
-  return confirmForm(`Start ${vm.name}`, "The scheduler chooses its node.", post(vm, "start"), ["vm", "start", vm.name]);
+  return confirmForm(`Start ${vm.name}`, "The scheduler chooses a node for it.", post(vm, "start"), ["vm", "start", vm.name]);
 }
 
 export function unpauseVm(vm: Vm): Form {
-  return confirmForm(`Let ${vm.name} continue`, "Its guest goes on where it was paused.", post(vm, "unpause"), ["vm", "unpause", vm.name]);
+  return confirmForm(`Resume ${vm.name}`, "The guest continues from where it was paused.", post(vm, "unpause"), ["vm", "unpause", vm.name]);
+}
+
+function interruptForm(title: string, about: string, call: Call, words: readonly string[]): Form {
+  return { ...confirmForm(title, about, call, words), isFinal: true };
 }
 
 export function stopVm(vm: Vm): Form {
-  return confirmForm(`Stop ${vm.name}`, "Its guest is asked to shut down.", post(vm, "shutdown"), ["vm", "shutdown", vm.name]);
+  return interruptForm(`Stop ${vm.name}`, "Asks the guest to shut down cleanly.", post(vm, "shutdown"), ["vm", "shutdown", vm.name]);
 }
 
-const FORCE_WARNING = "Its guest is not asked, and loses what it has not written yet.";
+export function restartVm(vm: Vm): Form {
+  return interruptForm(`Restart ${vm.name}`, "Asks the guest to reboot cleanly.", post(vm, "restart"), ["vm", "restart", vm.name]);
+}
 
 export function forceStopVm(vm: Vm): Form {
-  const call = post(vm, "shutdown", { force: true });
-  return { ...confirmForm(`Turn ${vm.name} off at once`, FORCE_WARNING, call, ["vm", "force-shutdown", vm.name]), isFinal: true };
+  const about = "Powers off the VM immediately, without a clean shutdown. Unsaved data in the guest will be lost.";
+  return interruptForm(`Force stop ${vm.name}`, about, post(vm, "shutdown", { force: true }), ["vm", "force-shutdown", vm.name]);
 }
 
 export function resetVm(vm: Vm): Form {
-  return {
-    ...confirmForm(`Reset ${vm.name}`, FORCE_WARNING, post(vm, "restart", { force: true }), ["vm", "force-restart", vm.name]),
-    isFinal: true,
-  };
+  const about = "Resets the VM immediately, without a clean shutdown. Unsaved data in the guest will be lost.";
+  return interruptForm(`Force restart ${vm.name}`, about, post(vm, "restart", { force: true }), ["vm", "force-restart", vm.name]);
 }
 
 export function migrateVm(vm: Vm): Form {
@@ -42,38 +46,39 @@ export function migrateVm(vm: Vm): Form {
     .filter(({ name, state, witness }) => name !== vm.node && state === "ready" && !witness)
     .toSorted((a, b) => freeMemoryMib(b) - freeMemoryMib(a));
   const options = {
-    ...(isOff ? {} : { "": "the node that the scheduler chooses" }),
-    ...Object.fromEntries(others.map((node) => [node.name, `${node.name}, ${formatFree(freeMemoryMib(node))} free`])),
+    ...(isOff ? {} : { "": "Automatic" }),
+    ...Object.fromEntries(others.map((node) => [node.name, `${node.name} (${formatFree(freeMemoryMib(node))} free)`])),
   };
   return form({
-    title: `Move ${vm.name}`,
-    about: isOff ? "It is off. Its next start is on that node." : "It goes on running while it moves.",
-    verb: `Move ${vm.name}`,
+    title: `Migrate ${vm.name}`,
+    about: isOff ? "The VM is stopped. It will start on the target node next time." : "The VM keeps running during a live migration.",
+    verb: `Migrate ${vm.name}`,
     fields: {
-      node: { label: "To", options, ...(isOff ? {} : { value: "" }), isWide: true },
-      wish: {
-        label: "If a policy prefers other nodes",
-        options: { keep: "it does not move", force: "it moves anyway, even if a deleted disk file is then lost" },
-        isWide: true,
+      node: { label: "Target node", options, ...(isOff ? {} : { value: "" }), isWide: true },
+      force: {
+        label: "Force",
+        value: "false",
+        isCheckbox: true,
+        help: "Overrides placement preferences. If a disk's file was deleted while the VM was running, that disk's data is lost",
       },
     },
-    call: ({ node, wish }) => post(vm, "migrate", { node, force: wish === "force" }),
-    command: ({ node, wish }) => formatCommand(["vm", "migrate", vm.name], { node: node || false, force: wish === "force" }),
+    call: ({ node, force }) => post(vm, "migrate", { node, force: force === "true" }),
+    command: ({ node, force }) => formatCommand(["vm", "migrate", vm.name], { node: node || false, force: force === "true" }),
   });
 }
 
 export function abortMigration(vm: Vm): Form {
   const words = ["vm", "migrate", vm.name, "--abort"];
-  return confirmForm(`Give up the move of ${vm.name}`, "It goes on where it is.", post(vm, "abort-migration"), words);
+  return confirmForm(`Abort migration of ${vm.name}`, "The VM keeps running on its current node.", post(vm, "abort-migration"), words);
 }
 
 export function deleteVm(vm: Vm): Form {
   return form({
     title: `Delete ${vm.name}`,
-    about: "From the trash you can bring it back, for as long as the cluster keeps it there.",
+    about: "You can restore a VM from the trash until its retention period expires.",
     verb: `Delete ${vm.name}`,
     isFinal: true,
-    fields: { disks: { label: "Its disks", options: { trash: "go into the trash", now: "are deleted for good" }, isWide: true } },
+    fields: { disks: { label: "VM and disks", options: { trash: "Move to the trash", now: "Delete permanently" }, isWide: true } },
     call: ({ disks }) => ({ method: "DELETE", path: `/vms/${vm.id}${disks === "now" ? "?now=true" : ""}` }),
     command: ({ disks }) => formatCommand(["vm", "delete", vm.name], { now: disks === "now" }),
     redirectTo: () => "/vms",
@@ -82,9 +87,9 @@ export function deleteVm(vm: Vm): Form {
 
 export function undeleteVm(vm: TrashedVm__Output): Form {
   return form({
-    title: `Bring ${vm.name} back`,
-    about: "It comes back with its disks, and is off.",
-    verb: "Bring it back",
+    title: `Restore ${vm.name}`,
+    about: "The VM is restored with its disks, in the stopped state.",
+    verb: "Restore VM",
     fields: { name: { label: "Name", value: vm.name, isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: `/trash/${vm.id}/undelete`, body: { name } }),
     command: ({ name }) => formatCommand(["vm", "undelete", vm.id], { name }),
@@ -92,11 +97,11 @@ export function undeleteVm(vm: TrashedVm__Output): Form {
   });
 }
 
-/** It names each VM, so that none is deleted that came into the trash after somebody has looked. */
+/** Lists the VMs explicitly, so that one that enters the trash after the page loaded is not deleted unseen. */
 export function emptyTrash(vms: readonly TrashedVm__Output[]): Form {
   const ids = vms.map(({ id }) => id);
-  const title = `Delete ${formatNames(vms.map(({ name }) => name))} for good`;
-  const about = "The disks are deleted, and nothing brings them back. They may be the only copy of their data.";
+  const title = `Permanently delete ${formatNames(vms.map(({ name }) => name))}`;
+  const about = "This deletes the disks and all their data. It cannot be undone.";
   return {
     ...confirmForm(title, about, { method: "POST", path: "/trash/empty", body: { vms: ids } }, ["trash", "empty", ...ids]),
     isFinal: true,

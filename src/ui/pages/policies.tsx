@@ -1,6 +1,7 @@
 /** Placement policies, with the problems that the linter finds in them. */
 import type { JSX } from "preact";
 import type { LintPoliciesResponse__Output, Policy__Output } from "../../gen/roost/v1/policy.ts";
+import { Prose } from "../components/basics.tsx";
 import { FormButton } from "../components/form/button.tsx";
 import { useQuery } from "../client/store.ts";
 import { ResourceSection } from "./resources.tsx";
@@ -14,7 +15,7 @@ export function Policies(): JSX.Element {
     <ResourceSection kind="policy" isPage refreshOn={["vm.created", "vm.deleted"]} actions={toggle}>
       {report?.findings.map(({ message, severity, policies }) => (
         <p key={message} class={severity === "error" ? "note bad" : "note"}>
-          <b>{policies.join(", ")}</b>: {message}
+          <b>{policies.join(", ")}</b>: <Prose text={message} />
         </p>
       ))}
     </ResourceSection>

@@ -13,11 +13,11 @@ import { formatTime } from "../format/text.ts";
 
 interface SectionProps<Resource> {
   kind: string;
-  /** It is the whole page, so its heading is the page's. */
+  /** The section is the whole page, so its heading is the `h1`. */
   isPage?: true;
-  /** Kinds of events, besides its own, that change what its table shows. */
+  /** Other event kinds that affect the table. */
   refreshOn?: readonly string[];
-  /** Further buttons of a row. */
+  /** Additional buttons for a row. */
   actions?: (resource: Resource) => ComponentChildren;
   /** Shown between the heading and the table. */
   children?: ComponentChildren;
@@ -44,6 +44,7 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
         </FormButton>
       </div>
       {children}
+      {value?.length === 0 && <p>No {kindPluralNoun(kind)} yet.</p>}
       <Table
         rows={value ?? undefined}
         error={error}
@@ -84,7 +85,7 @@ function loadAll<Resource>(kind: ResourceKind, signal: AbortSignal): Promise<Res
   );
 }
 
-/** The page of one kind, or without a name, links to those of all kinds. */
+/** The page for one kind or, without a name, an index of all kinds. */
 export function Resources({ name }: { name: string }): JSX.Element {
   if (findKind(name) !== undefined) return <ResourceSection key={name} kind={name} isPage refreshOn={["vm", "node"]} />;
   return (

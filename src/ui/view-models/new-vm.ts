@@ -1,32 +1,38 @@
-/** What the form for a new VM says, and the definition that says the same. */
-import type { VmDefinition } from "../../gen/roost/v1/vm.ts";
+/** The state of the Create VM form, and the request that it produces. */
+import type { CreateVmRequest, VmDefinition } from "../../gen/roost/v1/vm.ts";
 import { WINDOWS_PRESET } from "../../model/vm/windows.ts";
 import type { ApiError } from "../client/api.ts";
+import { parsePairs } from "../forms/form.ts";
 
+/** An empty string leaves the choice to the cluster, or omits the setting. */
 export interface Draft {
   name: string;
-  /** Empty: an empty disk. */
+  /** Empty for a blank disk. */
   image: string;
-  /** Where its disk is made. Empty: the API chooses. */
   pool: string;
-  /** Images in its CD drives, without those that are empty texts. */
+  /** The image in each CD drive. */
   cds: readonly string[];
-  /** Windows needs other devices. */
   isWindows: boolean;
-  firmware: "bios" | "uefi" | "uefi-secure";
+  firmware: string;
   tpm: boolean;
   cpus: number;
   memoryGib: number;
   diskGib: number;
   network: string;
+  ip: string;
   vdc: string;
-  /** A public key; empty: none. */
-  sshKey: string;
-  /** It runs again elsewhere if its node dies, if its disks allow it. */
-  recovers: boolean;
+  node: string;
+  /** `a=1, b=2` */
+  labels: string;
+  user: string;
+  password: string;
+  /** One public key per line. */
+  sshKeys: string;
+  userData: string;
+  ha: boolean;
 }
 
-/** What else the form says when somebody chooses Windows, or something else again. */
+/** Returns the values that change along with the guest OS. */
 export function osDefaults(draft: Draft, isWindows: boolean): Partial<Draft> {
   if (!isWindows) return { isWindows, firmware: "bios", tpm: false };
   const { machine, least } = WINDOWS_PRESET;
@@ -46,7 +52,24 @@ export const SIZES: readonly { cpus: number; memoryGib: number }[] = [
   { cpus: 4, memoryGib: 8 },
 ];
 
-/** What is the default is not said, so that the definition stays short. */
+export function toRequest(draft: Draft): CreateVmRequest {
+  return {
+    definitions: [toDefinition(draft)],
+    ...(draft.node !== "" && { node: draft.node }),
+    ...(draft.image !== "" && draft.password !== "" && { password: draft.password }),
+  };
+}
+
+function toContext({ user, sshKeys, userData }: Draft): NonNullable<VmDefinition["context"]> {
+  const keys = sshKeys.split("\n").flatMap((line) => line.trim() || []);
+  return {
+    ...(user.trim() !== "" && { user: user.trim() }),
+    ...(keys.length > 0 && { sshKeys: keys }),
+    ...(userData.trim() !== "" && { userData }),
+  };
+}
+
+/** Omits defaults, to keep the definition short. */
 export function toDefinition(draft: Draft): VmDefinition {
   const { machine, disk, nic } = WINDOWS_PRESET;
   const first = {
@@ -56,23 +79,25 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.isWindows ? disk : {}),
   };
   const cds = draft.cds.filter((image) => image !== "").map((image) => ({ image, device: "cdrom" }));
-  const isUsual = draft.network === "default" && !draft.isWindows;
+  const ip = draft.ip.trim();
+  const hasDefaultNic = draft.network === "default" && ip === "" && !draft.isWindows;
   return {
     name: draft.name,
     cpus: draft.cpus,
     memoryMib: Math.round(draft.memoryGib * 1024),
     disks: [first, ...cds],
-    ...(isUsual ? {} : { nics: [{ network: draft.network, ...(draft.isWindows ? nic : {}) }] }),
+    ...(hasDefaultNic ? {} : { nics: [{ network: draft.network, ...(ip !== "" && { ip }), ...(draft.isWindows ? nic : {}) }] }),
     ...(draft.isWindows ? { os: machine.os, clock: machine.clock } : {}),
     ...(draft.firmware === "bios" ? {} : { firmware: draft.firmware }),
     ...(draft.tpm ? { tpm: true } : {}),
-    ...(draft.image === "" ? {} : { context: draft.sshKey.trim() === "" ? {} : { sshKeys: [draft.sshKey.trim()] } }),
+    ...(draft.image === "" ? {} : { context: toContext(draft) }),
+    ...(draft.labels === "" ? {} : { labels: parsePairs("labels", draft.labels) }),
     ...(draft.vdc === "default" ? {} : { vdc: draft.vdc }),
-    ...(draft.recovers ? {} : { ha: { enabled: false } }),
+    ...(draft.ha ? {} : { ha: { enabled: false } }),
   };
 }
 
-/** Where in the form the faults of a definition's key are shown. */
+/** Maps the field of a validation error to an input. The first match wins. */
 const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^name/, "name"],
   [/^(cpus|memory)/, "size"],
@@ -81,12 +106,17 @@ const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^disks\[[1-9]/, "cd"],
   [/^(firmware|tpm|os)/, "machine"],
   [/^disks/, "disk"],
+  [/^nics\[0\]\.ip/, "ip"],
   [/^nics/, "network"],
-  [/^context/, "key"],
+  [/^node/, "node"],
+  [/^labels/, "labels"],
+  [/^(context\.)?password/, "password"],
+  [/^context\.user-data/, "userData"],
+  [/^context\.user/, "user"],
+  [/^context\.ssh-keys/, "sshKeys"],
 ];
-export type DraftField = "name" | "image" | "size" | "disk" | "pool" | "cd" | "machine" | "network" | "key" | "other";
+export type DraftField = keyof Draft | "size" | "disk" | "cd" | "machine" | "other";
 
-/** The faults that the API found, by their place in the form. */
 export function fieldErrors(refusal: ApiError | null): ReadonlyMap<DraftField, string> {
   const errors = new Map<DraftField, string>();
   for (const { field, message } of refusal?.fields ?? []) {

@@ -1,11 +1,11 @@
-/** Which VMs a list shows, and in which order. Both are texts in the address, so that a list can be linked. */
+/** Filters and sorts the VM list. Both settings are query parameters, so that a list can be linked to. */
 import { type VmRow, getVdcName } from "../client/store.ts";
 import { compareNames } from "../format/text.ts";
 import { vmBadge, needsAttention } from "./vm-state.ts";
 
 /**
- * True for the VMs that a filter means. Its words must all hold: `web` is part of the name, `10.0.0.7` an address, `state:runs`, `node:n4`, `vdc:shop`, `tier=front` a label,
- * `needs:someone` those that wait or are broken.
+ * Returns a predicate for a filter. All terms must match: `web` (part of the name), `10.0.0.7`, `state:running`, `node:n4`, `vdc:shop`,
+ * `tier=front` (a label), or `needs:attention`.
  */
 export function parseFilter(text: string): (vm: VmRow) => boolean {
   const tests = text.toLowerCase().split(/\s+/).filter(Boolean).map(parseTerm);
@@ -22,18 +22,17 @@ function parseTerm(word: string): (vm: VmRow) => boolean {
   return (vm) => vm.name.toLowerCase().includes(word) || vm.addresses.some(({ ip }) => ip === word);
 }
 
-/** Keys of labels keep their case, but a filter is written in any. */
+/** Label keys are case-sensitive, but filters are not. */
 function getLabel(vm: VmRow, key: string): string {
   return Object.entries(vm.definition?.labels ?? {}).find(([name]) => name.toLowerCase() === key)?.[1] ?? "";
 }
 
-export const COLUMNS = ["name", "state", "node", "cpus", "memory", "load", "since"] as const;
+export const COLUMNS = ["name", "state", "node", "cpus", "memory", "load", "uptime"] as const;
 export type Column = (typeof COLUMNS)[number];
 
-/** How busy the CPUs of each VM are, by its id; null: not known. */
+/** CPU usage by VM id; null if unknown. */
 type Loads = ReadonlyMap<string, number> | null;
 
-/** By what each column is ordered. */
 const SORT_KEYS: Record<Column, (vm: VmRow, loads: Loads) => string | number> = {
   name: () => 0,
   state: (vm) => vmBadge(vm).word,
@@ -41,10 +40,10 @@ const SORT_KEYS: Record<Column, (vm: VmRow, loads: Loads) => string | number> = 
   cpus: (vm) => vm.definition?.cpus ?? 0,
   memory: (vm) => vm.definition?.memoryMib ?? 0,
   load: (vm, loads) => loads?.get(vm.id) ?? -1,
-  since: (vm) => -vm.stateSinceMs,
+  uptime: (vm) => -(vm.startedAtMs || Infinity),
 };
 
-/** `memory`, or `-memory` for the largest first. Anything else is the order by name. */
+/** `memory`, or `-memory` for the largest first. Anything else sorts by name. */
 export function parseSortOrder(text: string): { column: Column; down: boolean } {
   const down = text.startsWith("-");
   const column = COLUMNS.find((name) => name === text.replace("-", "")) ?? "name";
@@ -53,7 +52,7 @@ export function parseSortOrder(text: string): { column: Column; down: boolean } 
 
 /** Sorts VMs that need attention first, whatever the chosen order. `vms` must be sorted by name. */
 export function sortVms(vms: readonly VmRow[], { column, down }: { column: Column; down: boolean }, loads: Loads): VmRow[] {
-  // Many VMs have the same key, so there is less to sort.
+  // Many VMs share a key, so sorting groups is faster than sorting VMs.
   const groups = [...Map.groupBy(vms, (vm) => SORT_KEYS[column](vm, loads))].sort(([a], [b]) =>
     typeof a === "number" ? a - Number(b) : compareNames(a, String(b)),
   );

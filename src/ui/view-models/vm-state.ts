@@ -1,106 +1,109 @@
-/** A VM's state in the words of the page. */
+/** How the web UI presents a VM's state and the actions that it allows. */
 import { computed } from "@preact/signals";
 import { allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
 import { send } from "../client/api.ts";
 import { nodes, type VmRow } from "../client/store.ts";
 import type { Shape } from "../components/basics.tsx";
-import { convertToGib, formatMemory, formatFree } from "../format/text.ts";
+import { convertToGib, formatMemory, formatFree, pluralize } from "../format/text.ts";
 import { freeMemoryMib } from "./sizes.ts";
 
 const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
-  pending: ["wait", "waits"],
-  prolog: ["go", "starts"],
-  boot: ["go", "starts"],
-  running: ["run", "runs"],
+  pending: ["wait", "pending"],
+  prolog: ["go", "starting"],
+  boot: ["go", "starting"],
+  running: ["run", "running"],
   paused: ["off", "paused"],
   suspended: ["off", "suspended"],
-  shutdown: ["go", "stops"],
-  epilog: ["go", "stops"],
+  shutdown: ["go", "stopping"],
+  epilog: ["go", "stopping"],
   stopped: ["off", "stopped"],
-  migrating: ["go", "moves"],
-  recovering: ["go", "recovers"],
+  migrating: ["go", "migrating"],
+  recovering: ["go", "recovering"],
   failed: ["bad", "failed"],
   unknown: ["bad", "unknown"],
 };
 
+export function formatState(state: string): string {
+  return BADGES[state]?.[1] ?? state;
+}
+
 export function vmBadge(vm: VmRow): { shape: Shape; word: string } {
-  if (isPending(vm)) return { shape: "wait", word: "waits" };
+  if (isPending(vm)) return { shape: "wait", word: "pending" };
   const [shape, word] = BADGES[vm.state] ?? (["off", vm.state] as const);
   return { shape, word };
 }
 
-/** It is wanted, and no node takes it. */
+/** The VM should be running, but no node can host it. */
 export function isPending(vm: VmRow): boolean {
   return vm.state === "pending" || (vm.state === "recovering" && vm.pendingReasons.length > 0);
 }
 
-/** Somebody has to look at it: it waits, is broken, or nobody knows where it is. */
 export function needsAttention(vm: VmRow): boolean {
   return isPending(vm) || vmBadge(vm).shape === "bad";
 }
 
-/** Why it waits, in one line. Each node's own reason is on the VM's page. */
+/** A one-line summary. The Where tab has the reason for each node. */
 export function pendingReason(vm: VmRow): string {
   const [first, ...others] = vm.pendingReasons;
-  if (first === undefined) return vm.reason || "The scheduler has not looked at it yet.";
+  if (first === undefined) return vm.reason || "Waiting for the scheduler.";
   const codes = vm.pendingReasons.map(({ code }) => code).filter((code) => code !== "node-not-ready");
   if (codes.join() === "memory")
-    return `No node${others.length === 0 ? "" : " that is ready"} has ${formatMemory(vm.definition?.memoryMib ?? 0)} free. ${mostFree.value}`;
+    return `No ${others.length === 0 ? "" : "available "}node has ${formatMemory(vm.definition?.memoryMib ?? 0)} of free memory. ${mostFree.value}`;
   return formatReasons(vm.pendingReasons);
 }
 
 export function formatReasons(reasons: VmRow["pendingReasons"]): string {
-  // That a node is not ready is no news, if there is another reason.
+  // "Node not ready" is only worth showing if it is the sole reason.
   const others = reasons.filter(({ code }) => code !== "node-not-ready");
   return convertToGib(
     (others.length > 0 ? others : reasons)
-      .map(({ nodes: many, detail }) => (many > 1 ? `${detail}, and ${many - 1} more alike` : detail))
+      .map(({ nodes: many, detail }) => (many > 1 ? `${detail} (and ${pluralize(many - 1, "more node")})` : detail))
       .join("; "),
   );
 }
 
 const mostFree = computed(() => {
   const [emptiest] = nodes.value.filter(({ state }) => state === "ready").toSorted((a, b) => freeMemoryMib(b) - freeMemoryMib(a));
-  return emptiest === undefined ? "" : `${emptiest.name} has most, ${formatFree(freeMemoryMib(emptiest))}.`;
+  return emptiest === undefined ? "" : `${emptiest.name} has the most (${formatFree(freeMemoryMib(emptiest))}).`;
 });
 
-/** The addresses that it has, the first one first. */
 export function vmAddresses(vm: VmRow): string[] {
   return vm.addresses.map(({ ip }) => ip);
 }
 
-// What can be done with a VM, as the API offers it.
-
 export interface VmActionSpec {
-  /** On the button. */
+  /** The button's text. */
   name: string;
-  /** `web1 is …`, once it has begun. */
-  done: string;
-  /** The action of the life cycle that has to be possible. Absent: it always is. */
+  /** The lifecycle action that the VM's state must allow, if any. */
   action?: VmAction;
-  /** Behind `/vms/ID`. */
+  /** Relative to `/vms/ID`. */
   path: string;
   body?: object;
 }
 
 export const VM_ACTIONS = {
-  start: { name: "Start", done: "starting", action: "start", path: "/start", body: {} },
-  stop: { name: "Stop", done: "stopping", action: "shutdown", path: "/shutdown", body: {} },
-  restart: { name: "Restart", done: "restarting", action: "restart", path: "/restart", body: {} },
-  pause: { name: "Pause", done: "paused", action: "pause", path: "/pause", body: {} },
-  unpause: { name: "Continue", done: "going on", action: "unpause", path: "/unpause", body: {} },
-  protect: { name: "Protect", done: "protected", path: "/protect", body: { protected: true } },
-  unprotect: { name: "Unprotect", done: "unprotected", path: "/protect", body: { protected: false } },
+  start: { name: "Start", action: "start", path: "/start", body: {} },
+  stop: { name: "Stop", action: "shutdown", path: "/shutdown", body: {} },
+  restart: { name: "Restart", action: "restart", path: "/restart", body: {} },
+  pause: { name: "Pause", action: "pause", path: "/pause", body: {} },
+  unpause: { name: "Resume", action: "unpause", path: "/unpause", body: {} },
+  protect: { name: "Enable deletion protection", path: "/protect", body: { protected: true } },
+  unprotect: { name: "Disable deletion protection", path: "/protect", body: { protected: false } },
 } as const satisfies Record<string, VmActionSpec>;
 
-/** Why a verb is not possible now; null: it is. */
+/** Returns why an action is unavailable, or null. */
 export function disabledReason(vm: VmRow, verb: Partial<VmActionSpec>): string | null {
-  if (verb.action === "delete" && vm.definition?.protected === true) return "it is protected";
+  if (verb.action === "delete" && vm.definition?.protected === true) return "deletion protection is enabled";
   const legal = allowedActions(vm.state as Parameters<typeof allowedActions>[0]);
-  return verb.action === undefined || legal.includes(verb.action) ? null : `it is ${vm.state}`;
+  return verb.action === undefined || legal.includes(verb.action) ? null : describeState(vm);
 }
 
-/** @throws Refusal */
+export function describeState(vm: VmRow): string {
+  if (vm.state === "unknown") return "the VM's state is unknown";
+  return vm.state === "failed" ? "the VM has failed" : `the VM is ${vmBadge(vm).word}`;
+}
+
+/** @throws ApiError */
 export function runVmAction(vm: VmRow, verb: VmActionSpec): Promise<unknown> {
   return send("POST", `/vms/${vm.id}${verb.path}`, verb.body);
 }

@@ -1,4 +1,4 @@
-/** Draws a form of ../forms: its fields with their faults, what would happen, and the same as a command and as a call of the API. */
+/** Renders a form from ../forms: its fields and their errors, the dry run, and the equivalent CLI command and API call. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
@@ -10,12 +10,11 @@ import { navigate } from "../../router.ts";
 import { formatCurl, withInput } from "../../format/shell-commands.ts";
 import { formatNames } from "../../format/text.ts";
 import { showForm } from "./button.tsx";
-import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand } from "../basics.tsx";
-import { FieldError } from "./fields.tsx";
+import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand, Prose } from "../basics.tsx";
+import { FormInput } from "./input.tsx";
 
-/** The plan follows the form after this pause. */
 const DEBOUNCE_MS = 200;
-/** Of effects and of events. */
+/** Longer lists of effects or events are truncated. */
 const MAX_LINES = 8;
 
 type Values = Record<string, string>;
@@ -24,7 +23,7 @@ function mapFields({ fields }: Form, valueOf: (field: FormField, key: string) =>
   return Object.fromEntries(Object.entries(fields).map(([key, field]) => [key, valueOf(field, key)]));
 }
 
-/** Returns the answer or the refusal. What the form itself finds wrong looks like a refusal of the API. */
+/** Returns the response or the error. Client-side validation errors are converted to API errors. */
 async function attempt(form: Form, values: Values, plan: boolean): Promise<unknown> {
   try {
     const { method, path, body } = form.call(values);
@@ -41,10 +40,10 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
   const shown = useSignal<{ about: string; text: string } | null>(null);
   useLayoutEffect(() => {
     dialog.current?.showModal();
-    // Typing replaces the first value, as it does in a field that the Tab key has reached.
+    // Typing replaces the first value, as it would after tabbing into the field.
     if (document.activeElement instanceof HTMLInputElement) document.activeElement.select();
   }, []);
-  // This way the browser gives the focus back to the button that opened it.
+  // Closing it natively returns the focus to the button that opened it.
   const close = (): void => dialog.current?.close();
   const done = (answer: unknown, values: Values): void => {
     shown.value = form.oneTimeSecret?.(answer as never) ?? null;
@@ -77,31 +76,52 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
   );
 }
 
-/** What would happen, in sentences. The events are told where nothing else says it. */
-function describeDryRun(form: Form, { response, effects, events }: DryRunResult): string[] {
-  const some = (lines: string[]): string[] =>
+interface DryRunReport {
+  lines: string[];
+  warnings: string[];
+}
+
+/** Falls back to the raw events if neither the form nor the effects describe the change. */
+function describeDryRun(form: Form, { response, effects, events }: DryRunResult): DryRunReport {
+  const truncate = (lines: string[]): string[] =>
     lines.length > MAX_LINES ? [...lines.slice(0, MAX_LINES - 1), `And ${lines.length - MAX_LINES + 1} more.`] : lines;
   const summary = [
     ...(form.plan?.(response as never) ?? []),
-    ...some(effects.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
+    ...truncate(effects.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
   ];
-  const warnings = (form.warnings?.(response as never) ?? []).map((warning) => `Warning: ${warning}`);
-  if (summary.length > 0) return [...summary, ...warnings];
-  if (events.length === 0) return ["Nothing: it is like this already."];
-  const eventLines = some(
+  const warnings = form.warnings?.(response as never) ?? [];
+  if (summary.length > 0) return { lines: summary, warnings };
+  if (events.length === 0) return { lines: ["Nothing would change."], warnings };
+  const eventLines = truncate(
     events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`),
   );
-  return [...eventLines, ...(events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind)) ? [] : ["No VM is changed."]), ...warnings];
+  const affectsVms = events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind));
+  return { lines: [...eventLines, ...(affectsVms ? [] : ["No VMs would be affected."])], warnings };
+}
+
+function DryRunLines({ lines, warnings }: DryRunReport): JSX.Element {
+  return (
+    <>
+      {lines.map((line) => (
+        <p key={line}>{line.split(/`([^`]+)`/).map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part))}</p>
+      ))}
+      {warnings.map((warning) => (
+        <p key={warning}>
+          <b class="st wait">Warning:</b> <Prose text={warning} />
+        </p>
+      ))}
+    </>
+  );
 }
 
 function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {
   const initial = mapFields(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? "");
   const typed = useSignal({ ...initial, ...form.typed });
   const confirmation = useSignal("");
-  /** The plan or the refusal, with the values that it is for. */
-  const outcome = useSignal<{ of: Values; is: ApiError | string[] } | null>(null);
+  /** The latest dry run or error, and the values that produced it. */
+  const outcome = useSignal<{ of: Values; is: ApiError | DryRunReport } | null>(null);
   const isSent = useSignal(false);
-  /** Counts what was typed and sent. A plan that was asked for before is not shown. */
+  /** Incremented on every edit and submit, so that outdated dry runs are discarded. */
   const turn = useRef(0);
   const fields = Object.entries(form.fields);
   const values = mapFields(form, ({ isSecret }, key) => (isSecret ? typed.value[key] : typed.value[key]?.trim()) ?? "");
@@ -119,18 +139,18 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
     const timer = setTimeout(() => void plan(), own === 0 ? 0 : DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [typed.value]);
-  const say = (key: string, value: string): void => {
+  const setValue = (key: string, value: string): void => {
     turn.current++;
     typed.value = { ...typed.value, [key]: value };
   };
   const isFresh = outcome.value?.of === typed.value;
   const obstacles: [is: boolean, why: string][] = [
-    [isSent.value, "it is under way"],
+    [isSent.value, "the request is in progress"],
     [missing.length > 0, `fill in ${formatNames(missing)}`],
-    [isUnchanged, "nothing is changed yet"],
-    [hasPlan && isFresh && outcome.value?.is instanceof ApiError && !outcome.value.is.isTransient, "it would be refused"],
-    [form.isFinal === true && !isFresh, "the plan is not there yet"],
-    [confirmation.value.trim() !== (form.confirms ?? ""), `type ${form.confirms}`],
+    [isUnchanged, "nothing has changed yet"],
+    [hasPlan && isFresh && outcome.value?.is instanceof ApiError && !outcome.value.is.isTransient, "the dry run failed"],
+    [form.isFinal === true && !isFresh, "the dry run has not finished yet"],
+    [confirmation.value.trim() !== (form.confirms ?? ""), `type ${form.confirms} to confirm`],
   ];
   const blocked = obstacles.find(([is]) => is)?.[1] ?? null;
   const submit = async (): Promise<void> => {
@@ -141,7 +161,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
     if (answer instanceof ApiError) outcome.value = { of: typed.value, is: answer };
     else done(answer, values);
   };
-  // An old plan stays until the next one is there, so that nothing flickers.
+  // The previous dry run stays until the next one arrives, to avoid flicker.
   const shown = hasPlan || isFresh ? (outcome.value?.is ?? null) : null;
   const refusal = shown instanceof ApiError ? shown : null;
   const isTaken = refusal?.reason === "EXISTS" && Object.hasOwn(form.fields, "name");
@@ -149,6 +169,12 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
     isTaken ? [{ field: "name", message: refusal.message }] : (refusal?.fields ?? []),
     ({ field }) => fields.find(([key, one]) => (one.faults ?? new RegExp(`\\b${key}\\b`)).test(field))?.[0],
   );
+  const hasFormError = refusal !== null && (errors.size === 0 || errors.has(undefined));
+  const waitingFor = isUnchanged
+    ? "Change a value to preview the result."
+    : missing.length > 0
+      ? `Fill in ${formatNames(missing)} to preview the result.`
+      : "Fix the errors above to preview the result.";
   return (
     <form
       class="stack"
@@ -159,7 +185,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
     >
       <div class="even gapped" hidden={fields.length === 0 && form.confirms === undefined}>
         {fields.map(([key, field]) => (
-          <Input
+          <FormInput
             key={key}
             id={`form-${key}`}
             field={field}
@@ -168,37 +194,42 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
               .get(key)
               ?.map(({ message }) => message)
               .join("; ")}
-            onChange={(value) => say(key, value)}
+            onChange={(value) => setValue(key, value)}
           />
         ))}
         {form.confirms !== undefined && (
-          <Input
+          <FormInput
             id="form-confirmation"
             field={{ label: `Type ${form.confirms} to confirm` }}
             value={confirmation.value}
-            error={undefined}
             onChange={(value) => (confirmation.value = value)}
           />
         )}
       </div>
+      {/* It has a minimum height, so that the buttons rarely move while the user is aiming at them. */}
+      {form.plan !== null && !hasFormError && (
+        <div class="dry-run" role="status">
+          <b>Dry run</b>
+          {!hasPlan || refusal !== null ? (
+            <p class="soft">{waitingFor}</p>
+          ) : shown === null ? (
+            <Skeleton lines={1} />
+          ) : (
+            <DryRunLines {...(shown as DryRunReport)} />
+          )}
+        </div>
+      )}
+      {hasFormError && <ErrorMessage what="This change is not possible." error={refusal} />}
       <div class="acts">
         <Action kind="main" reads blocked={blocked} onClick={() => void submit()}>
           {form.verb}
         </Action>
-        {/* The key that has opened the form may still be down. */}
+        {/* The key that opened the form may still be held down, and must not confirm it. */}
         <button type="button" onClick={close} autofocus={form.isFinal === true && form.confirms === undefined && fields.length === 0}>
-          Not now
+          Cancel
         </button>
         <input type="submit" hidden />
       </div>
-      {/* Below the buttons, so that they do not move while somebody aims at them. */}
-      {hasPlan && refusal === null && (
-        <div role="status">
-          <b>What would happen</b>
-          {Array.isArray(shown) ? shown.map((line) => <p key={line}>{line}</p>) : <Skeleton lines={1} />}
-        </div>
-      )}
-      {(errors.size === 0 || errors.has(undefined)) && <ErrorMessage what="This is not possible." error={refusal} />}
       <EquivalentCommand texts={equivalentCommands(form, values)} hasYaml={form.yaml !== undefined} />
     </form>
   );
@@ -211,37 +242,7 @@ function equivalentCommands(form: Form, values: Values): string[] {
     const yaml = form.yaml?.(open) ?? null;
     return [form.command(open), ...(yaml === null ? [] : [withInput(yaml.command, yaml.text)]), formatCurl(method, path, body)];
   } catch (error) {
-    if (error instanceof RoostError) return ["# Something in the form is not right yet."];
+    if (error instanceof RoostError) return ["# Fix the errors in the form to see the command."];
     throw error;
   }
-}
-
-interface InputProps {
-  id: string;
-  field: FormField;
-  value: string;
-  error: string | undefined;
-  onChange: (value: string) => void;
-}
-
-function Input({ id, field: { label, options, placeholder, isSecret, isWide }, value, error, onChange }: InputProps): JSX.Element {
-  const common = { id, value, "aria-invalid": error !== undefined, "aria-describedby": error && `${id}-fault` };
-  const kind = isSecret ? ({ type: "password", autocomplete: "new-password" } as const) : { autocomplete: "off" };
-  return (
-    <div class={isWide ? "field wide" : "field"}>
-      <label for={id}>{label}</label>
-      {options === undefined ? (
-        <input {...common} {...kind} placeholder={placeholder} onInput={(event) => onChange(event.currentTarget.value)} />
-      ) : (
-        <select {...common} onChange={(event) => onChange(event.currentTarget.value)}>
-          {Object.entries(options).map(([key, text]) => (
-            <option key={key} value={key}>
-              {text}
-            </option>
-          ))}
-        </select>
-      )}
-      <FieldError id={`${id}-fault`} text={error} />
-    </div>
-  );
 }

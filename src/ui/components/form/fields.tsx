@@ -1,14 +1,13 @@
-/** Fields of forms, and changes that are sent with their refusal beside them. */
+/** Basic form fields, and a hook that submits a change and renders its error. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { ApiError, send } from "../../client/api.ts";
-import { ErrorMessage } from "../basics.tsx";
+import { ErrorMessage, Prose } from "../basics.tsx";
 
-/** What is wrong with a field stands below it. */
 export function FieldError({ text, id }: { text: string | undefined; id?: string }): JSX.Element | null {
   return text === undefined ? null : (
     <span class="st bad" id={id}>
-      {text}
+      <Prose text={text} period={false} />
     </span>
   );
 }
@@ -33,14 +32,13 @@ export function Field({ id, label, error, children }: FieldProps): JSX.Element {
 interface TextFieldProps extends Omit<FieldProps, "children"> {
   value: Signal<string>;
   placeholder?: string;
-  /** A password: it is not shown. */
   isSecret?: true;
-  /** What the browser may fill in; absent: nothing. */
+  /** Defaults to `off`. */
   autocomplete?: string;
   required?: boolean;
 }
 
-/** One line of text, kept in a signal. */
+/** A single-line input bound to a signal. */
 export function TextField({ id, label, error, value, autocomplete = "off", isSecret, ...input }: TextFieldProps): JSX.Element {
   return (
     <Field id={id} label={label} error={error}>
@@ -57,11 +55,11 @@ export function TextField({ id, label, error, value, autocomplete = "off", isSec
 }
 
 export interface Submitter {
-  /** Sends a change. Returns whether it was taken; if not, `refused` says why. */
+  /** Returns whether the request succeeded. If not, `refused` shows `failed` and the error. */
   submit: (failed: string, method: string, path: string, body?: object) => Promise<boolean>;
-  /** The same for what takes more than one request. */
+  /** Like `submit`, for an action that takes several requests. */
   run: (failed: string, act: () => Promise<unknown>) => Promise<boolean>;
-  /** Why the last change was not taken. */
+  /** The error of the last submit. */
   refused: JSX.Element | null;
 }
 

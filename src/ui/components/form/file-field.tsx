@@ -1,4 +1,4 @@
-/** Takes a file that is dropped or chosen, and shows how much of it was sent. */
+/** A file picker and drop zone that shows upload progress. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import type { TransferRate } from "../../../base/async/transfer-rate.ts";
@@ -10,11 +10,11 @@ export interface UploadProgress {
 }
 
 interface FileFieldProps {
-  /** What is wanted: `an image file`. */
+  /** Completes "Drop … here": `an image file`. */
   what: string;
   file: File | null;
   onFile: (file: File) => void;
-  /** Null: it is not being sent. */
+  /** null unless an upload is in progress. */
   sent: UploadProgress | null;
 }
 
@@ -37,7 +37,7 @@ export function FileField({ what, file, onFile, sent }: FileFieldProps): JSX.Ele
         isOver.value = false;
         const files = event.dataTransfer?.files ?? null;
         const input = event.currentTarget.querySelector("input");
-        // So it shows the file's name, as if it had been chosen there.
+        // Makes the native input show the dropped file's name.
         if (input !== null && sent === null) input.files = files;
         take(files);
       }}
@@ -48,14 +48,14 @@ export function FileField({ what, file, onFile, sent }: FileFieldProps): JSX.Ele
         type="file"
         disabled={sent !== null}
         ref={(input) => {
-          // The page has forgotten the file, and only this can make the browser forget it.
+          // A file input cannot be controlled, only cleared.
           if (input !== null && file === null) input.value = "";
         }}
         onChange={(event) => take(event.currentTarget.files)}
       />
       {file !== null && sent !== null && (
         <>
-          <progress value={sent.bytes} max={file.size} aria-label={`${file.name} is sent`} />
+          <progress value={sent.bytes} max={file.size} aria-label={`Uploading ${file.name}`} />
           <span class="soft">{formatProgress(file.size, sent)}</span>
         </>
       )}
@@ -65,7 +65,7 @@ export function FileField({ what, file, onFile, sent }: FileFieldProps): JSX.Ele
 
 function formatProgress(total: number, { bytes, speed }: UploadProgress): string {
   const share = `${formatFileSize(bytes)} of ${formatFileSize(total)}`;
-  return speed === null ? share : `${share}, ${formatFileSize(speed.bytesPerSecond)} per second, ${formatAge(speed.leftMs)} left`;
+  return speed === null ? share : `${share}, ${formatFileSize(speed.bytesPerSecond)}/s, ${formatAge(speed.leftMs)} left`;
 }
 
 function formatFileSize(bytes: number): string {

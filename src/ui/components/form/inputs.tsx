@@ -1,4 +1,4 @@
-/** Inputs that look like what they choose, and one for a number. */
+/** Radio buttons styled as tiles, and a number input. */
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { FieldError, Field, type FieldProps } from "./fields.tsx";
@@ -39,23 +39,23 @@ export function NumberInput({
   id,
   label,
   value,
-  say,
+  onChange,
   error,
 }: {
   id: string;
   label: string;
   value: number;
-  say: (value: number) => void;
+  onChange: (value: number) => void;
   error?: string | undefined;
 }): JSX.Element {
-  // What is typed stays as it is: "0." and an empty field are on their way to a number.
+  // Uncontrolled, so that partial input such as "0." or an empty field is not overwritten.
   const input = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => {
     if (input.current !== null && (input.current.valueAsNumber || 0) !== value) input.current.valueAsNumber = value;
   }, [value]);
   return (
     <Field id={id} label={label} error={error}>
-      <input ref={input} id={id} type="number" min="0" step="any" onInput={(event) => say(event.currentTarget.valueAsNumber || 0)} />
+      <input ref={input} id={id} type="number" min="0" step="any" onInput={(event) => onChange(event.currentTarget.valueAsNumber || 0)} />
     </Field>
   );
 }

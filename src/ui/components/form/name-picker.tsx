@@ -1,4 +1,4 @@
-/** Chooses one of any number of names: from a list if they are few, else by typing. */
+/** Picks one name: from a select if there are few, otherwise from an input with suggestions. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useId } from "preact/hooks";
@@ -8,10 +8,10 @@ const MAX_OPTIONS = 50;
 interface NamePickerProps {
   /** For screen readers. */
   label: string;
-  /** Stands in it while nothing is chosen. */
+  /** The placeholder. */
   empty: string;
   names: readonly string[];
-  /** Absent: it is empty again after each choice. */
+  /** If omitted, the picker resets after each pick. */
   value?: string;
   onPick: (name: string) => void;
 }

@@ -1,89 +1,124 @@
-/** The bar at the bottom: how many VMs are chosen, what can be done with them, and what came of it for each. */
+/** The bar below the VM list that starts, stops or restarts the selected VMs, and reports the result. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { ApiError } from "../../client/api.ts";
 import { type VmRow, getVdcName, vms } from "../../client/store.ts";
 import { pluralize, formatNames } from "../../format/text.ts";
 import { runVmAction, disabledReason, VM_ACTIONS, type VmActionSpec } from "../../view-models/vm-state.ts";
 import { Action } from "../basics.tsx";
 
-/** Calls at the same time. */
 const CONCURRENCY = 8;
-const BULK_ACTIONS = [VM_ACTIONS.start, VM_ACTIONS.stop, VM_ACTIONS.restart] as const;
+const MAX_NAMES_TO_CONFIRM = 30;
 
-interface Result {
-  verb: VmActionSpec;
-  done: string[];
-  refused: { vm: VmRow; why: string }[];
+interface BulkAction extends VmActionSpec {
+  progress: string;
+  /** Set if the action needs confirmation. Completes "Asks each guest to". */
+  guestRequest?: string;
 }
 
-export function BulkActions({ chosen }: { chosen: Signal<ReadonlySet<string>> }): JSX.Element | null {
+const BULK_ACTIONS: readonly BulkAction[] = [
+  { ...VM_ACTIONS.start, progress: "Starting" },
+  { ...VM_ACTIONS.stop, progress: "Stopping", guestRequest: "shut down" },
+  { ...VM_ACTIONS.restart, progress: "Restarting", guestRequest: "reboot" },
+];
+
+interface Batch {
+  action: BulkAction;
+  targets: readonly VmRow[];
+}
+
+interface Result {
+  action: BulkAction;
+  accepted: string[];
+  failed: { vm: VmRow; reason: string }[];
+}
+
+export function BulkActions({ selected }: { selected: Signal<ReadonlySet<string>> }): JSX.Element | null {
   const result = useSignal<Result | null>(null);
+  const unconfirmed = useSignal<Batch | null>(null);
   const busy = useSignal(false);
-  const all = [...chosen.value].flatMap((id) => vms.value.get(id) ?? []);
-  const run = async (verb: VmActionSpec, targets: readonly VmRow[]): Promise<void> => {
+  const all = [...selected.value].flatMap((id) => vms.value.get(id) ?? []);
+  const run = async (batch: Batch): Promise<void> => {
     busy.value = true;
-    result.value = await actOnAll(verb, targets);
+    result.value = await runBatch(batch);
     busy.value = false;
-    chosen.value = new Set();
+    selected.value = new Set();
   };
-  if (result.value !== null && all.length === 0) return <Outcome result={result.value} again={run} close={() => (result.value = null)} />;
+  if (result.value !== null && all.length === 0) return <Outcome result={result.value} retry={run} close={() => (result.value = null)} />;
   if (all.length === 0) return null;
   return (
-    <div class="float" role="region" aria-label="With the chosen VMs">
-      <b>{all.length} chosen</b>
-      {BULK_ACTIONS.map((verb) => {
-        const able = all.filter((vm) => disabledReason(vm, verb) === null);
-        const reason = busy.value ? "something else is under way" : able.length === 0 ? "none of them can do this now" : null;
+    <div class="float" role="region" aria-label="Actions for the selected VMs">
+      <b>{all.length} selected</b>
+      {BULK_ACTIONS.map((action) => {
+        const targets = all.filter((vm) => disabledReason(vm, action) === null);
+        const blocked = busy.value ? "another action is in progress" : targets.length === 0 ? "it applies to none of these VMs" : null;
+        const batch = { action, targets };
         return (
-          <Action key={verb.name} vdc={commonVdc(all)} blocked={reason} onClick={() => void run(verb, able)}>
-            {verb.name}
-            {able.length < all.length && able.length > 0 ? ` ${able.length}` : ""}
+          <Action
+            key={action.name}
+            vdc={findCommonVdc(all)}
+            blocked={blocked}
+            onClick={() => void (action.guestRequest === undefined ? run(batch) : (unconfirmed.value = batch))}
+          >
+            {action.name}
+            {targets.length < all.length && targets.length > 0 ? ` ${targets.length}` : ""}
           </Action>
         );
       })}
-      <button type="button" class="plain" onClick={() => (chosen.value = new Set())}>
+      <button type="button" class="plain" onClick={() => (selected.value = new Set())}>
         Clear
       </button>
+      {unconfirmed.value !== null && <Confirmation batch={unconfirmed.value} run={run} closed={() => (unconfirmed.value = null)} />}
     </div>
   );
 }
 
-/** The vdc that all of them are in; null: there are several. */
-function commonVdc(vms: readonly VmRow[]): string | null {
+function Confirmation({ batch, run, closed }: { batch: Batch; run: (batch: Batch) => Promise<void>; closed: () => void }): JSX.Element {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+  const title = `${batch.action.name} ${pluralize(batch.targets.length, "VM")}`;
+  const names = batch.targets.map(({ name }) => name);
+  return (
+    <dialog ref={dialog} aria-labelledby="bulk-title" onClose={closed}>
+      <form method="dialog" class="stack">
+        <div>
+          <h2 id="bulk-title">{title}</h2>
+          <p class="soft">Asks each guest to {batch.action.guestRequest} cleanly.</p>
+        </div>
+        <p>{formatNames(names, MAX_NAMES_TO_CONFIRM)}</p>
+        <div class="acts">
+          <button type="submit" class="main" onClick={() => void run(batch)}>
+            {title}
+          </button>
+          <button type="submit" autofocus>
+            Cancel
+          </button>
+        </div>
+      </form>
+    </dialog>
+  );
+}
+
+/** Returns null if the VMs are in different vdcs. */
+function findCommonVdc(vms: readonly VmRow[]): string | null {
   const [vdc = null, ...others] = new Set(vms.map(getVdcName));
   return others.length === 0 ? vdc : null;
 }
 
-function Outcome({
-  result,
-  again,
-  close,
-}: {
-  result: Result;
-  again: (verb: VmActionSpec, vms: VmRow[]) => Promise<void>;
-  close: () => void;
-}): JSX.Element {
-  const { verb, done, refused } = result;
-  const verbForm = done.length === 1 ? "is" : "are";
+function Outcome({ result, retry, close }: { result: Result; retry: (batch: Batch) => Promise<void>; close: () => void }): JSX.Element {
+  const { action, accepted, failed } = result;
+  const targets = failed.map(({ vm }) => vm);
   return (
     <div class="float" role="status">
       <span>
-        {done.length > 0 && `${done.length > 3 ? pluralize(done.length, "VM") : formatNames(done)} ${verbForm} ${verb.done}. `}
-        {refused.slice(0, 3).map(({ vm, why }) => `${vm.name} is not: ${why}. `)}
-        {refused.length > 3 && `${refused.length - 3} more are not. `}
+        {accepted.length > 0 && `${action.progress} ${accepted.length > 3 ? pluralize(accepted.length, "VM") : formatNames(accepted)}. `}
+        {failed.slice(0, 3).map(({ vm, reason }) => `Could not ${action.name.toLowerCase()} ${vm.name}: ${reason}. `)}
+        {failed.length > 3 && `${failed.length - 3} more failed. `}
       </span>
-      {refused.length > 0 && (
-        <Action
-          vdc={commonVdc(refused.map(({ vm }) => vm))}
-          onClick={() =>
-            void again(
-              verb,
-              refused.map(({ vm }) => vm),
-            )
-          }
-        >
-          Try {refused.length === 1 ? refused[0]?.vm.name : `these ${refused.length}`} again
+      {failed.length > 0 && (
+        <Action vdc={findCommonVdc(targets)} onClick={() => void retry({ action, targets })}>
+          Retry {targets.length === 1 ? targets[0]?.name : pluralize(targets.length, "VM")}
         </Action>
       )}
       <button type="button" class="plain" onClick={close}>
@@ -93,20 +128,20 @@ function Outcome({
   );
 }
 
-async function actOnAll(verb: VmActionSpec, targets: readonly VmRow[]): Promise<Result> {
-  const result: Result = { verb, done: [], refused: [] };
+async function runBatch({ action, targets }: Batch): Promise<Result> {
+  const result: Result = { action, accepted: [], failed: [] };
   const queue = [...targets];
-  const lane = async (): Promise<void> => {
+  const work = async (): Promise<void> => {
     for (let vm = queue.shift(); vm !== undefined; vm = queue.shift()) {
       try {
-        await runVmAction(vm, verb);
-        result.done.push(vm.name);
+        await runVmAction(vm, action);
+        result.accepted.push(vm.name);
       } catch (error) {
         if (!(error instanceof ApiError)) throw error;
-        result.refused.push({ vm, why: error.message });
+        result.failed.push({ vm, reason: error.message });
       }
     }
   };
-  await Promise.all(Array.from({ length: CONCURRENCY }, lane));
+  await Promise.all(Array.from({ length: CONCURRENCY }, work));
   return result;
 }

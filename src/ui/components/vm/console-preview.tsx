@@ -1,4 +1,4 @@
-/** The last lines of a VM's serial console, as they were when its page was opened or its state changed. A panic or a full disk often stands there. */
+/** The tail of a VM's serial console, which often shows a panic or a full disk. It is reloaded when the VM's state changes. */
 import type { JSX } from "preact";
 import type { CreateConsoleTicketResponse__Output } from "../../../gen/roost/v1/console.ts";
 import { send } from "../../client/api.ts";
@@ -8,10 +8,10 @@ import { hasQuorum, hasRole, useLoader, getVdcName, type Vm } from "../../client
 const LINES = 14;
 
 async function readOutput({ id }: Vm, left: AbortSignal): Promise<string> {
-  const wish = { kind: "serial", noFollow: true };
-  const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", `/vms/${id}/console-tickets`, wish, left);
+  const request = { kind: "serial", noFollow: true };
+  const { ticket } = await send<CreateConsoleTicketResponse__Output>("POST", `/vms/${id}/console-tickets`, request, left);
   const socket = new WebSocket(`wss://${location.host}/v1/console?ticket=${ticket}`);
-  // A browser complains about one that is closed before it is open.
+  // Browsers log an error if a socket is closed before it has opened.
   socket.addEventListener("open", () => (left.aborted ? socket.close() : left.addEventListener("abort", () => socket.close())));
   const parts: Blob[] = [];
   socket.addEventListener("message", ({ data }: MessageEvent<string | Blob>) => void (typeof data === "string" || parts.push(data)));
@@ -26,7 +26,7 @@ export function LastOutput({ vm }: { vm: Vm }): JSX.Element | null {
   if (text === null || text === "") return null;
   return (
     <section class="stack">
-      <h2>What it printed last</h2>
+      <h2>Recent console output</h2>
       <pre class="screen" tabIndex={0}>
         {text}
       </pre>

@@ -1,23 +1,31 @@
-/** The fields of the form for a new VM, each with its faults. */
-import { useSignal } from "@preact/signals";
+/** The fields of the Create VM form. */
+import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { HaVerdict__Output } from "../../../gen/roost/v1/vm.ts";
 import { type Draft, osDefaults, type DraftField, SIZES } from "../../view-models/new-vm.ts";
-import { hasRole, useQuery } from "../../client/store.ts";
-import { formatMemory } from "../../format/text.ts";
+import { hasRole, nodes, useQuery } from "../../client/store.ts";
+import { formatFree, formatMemory } from "../../format/text.ts";
+import { choices, type FormField } from "../../forms/form.ts";
+import { listVmLabels } from "../../view-models/labels.ts";
+import { freeMemoryMib } from "../../view-models/sizes.ts";
+import { FIRMWARES } from "../../view-models/vm-hardware.ts";
+import { Prose } from "../basics.tsx";
+import { FormInput } from "../form/input.tsx";
 import { FieldError, Field } from "../form/fields.tsx";
 import { RadioGroup, NumberInput, RadioOption } from "../form/inputs.tsx";
+
+type TextKey = { [Key in keyof Draft]: Draft[Key] extends string ? Key : never }[keyof Draft];
 
 interface FieldsProps {
   draft: Draft;
   onChange: (part: Partial<Draft>) => void;
-  /** Size in bytes; 0: not known yet. */
+  /** Sizes are in bytes, and 0 during an import. */
   images: readonly { name: string; size: number }[];
-  /** Where the API would make the disk. Empty: that is not known. */
+  /** The pool that the dry run chose; empty if unknown. */
   plannedPool: string;
-  /** From the dry run; null until it has answered. */
+  /** From the dry run; null until it returns. */
   haVerdict: HaVerdict__Output | null;
   errors: ReadonlyMap<DraftField, string>;
 }
@@ -31,6 +39,20 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
   const isOther = useSignal(false);
   const first = useRef<HTMLInputElement>(null);
   useEffect(() => first.current?.focus(), []);
+  const labels = useComputed(listVmLabels);
+  const input = (key: TextKey, field: FormField): JSX.Element => (
+    <FormInput id={key} field={field} value={draft[key]} error={errors.get(key)} onChange={(value) => onChange({ [key]: value })} />
+  );
+  const hosts = nodes.value.filter(({ state, witness }) => state === "ready" && !witness);
+  const nodeOptions = {
+    "": "Automatic",
+    ...Object.fromEntries(hosts.map((node) => [node.name, `${node.name} (${formatFree(freeMemoryMib(node))} free)`])),
+  };
+  const poolOptions = {
+    "": draft.pool === "" && plannedPool !== "" ? `Automatic (${plannedPool})` : "Automatic",
+    ...Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`])),
+  };
+  const networkOptions = { default: "default", ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])) };
   return (
     <>
       <Field id="name" label="Name" error={errors.get("name")}>
@@ -50,10 +72,10 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             checked={draft.image === image.name}
             pick={() => onChange({ image: image.name })}
             text={image.name}
-            small={image.size === 0 ? "arrives" : formatMemory(image.size / 2 ** 20)}
+            small={image.size === 0 ? "importing" : formatMemory(image.size / 2 ** 20)}
           />
         ))}
-        <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="an empty disk" />
+        <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="blank disk or ISO" />
       </RadioGroup>
       {draft.image === "" && (
         <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} error={errors.get("cd")} />
@@ -72,86 +94,69 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             small={`${size.memoryGib} GiB`}
           />
         ))}
-        <RadioOption group="size" checked={isOther.value || !isListed} pick={() => (isOther.value = true)} text="Other" small="" />
+        <RadioOption group="size" checked={isOther.value || !isListed} pick={() => (isOther.value = true)} text="Custom" small="" />
       </RadioGroup>
       {(isOther.value || !isListed) && (
         <div class="even gapped">
-          <NumberInput id="cpus" label="CPUs" value={draft.cpus} say={(cpus) => onChange({ cpus })} />
-          <NumberInput id="memory" label="Memory, GiB" value={draft.memoryGib} say={(memoryGib) => onChange({ memoryGib })} />
+          <NumberInput id="cpus" label="CPUs" value={draft.cpus} onChange={(cpus) => onChange({ cpus })} />
+          <NumberInput id="memory" label="Memory (GiB)" value={draft.memoryGib} onChange={(memoryGib) => onChange({ memoryGib })} />
         </div>
       )}
       <div class="even gapped">
         <NumberInput
           id="disk"
-          label="Disk, GiB"
+          label="Disk (GiB)"
           value={draft.diskGib}
-          say={(diskGib) => onChange({ diskGib })}
+          onChange={(diskGib) => onChange({ diskGib })}
           error={errors.get("disk")}
         />
-        {(pools.length > 1 || errors.has("pool")) && (
-          <Field id="pool" label="In pool" error={errors.get("pool")}>
-            <select id="pool" value={draft.pool} onChange={(event) => onChange({ pool: event.currentTarget.value })}>
-              <option value="">the usual one{draft.pool === "" && plannedPool !== "" && `: ${plannedPool}`}</option>
-              {pools.map(({ name, shared }) => (
-                <option key={name} value={name}>
-                  {name}, {shared ? "on all nodes" : "on one node"}
-                </option>
-              ))}
-            </select>
-          </Field>
-        )}
-        <Field id="network" label="Network" error={errors.get("network")}>
-          <select id="network" value={draft.network} onChange={(event) => onChange({ network: event.currentTarget.value })}>
-            {!networks.some((network) => network.name === "default") && <option>default</option>}
-            {networks.map((network) => (
-              <option key={network.id} value={network.name}>
-                {network.name}, {network.subnet}
-              </option>
-            ))}
-          </select>
-        </Field>
-        {vdcs.length > 1 && (
-          <Field id="vdc" label="Virtual datacenter">
-            <select id="vdc" value={draft.vdc} onChange={(event) => onChange({ vdc: event.currentTarget.value })}>
-              {vdcs.map(({ name: vdc }) => (
-                <option key={vdc}>{vdc}</option>
-              ))}
-            </select>
-          </Field>
-        )}
+        {(pools.length > 1 || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
+        {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
+        {hosts.length > 0 && input("node", { label: "Node", options: nodeOptions })}
+      </div>
+      <div class="even gapped">
+        {input("network", { label: "Network", options: networkOptions })}
+        {input("ip", { label: "IP address", placeholder: "Automatic" })}
       </div>
       <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />
       {draft.image !== "" && (
-        <Field id="key" label="SSH key that may log in" error={errors.get("key")}>
-          <input
-            id="key"
-            autocomplete="off"
-            placeholder="ssh-ed25519 AAAA… ada@laptop"
-            value={draft.sshKey}
-            onInput={(event) => onChange({ sshKey: event.currentTarget.value })}
-          />
-        </Field>
+        <section class="stack">
+          <h2>Login (cloud-init)</h2>
+          <div class="even gapped">
+            {input("user", { label: "User", placeholder: "The image's default user" })}
+            {input("password", { label: "Password", placeholder: "None", isSecret: true })}
+          </div>
+          {input("sshKeys", { label: "SSH public keys (one per line)", placeholder: "ssh-ed25519 AAAA… ada@laptop", lines: 2 })}
+          {input("userData", { label: "User data", placeholder: "#cloud-config\npackages: [nginx]", lines: 2 })}
+        </section>
       )}
-      <label class="acts">
-        <input
-          type="checkbox"
-          checked={draft.recovers && !isUnprotected}
-          disabled={isUnprotected}
-          onChange={(event) => onChange({ recovers: event.currentTarget.checked })}
-        />{" "}
-        Restart on another node if its node fails (HA)
-      </label>
-      {isUnprotected && <p class="soft">This VM would not be HA-protected: {haVerdict.reason}. HA takes effect once that is resolved.</p>}
-      {errors.has("other") && <FieldError text={errors.get("other")} />}
+      {input("labels", { label: "Labels", list: { of: "pairs", noun: "label", options: labels.value } })}
+      <div class="field">
+        <label class="check">
+          <input
+            type="checkbox"
+            checked={draft.ha && !isUnprotected}
+            disabled={isUnprotected}
+            onChange={(event) => onChange({ ha: event.currentTarget.checked })}
+          />
+          Restart on another node if its node fails (HA)
+        </label>
+        {isUnprotected && (
+          <p class="soft">
+            <Prose text={`This VM would not be HA-protected: ${haVerdict.reason}`} /> HA takes effect once that is resolved.
+          </p>
+        )}
+      </div>
+      <FieldError text={errors.get("other")} />
     </>
   );
 }
 
 type PartProps = Pick<FieldsProps, "draft" | "onChange"> & { error: string | undefined };
 
-/** An installer and, for Windows, its drivers. */
+/** The second drive is for the VirtIO drivers that a Windows installer needs. */
 function CdromFields({ draft, onChange, images, error }: PartProps & { images: readonly string[] }): JSX.Element {
-  const drives = ["Installs from the CD", "Second CD, such as drivers"];
+  const drives = ["Installer CD", "Second CD (for drivers)"];
   return (
     <div class="even gapped">
       {drives.map((label, i) => (
@@ -172,26 +177,24 @@ function CdromFields({ draft, onChange, images, error }: PartProps & { images: r
   );
 }
 
-const FIRMWARES = { bios: "BIOS", uefi: "UEFI", "uefi-secure": "UEFI with secure boot" } as const;
-
 function MachineFields({ draft, onChange, error }: PartProps): JSX.Element {
   return (
     <div class="even gapped">
-      <Field id="system" label="System">
+      <Field id="system" label="Guest OS">
         <select
           id="system"
           value={draft.isWindows ? "windows" : "other"}
           onChange={(event) => onChange(osDefaults(draft, event.currentTarget.value === "windows"))}
         >
-          <option value="other">Linux and others</option>
+          <option value="other">Linux or other</option>
           <option value="windows">Windows</option>
         </select>
       </Field>
-      <Field id="firmware" label="Starts with" error={error}>
+      <Field id="firmware" label="Firmware" error={error}>
         <select
           id="firmware"
           value={draft.firmware}
-          onChange={(event) => onChange({ firmware: event.currentTarget.value as Draft["firmware"] })}
+          onChange={(event) => onChange({ firmware: event.currentTarget.value })}
         >
           {Object.entries(FIRMWARES).map(([firmware, text]) => (
             <option key={firmware} value={firmware}>
@@ -200,7 +203,7 @@ function MachineFields({ draft, onChange, error }: PartProps): JSX.Element {
           ))}
         </select>
       </Field>
-      <label class="acts">
+      <label class="check beside">
         <input type="checkbox" checked={draft.tpm} onChange={(event) => onChange({ tpm: event.currentTarget.checked })} /> TPM 2.0
       </label>
     </div>

@@ -1,13 +1,12 @@
-/** A VM's definition as YAML. It can be changed here; what would happen is said before. */
+/** A VM's definition as editable YAML, with a dry run of each edit. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import type { UpdateVmResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { ApiError, send } from "../../client/api.ts";
 import { type Vm, getVdcName } from "../../client/store.ts";
-import { Action, Code, Skeleton, ErrorMessage, StatusBadge } from "../basics.tsx";
+import { Action, Code, Skeleton, ErrorMessage, Prose, StatusBadge } from "../basics.tsx";
 
-/** The plan follows the text after this pause. */
 const DEBOUNCE_MS = 300;
 
 export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
@@ -25,9 +24,8 @@ export function DefinitionTab({ vm }: { vm: Vm }): JSX.Element {
       <Code text={yaml.value} />
       <div class="acts">
         <Action vdc={getVdcName(vm)} onClick={() => (isOpen.value = true)}>
-          Change it
+          Edit definition
         </Action>
-        <span class="soft">The same as: roost vm export {vm.name}</span>
       </div>
     </div>
   );
@@ -45,12 +43,12 @@ const EMPTY_STATE: DryRunState = { plan: null, changes: [], refusal: null };
 function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => void }): JSX.Element {
   const text = useSignal(before);
   const answer = useSignal<DryRunState>(EMPTY_STATE);
-  // What the VM was when the text was opened: the API refuses the change if somebody else has changed it since.
+  // The revision when editing began, so that the API rejects the save after a concurrent change.
   const revision = useSignal(vm.revision);
   const change = async (plan: boolean): Promise<DryRunState> => {
     const { describeChanges, parseDefinitionYaml } = await import("../../format/definition.ts");
     const { input, violations } = parseDefinitionYaml(text.value);
-    if (violations.length > 0) return { ...EMPTY_STATE, refusal: new ApiError(400, "The text is wrong.", { violations }) };
+    if (violations.length > 0) return { ...EMPTY_STATE, refusal: new ApiError(400, "The YAML is invalid.", { violations }) };
     try {
       const body = { definition: input, revision: revision.value, dryRun: plan };
       const answer = await send<UpdateVmResponse__Output>("PUT", `/vms/${vm.id}`, body);
@@ -75,31 +73,29 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
     else answer.value = done;
   };
   const { refusal } = answer.value;
-  const blocked = text.value === before ? "nothing is changed yet" : refusal !== null ? "something is wrong" : null;
+  const blocked = text.value === before ? "nothing has changed yet" : refusal !== null ? "the definition has errors" : null;
   return (
-    <div class="two">
-      <div class="stack">
-        <textarea
-          class="code"
-          aria-label={`Definition of ${vm.name}`}
-          spellcheck={false}
-          rows={before.split("\n").length + 2}
-          value={text.value}
-          onInput={(event) => (text.value = event.currentTarget.value)}
-        />
-        <div class="acts">
-          <Action kind="main" vdc={getVdcName(vm)} blocked={blocked} onClick={() => void apply()}>
-            Change {vm.name}
-          </Action>
-          <button type="button" onClick={close}>
-            Not now
-          </button>
-        </div>
+    <div class="stack">
+      <textarea
+        class="code"
+        aria-label={`Definition of ${vm.name}`}
+        spellcheck={false}
+        rows={before.split("\n").length + 2}
+        value={text.value}
+        onInput={(event) => (text.value = event.currentTarget.value)}
+      />
+      <div class="dry-run" role="status">
+        <b>Dry run</b>
+        {text.value === before ? <p class="soft">Edit the definition to preview the result.</p> : <Outcome answer={answer.value} />}
       </div>
-      <section class="stack" aria-live="polite">
-        <h2>What would happen</h2>
-        {text.value === before ? <p class="soft">Change the text, and it is said here.</p> : <Outcome answer={answer.value} />}
-      </section>
+      <div class="acts">
+        <Action kind="main" vdc={getVdcName(vm)} blocked={blocked} onClick={() => void apply()}>
+          Save changes
+        </Action>
+        <button type="button" onClick={close}>
+          Cancel
+        </button>
+      </div>
     </div>
   );
 }
@@ -107,9 +103,9 @@ function Editor({ vm, before, close }: { vm: Vm; before: string; close: () => vo
 function Outcome({ answer: { plan, changes, refusal } }: { answer: DryRunState }): JSX.Element {
   if (refusal !== null)
     return refusal.fields.length === 0 ? (
-      <ErrorMessage what="This is not possible." error={refusal} />
+      <ErrorMessage what="This change is not possible." error={refusal} />
     ) : (
-      <ul class="stack">
+      <ul>
         {refusal.fields.map(({ field, message }) => (
           <li key={`${field} ${message}`}>
             <StatusBadge shape="bad">{field.replace(/^definition\.?/, "")}</StatusBadge>: {message}
@@ -120,15 +116,15 @@ function Outcome({ answer: { plan, changes, refusal } }: { answer: DryRunState }
   if (plan === null) return <Skeleton lines={1} />;
   return (
     <>
-      {changes.length === 0 && <p>Nothing: the text says what the VM is already.</p>}
-      <ul class="stack">
+      {changes.length === 0 && <p>Nothing would change.</p>}
+      <ul>
         {changes.map((text) => (
           <li key={text}>{text}</li>
         ))}
       </ul>
       {plan.warnings.map((warning) => (
         <p key={warning} class="soft">
-          {warning}
+          <Prose text={warning} />
         </p>
       ))}
     </>

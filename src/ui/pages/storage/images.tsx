@@ -1,4 +1,4 @@
-/** Images, from which VMs are made. */
+/** The image list and the import form. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { deriveImageName, KNOWN_IMAGES } from "../../../model/storage/image-catalog.ts";
@@ -7,7 +7,7 @@ import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Ou
 import type { ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { GetTaskResponse__Output } from "../../../gen/roost/v1/task.ts";
 import { send } from "../../client/api.ts";
-import { Action, EquivalentCommand, StatusBadge } from "../../components/basics.tsx";
+import { Action, EquivalentCommand, Prose, StatusBadge } from "../../components/basics.tsx";
 import { FileField, type UploadProgress } from "../../components/form/file-field.tsx";
 import { Field, TextField, useSubmit } from "../../components/form/fields.tsx";
 import { DeleteButton } from "../../components/form/button.tsx";
@@ -18,7 +18,7 @@ import { hasRole, hasRoleAnywhere, PERIODIC, useQuery } from "../../client/store
 import { formatSize, pluralize, formatNames } from "../../format/text.ts";
 import { upload } from "../../client/upload.ts";
 
-const STATES = { making: ["go", "arrives"], ready: ["run", "ready"], deleting: ["go", "is deleted"] } as const;
+const STATES = { making: ["go", "importing"], ready: ["run", "ready"], deleting: ["go", "deleting"] } as const;
 
 function renderState({ state }: Image__Output): JSX.Element {
   const [shape, word] = STATES[state as keyof typeof STATES] ?? (["off", state] as const);
@@ -30,7 +30,7 @@ export function Images(): JSX.Element {
   return (
     <>
       <h1>
-        {value === null ? "Images" : value.images.length === 0 ? "There is no image yet." : `${pluralize(value.images.length, "image")}.`}
+        {value === null ? "Images" : value.images.length === 0 ? "No images yet." : `${pluralize(value.images.length, "image")}`}
       </h1>
       <Table
         rows={value?.images}
@@ -40,15 +40,15 @@ export function Images(): JSX.Element {
         columns={[
           ["Name", ({ name }) => name],
           ["State", renderState],
-          ["Where", ({ pool, nodes }) => (nodes.length === 0 ? pool : `${pool} on ${formatNames(nodes)}`), "lo"],
-          ["Needed by", ({ usedBy }) => formatNames(usedBy) || "–", "lo"],
+          ["Location", ({ pool, nodes }) => (nodes.length === 0 ? pool : `${pool} on ${formatNames(nodes)}`), "lo"],
+          ["Used by", ({ usedBy }) => formatNames(usedBy) || "–", "lo"],
           ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n"],
         ]}
         actions={(image) => (
           <>
             {hasRoleAnywhere("operator") && image.state === "ready" && (
               <a class="btn" href={`/create?image=${encodeURIComponent(image.name)}`}>
-                Create a VM<span class="hear"> from {image.name}</span>
+                Create VM<span class="hear"> from {image.name}</span>
               </a>
             )}
             <DeleteButton
@@ -72,7 +72,7 @@ function Import(): JSX.Element {
   const sent = useSignal<UploadProgress | null>(null);
   const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const pool = useSignal("");
-  // An import that fails leaves no image. Only its task says why.
+  // A failed import leaves no image behind, so only its task can show the error.
   const begun = useSignal({ taskId: "", verification: "" });
   const { taskId, verification } = begun.value;
   const task = useQuery<GetTaskResponse__Output>(taskId && `/tasks/${taskId}`, [PERIODIC, "task", "job"]).value.value?.task;
@@ -90,24 +90,24 @@ function Import(): JSX.Element {
     }
   };
   const submit = async (): Promise<void> => {
-    const isTaken = await run(`${body.name} is not imported.`, async () => {
+    const isAccepted = await run(`Could not import ${body.name}.`, async () => {
       begun.value =
         file.value === null
           ? await send<ImportImageResponse__Output>("POST", "/images", body)
           : { taskId: await sendFile(body.name, file.value), verification: "" };
     });
-    if (!isTaken) return;
+    if (!isAccepted) return;
     name.value = source.value = checksum.value = "";
     file.value = null;
   };
   const hasSource = file.value !== null || source.value.trim() !== "";
   const blocked =
-    sent.value !== null ? "it is being sent" : name.value.trim() === "" || !hasSource ? "it needs a name, and a file or an address" : null;
+    sent.value !== null ? "the upload is in progress" : name.value.trim() === "" || !hasSource ? "enter a name, and a file or URL" : null;
   return (
     <section class="stack">
       <div>
-        <h2>Import one</h2>
-        <p class="soft">A cloud image of any distribution, raw or qcow2. Two nodes keep a copy.</p>
+        <h2>Import an image</h2>
+        <p class="soft">Upload or download a cloud image (raw or qcow2) or an installer ISO. In a local pool, two nodes each store a copy.</p>
       </div>
       <form
         class="stack"
@@ -128,7 +128,7 @@ function Import(): JSX.Element {
         />
         <div class="even gapped">
           <TextField id="name" label="Name" placeholder="debian" value={name} />
-          <Field id="source" label="Or its address, or a well-known name">
+          <Field id="source" label="URL or catalog name">
             <input
               id="source"
               list="known-images"
@@ -148,11 +148,11 @@ function Import(): JSX.Element {
               ))}
             </datalist>
           </Field>
-          <TextField id="checksum" label="Its sha256 or sha512, if you know it" value={checksum} />
+          <TextField id="checksum" label="Checksum (optional)" placeholder="SHA-256 or SHA-512" value={checksum} />
           {pools.length > 1 && (
-            <Field id="pool" label="Into pool">
+            <Field id="pool" label="Storage pool">
               <select id="pool" value={pool.value} onChange={(event) => (pool.value = event.currentTarget.value)}>
-                <option value="">the usual one</option>
+                <option value="">Automatic</option>
                 {pools.map((one) => (
                   <option key={one.id}>{one.name}</option>
                 ))}
@@ -163,14 +163,14 @@ function Import(): JSX.Element {
         {refused}
         <div class="acts">
           <Action kind="main" role="admin" blocked={blocked} onClick={() => void submit()}>
-            Import {name.value.trim() || "it"}
+            Import {name.value.trim() || "image"}
           </Action>
           <input type="submit" hidden />
         </div>
         {task && (
           <ul class="list">
             <TaskLine task={task} />
-            {verification !== "" && <li class="soft">{verification}</li>}
+            {verification !== "" && <li class="soft"><Prose text={verification} /></li>}
           </ul>
         )}
         <EquivalentCommand

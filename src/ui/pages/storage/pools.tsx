@@ -1,18 +1,18 @@
-/** Pools, where the disks of VMs lie: how much room each node has in them, and what is wrong with them. */
+/** Storage pools, with their free space and problems on each node. */
 import type { JSX } from "preact";
 import type { Pool__Output, PoolOnNode__Output } from "../../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import { isNodeDown } from "../../view-models/node-state.ts";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
-import { Skeleton, ErrorMessage, StatusBadge } from "../../components/basics.tsx";
+import { Skeleton, ErrorMessage, Prose, StatusBadge } from "../../components/basics.tsx";
 import { nodes, useQuery } from "../../client/store.ts";
 import { formatSize, pluralize, formatNames } from "../../format/text.ts";
 
-/** What a node said before it fell silent does not hold any more. A shared pool does not need that node. */
+/** An unreachable node's last report is stale, and a shared pool does not depend on that node. */
 function withoutStaleNodes(pool: Pool__Output): Pool__Output {
   const gone = new Set(nodes.value.filter(isNodeDown).map(({ name }) => name));
   const now = pool.nodes.flatMap((one) =>
-    !gone.has(one.node) ? [one] : pool.shared ? [] : [{ ...one, available: false, problem: "its node does not answer" }],
+    !gone.has(one.node) ? [one] : pool.shared ? [] : [{ ...one, available: false, problem: "node is unreachable" }],
   );
   return { ...pool, nodes: now.toSorted((a, b) => a.node.localeCompare(b.node, "en", { numeric: true })) };
 }
@@ -28,16 +28,16 @@ export function Pools(): JSX.Element {
           {value === null
             ? "Storage"
             : value.pools.length === 0
-              ? "There is no pool yet."
+              ? "No storage pools yet."
               : broken.length > 0
-                ? `${formatNames(broken.map(({ name }) => name))} cannot be used everywhere.`
-                : `${pluralize(value.pools.length, "pool")}, and ${value.pools.length === 1 ? "it" : "each"} can be used everywhere.`}
+                ? `${formatNames(broken.map(({ name }) => name))} ${broken.length === 1 ? "is" : "are"} unavailable on some nodes.`
+                : `${pluralize(value.pools.length, "pool")} ${value.pools.length === 1 ? "is" : "are"} available on all nodes.`}
         </h1>
         <FormButton kind="main" role="admin" form={(forms) => forms.createResource("pool")}>
           Create pool
         </FormButton>
       </div>
-      <ErrorMessage what="The pools could not be read." error={error} />
+      <ErrorMessage what="Could not load the pools." error={error} />
       {value === null && error === null && <Skeleton />}
       {pools?.map((pool) => (
         <PoolCard key={pool.id} pool={pool} />
@@ -49,7 +49,7 @@ export function Pools(): JSX.Element {
 const MAX_ROWS = 24;
 
 function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
-  // All nodes see the same room of a shared pool.
+  // A shared pool has the same free space on every node.
   const working = pool.nodes.filter(({ available }) => available);
   const [first] = working;
   const alike =
@@ -67,14 +67,14 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
         <div>
           <h2>{pool.name}</h2>
           <p class="soft">
-            {pool.shared ? "The same on all nodes" : "Each node has its own"}: {pool.path || pool.driver}
+            {pool.shared ? "Shared by all nodes" : "Local to each node"} · {pool.path || `${pool.driver} driver`}
           </p>
         </div>
         <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />
       </div>
       {pool.findings.map((finding) => (
         <p key={finding.message} class="note">
-          <b class="st wait">{finding.message}</b> {finding.hint}
+          <b class="st wait">Warning:</b> <Prose text={`Pool ${pool.name} ${finding.message}`} /> <Prose text={finding.hint} />
         </p>
       ))}
       <table>
@@ -84,7 +84,7 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
           ))}
         </tbody>
       </table>
-      {rows.length < all.length && <p class="soft">and {pluralize(all.length - rows.length, "more node")}, none of them with less room</p>}
+      {rows.length < all.length && <p class="soft">Not shown: {pluralize(all.length - rows.length, "node")} with at least as much free space.</p>}
     </section>
   );
 }
@@ -95,9 +95,9 @@ function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): J
       <td class="clip">{node.node}</td>
       <td>
         {node.available ? (
-          <StatusBadge shape="run">can be used</StatusBadge>
+          <StatusBadge shape="run">available</StatusBadge>
         ) : (
-          <StatusBadge shape="bad">{node.problem || "is not there"}</StatusBadge>
+          <StatusBadge shape="bad"><Prose text={node.problem || "unavailable"} period={false} /></StatusBadge>
         )}
       </td>
       <td class="n lo">
@@ -114,7 +114,7 @@ function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): J
           "–"
         )}
       </td>
-      <td class="n lo soft">{node.promisedBytes > 0 && `${formatSize(node.promisedBytes)} promised to disks`}</td>
+      <td class="n lo soft">{node.promisedBytes > 0 && `${formatSize(node.promisedBytes)} provisioned`}</td>
     </tr>
   );
 }

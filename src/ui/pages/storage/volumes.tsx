@@ -1,4 +1,4 @@
-/** The data of all disks: whose they are, and which of them nobody needs. */
+/** All volumes, and which VMs use them. */
 import type { JSX } from "preact";
 import { IMAGE_PREFIX } from "../../../model/storage/image-catalog.ts";
 import type { ListVolumesResponse__Output, Volume__Output } from "../../../gen/roost/v1/volume.ts";
@@ -10,13 +10,13 @@ import { formatSize, pluralize, formatNames } from "../../format/text.ts";
 
 const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
   planned: ["off", "planned"],
-  making: ["go", "is made"],
-  trash: ["off", "in the trash"],
-  deleting: ["go", "is deleted"],
+  making: ["go", "creating"],
+  trash: ["off", "in trash"],
+  deleting: ["go", "deleting"],
 };
 
 function volumeBadge({ file, state, usedBy }: Volume__Output): readonly [Shape, string] {
-  return BADGES[state] ?? (file.startsWith(IMAGE_PREFIX) ? ["run", "an image"] : usedBy.length > 0 ? ["run", "in use"] : ["off", "unused"]);
+  return BADGES[state] ?? (file.startsWith(IMAGE_PREFIX) ? ["run", "image"] : usedBy.length > 0 ? ["run", "in use"] : ["off", "unused"]);
 }
 
 function renderUsers({ usedBy, vm }: Volume__Output): JSX.Element | string {
@@ -38,13 +38,13 @@ export function Volumes(): JSX.Element {
             {rows === undefined
               ? "Volumes"
               : rows.length === 0
-                ? "There is no volume yet."
-                : `${pluralize(rows.length, "volume")} with ${size}.`}
+                ? "No volumes yet."
+                : `${pluralize(rows.length, "volume")}, ${size} in total.`}
           </h1>
-          <p class="soft">The data of disks and images. A VM's page adds, grows and removes its disks.</p>
+          <p class="soft">Volumes store the data of disks and images. To add, resize or remove a disk, open the VM's Hardware tab.</p>
         </div>
         <FormButton role="admin" form={(forms) => forms.importVolume()}>
-          Import a volume
+          Import volume
         </FormButton>
       </div>
       <Table
@@ -56,7 +56,7 @@ export function Volumes(): JSX.Element {
           ["Name", ({ name }) => <span title={name}>{name.replace(/(?<=-[0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}/, "…")}</span>, "text"],
           ["VM", renderUsers],
           ["State", (volume) => <StatusBadge shape={volumeBadge(volume)[0]}>{volumeBadge(volume)[1]}</StatusBadge>, "lo"],
-          ["Where", ({ node }) => node || "all nodes", "lo"],
+          ["Node", ({ node }) => node || "shared", "lo"],
           ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n size"],
         ]}
         actions={(volume) =>

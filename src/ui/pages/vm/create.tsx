@@ -1,4 +1,4 @@
-/** Creates a VM on one screen. Beside the form stands what would happen, and the same as YAML, command and curl. */
+/** The Create VM form, with a live dry run and the equivalent YAML, command and API call. */
 import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
@@ -6,22 +6,22 @@ import type { ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts"
 import type { CreateVmResponse__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
 import { ApiError, send } from "../../client/api.ts";
 import type * as Writer from "../../format/definition.ts";
-import { toDefinition, type Draft, fieldErrors } from "../../view-models/new-vm.ts";
-import { Action, Code, Skeleton, activeTab, ErrorMessage, StatusBadge, Tabs } from "../../components/basics.tsx";
+import { toDefinition, toRequest, type Draft, fieldErrors } from "../../view-models/new-vm.ts";
+import { Action, Code, Skeleton, activeTab, ErrorMessage, Prose, Tabs } from "../../components/basics.tsx";
 import { NewVmFields } from "../../components/vm/create-fields.tsx";
 import { navigate, query } from "../../router.ts";
-import { formatCurl, withInput } from "../../format/shell-commands.ts";
+import { formatReasons, vmAddresses } from "../../view-models/vm-state.ts";
+import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
 import { caller, hasRole, useQuery, vms } from "../../client/store.ts";
 
-/** The plan follows the form after this pause. */
 const PLACEHOLDER_NAME = "unnamed-dry-run";
 const DEBOUNCE_MS = 250;
-/** The last key that was used stands in the form again. It is public. */
+/** Remembers the last SSH keys for the next VM. They are public keys, so local storage is safe. */
 const SSH_KEY_STORAGE = "ssh-key";
 
 const TABS = { yaml: "YAML", command: "Command", curl: "curl" };
 
-/** What the API says to the form: what would become of it or has, or the faults. */
+/** The response to a create or its dry run, or the error. */
 interface CreateResult {
   plan: CreateVmResponse__Output | null;
   refusal: ApiError | null;
@@ -43,17 +43,23 @@ export function CreateVm(): JSX.Element {
     diskGib: 20,
     network: "default",
     vdc: selectableVdcs()[0] ?? "default",
-    sshKey: localStorage.getItem(SSH_KEY_STORAGE) ?? "",
-    recovers: true,
+    ip: "",
+    node: "",
+    labels: "",
+    user: "",
+    password: "",
+    sshKeys: localStorage.getItem(SSH_KEY_STORAGE) ?? "",
+    userData: "",
+    ha: true,
   });
   const answer = useSignal<CreateResult>({ plan: null, refusal: null });
   const failed = useSignal<ApiError | null>(null);
   const errors = useComputed(() => fieldErrors(answer.value.refusal));
-  const say = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
+  const update = (part: Partial<Draft>): void => void (draft.value = { ...draft.value, ...part });
 
   useEffect(() => {
     const preselected = images?.find(({ name }) => name === query.value.get("image"));
-    if (isKnown) say({ image: (preselected ?? images[0])?.name ?? "" });
+    if (isKnown) update({ image: (preselected ?? images[0])?.name ?? "" });
   }, [isKnown]);
   useEffect(() => {
     if (!isKnown) return;
@@ -74,8 +80,8 @@ export function CreateVm(): JSX.Element {
   const submit = async (): Promise<void> => {
     const { plan, refusal } = await create(draft.value, false);
     if (plan !== null) {
-      localStorage.setItem(SSH_KEY_STORAGE, draft.value.sshKey);
-      // Its page opens before the event has told of it. If that was faster, it knows better.
+      localStorage.setItem(SSH_KEY_STORAGE, draft.value.sshKeys);
+      // The VM's page may open before its event arrives. If the event came first, its row is newer and wins.
       vms.value = new Map([...plan.vms.map((vm) => [vm.id, vm] as const), ...vms.value]);
       return navigate(`/vms/${encodeURIComponent(draft.value.name)}`);
     }
@@ -86,15 +92,15 @@ export function CreateVm(): JSX.Element {
   const planned = name === "" ? null : (answer.value.plan?.vms[0]?.definition ?? null);
   const blocked =
     name === ""
-      ? "it needs a name"
+      ? "enter a name"
       : !isKnown
-        ? "the images are not known yet"
+        ? "the images are still loading"
         : errors.value.size > 0
-          ? "something in the form is wrong"
+          ? "the form has errors"
           : null;
   return (
     <>
-      <h1>Create a VM</h1>
+      <h1>Create VM</h1>
       <div class="two">
         <form
           noValidate
@@ -106,31 +112,29 @@ export function CreateVm(): JSX.Element {
         >
           <NewVmFields
             draft={draft.value}
-            onChange={say}
+            onChange={update}
             images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
             plannedPool={planned?.disks[0]?.pool ?? ""}
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
             errors={errors.value}
           />
-          <ErrorMessage what={`${name} was not created.`} error={failed.value} />
+          <DryRun name={name} result={answer.value} />
+<ErrorMessage what={`Could not create ${name}.`} error={failed.value} />
           <div class="acts">
             <Action kind="main" vdc={draft.value.vdc} blocked={blocked} onClick={() => void submit()}>
-              Create {name || "it"}
+              Create {name || "VM"}
             </Action>
-            <a href="/vms">Not now</a>
+            <a href="/vms">Cancel</a>
             <input type="submit" hidden />
           </div>
         </form>
-        <section class="stack gap">
-          <Outcome name={name} answer={answer.value} />
-          <EquivalentTabs draft={draft.value} planned={planned} />
-        </section>
+        <EquivalentTabs draft={draft.value} planned={planned} />
       </div>
     </>
   );
 }
 
-/** Whoever has no role in the whole cluster chooses among his own vdcs. */
+/** Users without a cluster-wide role choose among their own vdcs. */
 function selectableVdcs(): string[] {
   return hasRole("operator", null) ? ["default"] : Object.keys(caller.value?.grants?.vdcs ?? {}).filter((vdc) => hasRole("operator", vdc));
 }
@@ -138,7 +142,7 @@ function selectableVdcs(): string[] {
 async function create(draft: Draft, plan: boolean): Promise<CreateResult> {
   try {
     return {
-      plan: await send<CreateVmResponse__Output>("POST", "/vms", { definitions: [toDefinition(draft)], dryRun: plan }),
+      plan: await send<CreateVmResponse__Output>("POST", "/vms", { ...toRequest(draft), dryRun: plan }),
       refusal: null,
     };
   } catch (error) {
@@ -147,25 +151,32 @@ async function create(draft: Draft, plan: boolean): Promise<CreateResult> {
   }
 }
 
-function Outcome({ name, answer }: { name: string; answer: CreateResult }): JSX.Element {
-  const plan = name === "" ? null : answer.plan;
+function DryRun({ name, result }: { name: string; result: CreateResult }): JSX.Element {
+  const plan = name === "" ? null : result.plan;
   const vm = plan?.vms[0];
   const notes = [...(vm?.warnings ?? []), ...(plan?.warnings ?? []), ...(plan?.skippedChecks ?? [])];
   return (
-    <div class="stack" aria-live="polite">
-      <h2>What would happen</h2>
-      {name === "" && <p class="soft">Give it a name, and its place is planned here.</p>}
-      {name !== "" && answer.refusal !== null && (
-        <StatusBadge shape="bad">{answer.refusal.fields.length > 0 ? "Nothing yet: see the form." : answer.refusal.message}</StatusBadge>
-      )}
-      {name !== "" && answer.refusal === null && vm === undefined && <Skeleton lines={1} />}
-      {vm !== undefined && vm.node !== "" && <StatusBadge shape="go">Runs on {vm.node}</StatusBadge>}
-      {vm !== undefined && vm.node === "" && (
-        <StatusBadge shape="wait">Waits: {vm.pendingReasons.map(({ detail }) => detail).join("; ") || "no node takes it now"}</StatusBadge>
+    <div class="dry-run" role="status">
+      <b>Dry run</b>
+      {name === "" ? (
+        <p class="soft">Enter a name to preview where the VM would run.</p>
+      ) : result.refusal !== null ? (
+        <p class="st bad">{result.refusal.fields.length > 0 ? "Fix the errors above." : <Prose text={result.refusal.message} />}</p>
+      ) : vm === undefined ? (
+        <Skeleton lines={1} />
+      ) : vm.node === "" ? (
+        <p class="st wait">
+          {name} would be pending: {formatReasons(vm.pendingReasons) || "no node can run it right now"}.
+        </p>
+      ) : (
+        <p class="st go">
+          {name} would start on {vm.node}
+          {vmAddresses(vm).length > 0 && ` with IP address ${vmAddresses(vm)[0]}`}.
+        </p>
       )}
       {notes.map((text) => (
         <p key={text} class="soft">
-          {text}
+          <Prose text={text} />
         </p>
       ))}
     </div>
@@ -173,27 +184,31 @@ function Outcome({ name, answer }: { name: string; answer: CreateResult }): JSX.
 }
 
 /**
- * The YAML is the plan's definition, so it has all that the API adds, as `roost vm export` prints it later. The command and the call say only what the
- * form says. So they can be used again for another VM, which gets its own addresses.
+ * The YAML comes from the dry run, so it includes what the API fills in. The command and the API call contain only the form's values, so they can
+ * be reused for another VM, which gets its own addresses.
  */
 function EquivalentTabs({ draft, planned }: { draft: Draft; planned: VmDefinition__Output | null }): JSX.Element {
   const writer = useSignal<typeof Writer | null>(null);
   useEffect(() => void import("../../format/definition.ts").then((loaded) => (writer.value = loaded)), []);
   const tab = activeTab(TABS);
-  const textBy = ({ definitionYaml, EXPORT_NOTE }: typeof Writer): string => {
-    if (tab === "curl") return formatCurl("POST", "/vms", { definitions: [toDefinition(draft)] });
-    if (tab === "command") return withInput("roost vm create --file -", definitionYaml(toDefinition(draft)));
-    return planned === null ? definitionYaml(toDefinition(draft)) : EXPORT_NOTE + definitionYaml(planned);
+  const format = ({ definitionYaml, EXPORT_NOTE }: typeof Writer): string => {
+    if (tab === "curl") return formatCurl("POST", "/vms", toRequest({ ...draft, password: draft.password && "SECRET" }));
+    const definition = toDefinition(draft);
+    // Standard input carries the definition, so the password goes into it as the hash from the dry run.
+    if (planned?.context?.password) definition.context = { ...definition.context, password: planned.context.password };
+    if (tab === "command")
+      return withInput(formatCommand(["vm", "create"], { node: draft.node || false, file: "-" }), definitionYaml(definition));
+    return planned === null ? definitionYaml(definition) : EXPORT_NOTE + definitionYaml(planned);
   };
   return (
-    <div class="stack">
-      <Tabs label="The same as text" tabs={TABS} />
-      {writer.value === null ? <Skeleton /> : <Code text={textBy(writer.value)} />}
+    <section class="stack">
+      <Tabs label="Equivalent definition and commands" tabs={TABS} />
+      {writer.value === null ? <Skeleton /> : <Code text={format(writer.value)} />}
       <p class="soft">
         {tab === "yaml" && planned !== null
-          ? `This is what roost vm export ${planned.name} will print. If another VM takes the address first, this one gets the next.`
-          : "It says the same as the form, and follows it."}
+          ? "The full definition, including defaults. Automatic addresses are not reserved until you create the VM."
+          : "This updates as you fill in the form."}
       </p>
-    </div>
+    </section>
   );
 }

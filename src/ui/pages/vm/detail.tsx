@@ -1,12 +1,15 @@
-/** One VM: its state in a sentence, what a failure would do to it, why it is where it is, its definition and its history. */
-import { useSignal } from "@preact/signals";
+/** A VM's page: its state, its actions and its tabs. */
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
 import type { GetVmResponse__Output } from "../../../gen/roost/v1/vm.ts";
+import { formatLabels } from "../../../model/resource-fields.ts";
 import { singleNodeScenarios, HA_EVENTS, useForecasts } from "../../view-models/forecasts.ts";
 import { FormButton } from "../../components/form/button.tsx";
-import { Action, Skeleton, NodeName, activeTab, DetailRow, ErrorMessage, Since, StatusBadge, Tabs } from "../../components/basics.tsx";
+import { Prose, Skeleton, NodeName, activeTab, DetailRow, ErrorMessage, Since, StatusBadge, Tabs } from "../../components/basics.tsx";
+import { VmActions } from "../../components/vm/actions.tsx";
+import { HardwareTab } from "../../components/vm/hardware-tab.tsx";
+import { NetworkTab } from "../../components/vm/network-tab.tsx";
 import { DefinitionTab } from "../../components/vm/definition-tab.tsx";
 import { useSubmit } from "../../components/form/fields.tsx";
 import { LastOutput } from "../../components/vm/console-preview.tsx";
@@ -17,7 +20,6 @@ import { navigate } from "../../router.ts";
 import {
   eventVmId,
   hasQuorum,
-  hasRole,
   canViewCluster,
   PERIODIC,
   useLoader,
@@ -29,34 +31,26 @@ import {
   vmsByName,
   fetchVm,
 } from "../../client/store.ts";
-import { formatMemory, formatTime, formatNames, formatSeconds, toSentence } from "../../format/text.ts";
-import {
-  disabledReason,
-  isPending,
-  pendingReason,
-  runVmAction,
-  VM_ACTIONS,
-  type VmActionSpec,
-  vmAddresses,
-  vmBadge,
-} from "../../view-models/vm-state.ts";
+import { formatMemory, formatTime, formatNames, formatSeconds, formatSize } from "../../format/text.ts";
+import { isCd, RESTART_POLICIES } from "../../view-models/vm-hardware.ts";
+import { formatState, isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
 
-const TABS = { summary: "Summary", where: "Where", definition: "Definition", history: "History" };
+const TABS = { summary: "Summary", hardware: "Hardware", network: "Network", where: "Where", definition: "Definition", history: "History" };
 
 export function VmPage({ name }: { name: string }): JSX.Element {
   const shownId = useRef("");
   const row = vmsByName.value.get(name) ?? vms.value.get(name) ?? vms.value.get(shownId.current);
   shownId.current = row?.id ?? "";
-  // The address follows a VM that gets another name.
+  // Keep the URL current when the VM is renamed.
   useEffect(() => {
     if (row !== undefined && row.name !== name) navigate(`/vms/${encodeURIComponent(row.name)}${location.search}`, true);
   }, [row?.name]);
   if (row === undefined)
     return (
       <div class="stack">
-        <h1>There is no VM {name}.</h1>
+        <h1>VM {name} was not found.</h1>
         <p>
-          It may be in <a href="/trash">the trash</a>, or have another name among <a href="/vms">all VMs</a>.
+          It may have been deleted or renamed. Check the <a href="/trash">trash</a> or the <a href="/vms">VM list</a>.
         </p>
       </div>
     );
@@ -65,8 +59,8 @@ export function VmPage({ name }: { name: string }): JSX.Element {
 
 function VmDetails({ row }: { row: VmRow }): JSX.Element {
   const { value: vm, error } = useLoader(row.id, ["policy", (event) => eventVmId(event) === row.id], () => fetchVm(row)).value;
-  if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`${row.name} could not be read.`} error={error} />;
-  // Only who sees the nodes may be told where else a VM could run.
+  if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`Could not load ${row.name}.`} error={error} />;
+  // The Where tab reveals nodes, which tenants may not see.
   const { where: _, ...others } = TABS;
   const tabs = canViewCluster() ? TABS : others;
   const tab = activeTab(tabs);
@@ -77,6 +71,8 @@ function VmDetails({ row }: { row: VmRow }): JSX.Element {
         <Tabs label={vm.name} tabs={tabs} />
       </div>
       {tab === "summary" && <Summary vm={vm} />}
+      {tab === "hardware" && <HardwareTab vm={vm} />}
+      {tab === "network" && <NetworkTab vm={vm} />}
       {tab === "where" && <PlacementTab vm={vm} />}
       {tab === "definition" && <DefinitionTab vm={vm} />}
       {tab === "history" && <History vm={vm} />}
@@ -86,176 +82,92 @@ function VmDetails({ row }: { row: VmRow }): JSX.Element {
 
 function Header({ vm }: { vm: Vm }): JSX.Element {
   const { run, refused } = useSubmit();
-  const hasMore = useSignal(false);
   const { shape, word } = vmBadge(vm);
-  const button = (verb: VmActionSpec, kind?: "main"): JSX.Element => (
-    <Action
-      kind={kind}
-      vdc={getVdcName(vm)}
-      blocked={disabledReason(vm, verb)}
-      onClick={() => void run(`${vm.name} is not ${verb.done}.`, () => runVmAction(vm, verb))}
-    >
-      {verb.name}
-    </Action>
-  );
-  const isOn = vm.desired === "on" && vm.state !== "failed";
   return (
     <>
       <div class="head">
         <div>
           <h1>{vm.name}</h1>
           <p aria-live="polite">
-            {!hasQuorum.value && "Last known: "}
+            {!hasQuorum.value && "Last known state: "}
             <StatusBadge shape={shape}>{word}</StatusBadge>
             {vm.node !== "" && (
               <>
                 {" "}
                 on <NodeName name={vm.node} />
               </>
-            )}
-            {vmAddresses(vm)[0] !== undefined && `, ${vmAddresses(vm)[0]}`}, for <Since ms={vm.stateSinceMs} />
+            )}{" "}
+            for <Since ms={(vm.state === "running" && vm.startedAtMs) || vm.stateSinceMs} />
+            {vmAddresses(vm)[0] !== undefined && ` · ${vmAddresses(vm)[0]}`}
           </p>
         </div>
-        <div class="acts">
-          {!isOn && button(VM_ACTIONS.start, "main")}
-          {vm.state === "paused" && button(VM_ACTIONS.unpause, "main")}
-          <Action kind={isOn && vm.state === "running" ? "main" : undefined} vdc={getVdcName(vm)} onClick={() => openConsole(vm)}>
-            Console
-          </Action>
-          {isOn && button(VM_ACTIONS.restart)}
-          {isOn && button(VM_ACTIONS.stop)}
-          {vm.state === "migrating" ? (
-            <FormButton form={(forms) => forms.abortMigration(vm)}>Give up the move</FormButton>
-          ) : (
-            <FormButton
-              blocked={["running", "paused", "stopped"].includes(vm.state) ? null : `it ${word}`}
-              form={(forms) => forms.migrateVm(vm)}
-            >
-              Move
-            </FormButton>
-          )}
-          <FormButton vdc={getVdcName(vm)} form={(forms) => forms.changeVm(vm)}>
-            Change
-          </FormButton>
-          {hasRole("operator", getVdcName(vm)) && (
-            <button type="button" aria-expanded={hasMore.value} onClick={() => (hasMore.value = !hasMore.value)}>
-              More
-            </button>
-          )}
-        </div>
+        <VmActions vm={vm} run={run} />
       </div>
-      {hasMore.value && <MoreActions vm={vm} button={button} />}
       {isPending(vm) && (
         <p class="note">
-          <b class="st wait">No node takes it now.</b> {pendingReason(vm)}
+          <b class="st wait">No node can run this VM right now.</b> <Prose text={pendingReason(vm).trim()} />
         </p>
       )}
       {shape === "bad" && (
         <p class="note bad">
           <b class="st bad">
-            {vm.state === "failed" ? "It has failed, and is not tried again by itself." : "Nobody knows whether it runs."}
+            {vm.state === "failed" ? "This VM failed and will not restart automatically." : "The state of this VM is unknown."}
           </b>{" "}
-          {toSentence(vm.reason)} {vm.state === "unknown" && canViewCluster() && <a href="/failovers">Follow the failover</a>}
+          <Prose text={vm.reason} /> {vm.state === "unknown" && canViewCluster() && <a href="/failovers">View failover</a>}
         </p>
       )}
-      {vm.restartPendingFields.length > 0 && <p class="soft">Changed from its next start on: {formatNames(vm.restartPendingFields, 9)}.</p>}
+      {vm.restartPendingFields.length > 0 && (
+        <p>
+          <StatusBadge shape="wait">Restart pending:</StatusBadge> changes to {formatNames(vm.restartPendingFields, 9)} take effect after the
+          next restart.
+        </p>
+      )}
       {refused}
     </>
   );
 }
 
-/** A window of its own, and the same one when it is open already. */
-function openConsole({ id, name }: Vm): void {
-  open(`/console.html?vm=${encodeURIComponent(name)}`, `console-${id}`, "popup,width=980,height=640")?.focus();
-}
-
-/** What is seldom needed, or cannot be taken back in a moment. It has a line of its own, so that the other buttons stay where they are. */
-function MoreActions({ vm, button }: { vm: Vm; button: (verb: VmActionSpec) => JSX.Element }): JSX.Element {
-  const notRunning = vm.state === "running" ? null : "it does not run";
-  return (
-    <div class="acts more">
-      {button(VM_ACTIONS.pause)}
-      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "force-shutdown" })} form={(forms) => forms.forceStopVm(vm)}>
-        Turn off at once
-      </FormButton>
-      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "force-restart" })} form={(forms) => forms.resetVm(vm)}>
-        Reset
-      </FormButton>
-      <FormButton vdc={getVdcName(vm)} blocked={notRunning} form={(forms) => forms.setGuestPassword(vm)}>
-        Set a password
-      </FormButton>
-      <FormButton vdc={getVdcName(vm)} blocked={notRunning} form={(forms) => forms.changeGuestKey(vm)}>
-        SSH key
-      </FormButton>
-      <FormButton vdc={getVdcName(vm)} form={(forms) => forms.captureImage(vm)}>
-        Make an image
-      </FormButton>
-      <FormButton vdc={getVdcName(vm)} blocked={vm.desired === "on" ? "it must be off" : null} form={(forms) => forms.moveDisks(vm)}>
-        Move the disks
-      </FormButton>
-      {button(vm.definition?.protected === true ? VM_ACTIONS.unprotect : VM_ACTIONS.protect)}
-      <FormButton vdc={getVdcName(vm)} blocked={disabledReason(vm, { action: "delete" })} form={(forms) => forms.deleteVm(vm)}>
-        Delete
-      </FormButton>
-    </div>
-  );
-}
-
 function Summary({ vm }: { vm: Vm }): JSX.Element {
-  const { definition } = vm;
+  const { cpus, memoryMib, disks, labels, ha, restart, description, protected: isProtected } = vm.definition!;
+  const diskSizes = disks.filter((disk) => !isCd(disk)).map(({ target, sizeBytes }) => (sizeBytes > 0 ? `${target} (${formatSize(sizeBytes)})` : target));
   return (
     <div class="stack gap">
       <CurrentTask vm={vm} />
+      {vm.warnings.map((warning) => (
+        <p key={warning} class="note">
+          <b class="st wait">Warning:</b> <Prose text={warning} />
+        </p>
+      ))}
       {vm.state !== "unknown" && <FailoverForecast vm={vm} />}
       <div class="two">
         <section class="stack">
           <h2>Details</h2>
           <dl>
-            <dt>CPUs</dt>
-            <dd>{definition?.cpus}</dd>
-            <dt>Memory</dt>
-            <dd>{formatMemory(definition?.memoryMib ?? 0)}</dd>
-            {definition?.disks.map((disk, i) => (
-              <DetailRow
-                key={i}
-                name={`${disk.device === "cdrom" ? "CD" : "Disk"} ${disk.target || i + 1}`}
-                value={`${disk.sizeBytes > 0 ? `${formatMemory(disk.sizeBytes / 2 ** 20)} ` : ""}in pool ${disk.pool}${disk.source && `, from ${disk.source}`}`}
-              />
-            ))}
-            {definition?.nics.map((nic, i) => (
-              <DetailRow
-                key={i}
-                name="Network"
-                value={[nic.network || nic.bridge || "default", nic.ip, nic.mac].filter(Boolean).join(", ")}
-              />
-            ))}
-            {vm.haEnabled && <DetailRow name="Restart priority" value={String(definition?.ha?.priority ?? 0)} />}
+            <DetailRow name="CPUs" value={cpus} />
+            <DetailRow name="Memory" value={formatMemory(memoryMib)} />
+            <DetailRow name="Disks" value={diskSizes.join(", ") || "–"} />
+            <DetailRow name="IP addresses" value={vmAddresses(vm).join(", ") || "–"} />
+            <DetailRow name="HA" value={vm.haEnabled ? `Enabled, restart priority ${ha?.priority ?? 0}` : "Off"} />
+            <DetailRow name="Automatic restart" value={RESTART_POLICIES[restart || "on-failure"]} />
+            {isProtected && <DetailRow name="Deletion protection" value="Enabled" />}
             {vm.policies.length > 0 && <DetailRow name="Policies" value={formatNames(vm.policies, 9)} />}
-            {Object.keys(definition?.labels ?? {}).length > 0 && (
-              <DetailRow
-                name="Labels"
-                value={Object.entries(definition?.labels ?? {})
-                  .map(([key, value]) => `${key}=${value}`)
-                  .join(", ")}
-              />
-            )}
-            {definition?.description && <DetailRow name="Description" value={definition.description} />}
-            {vm.warnings.length > 0 && <DetailRow name="Warnings" value={vm.warnings.join("; ")} />}
+            <DetailRow name="Labels" value={formatLabels(labels, ", ") || "–"} />
+            {description !== "" && <DetailRow name="Description" value={description} />}
           </dl>
           <div class="acts">
-            <FormButton vdc={getVdcName(vm)} form={(forms) => forms.changeDevices(vm)}>
-              Change disks and network cards
+            <FormButton vdc={getVdcName(vm)} form={(forms) => forms.changeVm(vm)}>
+              Edit details
             </FormButton>
           </div>
         </section>
         <LastOutput vm={vm} />
       </div>
-      {vm.node !== "" && <UsageCharts of={{ vm: vm.name }} memoryMib={definition?.memoryMib ?? 0} />}
+      {vm.node !== "" && <UsageCharts of={{ vm: vm.name }} memoryMib={memoryMib} />}
     </div>
   );
 }
 
-/** What is being done with it, and how far that is. Why it waits for a node is said above. */
+/** Omitted for a pending VM, because the header already explains why it is pending. */
 function CurrentTask({ vm }: { vm: Vm }): JSX.Element | null {
   const path = vm.tasks.length === 0 || isPending(vm) ? "" : `/tasks?vm=${vm.id}&states=open`;
   const tasks = useQuery<ListTasksResponse__Output>(path, [PERIODIC, (event) => eventVmId(event) === vm.id]).value.value?.tasks ?? [];
@@ -278,7 +190,7 @@ function FailoverForecast({ vm }: { vm: Vm }): JSX.Element | null {
   if (verdict.code !== "protected")
     return (
       <p>
-        {vm.name} is not HA-protected: {verdict.reason}.
+        <Prose text={`${vm.name} is not HA-protected: ${verdict.reason}`} />
       </p>
     );
   const target = forecast?.vms.find((one) => one.vm === vm.name)?.to ?? "";
@@ -299,7 +211,7 @@ function History({ vm }: { vm: Vm }): JSX.Element {
             {formatTime(entry.atMs, "second")}
           </time>
           <span>
-            {entry.state}
+            {formatState(entry.state)}
             {entry.node === "" ? "" : ` on ${entry.node}`}
             {entry.reason !== "" && <span class="soft">: {entry.reason}</span>}
           </span>

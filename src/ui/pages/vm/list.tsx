@@ -1,36 +1,53 @@
-/** All VMs. Those that need someone come first; filter and order are in the address. */
+/** The VM list. VMs that need attention come first; the filter and sort order are in the URL. */
 import { computed, signal, useComputed } from "@preact/signals";
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import type { ListUsageResponse__Output } from "../../../gen/roost/v1/usage.ts";
+import type { HaVerdict__Output, ListVmsResponse__Output } from "../../../gen/roost/v1/vm.ts";
+import { HA_EVENTS } from "../../view-models/forecasts.ts";
 import { Filter, filter } from "../../components/filter.tsx";
 import { VirtualRows } from "../../components/virtual-table.tsx";
 import { Since, StatusBadge } from "../../components/basics.tsx";
 import { BulkActions } from "../../components/vm/bulk-actions.tsx";
 import { query, updateQuery } from "../../router.ts";
-import { hasRoleAnywhere, nodes, canViewCluster, PERIODIC, useQuery, type VmRow, vms } from "../../client/store.ts";
+import { hasRoleAnywhere, nodes, canViewCluster, PERIODIC, readAll, useLoader, useQuery, type VmRow, vms } from "../../client/store.ts";
 import { formatNumber, formatMemory } from "../../format/text.ts";
 import { type Column, parseFilter, sortVms, parseSortOrder } from "../../view-models/vm-list.ts";
 import { vmAddresses, isPending, vmBadge, pendingReason } from "../../view-models/vm-state.ts";
 
-/** Filters that are offered with their number of VMs, if there are any. */
-const CHIPS = { "": "all", "state:runs": "running", "needs:someone": "need someone", "state:stopped": "stopped" } as const;
+/** Preset filters, shown if they match any VMs. */
+const CHIPS = { "": "All", "state:running": "Running", "needs:attention": "Needs attention", "state:stopped": "Stopped" } as const;
 
 const chips = computed(() => {
   const all = [...vms.value.values()];
   return Object.entries(CHIPS).map(([text, name]) => ({ text, name, count: all.filter(parseFilter(text)).length }));
 });
 
-/** Ids of the chosen VMs. They stay chosen while another page is open. */
+/** Ids of the selected VMs. The selection survives navigation. */
 const selected = signal<ReadonlySet<string>>(new Set());
 
-/** A VM, or below it the reason why it waits or has failed. */
+/** A VM's row, or the row below it that says why it is pending or has failed. */
 type Line = { vm: VmRow; isReason: boolean };
 
-/** Each node is asked what its VMs use. So the list shows it only up to this number of nodes. */
+/** CPU usage takes a request to every node, so larger clusters omit the column. */
 const MAX_MEASURED_NODES = 16;
+/** HA verdicts are recomputed after most events, so longer lists only show whether HA is enabled. */
+const MAX_HA_VERDICTS = 500;
 
-/** How busy the CPUs of each VM are, percent by its id. */
+function useHaVerdicts(): ReadonlyMap<string, HaVerdict__Output | null> | null {
+  const path = vms.value.size > MAX_HA_VERDICTS ? "" : "/vms?withHa=true&fields=vms.id,vms.ha,nextPageToken,read";
+  return useLoader(path, HA_EVENTS, async () => {
+    const { rows } = await readAll(path, (page: ListVmsResponse__Output) => page.vms);
+    return new Map(rows.map(({ id, ha }) => [id, ha]));
+  }).value.value;
+}
+
+function formatHa({ haEnabled }: VmRow, verdict: HaVerdict__Output | null): string {
+  if (verdict === null || verdict.code === "not-running") return haEnabled ? "enabled" : "off";
+  return verdict.code === "protected" ? "protected" : verdict.code === "ha-off" ? "off" : "unprotected";
+}
+
+/** CPU usage in percent, by VM id. */
 function cpuLoadByVm(usage: ListUsageResponse__Output | null): Map<string, number> {
   return new Map(usage?.vms.flatMap(({ vmId, usage }) => (usage === null ? [] : [[vmId, usage.cpuPercent]])));
 }
@@ -50,9 +67,10 @@ export function VmList(): JSX.Element {
   const isMeasured = canViewCluster() && nodes.value.length <= MAX_MEASURED_NODES;
   const usage = useQuery<ListUsageResponse__Output>(isMeasured ? "/usage?fields=vms.vmId,vms.usage.cpuPercent" : "", [PERIODIC]);
   const loads = useMemo(() => computed(() => (isMeasured ? cpuLoadByVm(usage.value.value) : null)), [usage]);
-  // The filter changes with each key, and the order seldom.
+  // The filter changes on every keystroke, so sorting is memoized separately.
   const all = useMemo(() => sortVms([...vms.value.values()], order.value, loads.value), [vms.value, order.value, loads.value]);
   const shown = all.filter(parseFilter(filter.value));
+  const verdicts = useHaVerdicts();
   const isAll = shown.length > 0 && shown.every((vm) => selected.value.has(vm.id));
   return (
     <>
@@ -60,22 +78,22 @@ export function VmList(): JSX.Element {
         <h1>VMs</h1>
         {hasRoleAnywhere("operator") && (
           <a class="btn main" href="/create">
-            Create a VM
+            Create VM
           </a>
         )}
       </div>
       <div class="stack">
         <div class="head">
-          <Filter by="a name, state:runs, node:n4, tier=front" />
+          <Filter by="name, state:running, node:n4, tier=front" />
           <Chips />
         </div>
         {shown.length === 0 ? (
           <p>
             {vms.value.size === 0 ? (
-              "There is no VM yet."
+              "No VMs yet."
             ) : (
               <>
-                No VM matches <code>{filter.value}</code>.
+                No VMs match <code>{filter.value}</code>.
               </>
             )}{" "}
             {vms.value.size > 0 && <a href="/vms">Show all {formatNumber(vms.value.size)}</a>}
@@ -91,7 +109,7 @@ export function VmList(): JSX.Element {
                 <th class="pickcol">
                   <input
                     type="checkbox"
-                    aria-label="All that are listed"
+                    aria-label="Select all"
                     checked={isAll}
                     onChange={() => (selected.value = new Set(isAll ? [] : shown.map((vm) => vm.id)))}
                   />
@@ -99,24 +117,26 @@ export function VmList(): JSX.Element {
                 <SortHeader column="name" text="Name" order={order.value} />
                 <SortHeader column="state" text="State" order={order.value} />
                 <SortHeader column="node" text="Node" order={order.value} />
-                <th class="address lo">Address</th>
+                <th class="address lo">IP address</th>
+<th class="ha lo">HA</th>
+<th class="labels lo">Labels</th>
                 <SortHeader column="cpus" text="CPUs" order={order.value} kind="n lo" />
                 <SortHeader column="memory" text="Memory" order={order.value} kind="n" />
-                {isMeasured && <SortHeader column="load" text="CPU now" order={order.value} kind="n lo" />}
-                <SortHeader column="since" text="For" order={order.value} kind="n lo" />
+                {isMeasured && <SortHeader column="load" text="CPU usage" order={order.value} kind="n lo" />}
+                <SortHeader column="uptime" text="Uptime" order={order.value} kind="n lo" />
               </tr>
             }
             row={(line, i) =>
               line.isReason ? (
                 <Reason key={`${line.vm.id} why`} vm={line.vm} />
               ) : (
-                <Row key={line.vm.id} vm={line.vm} index={i} load={loads.value === null ? null : loads.value.get(line.vm.id)} />
+                <Row key={line.vm.id} vm={line.vm} index={i} verdict={verdicts?.get(line.vm.id) ?? null} load={loads.value === null ? null : loads.value.get(line.vm.id)} />
               )
             }
           />
         )}
       </div>
-      <BulkActions chosen={selected} />
+      <BulkActions selected={selected} />
     </>
   );
 }
@@ -148,7 +168,7 @@ interface SortHeaderProps {
   kind?: string;
 }
 
-const LARGEST_FIRST: readonly Column[] = ["cpus", "memory", "load"];
+const LARGEST_FIRST: readonly Column[] = ["cpus", "memory", "load", "uptime"];
 
 function SortHeader({ column, text, order, kind = "" }: SortHeaderProps): JSX.Element {
   const isThis = order.column === column;
@@ -165,8 +185,16 @@ function SortHeader({ column, text, order, kind = "" }: SortHeaderProps): JSX.El
   );
 }
 
-/** @param load undefined: not known of this VM; null: the list has no such column */
-function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | undefined | null }): JSX.Element {
+interface RowProps {
+  vm: VmRow;
+  index: number;
+  verdict: HaVerdict__Output | null;
+  /** undefined if unknown for this VM; null if the column is omitted. */
+  load: number | undefined | null;
+}
+
+function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
+  const labels = Object.entries(vm.definition?.labels ?? {}).map(([key, value]) => `${key}=${value}`).join(", ");
   const { shape, word } = vmBadge(vm);
   return (
     <tr class="line" aria-rowindex={index + 1}>
@@ -183,16 +211,18 @@ function Row({ vm, index, load }: { vm: VmRow; index: number; load: number | und
       </td>
       <td class="clip">{vm.node || "–"}</td>
       <td class="clip lo">{vmAddresses(vm)[0] ?? "–"}</td>
+      <td class="lo" title={verdict?.reason || undefined}>{formatHa(vm, verdict)}</td>
+      <td class="clip labels lo" title={labels || undefined}>{labels || "–"}</td>
       <td class="n lo">{vm.definition?.cpus}</td>
       <td class="n">{formatMemory(vm.definition?.memoryMib ?? 0)}</td>
       {load !== null && (
         <td class="n lo">
           {load !== undefined && <meter value={load} max={100} aria-hidden="true" />}
-          <span class="percent">{load === undefined ? "–" : `${Math.round(load)} %`}</span>
+          <span class="percent">{load === undefined ? "–" : `${Math.round(load)}%`}</span>
         </td>
       )}
       <td class="n lo">
-        <Since ms={vm.stateSinceMs} />
+        {vm.startedAtMs === 0 ? "–" : <Since ms={vm.startedAtMs} />}
       </td>
     </tr>
   );
@@ -209,7 +239,7 @@ function Reason({ vm }: { vm: VmRow }): JSX.Element {
           {canViewCluster() && isPending(vm) && (
             <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>
               <u>
-                <span class="lo">Each node's </span>reason
+                Details
               </u>
             </a>
           )}

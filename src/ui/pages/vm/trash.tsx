@@ -1,4 +1,4 @@
-/** VMs that were deleted, and can still be brought back. */
+/** Deleted VMs that can still be restored. */
 import type { JSX } from "preact";
 import type { ListTrashResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
@@ -17,13 +17,13 @@ export function Trash(): JSX.Element {
               ? "Trash"
               : value.vms.length === 0
                 ? "The trash is empty."
-                : `${pluralize(value.vms.length, "VM")} can be brought back.`}
+                : `${pluralize(value.vms.length, "VM")} can be restored.`}
           </h1>
           <p class="soft">
-            Deleted VMs stay here for a while. Single disks that were removed are <a href="/volumes?q=trash">among the volumes</a>.
+            Deleted VMs stay here until they expire. Disks that were removed from a VM are listed under <a href="/volumes?q=trash">Volumes</a>.
           </p>
         </div>
-        {value !== null && value.vms.length > 1 && <FormButton form={(forms) => forms.emptyTrash(value.vms)}>Empty the trash</FormButton>}
+        {value !== null && value.vms.length > 1 && <FormButton form={(forms) => forms.emptyTrash(value.vms)}>Empty trash</FormButton>}
       </div>
       <Table
         rows={value?.vms}
@@ -33,14 +33,14 @@ export function Trash(): JSX.Element {
         columns={[
           ["Name", ({ name }) => name],
           ["Deleted", ({ deletedAtMs }) => <Timestamp ms={deletedAtMs} />, "lo"],
-          ["By", ({ deletedBy }) => deletedBy.replace(/^user:/, ""), "lo"],
-          ["Disks", ({ sizeBytes }) => formatSize(sizeBytes), "n lo"],
-          ["Kept for", ({ expiresAtMs }) => formatAge(expiresAtMs - Date.now()), "n"],
+          ["Deleted by", ({ deletedBy }) => deletedBy.replace(/^user:/, ""), "lo"],
+          ["Disk size", ({ sizeBytes }) => formatSize(sizeBytes), "n lo"],
+          ["Expires in", ({ expiresAtMs }) => formatAge(expiresAtMs - Date.now()), "n"],
         ]}
         actions={(vm) => (
           <>
             <FormButton vdc={vm.vdc} form={(forms) => forms.undeleteVm(vm)}>
-              Bring back
+              Restore<span class="hear"> {vm.name}</span>
             </FormButton>
             <DeleteButton what={vm.name} vdc={vm.vdc} form={(forms) => forms.emptyTrash([vm])} />
           </>

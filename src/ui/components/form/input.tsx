@@ -1,0 +1,75 @@
+/** Renders one field of a form, with its label, help text and validation error. */
+import type { JSX } from "preact";
+import type { FormField } from "../../forms/form.ts";
+import { Prose } from "../basics.tsx";
+import { FieldError } from "./fields.tsx";
+import { NamesInput, PairsInput, RulesInput } from "./list-inputs.tsx";
+
+interface FormInputProps {
+  id: string;
+  field: FormField;
+  value: string;
+  error?: string | undefined;
+  onChange: (value: string) => void;
+}
+
+export function FormInput({ id, field, value, error, onChange }: FormInputProps): JSX.Element {
+  const { label, help, list, isCheckbox, isWide } = field;
+  const describedBy = error === undefined ? help && `${id}-help` : `${id}-fault`;
+  const notes = (
+    <>
+      <FieldError id={`${id}-fault`} text={error} />
+      {help !== undefined && (
+        <span class="small" id={`${id}-help`}>
+          <Prose text={help} />
+        </span>
+      )}
+    </>
+  );
+  if (list !== undefined) {
+    const props = { value, onChange, ...list };
+    return (
+      <fieldset id={id} class="field wide" aria-describedby={describedBy}>
+        <legend class="small">{label}</legend>
+        {props.of === "names" ? <NamesInput {...props} /> : props.of === "pairs" ? <PairsInput {...props} /> : <RulesInput {...props} />}
+        {notes}
+      </fieldset>
+    );
+  }
+  const common = { id, "aria-invalid": error !== undefined, "aria-describedby": describedBy };
+  if (isCheckbox)
+    return (
+      <div class="field wide">
+        <label class="check">
+          <input {...common} type="checkbox" checked={value === "true"} onChange={(event) => onChange(`${event.currentTarget.checked}`)} />
+          {label}
+        </label>
+        {notes}
+      </div>
+    );
+  return (
+    <div class={isWide ? "field wide" : "field"}>
+      <label for={id}>{label}</label>
+      <Control field={field} attributes={{ ...common, value }} onChange={onChange} />
+      {notes}
+    </div>
+  );
+}
+
+function Control({ field, attributes, onChange }: Pick<FormInputProps, "field" | "onChange"> & { attributes: object }): JSX.Element {
+  const { options, placeholder, isSecret, lines } = field;
+  const report = ({ currentTarget }: { currentTarget: { value: string } }): void => onChange(currentTarget.value);
+  if (options !== undefined)
+    return (
+      <select {...attributes} onChange={report}>
+        {Object.entries(options).map(([key, text]) => (
+          <option key={key} value={key}>
+            {text}
+          </option>
+        ))}
+      </select>
+    );
+  if (lines !== undefined) return <textarea {...attributes} rows={lines} spellcheck={false} placeholder={placeholder} onInput={report} />;
+  const kind = isSecret ? ({ type: "password", autocomplete: "new-password" } as const) : { autocomplete: "off" };
+  return <input {...attributes} {...kind} placeholder={placeholder} onInput={report} />;
+}

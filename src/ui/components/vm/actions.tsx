@@ -1,0 +1,67 @@
+/** The three buttons and the menu at the top of a VM's page. */
+import type { JSX } from "preact";
+import { getVdcName, hasRole, type Vm } from "../../client/store.ts";
+import { describeState, disabledReason, runVmAction, VM_ACTIONS, type VmActionSpec } from "../../view-models/vm-state.ts";
+import { Action } from "../basics.tsx";
+import { FormButton, type FormSelector } from "../form/button.tsx";
+import type { Submitter } from "../form/fields.tsx";
+import { Menu } from "../menu.tsx";
+
+export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.Element | null {
+  const vdc = getVdcName(vm);
+  if (!hasRole("operator", vdc)) return null;
+  const direct = (action: VmActionSpec, kind?: "main"): JSX.Element => (
+    <Action
+      kind={kind}
+      vdc={vdc}
+      blocked={disabledReason(vm, action)}
+      onClick={() => void run(`Could not ${action.name.toLowerCase()}.`, () => runVmAction(vm, action))}
+    >
+      {action.name}
+    </Action>
+  );
+  const dialog = (text: string, blocked: string | null, form: FormSelector): JSX.Element => (
+    <FormButton vdc={vdc} blocked={blocked} form={form}>
+      {text}
+    </FormButton>
+  );
+  const unlessIn = (...states: string[]): string | null => (states.includes(vm.state) ? null : describeState(vm));
+  const isOn = vm.desired === "on" && vm.state !== "failed";
+  return (
+    <div class="acts">
+      <Action kind={vm.state === "running" ? "main" : undefined} vdc={vdc} onClick={() => openConsole(vm)}>
+        Console
+      </Action>
+      {vm.state === "paused"
+        ? direct(VM_ACTIONS.unpause, "main")
+        : dialog("Restart", disabledReason(vm, VM_ACTIONS.restart), (forms) => forms.restartVm(vm))}
+      {isOn ? dialog("Stop", disabledReason(vm, VM_ACTIONS.stop), (forms) => forms.stopVm(vm)) : direct(VM_ACTIONS.start, "main")}
+      <Menu label="More">
+        {vm.state === "migrating" ? (
+          <FormButton form={(forms) => forms.abortMigration(vm)}>Abort migration</FormButton>
+        ) : (
+          <FormButton blocked={unlessIn("running", "paused", "stopped")} form={(forms) => forms.migrateVm(vm)}>
+            Migrate
+          </FormButton>
+        )}
+        {direct(VM_ACTIONS.pause)}
+        {dialog("Force restart", disabledReason(vm, { action: "force-restart" }), (forms) => forms.resetVm(vm))}
+        {dialog("Force stop", disabledReason(vm, { action: "force-shutdown" }), (forms) => forms.forceStopVm(vm))}
+        <hr />
+        {dialog("Edit details", null, (forms) => forms.changeVm(vm))}
+        {dialog("Set guest password", unlessIn("running"), (forms) => forms.setGuestPassword(vm))}
+        {dialog("Update SSH keys", unlessIn("running"), (forms) => forms.changeGuestKey(vm))}
+        {dialog("Create image", null, (forms) => forms.captureImage(vm))}
+        {dialog("Move disks", vm.desired === "on" ? "stop the VM first" : null, (forms) => forms.moveDisks(vm))}
+        <hr />
+        {direct(vm.definition?.protected === true ? VM_ACTIONS.unprotect : VM_ACTIONS.protect)}
+        {dialog("Delete", disabledReason(vm, { action: "delete" }), (forms) => forms.deleteVm(vm))}
+      </Menu>
+    </div>
+  );
+}
+
+/** The window is named after the VM, so a second click reuses it. */
+function openConsole({ id, name }: Vm): void {
+  open(`/console.html?vm=${encodeURIComponent(name)}`, `console-${id}`, "popup,width=980,height=640")?.focus();
+}

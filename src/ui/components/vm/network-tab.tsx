@@ -1,0 +1,197 @@
+/** A VM's NICs, the firewalls that apply to it, and the port forwards that lead to it. */
+import type { JSX } from "preact";
+import type { Firewall__Output, PortForward__Output } from "../../../gen/roost/v1/network.ts";
+import type { ListFirewallsResponse__Output, ListPortForwardsResponse__Output } from "../../../gen/roost/v1/resource.ts";
+import type { Nic__Output } from "../../../gen/roost/v1/vm.ts";
+import { listAllowedSources } from "../../../model/network/firewall.ts";
+import { formatPort } from "../../../model/network/port-forward.ts";
+import { formatLabels } from "../../../model/resource-fields.ts";
+import { canViewCluster, eventVmId, getVdcName, readAll, useLoader, type Vm } from "../../client/store.ts";
+import { formatNames, pluralize } from "../../format/text.ts";
+import { hasPorts, PROTOCOLS, toRuleRow } from "../../view-models/firewall-rules.ts";
+import { formatNicNetwork, NIC_MODELS } from "../../view-models/vm-hardware.ts";
+import { ErrorMessage, Skeleton, StatusBadge } from "../basics.tsx";
+import { DeleteButton, FormButton } from "../form/button.tsx";
+import { Table } from "../table.tsx";
+import { formatNic, isHotplugging, matchNics, NicActions, PendingChange } from "./hardware-tab.tsx";
+
+export function NetworkTab({ vm }: { vm: Vm }): JSX.Element {
+  return (
+    <>
+      <Nics vm={vm} />
+      {canViewCluster() && <InboundAccess vm={vm} />}
+    </>
+  );
+}
+
+function Nics({ vm }: { vm: Vm }): JSX.Element {
+  const nics = matchNics(vm).map((change, i) => ({ ...change, name: `NIC ${i + 1}` }));
+  const formatAddresses = ({ ip, mac }: Nic__Output): string =>
+    [...new Set([ip, ...vm.addresses.filter((address) => address.mac === mac).map((address) => address.ip)])].filter(Boolean).join(", ");
+  return (
+    <section class="stack">
+      <div class="head">
+        <h2>Network interfaces</h2>
+        <FormButton vdc={getVdcName(vm)} form={(forms) => forms.addNic(vm)}>
+          Add NIC
+        </FormButton>
+      </div>
+      {nics.length === 0 && <p class="soft">{vm.name} has no network interfaces.</p>}
+      <Table
+        rows={nics}
+        rowKey={({ key }) => key}
+        columns={[
+          ["Name", ({ name }) => name, "lo"],
+          ["Network", ({ device }) => formatNicNetwork(device)],
+          [
+            "IP address",
+            (nic) => (
+              <>
+                {formatAddresses(nic.device) || "–"}
+                <PendingChange change={nic} format={formatNic} isHotplug={isHotplugging(vm, "nics")} />
+              </>
+            ),
+            "text",
+          ],
+          ["MAC address", ({ device }) => device.mac, "lo"],
+          ["Model", ({ device }) => NIC_MODELS[device.model || "virtio"], "lo"],
+        ]}
+        actions={({ next, name }) => next !== undefined && <NicActions vm={vm} nic={next} name={name} />}
+      />
+    </section>
+  );
+}
+
+function InboundAccess({ vm }: { vm: Vm }): JSX.Element {
+  const { value, error } = useLoader(vm.id, ["firewall", "port-forward", (event) => eventVmId(event) === vm.id], () =>
+    Promise.all([
+      readAll("/firewalls", (page: ListFirewallsResponse__Output) => page.firewalls),
+      readAll("/port-forwards", (page: ListPortForwardsResponse__Output) => page.portForwards),
+    ]),
+  ).value;
+  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load firewalls and port forwards." error={error} />;
+  const [firewalls, forwards] = value;
+  const { applied = [], others = [] } = Object.groupBy(firewalls.rows, (one) => (one.matchedVms.includes(vm.name) ? "applied" : "others"));
+  return (
+    <>
+      <section class="stack">
+        <div class="head">
+          <div>
+            <h2>Firewalls</h2>
+            <p class="soft">
+              {applied.length === 0
+                ? `No firewall applies to ${vm.name}, so it accepts all inbound connections.`
+                : "Inbound connections are blocked unless one of these rules allows them."}
+            </p>
+          </div>
+          <div class="acts">
+            {others.length > 0 && <FormButton form={(forms) => forms.attachFirewall(vm, others)}>Attach firewall</FormButton>}
+            <FormButton form={(forms) => forms.createResource("firewall", { name: applied.length === 0 ? vm.name : "", vms: vm.name })}>
+              Create firewall
+            </FormButton>
+          </div>
+        </div>
+        {applied.map((firewall) => (
+          <Firewall key={firewall.name} vm={vm} firewall={firewall} />
+        ))}
+      </section>
+      <PortForwards
+        vm={vm}
+        forwards={forwards.rows.filter((forward) => forward.vm === vm.name)}
+        rules={applied.length === 0 ? null : applied.flatMap(({ allow }) => allow)}
+      />
+    </>
+  );
+}
+
+function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX.Element {
+  const { name, vms, labels, matchedVms, allow } = firewall;
+  const isByName = vms.includes(vm.name);
+  const isOnlyTarget = isByName && vms.length === 1 && Object.keys(labels).length === 0;
+  return (
+    <div>
+      <div class="head">
+        <p>
+          <b>{name}</b>{" "}
+          <span class="soft">
+            applies {isByName ? "by name" : `by label ${formatLabels(labels, ", ")}`}
+            {matchedVms.length > 1 && `, shared with ${pluralize(matchedVms.length - 1, "other VM")}`}
+          </span>
+        </p>
+        <div class="acts">
+          <FormButton form={(forms) => forms.addFirewallRule(firewall)}>
+            Add rule<span class="hear"> to {name}</span>
+          </FormButton>
+          <FormButton form={(forms) => forms.editResource("firewall", firewall)}>
+            Edit<span class="hear"> firewall {name}</span>
+          </FormButton>
+          {isOnlyTarget && <DeleteButton what={`firewall ${name}`} form={(forms) => forms.deleteResource("firewall", firewall)} />}
+          {isByName && !isOnlyTarget && (
+            <FormButton form={(forms) => forms.detachFirewall(vm, firewall)}>
+              Detach<span class="hear"> firewall {name}</span>
+            </FormButton>
+          )}
+        </div>
+      </div>
+      {allow.length === 0 && <p class="soft">This firewall has no rules, so it allows nothing.</p>}
+      <Table
+        rows={[...new Set(allow)].map((rule) => ({ rule, ...toRuleRow(rule) }))}
+        rowKey={({ rule }) => rule}
+        columns={[
+          ["Protocol", ({ protocol }) => PROTOCOLS[protocol], "quarter"],
+          ["Ports", ({ protocol, ports }) => ports || (hasPorts(protocol) ? "All" : "–"), "quarter"],
+          ["Source", ({ source }) => source || "Anywhere", "text"],
+        ]}
+        actions={({ rule }) => (
+          <FormButton form={(forms) => forms.removeFirewallRule(firewall, rule)}>
+            Remove<span class="hear"> rule {rule}</span>
+          </FormButton>
+        )}
+      />
+    </div>
+  );
+}
+
+/** @param rules null if no firewall applies */
+function PortForwards({ vm, forwards, rules }: { vm: Vm; forwards: PortForward__Output[]; rules: string[] | null }): JSX.Element {
+  const renderAccess = ({ protocol, vmPort }: PortForward__Output): JSX.Element | string => {
+    const sources = listAllowedSources(rules, protocol, vmPort);
+    if (sources === null) return "Anywhere";
+    return sources.length === 0 ? <StatusBadge shape="wait">Blocked by firewall</StatusBadge> : formatNames(sources);
+  };
+  return (
+    <section class="stack">
+      <div class="head">
+        <div>
+          <h2>Port forwards</h2>
+          <p class="soft">
+            {forwards.length === 0
+              ? `${vm.name} has no port forwards. Create one to reach it from outside the cluster.`
+              : "Connect to the node port on any node."}
+          </p>
+        </div>
+        <FormButton role="admin" form={(forms) => forms.createResource("port-forward", { vm: vm.name })}>
+          Create port forward
+        </FormButton>
+      </div>
+      <Table
+        rows={forwards}
+        rowKey={({ name }) => name}
+        columns={[
+          ["Name", ({ name }) => name, "lo"],
+          ["Node port", formatPort],
+          ["VM port", ({ vmPort }) => vmPort],
+          ["Reachable from", renderAccess, "text"],
+        ]}
+        actions={(forward) => (
+          <>
+            <FormButton role="admin" form={(forms) => forms.editResource("port-forward", forward)}>
+              Edit<span class="hear"> port forward {forward.name}</span>
+            </FormButton>
+            <DeleteButton role="admin" what={`port forward ${forward.name}`} form={(forms) => forms.deleteResource("port-forward", forward)} />
+          </>
+        )}
+      />
+    </section>
+  );
+}

@@ -1,0 +1,177 @@
+/** Forms behind the rows of a VM's Hardware tab. */
+import { formatBytesExact } from "../../base/units.ts";
+import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
+import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
+import type { Disk__Output, Nic__Output } from "../../gen/roost/v1/vm.ts";
+import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roost/v1/volume.ts";
+import { IMAGE_PREFIX } from "../../model/storage/image-catalog.ts";
+import { read } from "../client/api.ts";
+import { getVdcName, readAll, type Vm } from "../client/store.ts";
+import { formatSize } from "../format/text.ts";
+import { FIRMWARES, formatSource, getNextDefinition, isCd, isTrashedOnRemoval, NIC_MODELS } from "../view-models/vm-hardware.ts";
+import { choices, type Form, type FormField } from "./form.ts";
+import { updateForm, type VmChange } from "./vm-update.ts";
+
+const AFTER_RESTART = "If the VM is running, the change takes effect after its next restart.";
+const SAVE = { verb: "Save changes", edits: true } as const;
+
+export function changeCpus(vm: Vm): Form {
+  const { cpus, sockets } = getNextDefinition(vm);
+  const fields: Record<string, FormField> = {
+    cpus: { label: "vCPUs", value: String(cpus), isNeeded: true, help: "Total across all sockets" },
+    sockets: { label: "Sockets", value: String(sockets || 1), isNeeded: true },
+  };
+  return updateForm(vm, { title: `Edit CPUs of ${vm.name}`, about: AFTER_RESTART, ...SAVE, fields }, (_values, changed) => changed);
+}
+
+export function changeMemory(vm: Vm): Form {
+  const value = formatBytesExact(getNextDefinition(vm).memoryMib * 2 ** 20);
+  const fields = { memory: { label: "Memory", value, isNeeded: true, help: "For example, 512MiB or 4GiB", faults: /memory/ } } as const;
+  return updateForm(vm, { title: `Edit memory of ${vm.name}`, about: AFTER_RESTART, ...SAVE, fields }, (_values, changed) => changed);
+}
+
+export function changeFirmware(vm: Vm): Form {
+  const { firmware, tpm } = getNextDefinition(vm);
+  const fields: Record<string, FormField> = {
+    firmware: { label: "Firmware", value: firmware || "bios", options: FIRMWARES, isWide: true },
+    tpm: { label: "TPM 2.0", value: String(tpm), isCheckbox: true },
+  };
+  const about = `An installed guest may no longer boot after you switch between BIOS and UEFI. ${AFTER_RESTART}`;
+  return updateForm(vm, { title: `Edit firmware of ${vm.name}`, about, ...SAVE, fields }, (values) => ({
+    replace: { firmware: values["firmware"] ?? "", tpm: values["tpm"] === "true" },
+  }));
+}
+
+export function changeBootOrder(vm: Vm): Form {
+  const { disks, bootOrder } = getNextDefinition(vm);
+  const options = {
+    "": "Default",
+    ...Object.fromEntries(disks.map((disk) => [disk.target, `${isCd(disk) ? "CD" : "Disk"} ${disk.target}`])),
+    cdrom: "Any CD",
+  };
+  const length = Math.max(bootOrder.length, Math.min(disks.length, 3), 1);
+  const fields = Object.fromEntries(
+    Array.from({ length }, (_, i) => [`boot${i + 1}`, { label: `Boot device ${i + 1}`, value: bootOrder[i] ?? "", options, faults: /boot/ }]),
+  );
+  const about = `The firmware tries these devices first, then the remaining disks, then the remaining CDs. ${AFTER_RESTART}`;
+  return updateForm(vm, { title: `Edit boot order of ${vm.name}`, about, ...SAVE, fields }, (values) => ({
+    bootOrder: Object.values(values).filter(Boolean).join(",") || "default",
+  }));
+}
+
+export async function addDisk(vm: Vm): Promise<Form> {
+  const { pools } = await read<ListPoolsResponse__Output>("/pools");
+  const options = Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
+  const value = getNextDefinition(vm).disks.find((disk) => !isCd(disk))?.pool ?? pools[0]?.name ?? "";
+  const fields: Record<string, FormField> = {
+    size: { label: "Size (GiB)", placeholder: "20", isNeeded: true, faults: /add-disk|size/ },
+    pool: { label: "Storage pool", value, options, isNeeded: true },
+  };
+  const about = "Creates an empty disk. Partition and format it inside the guest.";
+  return updateForm(vm, { title: `Add a disk to ${vm.name}`, about, verb: "Add disk", fields }, ({ size = "", pool }) => ({
+    addDisk: [`${pool}/${withGib(size)}`],
+  }));
+}
+
+/** A bare number is GiB, as the label says. */
+function withGib(size: string): string {
+  return /^\+?[\d.]+$/.test(size) ? `${size}GiB` : size;
+}
+
+export async function attachVolume(vm: Vm): Promise<Form> {
+  const { rows } = await readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes);
+  const available = rows.filter(
+    ({ vdc, state, vm: owner, usedBy, inPlace, file }) =>
+      vdc === getVdcName(vm) && state === "ready" && owner === "" && usedBy.length === 0 && !inPlace && !file.startsWith(IMAGE_PREFIX),
+  );
+  const describe = ({ name, sizeBytes, node }: Volume__Output): string => `${name} (${formatSize(sizeBytes)}${node && `, on ${node}`})`;
+  const options = available.length === 0 ? { "": "No unused volumes" } : Object.fromEntries(available.map((one) => [one.id, describe(one)]));
+  const fields = { volume: { label: "Volume", options, isNeeded: true, isWide: true, faults: /disks/ } } as const;
+  const about = "Attaches an unused volume as a disk. The volume is not deleted with the VM.";
+  return updateForm(vm, { title: `Attach a volume to ${vm.name}`, about, verb: "Attach volume", fields }, ({ volume = "" }) => ({
+    attachVolume: [volume],
+  }));
+}
+
+/** @param sizeBytes 0 if unknown */
+export function resizeDisk(vm: Vm, { target }: Disk__Output, sizeBytes: number): Form {
+  const size: FormField = {
+    label: "New size (GiB)",
+    value: sizeBytes === 0 ? "" : sizeBytes % 2 ** 30 === 0 ? String(sizeBytes / 2 ** 30) : formatBytesExact(sizeBytes),
+    isNeeded: true,
+    faults: /disk/,
+  };
+  const about = "Disks can only grow. Afterward, extend the partition and file system inside the guest.";
+  const parts = { title: `Resize disk ${target} of ${vm.name}`, about, verb: "Resize disk", edits: true, fields: { size } } as const;
+  return updateForm(vm, parts, (values) => ({ diskSize: [`${target}=${withGib(values["size"] ?? "")}`] }));
+}
+
+export function removeDisk(vm: Vm, disk: Disk__Output, volume: Volume__Output | undefined): Form {
+  const [action, about] = isTrashedOnRemoval(disk, volume)
+    ? ["Remove", "The disk moves to the trash, and its data is deleted when the retention period expires."]
+    : ["Detach", "The data is not deleted, and you can attach it again later."];
+  const title = `${action} disk ${disk.target} from ${vm.name}`;
+  const parts = { title, about: `${about} Unmount it in the guest first.`, verb: `${action} disk`, isFinal: true, fields: {} } as const;
+  return updateForm(vm, parts, () => ({ removeDisk: [disk.target] }));
+}
+
+/** @param drive undefined adds a drive */
+export async function insertCd(vm: Vm, drive?: Disk__Output): Promise<Form> {
+  const { images } = await read<ListImagesResponse__Output>("/images");
+  const options = { "": images.length === 0 ? "No images available" : "Select an image", ...choices(images.map(({ name }) => name)) };
+  const fields = { image: { label: "Image", options, isNeeded: true, isWide: true, faults: /disks/ } } as const;
+  const [title, verb] = drive === undefined ? [`Add a CD drive to ${vm.name}`, "Add CD drive"] : [`Change the CD in ${vm.name}`, "Change CD"];
+  const about = "To use a new ISO file, upload it on the Images page first.";
+  return updateForm(vm, { title, about, verb, fields }, ({ image = "" }) => changeCd(vm, drive, image));
+}
+
+export function ejectCd(vm: Vm, drive: Disk__Output): Form {
+  const parts = { title: `Eject ${formatSource(drive.source)} from ${vm.name}`, about: "The image is not deleted.", verb: "Eject CD", fields: {} };
+  return updateForm(vm, parts, () => changeCd(vm, drive, null));
+}
+
+function changeCd(vm: Vm, drive: Disk__Output | undefined, image: string | null): VmChange {
+  const { disks } = getNextDefinition(vm);
+  // `--cdrom` only addresses the first drive.
+  if (disks.find(isCd)?.target === drive?.target) return { cdrom: image ?? "none" };
+  const inserted = image === null ? [] : [{ device: "cdrom", image, target: drive?.target ?? "", bus: drive?.bus ?? "" }];
+  return { replace: { disks: [...disks.filter(({ target }) => target !== drive?.target), ...inserted] } };
+}
+
+async function loadNicFields(nic?: Nic__Output): Promise<Record<string, FormField>> {
+  const model = { label: "Model", value: nic?.model || "virtio", options: NIC_MODELS };
+  if (nic?.network === "") return { model };
+  const { networks } = await read<ListNetworksResponse__Output>("/networks");
+  const options = Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`]));
+  return {
+    network: { label: "Network", value: nic?.network ?? networks[0]?.name ?? "", options, isNeeded: true, isWide: true },
+    ip: { label: "IP address", value: nic?.ip ?? "", placeholder: "Automatic", faults: /\b(ip|mac)\b/ },
+    model,
+  };
+}
+
+export async function addNic(vm: Vm): Promise<Form> {
+  const about = "Leave the IP address empty to get a free one from the network.";
+  const parts = { title: `Add a NIC to ${vm.name}`, about, verb: "Add NIC", fields: await loadNicFields() };
+  return updateForm(vm, parts, ({ network = "", ip = "", model = "" }) =>
+    ip === "" && model === "virtio"
+      ? { addNic: [network] }
+      : { replace: { nics: [...getNextDefinition(vm).nics, { network, ip, model }], noNics: false } },
+  );
+}
+
+export async function changeNic(vm: Vm, nic: Nic__Output): Promise<Form> {
+  const about = "Changing the network or IP address also changes the MAC address, and deletes the port forwards to the old address.";
+  const parts = { title: `Edit NIC of ${vm.name}`, about, ...SAVE, fields: await loadNicFields(nic) };
+  return updateForm(vm, parts, (_values, changed) => {
+    // The bridge and both addresses derive from the network, and the MAC address from the IP address.
+    const derived = "network" in changed ? { bridge: "", ip: "", mac: "" } : "ip" in changed ? { mac: "" } : {};
+    return { replace: { nics: getNextDefinition(vm).nics.map((one) => (one.mac === nic.mac ? { ...one, ...derived, ...changed } : one)) } };
+  });
+}
+
+export function removeNic(vm: Vm, { ip, mac }: Nic__Output): Form {
+  const about = ip === "" ? "The VM loses this network connection." : `The VM releases ${ip}, and port forwards to that address are deleted.`;
+  const parts = { title: `Remove NIC ${ip || mac} from ${vm.name}`, about, verb: "Remove NIC", isFinal: true, fields: {} } as const;
+  return updateForm(vm, parts, () => ({ removeNic: [ip || mac] }));
+}

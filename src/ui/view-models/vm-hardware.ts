@@ -1,0 +1,54 @@
+/** Describes a VM's virtual hardware. */
+import type { Disk__Output, Nic__Output, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
+import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
+import { parseImageName } from "../../model/storage/image-catalog.ts";
+import type { Vm } from "../client/store.ts";
+
+export const FIRMWARES: Readonly<Record<string, string>> = { bios: "BIOS", uefi: "UEFI", "uefi-secure": "UEFI with Secure Boot" };
+export const NIC_MODELS: Readonly<Record<string, string>> = { virtio: "VirtIO", e1000: "Intel E1000", e1000e: "Intel E1000E" };
+export const RESTART_POLICIES: Readonly<Record<string, string>> = { "on-failure": "After a crash", always: "After a crash or shutdown", never: "Never" };
+
+/** The definition including changes that are pending a restart. Edits start from it. */
+export function getNextDefinition({ definition, nextDefinition }: Vm): VmDefinition__Output {
+  return nextDefinition ?? definition!;
+}
+
+export function isCd({ device }: Disk__Output): boolean {
+  return device === "cdrom";
+}
+
+export function isOwnDisk({ source, clone }: Disk__Output): boolean {
+  return source === "" || clone === true;
+}
+
+/** Standalone volumes and files that are used in place outlive the disk. */
+export function isTrashedOnRemoval(disk: Disk__Output, volume: Volume__Output | undefined): boolean {
+  return isOwnDisk(disk) && volume?.standalone !== true;
+}
+
+/** An image's name, or `POOL/FILE` for any other source. */
+export function formatSource(source: string): string {
+  return parseImageName(source) ?? source;
+}
+
+export function formatNicNetwork({ network, bridge }: Nic__Output): string {
+  return network || `bridge ${bridge}`;
+}
+
+export interface DeviceChange<Device> {
+  /** As the VM has it now; undefined if it is being added. */
+  current: Device | undefined;
+  /** undefined if it is being removed. */
+  next: Device | undefined;
+}
+
+/** Pairs the current devices with the pending ones. Each entry's `device` is the newest state it has. */
+export function matchDevices<Device>(
+  vm: Vm,
+  list: (definition: VmDefinition__Output) => readonly Device[],
+  getKey: (device: Device) => string,
+): (DeviceChange<Device> & { key: string; device: Device })[] {
+  const byKey = (definition: VmDefinition__Output) => new Map(list(definition).map((device) => [getKey(device), device]));
+  const [current, next] = [byKey(vm.definition!), byKey(getNextDefinition(vm))];
+  return [...new Map([...current, ...next])].map(([key, device]) => ({ key, device, current: current.get(key), next: next.get(key) }));
+}
