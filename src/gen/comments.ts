@@ -986,6 +986,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Vm.quiescedBy": "Who froze its file systems, and until when. Empty and 0 if they are not frozen.",
   "Vm.requestedNode": "The VM must run on this node.",
   "Vm.restartPendingFields": "The fields in which `next_definition` differs, by their YAML names.",
+  "Vm.startedAtMs": "When the VM last started; 0 if it is not running. Pauses, live migrations and guest reboots do not reset it.",
   "Vm.state": "One of: pending, prolog, boot, running, paused, suspended, shutdown, epilog, stopped, migrating, recovering, failed, unknown, deleted.",
   "Vm.tasks": "Its unfinished tasks, in execution order.",
   "Vm.unpinnedReason": "Why the VM is running without the requested CPU pinning, if it is.",

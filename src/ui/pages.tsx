@@ -4,7 +4,6 @@ import type { JSX } from "preact";
 import { EventList } from "./pages/events.tsx";
 import { NodeList } from "./pages/node/list.tsx";
 import { Overview } from "./pages/overview.tsx";
-import { VmPage } from "./pages/vm/detail.tsx";
 import { VmList } from "./pages/vm/list.tsx";
 import type * as LazyPages from "./pages/lazy.ts";
 import { Skeleton } from "./components/basics.tsx";
@@ -62,7 +61,7 @@ const isAdmin = (): boolean => hasRole("admin", null);
 const PAGES: readonly Page[] = [
   { path: "/", entry: "Overview", name: "Overview", key: "o", keywords: "dashboard home", view: Overview },
   { path: "/vms", entry: "VMs", name: "VMs", key: "v", keywords: "virtual machines guests", view: VmList, count: () => vms.value.size },
-  { path: "/vms/:name", entry: "VMs", view: VmPage },
+  { path: "/vms/:name", entry: "VMs", view: lazyView("VmPage") },
   { path: "/create", entry: "VMs", title: "Create VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm") },
   { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, view: lazyView("NodePage") },

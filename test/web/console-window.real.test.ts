@@ -68,7 +68,7 @@ t.test("screen: the guest's picture, keys that a browser takes for itself, and t
   const colour = `document.querySelector("canvas")?.getContext("2d").getImageData(20, 20, 1, 1).data.join()`;
   while ((await tab.page.evaluate(colour)) !== "255,0,0,255") await nextFrame(tab);
   await isTidy(t, tab);
-  await tab.page.click("button:text-is('Keys')");
+  await tab.page.click("button:text-is('Send keys')");
   await tab.page.click("button:text-is('Ctrl-Alt-Del')");
   await tab.page.evaluate(`navigator.clipboard.writeText("Hi!")`);
   await tab.page.click("button:text-is('Paste')");
@@ -76,7 +76,7 @@ t.test("screen: the guest's picture, keys that a browser takes for itself, and t
   const wanted = [0xffe3, 0xffe9, 0xffff, SHIFT, 72, 105, SHIFT, 33];
   while (pressed.length < wanted.length) await nextFrame(tab);
   t.same(pressed, wanted);
-  await tab.page.click("label:has-text('Text')");
+  await tab.page.click("label:has-text('Serial')");
   await tab.page.waitForSelector(".xterm-rows:has-text('login:')");
   t.equal(await tab.page.locator("canvas").count(), 0, "the screen has gone");
 });

@@ -4,6 +4,7 @@ import { userService } from "../../src/api/services/access/user.ts";
 import type { DryRunResult } from "../../src/base/rpc/dry-run-result.ts";
 import { seedCluster } from "../support/web/sample-resources.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
+import { typicalVm } from "../support/web/scenarios.ts";
 import { startTestWeb } from "../support/web/server.ts";
 
 const cluster = await autoCluster(3, 8 * 1024 + 256);
@@ -59,6 +60,29 @@ t.test("a dry run says what follows for which VMs", async (t) => {
   await store.propose({ type: "node.suspect", nodeId: nodeOf("web1").id, silentMs: 2_000 }, { actor: "test", term: store.term });
   t.match(await effects("POST", `/nodes/${node}/fence`, { confirmed: true }), /web1 would start on n\d/);
   t.match(await effects("DELETE", `/nodes/${node}?dead=true&confirmed=true`), /web1 would start on n\d/);
+});
+
+t.test("a dry run reports a port forward that a firewall would block", async (t) => {
+  const own = await autoCluster(1, 8 * 1024);
+  await own.store.propose({ type: "vm.create", vms: [typicalVm(own, "git", 128)] }, { actor: "test" });
+  await own.settle();
+  const web = await startTestWeb(t, own);
+  const cookie = await web.login();
+  const blocked = async (verb: string, path: string, body: object): Promise<string[]> => {
+    const { effects } = (await web.call(verb, `/v1/dry-run${path}`, { cookie }, body)).body as DryRunResult;
+    return effects.map(({ action }) => action).filter((action) => action.includes("port forward"));
+  };
+  const withRules = (...allow: string[]) => blocked("POST", "/firewalls", { name: "git", vms: ["git"], allow });
+  await web.call("POST", "/v1/port-forwards", { cookie }, { name: "ssh", port: 2222, vm: "git", vmPort: 22 });
+  const closed = ["no longer be reachable through port forward ssh (2222/tcp): no firewall rule allows tcp/22"];
+  t.same(await withRules("tcp/2222", "udp/22"), closed, "the VM's port and protocol count");
+  t.same(await withRules("tcp/22@10.0.0.0/8"), ["be reachable through port forward ssh (2222/tcp) only from 10.0.0.0/8"]);
+  for (const rule of ["tcp/20-25", "tcp", "any"]) t.same(await withRules(rule, "tcp/22@10.0.0.0/8"), [], rule);
+  await web.call("POST", "/v1/firewalls", { cookie }, { name: "git", vms: ["git"], allow: ["icmp"] });
+  t.same(await blocked("PATCH", "/firewalls/git", { allow: ["tcp/80"] }), [], "it is already blocked");
+  t.same(await blocked("POST", "/port-forwards", { name: "http", port: 8080, vm: "git", vmPort: 80 }), [
+    "not be reachable through port forward http (8080/tcp): no firewall rule allows tcp/80",
+  ]);
 });
 
 t.test("the dry run of a move of disks says how the VM is afterwards", async (t) => {

@@ -116,8 +116,8 @@ second.upload()`;
 
 await t.test("a form with faults shows all at their fields, and creates nothing", async (t) => {
   await open("/create");
-  for (const [id, text] of Object.entries({ name: "Bad Name", key: "no key", disk: "-1" })) await page.fill(`#${id}`, text);
-  for (const id of ["name", "key", "disk"]) await page.waitForSelector(`.field:has(#${id}) .st.bad`);
+  for (const [id, text] of Object.entries({ name: "Bad Name", sshKeys: "no key", disk: "-1" })) await page.fill(`#${id}`, text);
+  for (const id of ["name", "sshKeys", "disk"]) await page.waitForSelector(`.field:has(#${id}) .st.bad`);
   await page.keyboard.press("Enter");
   t.same(await flaws("faults"), []);
   t.same(await cluster.vms(), []);
@@ -125,31 +125,31 @@ await t.test("a form with faults shows all at their fields, and creates nothing"
 
 await t.test("by keyboard alone: create, console, stop, start; the form's YAML and command make the same VM", async (t) => {
   await open("/vms");
-  await byKeys("a:text-is('Create a VM')");
-  await page.waitForSelector("#key");
+  await byKeys("a:text-is('Create VM')");
+  await page.waitForSelector("#sshKeys");
   await byKeys("#name", "byform");
   await byKeys("input[name=size]:checked", "");
   for (let i = 0; i < 3; i++) await page.keyboard.press("ArrowRight");
   await byKeys("#cpus", "1");
   await byKeys("#memory", "0.125");
   await byKeys("#disk", "1");
-  await sees("Runs on n");
-  await sees(/size: 1GiB.*will print/s);
+  await sees("byform would start on n");
+  await sees(/size: 1GiB.*full definition/s);
   const [yaml] = await codeBlocks(page, "main");
   await byKeys("a:text-is('Command')");
   await sees("roost vm create --file");
   const [command] = await codeBlocks(page, "main");
   await byKeys("button.main");
-  await page.waitForSelector(".st:text-is('runs')");
+  await page.waitForSelector(".st:text-is('running')");
   const [window] = await Promise.all([page.waitForEvent("popup"), byKeys("button:text-is('Console')")]);
   await sees("byform on n", window);
   await window.close();
-  await byKeys("button:text-is('More')");
-  await byKeys("button:text-is('Turn off at once')");
+  await byKeys("button:has-text('More')");
+  await byKeys("button:text-is('Force stop')");
   await byKeys("dialog button.main");
   await page.waitForSelector(".st:text-is('stopped')");
   await byKeys("button:text-is('Start')");
-  await page.waitForSelector(".st:text-is('runs')");
+  await page.waitForSelector(".st:text-is('running')");
 
   t.equal(await shell("roost vm export byform"), yaml);
   await shell("roost vm delete byform --now --yes --wait");
@@ -187,7 +187,8 @@ await t.test("serial: keys reach a guest on another node, a second window sees t
   await bothSee("before-it-moves");
   t.match(await n2.serialLog("talk"), "before-it-moves", "the guest's kernel has sent it back");
   await open("/vms/talk");
-  await press("Move");
+  await press("More");
+  await press("Migrate");
   await fillForm(page, { node: "n3" });
   await sees("talk would move to n3");
   await submitForm(page);
@@ -246,7 +247,7 @@ await t.test("the command of each form is one that roost takes", async (t) => {
       "a@example.org",
     ],
     ["/alerts", "Pause", {}, "paused until"],
-    ["/trash?q=byform", "Bring back", { name: "back" }, /Nothing matches|The trash is empty/],
+    ["/trash?q=byform", "Restore byform", { name: "back" }, /Nothing matches|The trash is empty/],
   ];
   for (const [path, button, values, then] of forms) {
     await open(path);
@@ -255,7 +256,7 @@ await t.test("the command of each form is one that roost takes", async (t) => {
     await page.click("dialog summary");
     t.same(await flaws(`form ${button}`), [], button);
     const command = (await page.textContent("dialog .code"))!.replace(/Copy$/, "");
-    await press("Not now");
+    await press("Cancel");
     await page.locator("dialog summary").waitFor({ state: "detached" });
     await shell(command);
     await sees(then);

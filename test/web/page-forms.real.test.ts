@@ -98,7 +98,7 @@ async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unk
 interface Case {
   before?: () => Promise<unknown>;
   at: string;
-  /** Buttons, one after the other. */
+  /** Buttons to press, in order. A trailing `*` matches the start of a name. */
   press: string[];
   /** A text of the table's row that has the button. */
   row?: string;
@@ -113,38 +113,59 @@ interface Case {
   isLeft?: true;
 }
 
+const HARDWARE = "/vms/shop1?tab=hardware";
+const ADD = "Add hardware";
+
 /** By the name of the form's function, in the order in which they are used. */
 const CASES: Record<string, Case> = {
   changeVm: {
     at: "/vms/shop1",
-    press: ["Change"],
-    wrong: ["memory", "lots"],
-    fill: { memory: "1GiB", description: "it's $(mine)" },
-    would: /memory: 128MiB → 1GiB, after a restart/,
+    press: ["Edit details"],
+    wrong: ["priority", "high"],
+    fill: { priority: "5", labels: "app=shop", description: "it's $(mine)" },
+    would: /labels.app: none → shop/,
     shows: "it's $(mine)",
   },
-  changeDevices: {
-    at: "/vms/shop1",
-    press: ["Change disks and network cards"],
-    wrong: ["vda", "1GiB"],
-    fill: { vda: "10GiB", addDisk: "1GiB", addNic: "default" },
-    would: /disks\[vdb]: added/,
+  changeMemory: {
+    at: HARDWARE,
+    press: ["Edit Memory"],
+    wrong: ["memory", "lots"],
+    fill: { memory: "1GiB" },
+    would: /memory: 128MiB → 1GiB, after a restart/,
+    shows: /Memory\s*1 GiB\s*Restart pending \(currently 128 MiB\)/,
   },
-  resetVm: { at: "/vms/shop1", press: ["More", "Reset"], would: /shop1/ },
+  changeCpus: { at: HARDWARE, press: ["Edit CPUs"], wrong: ["sockets", "3"], fill: { cpus: "2" }, would: /cpus: 1 → 2/, shows: "2 vCPUs" },
+  changeFirmware: { at: HARDWARE, press: ["Edit Firmware"], fill: { firmware: "uefi", tpm: "true" }, would: /uefi/, shows: "UEFI, TPM" },
+  resizeDisk: { at: HARDWARE, press: ["Resize Disk vda"], wrong: ["size", "1"], fill: { size: "10" }, would: /→ 10GiB/, shows: "10 GiB" },
+  addDisk: { at: HARDWARE, press: [ADD, "Add disk"], wrong: ["size", "big"], fill: { size: "1" }, would: /vdb]: added/, shows: "Disk vdb" },
+  changeBootOrder: { at: HARDWARE, press: ["Edit Boot order"], fill: { boot1: "vdb", boot2: "cdrom" }, would: /vdb/, shows: "vdb, cdrom" },
+  "insertCd first": { at: HARDWARE, press: [ADD, "Add CD drive"], fill: { image: "alpine-3.23" }, would: /added/, shows: "alpine-3.23" },
+  "insertCd second": { at: HARDWARE, press: [ADD, "Add CD drive"], fill: { image: "debian-13" }, would: /added/, shows: "debian-13" },
+  ejectCd: { at: HARDWARE, press: ["Eject*"], row: "debian-13", would: /removed/ },
+  addNic: { at: HARDWARE, press: [ADD, "Add NIC"], wrong: ["ip", "1.2.3.4"], fill: { model: "e1000" }, would: /added/, shows: "E1000" },
+  changeNic: { at: "/vms/shop1?tab=network", press: ["Edit NIC 1"], fill: { ip: "10.85.0.77" }, would: /0\.77/, shows: "10.85.0.77" },
+  removeNic: { at: HARDWARE, press: ["Remove*"], row: "10.85.0.77", would: /removed/ },
+  restartVm: { at: "/vms/shop1", press: ["Restart"], would: /shop1/ },
+  resetVm: { at: "/vms/shop1", press: ["More", "Force restart"], would: /shop1/ },
   abortMigration: {
     before: async () => {
       await cluster.create({ mover: 128 });
       await shell("roost vm migrate mover");
     },
     at: "/vms/mover",
-    press: ["Give up the move"],
+    press: ["More", "Abort migration"],
     would: /mover/,
   },
-  migrateVm: { before: () => cluster.create({ mover2: 128 }), at: "/vms/mover2", press: ["Move"], would: /mover2 would move to n\d/ },
-  forceStopVm: { at: "/vms/shop1", press: ["More", "Turn off at once"], would: /shop1 would stop/ },
+  migrateVm: {
+    before: () => cluster.create({ mover2: 128 }),
+    at: "/vms/mover2",
+    press: ["More", "Migrate"],
+    would: /mover2 would move to n\d/,
+  },
+  forceStopVm: { at: "/vms/shop1", press: ["More", "Force stop"], would: /shop1 would stop/ },
   captureImage: {
     at: "/vms/shop1",
-    press: ["More", "Make an image"],
+    press: ["More", "Create image"],
     wrong: ["name", "No Name"],
     fill: { name: "golden" },
     would: /golden/,
@@ -172,11 +193,11 @@ const CASES: Record<string, Case> = {
       await tellOf("n1", { driver: "libvirt" });
     },
     at: "/vms/guest",
-    press: ["More", "Set a password"],
+    press: ["More", "Set guest password"],
     fill: { user: "root", password: SECRET },
     would: null,
   },
-  changeGuestKey: { at: "/vms/guest", press: ["More", "SSH key"], fill: { user: "root", key: KEY }, would: null },
+  changeGuestKey: { at: "/vms/guest", press: ["More", "Update SSH keys"], fill: { user: "root", key: KEY }, would: null },
   unpauseVm: {
     async before() {
       await must("roost vm pause guest");
@@ -186,7 +207,14 @@ const CASES: Record<string, Case> = {
     press: ["Let guest continue"],
     would: /guest/,
   },
-  undeleteVm: { at: "/trash", press: ["Bring back"], wrong: ["name", "No Name"], fill: { name: "again" }, would: /again/, shows: "again" },
+  undeleteVm: {
+    at: "/trash",
+    press: ["Restore again"],
+    wrong: ["name", "No Name"],
+    fill: { name: "again" },
+    would: /again/,
+    shows: "again",
+  },
   deleteVm: { at: "/vms/again", press: ["More", "Delete"], would: /again would be deleted/ },
   emptyTrash: { at: "/trash", press: ["Delete again"], would: /again/, shows: "The trash is empty." },
   adoptVm: {
@@ -202,7 +230,7 @@ const CASES: Record<string, Case> = {
     press: ["Create pool"],
     wrong: ["name", "default"],
     fill: { name: "fast", path: "/srv/fast", shared: "false" },
-    would: /No VM is changed/,
+    would: /No VMs would be affected/,
     shows: "/srv/fast",
   },
   takeOverPool: {
@@ -224,15 +252,21 @@ const CASES: Record<string, Case> = {
   "deleteResource pool": { at: "/storage", press: ["Delete pool fast"], would: /fast: deleted/, shows: "1 pool" },
   importVolume: {
     at: "/volumes",
-    press: ["Import a volume"],
+    press: ["Import volume"],
     wrong: ["path", "relative"],
     fill: { name: "data.raw", path: "/srv/data.raw" },
     would: /data.raw/,
     isLeft: true,
   },
   cancelTask: { at: "/tasks/LAST", press: ["Cancel task"], would: /cancel/ },
-  deleteVolume: {
+  attachVolume: {
     before: () => must("roost volume import default/data.raw /srv/data.raw"),
+    at: "/vms/guest?tab=hardware",
+    press: [ADD, "Attach existing volume"],
+    would: /vdb]: added/,
+  },
+  removeDisk: { at: "/vms/guest?tab=hardware", press: ["Detach Disk vdb"], would: /vdb]: removed/ },
+  deleteVolume: {
     at: "/volumes",
     press: ["Delete default/data.raw"],
     would: /data.raw/,
@@ -263,20 +297,36 @@ const CASES: Record<string, Case> = {
     would: /5353/,
     shows: "5353/udp",
   },
-  "deleteResource port-forward": { at: "/resources/port-forwards", press: ["Delete port forward dns"], would: /dns/ },
   "createResource firewall": {
     at: "/networks",
     press: ["Create firewall"],
-    wrong: ["allow", "http"],
+    wrong: ["allow", "tcp/http"],
     fill: { name: "web", vms: "guest", labels: "app=web", allow: "tcp/80, icmp" },
-    would: /guest would let in only icmp, tcp\/80/,
+    would: /guest would .* only icmp, tcp\/80.*guest would no longer be reachable through port forward dns/,
   },
+  addFirewallRule: {
+    at: "/vms/guest?tab=network",
+    press: ["Add rule to web"],
+    wrong: ["ports", "70000"],
+    fill: { protocol: "udp", ports: "53, 60:70", source: "10.0.0.0/8" },
+    would: /udp\/53@10.0.0.0\/8, udp\/60-70@/,
+    shows: /5353\/udp\s*53\s*10.0.0.0\/8/,
+  },
+  removeFirewallRule: {
+    at: "/vms/guest?tab=network",
+    press: ["Remove rule udp/53@10.0.0.0/8"],
+    would: /no longer be reachable/,
+    shows: "Blocked by firewall",
+  },
+  attachFirewall: { at: "/vms/shop1?tab=network", press: ["Attach firewall"], would: /shop1 would/, shows: "shared with 1 other VM" },
+  detachFirewall: { at: "/vms/shop1?tab=network", press: ["Detach firewall web"], would: /shop1 would/, shows: "No firewall applies" },
+  "deleteResource port-forward": { at: "/resources/port-forwards", press: ["Delete port forward dns"], would: /dns/ },
   "deleteResource firewall": { at: "/networks", press: ["Delete firewall web"], would: /guest would be open to all/ },
 
   "createResource policy": {
     at: "/policies",
     press: ["Create policy"],
-    wrong: ["members", "nobody"],
+    wrong: ["weight", "heavy"],
     fill: { name: "away", members: "guest", rule: "must-not", nodes: "n3" },
     would: /guest would be placed by policy away/,
     shows: "must-not",
@@ -403,7 +453,7 @@ const CASES: Record<string, Case> = {
     at: "/vms/large?tab=where",
     press: ["Let n1 take new VMs"],
     would: /large would start on n1/,
-    shows: "runs",
+    shows: "running on n1",
   },
   stopVm: {
     before: () =>
@@ -447,14 +497,16 @@ const CASES: Record<string, Case> = {
   moveDisks: {
     before: () => must("roost vm create boxed --disk 1GiB --memory 128MiB --stopped", "roost pool create far --path /srv/far --shared"),
     at: "/vms/boxed",
-    press: ["More", "Move the disks"],
+    press: ["More", "Move disks"],
     would: /its disks are in pool/,
   },
 };
 
 t.test("no form is without a case", (t) => {
   const folder = join(import.meta.dirname, "../../src/ui/forms");
-  const texts = readdirSync(folder).flatMap((file) => (file === "form.ts" ? [] : readFileSync(join(folder, file), "utf8")));
+  const texts = readdirSync(folder).flatMap((file) =>
+    ["form.ts", "vm-update.ts"].includes(file) ? [] : readFileSync(join(folder, file), "utf8"),
+  );
   const forms = [...texts.join("\n").matchAll(/^export (?:async )?function (\w+)/gm)].map(([, name]) => name!);
   t.same([...new Set(Object.keys(CASES).map((name) => name.split(" ")[0]!))].toSorted(), forms.toSorted());
   t.end();
@@ -466,7 +518,11 @@ async function openForm({ at, press, row }: Case): Promise<void> {
   for (const next of ["/nowhere", path])
     await page.evaluate(`history.pushState(null, "", "${next}"), dispatchEvent(new Event("popstate"))`);
   const place = row === undefined ? page : page.locator("tr", { hasText: row });
-  for (const name of press) await place.getByRole("button", { name, exact: true }).first().click();
+  for (const name of press)
+    await place
+      .getByRole("button", { name: name.replace("*", ""), exact: !name.endsWith("*") })
+      .first()
+      .click();
   await page.waitForSelector("dialog[open]");
 }
 
@@ -477,7 +533,7 @@ for (const [name, one] of Object.entries(CASES))
     const { index } = state;
     await openForm(one);
     if (wrong !== undefined) {
-      const before = await page.inputValue(`#form-${wrong[0]}`);
+      const before = fill[wrong[0]] ?? (await page.inputValue(`#form-${wrong[0]}`));
       await fillForm(page, { ...fill, [wrong[0]]: wrong[1] });
       await page.waitForSelector(`#form-${wrong[0]}-fault`);
       await fillForm(page, { [wrong[0]]: before });
@@ -485,7 +541,8 @@ for (const [name, one] of Object.entries(CASES))
     await fillForm(page, fill);
     if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
     t.equal(state.index, index, "the plan changes nothing");
-    if (name === "changeVm" || name === "fenceNode") t.same(await findA11yProblems(page), []);
+    if (would !== null) t.equal(await page.locator("dialog [role=status] + .acts button.main").count(), 1, "it is above the button");
+    if (["changeVm", "createResource firewall", "fenceNode"].includes(name)) t.same(await findA11yProblems(page), []);
     const texts = await codeBlocks(page, "dialog");
     t.notMatch(texts.join(), SECRET);
     const byLines = [];
@@ -510,8 +567,8 @@ t.afterEach(async (test) => {
 
 t.test("a change is shown although the reading after its event got no answer", async () => {
   await page.goto(`${web.origin}/vms/shop1`);
-  await page.click("button:text-is('More')");
+  await page.getByRole("button", { name: "More" }).click();
   await page.route(/\/vms\?ids=/, (route) => route.abort(), { times: 1 });
   await store.propose({ type: "vm.protect", vmId: vmNamed("shop1").id, protected: true }, { actor: "test" });
-  await page.waitForSelector("button:text-is('Unprotect')");
+  await page.waitForSelector("button:text-is('Disable deletion protection')");
 });

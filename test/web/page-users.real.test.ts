@@ -33,7 +33,7 @@ t.test("who has a role in one vdc works with its VMs, and sees nothing of the no
   await page.click("text=Create mine");
   await page.waitForSelector("h1:text-is('mine')");
   await cluster.settle();
-  await page.waitForSelector(".st:text-is('runs')");
+  await page.waitForSelector(".st:text-is('running')");
   complaints.length = 0;
 
   const hrefs = (within: string) =>

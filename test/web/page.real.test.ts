@@ -15,6 +15,8 @@ const PATHS = [
   "/vms",
   "/vms/web1",
   "/vms/reports?tab=where",
+  "/vms/shop1?tab=hardware",
+  "/vms/web1?tab=network",
   "/vms/web1?tab=definition",
   "/vms/web1?tab=history",
   "/vms/nobody",
@@ -65,6 +67,8 @@ cluster.store.state.write({
   row: { ...web1!, definition: { ...web1!.definition, description: HOSTILE, labels: { note: HOSTILE } } },
 });
 await seedCluster(cluster, HOSTILE.slice(0, 200));
+const firewall = { name: "web", vms: ["web1"], labels: {}, allow: ["tcp/80", `udp/53@note=${"long".repeat(15)}`] };
+await cluster.store.propose({ type: "resource.create", kind: "firewall", spec: firewall }, { actor: "test" });
 const web = await serveSite(t, cluster);
 
 t.afterEach(web.closeAll);
@@ -115,9 +119,35 @@ t.test("a VM is stopped by keyboard alone", async () => {
   await tab.page.waitForSelector("h1:text-is('web2')");
   await tab.page.focus("button:text-is('Stop')");
   await tab.page.keyboard.press("Enter");
+  await tab.page.waitForSelector("dialog [role=status]:has-text('web2 would stop')");
+  await tab.page.keyboard.press("Shift+Tab");
+  await tab.page.keyboard.press("Enter");
   await tab.page.waitForSelector("button:text-is('Start')");
   await cluster.settle();
   await tab.page.waitForSelector(".st:text-is('stopped')");
+});
+
+t.test("the VM list shows HA, labels and uptime, and a bulk stop asks first", async (t) => {
+  await cluster.create({ bulk1: 128, bulk2: 128 });
+  const shell = await createShell(t, cluster);
+  await shell("roost vm set bulk1 --label tier=front");
+  const tab = await web.open();
+  const { page } = tab;
+  await goTo(tab, "/vms?q=bulk");
+  await page.locator("tr", { hasText: /bulk1.*protected.*tier=front.*\d ?s$/ }).waitFor();
+  await page.getByLabel("Select all").check();
+  const { index } = cluster.store.state;
+  await page.click(".float button:text-is('Stop')");
+  await page.waitForSelector("dialog[open]:has-text('bulk1 and bulk2')");
+  t.same(await findA11yProblems(page), []);
+  await page.keyboard.press("Enter");
+  await page.waitForSelector("dialog[open]", { state: "detached" });
+  t.equal(cluster.store.state.index, index, "Cancel has the focus");
+  await page.click(".float button:text-is('Stop')");
+  await page.click("button:text-is('Stop 2 VMs')");
+  await page.waitForSelector("text=/Stopping bulk. and bulk./");
+  await cluster.settle();
+  await page.locator(".st:text-is('stopped')").nth(1).waitFor();
 });
 
 t.test("the capacity map is one tab stop, in which arrows move", async (t) => {
@@ -145,7 +175,7 @@ t.test("keys walk through rows, choose and open them, and ? lists them", async (
   await page.keyboard.type("gv");
   await page.waitForSelector("h1:text-is('VMs')");
   await page.keyboard.type("jjjkx");
-  await page.waitForSelector("text=1 chosen");
+  await page.waitForSelector("text=1 selected");
   t.equal(await page.getAttribute("tbody :checked", "aria-label"), "db1", "reports comes first, because it waits");
   await page.keyboard.type("?");
   await page.waitForSelector("dialog[open] dd:text-is('Failovers')");
@@ -182,7 +212,7 @@ t.test("the search finds whatever has a name", async (t) => {
   for (const [text, what] of Object.entries({
     alpine: "Image",
     n3: "Node, ready",
-    db1: "VM, runs",
+    db1: "VM, running",
     started: "Task",
     sett: "Page",
     quota: "Page",
@@ -265,12 +295,12 @@ t.test("a VM is created by the form, whose YAML is its export; the command and t
   const tab = await web.open();
   await goTo(tab, "/create");
   await tab.page.fill("#name", "Bad Name");
-  await tab.page.fill("#key", "no key");
+  await tab.page.fill("#sshKeys", "no key");
   await tab.page.waitForSelector(".field:has(#name) .st.bad");
-  await tab.page.waitForSelector(".field:has(#key) .st.bad");
+  await tab.page.waitForSelector(".field:has(#sshKeys) .st.bad");
   t.equal(await tab.page.getAttribute("button.main", "aria-disabled"), "true", "with faults it cannot be created");
   await tab.page.fill("#name", "web9");
-  await tab.page.fill("#key", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada");
+  await tab.page.fill("#sshKeys", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ada");
   await tab.page.waitForSelector(".code:has-text('ip: '):has-text('ada')");
   const [yaml] = await codeBlocks(tab.page, "main");
   await tab.page.click("a:text-is('Command')");
@@ -297,16 +327,44 @@ t.test("a VM is created by the form, whose YAML is its export; the command and t
   }
 });
 
+t.test("the create form sets the user, password, user data, IP address, labels and node", async (t) => {
+  const tab = await web.open();
+  const { page } = tab;
+  await goTo(tab, "/create");
+  const userData = "#cloud-config\npackages: [nginx]\n";
+  for (const [id, text] of Object.entries({ name: "full", user: "ada", password: "hunter2", userData, ip: "1.2.3.4" }))
+    await page.fill(`#${id}`, text);
+  await page.waitForSelector(".field:has(#ip) .st.bad");
+  await page.fill("#ip", "10.85.0.99");
+  await page.selectOption("#node", "n5");
+  await page.click("button:text-is('New label')");
+  await page.keyboard.type("env");
+  await page.getByLabel("Value").fill("prod");
+  await page.waitForSelector("text=full would start on n5 with IP address 10.85.0.99");
+  for (const name of ["YAML", "Command", "curl"]) {
+    await page.click(`a:text-is('${name}')`);
+    await page.waitForSelector(`[aria-current]:text-is('${name}')`);
+    t.match(await codeBlocks(page, "main"), [/^(?!.*hunter2).*password/s], `${name} hides the password`);
+  }
+  await page.click("text=Create full");
+  await page.waitForSelector("h1:text-is('full')");
+  const { vms, vmIdByName, nodeIdByName } = cluster.store.state;
+  t.match(vms.get(vmIdByName.get("full")!), {
+    desired: { nodeId: nodeIdByName.get("n5") },
+    definition: { labels: { env: "prod" }, nics: [{ ip: "10.85.0.99" }], context: { user: "ada", password: /^\$6\$/, userData } },
+  });
+});
+
 t.test("a VM is changed by its text, and what would happen is said before", async () => {
   const tab = await web.open();
   await goTo(tab, "/vms/db1?tab=definition");
-  await tab.page.click("text=Change it");
+  await tab.page.click("text=Edit definition");
   const text = await tab.page.inputValue("textarea");
   await tab.page.fill("textarea", text.replace("memory: 8GiB", "memory: lots"));
   await tab.page.waitForSelector(".st.bad:text-is('memory')");
   await tab.page.fill("textarea", text.replace("memory: 8GiB", "memory: 9GiB"));
   await tab.page.waitForSelector("text=memory: 8GiB → 9GiB");
-  await tab.page.click("text=Change db1");
+  await tab.page.click("text=Save changes");
   await tab.page.waitForSelector("pre:has-text('memory: 9GiB')");
 });
 

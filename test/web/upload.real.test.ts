@@ -41,5 +41,5 @@ t.test("a file that is dropped becomes an image with its name; after a cut and a
   t.ok((await node.arrived()).equals(Buffer.alloc(BYTES, "an image ")));
   t.equal(node.offsets.lastIndexOf(0), 0, "it began once");
   await page.waitForSelector("a[href^='/tasks/']");
-  await page.waitForSelector("button:has-text('Import it')");
+  await page.waitForSelector("button:has-text('Import image')");
 });

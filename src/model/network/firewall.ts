@@ -98,7 +98,9 @@ export function listAllowedSources(rules: readonly string[] | null, protocol: st
   if (rules === null) return null;
   const matching = rules
     .flatMap((rule) => parseFirewallRule(rule) ?? [])
-    .filter((rule) => [protocol, "any"].includes(rule.protocol) && (rule.ports === null || (rule.ports[0] <= port && port <= rule.ports[1])));
+    .filter(
+      (rule) => [protocol, "any"].includes(rule.protocol) && (rule.ports === null || (rule.ports[0] <= port && port <= rule.ports[1])),
+    );
   const sources = matching.flatMap(({ from }) => (from === null ? [] : "block" in from ? from.block : from.label.join("=")));
   return sources.length < matching.length ? null : [...new Set(sources)].toSorted();
 }

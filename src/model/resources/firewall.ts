@@ -16,14 +16,16 @@ export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__
   fields: {
     vms: { type: "list", picks: "vms", label: "VMs", help: "names of the VMs to protect", example: "web1, web2" },
     labels: {
-      type: "labels", picks: "vm-labels",
+      type: "labels",
+      picks: "vm-labels",
       label: "Labels",
       help: "also protect VMs that have all these labels",
       flag: "-l, --label",
       example: "app=web",
     },
     allow: {
-      type: "list", picks: "firewall-rules",
+      type: "list",
+      picks: "firewall-rules",
       label: "Inbound rules",
       help: "traffic to allow: tcp/80, udp/5000-5010, icmp or any; add @CIDR or @KEY=VALUE to restrict the source",
       example: "tcp/80, tcp/22@10.0.0.0/8, icmp",

@@ -24,7 +24,8 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
   permissions: { write: "operator" },
   fields: {
     members: {
-      type: "list", picks: "vms",
+      type: "list",
+      picks: "vms",
       label: "VMs",
       help: "VMs that the policy applies to",
       flag: "--vms",
@@ -32,7 +33,8 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       example: "web1, web2",
     },
     memberLabels: {
-      type: "labels", picks: "vm-labels",
+      type: "labels",
+      picks: "vm-labels",
       label: "VM labels",
       help: "also VMs that have all these labels",
       flag: "-l, --label",
@@ -42,7 +44,8 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     place: { type: "text", label: "Affinity", help: "keep the VMs apart or together", choices: AFFINITIES },
     nodes: { type: "list", picks: "nodes", label: "Nodes", help: "instead of an affinity: nodes to use or avoid", example: "n1, n2" },
     nodeLabels: {
-      type: "labels", picks: "node-labels",
+      type: "labels",
+      picks: "node-labels",
       label: "Node labels",
       help: "also nodes that have all these labels",
       flag: "--node-label",

@@ -14,7 +14,19 @@ import { byName } from "../format/text.ts";
 export type Vm = Vm__Output;
 export type Node = Node__Output;
 
-const ROW = ["id", "name", "state", "stateSinceMs", "startedAtMs", "haEnabled", "desired", "node", "reason", "pendingReasons", "revision"] as const;
+const ROW = [
+  "id",
+  "name",
+  "state",
+  "stateSinceMs",
+  "startedAtMs",
+  "haEnabled",
+  "desired",
+  "node",
+  "reason",
+  "pendingReasons",
+  "revision",
+] as const;
 const ROW_DEFINITION = ["cpus", "memoryMib", "vdc", "labels", "protected"] as const;
 const ROW_FIELDS = [...ROW, "addresses.ip", ...ROW_DEFINITION.map((field) => `definition.${field}`)].map((field) => `vms.${field}`);
 

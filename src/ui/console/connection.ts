@@ -57,7 +57,10 @@ export async function keepConnected(
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       const isFinal = error.status >= 400 && error.status < 500;
-      return { message: isFinal ? [error.message, error.hint].filter(Boolean).join("; ") : `${error.message.replace(/\.$/, "")}. Reconnecting…`, isOver: isFinal };
+      return {
+        message: isFinal ? [error.message, error.hint].filter(Boolean).join("; ") : `${error.message.replace(/\.$/, "")}. Reconnecting…`,
+        isOver: isFinal,
+      };
     }
   }
 

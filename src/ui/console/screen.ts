@@ -49,7 +49,8 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
   };
   const type = async (text: string): Promise<void> => {
     const untypable = new Set(text.match(/[^\r\n\t -~]/gu));
-    if (untypable.size > 0) return void (statusMessage.value = `Cannot paste characters that are not on a US keyboard: ${[...untypable].join(" ")}`);
+    if (untypable.size > 0)
+      return void (statusMessage.value = `Cannot paste characters that are not on a US keyboard: ${[...untypable].join(" ")}`);
     for (const character of text.replaceAll("\r\n", "\n")) {
       if (signal.aborted) return;
       const key = character === "\n" ? KEY.Enter : character === "\t" ? KEY.Tab : character.charCodeAt(0);

@@ -8,7 +8,10 @@ import { choices, type Form } from "./form.ts";
 
 type Update = { firewall: Firewall__Output; field: "vms" | "allow"; list: string[] };
 
-function updateFirewall(parts: Pick<Form, "title" | "about" | "verb" | "fields">, toUpdate: (values: Record<string, string>) => Update): Form {
+function updateFirewall(
+  parts: Pick<Form, "title" | "about" | "verb" | "fields">,
+  toUpdate: (values: Record<string, string>) => Update,
+): Form {
   return {
     ...parts,
     call(values) {

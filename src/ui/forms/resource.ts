@@ -1,7 +1,15 @@
 /** The create, edit and delete forms of every declared resource kind (src/model/resource.ts). */
 import type { ListPoolDriversResponse__Output } from "../../gen/roost/v1/pool.ts";
 import type { ListNetworksResponse__Output } from "../../gen/roost/v1/resource.ts";
-import { formatField, listFields, type NamedField, parseField, type PickSource, type Values, writeManifest } from "../../model/resource-fields.ts";
+import {
+  formatField,
+  listFields,
+  type NamedField,
+  parseField,
+  type PickSource,
+  type Values,
+  writeManifest,
+} from "../../model/resource-fields.ts";
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
 import { read, send } from "../client/api.ts";

@@ -51,7 +51,10 @@ export function changeBootOrder(vm: Vm): Form {
   };
   const length = Math.max(bootOrder.length, Math.min(disks.length, 3), 1);
   const fields = Object.fromEntries(
-    Array.from({ length }, (_, i) => [`boot${i + 1}`, { label: `Boot device ${i + 1}`, value: bootOrder[i] ?? "", options, faults: /boot/ }]),
+    Array.from({ length }, (_, i) => [
+      `boot${i + 1}`,
+      { label: `Boot device ${i + 1}`, value: bootOrder[i] ?? "", options, faults: /boot/ },
+    ]),
   );
   const about = `The firmware tries these devices first, then the remaining disks, then the remaining CDs. ${AFTER_RESTART}`;
   return updateForm(vm, { title: `Edit boot order of ${vm.name}`, about, ...SAVE, fields }, (values) => ({
@@ -85,7 +88,8 @@ export async function attachVolume(vm: Vm): Promise<Form> {
       vdc === getVdcName(vm) && state === "ready" && owner === "" && usedBy.length === 0 && !inPlace && !file.startsWith(IMAGE_PREFIX),
   );
   const describe = ({ name, sizeBytes, node }: Volume__Output): string => `${name} (${formatSize(sizeBytes)}${node && `, on ${node}`})`;
-  const options = available.length === 0 ? { "": "No unused volumes" } : Object.fromEntries(available.map((one) => [one.id, describe(one)]));
+  const options =
+    available.length === 0 ? { "": "No unused volumes" } : Object.fromEntries(available.map((one) => [one.id, describe(one)]));
   const fields = { volume: { label: "Volume", options, isNeeded: true, isWide: true, faults: /disks/ } } as const;
   const about = "Attaches an unused volume as a disk. The volume is not deleted with the VM.";
   return updateForm(vm, { title: `Attach a volume to ${vm.name}`, about, verb: "Attach volume", fields }, ({ volume = "" }) => ({
@@ -120,13 +124,19 @@ export async function insertCd(vm: Vm, drive?: Disk__Output): Promise<Form> {
   const { images } = await read<ListImagesResponse__Output>("/images");
   const options = { "": images.length === 0 ? "No images available" : "Select an image", ...choices(images.map(({ name }) => name)) };
   const fields = { image: { label: "Image", options, isNeeded: true, isWide: true, faults: /disks/ } } as const;
-  const [title, verb] = drive === undefined ? [`Add a CD drive to ${vm.name}`, "Add CD drive"] : [`Change the CD in ${vm.name}`, "Change CD"];
+  const [title, verb] =
+    drive === undefined ? [`Add a CD drive to ${vm.name}`, "Add CD drive"] : [`Change the CD in ${vm.name}`, "Change CD"];
   const about = "To use a new ISO file, upload it on the Images page first.";
   return updateForm(vm, { title, about, verb, fields }, ({ image = "" }) => changeCd(vm, drive, image));
 }
 
 export function ejectCd(vm: Vm, drive: Disk__Output): Form {
-  const parts = { title: `Eject ${formatSource(drive.source)} from ${vm.name}`, about: "The image is not deleted.", verb: "Eject CD", fields: {} };
+  const parts = {
+    title: `Eject ${formatSource(drive.source)} from ${vm.name}`,
+    about: "The image is not deleted.",
+    verb: "Eject CD",
+    fields: {},
+  };
   return updateForm(vm, parts, () => changeCd(vm, drive, null));
 }
 
@@ -171,7 +181,8 @@ export async function changeNic(vm: Vm, nic: Nic__Output): Promise<Form> {
 }
 
 export function removeNic(vm: Vm, { ip, mac }: Nic__Output): Form {
-  const about = ip === "" ? "The VM loses this network connection." : `The VM releases ${ip}, and port forwards to that address are deleted.`;
+  const about =
+    ip === "" ? "The VM loses this network connection." : `The VM releases ${ip}, and port forwards to that address are deleted.`;
   const parts = { title: `Remove NIC ${ip || mac} from ${vm.name}`, about, verb: "Remove NIC", isFinal: true, fields: {} } as const;
   return updateForm(vm, parts, () => ({ removeNic: [ip || mac] }));
 }

@@ -22,7 +22,10 @@ export function updateForm(
   toChange: (values: Values, changed: Values) => VmChange,
 ): Form {
   const getChange = (values: Values): VmChange =>
-    toChange(values, Object.fromEntries(Object.entries(values).filter(([key, value]) => value !== (parts.fields[key]?.value ?? "").trim())));
+    toChange(
+      values,
+      Object.fromEntries(Object.entries(values).filter(([key, value]) => value !== (parts.fields[key]?.value ?? "").trim())),
+    );
   const apply = (change: VmChange): DefinitionInput =>
     "replace" in change ? { ...desiredDefinition(vm), ...change.replace } : applySetOptions(desiredDefinition(vm), change);
   return {

@@ -70,8 +70,7 @@ export async function moveDisks(vm: Vm): Promise<Form> {
   const options = Object.fromEntries(others.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
   return form({
     title: `Move the disks of ${vm.name}`,
-    about:
-      "The VM must stay stopped during the move. Once all copies are verified, the original files move to the trash.",
+    about: "The VM must stay stopped during the move. Once all copies are verified, the original files move to the trash.",
     verb: "Move disks",
     fields: { pool: { label: "Target pool", options, isNeeded: true, isWide: true } },
     call: ({ pool }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool } }),

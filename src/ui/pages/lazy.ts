@@ -15,5 +15,6 @@ export { TaskList } from "./task/list.tsx";
 export { TaskPage } from "./task/detail.tsx";
 export { Trash } from "./vm/trash.tsx";
 export { Users } from "./access/users.tsx";
+export { VmPage } from "./vm/detail.tsx";
 export { Volumes } from "./storage/volumes.tsx";
 export { WhatIf } from "./ha/what-if.tsx";

@@ -6,7 +6,11 @@ import type { Vm } from "../client/store.ts";
 
 export const FIRMWARES: Readonly<Record<string, string>> = { bios: "BIOS", uefi: "UEFI", "uefi-secure": "UEFI with Secure Boot" };
 export const NIC_MODELS: Readonly<Record<string, string>> = { virtio: "VirtIO", e1000: "Intel E1000", e1000e: "Intel E1000E" };
-export const RESTART_POLICIES: Readonly<Record<string, string>> = { "on-failure": "After a crash", always: "After a crash or shutdown", never: "Never" };
+export const RESTART_POLICIES: Readonly<Record<string, string>> = {
+  "on-failure": "After a crash",
+  always: "After a crash or shutdown",
+  never: "Never",
+};
 
 /** The definition including changes that are pending a restart. Edits start from it. */
 export function getNextDefinition({ definition, nextDefinition }: Vm): VmDefinition__Output {

@@ -1,7 +1,7 @@
 /** Debian's Chromium on the web page of a cluster in memory. Import test/support/real/private-network.ts before it. */
 import { existsSync } from "node:fs";
 import axeCore from "axe-core";
-import { type Browser, chromium, type Page } from "playwright-core";
+import { type Browser, chromium, type Locator, type Page } from "playwright-core";
 import type tap from "tap";
 import { userService } from "../../../src/api/services/access/user.ts";
 import { writeUiBundle } from "../../../scripts/ui.ts";
@@ -83,12 +83,38 @@ export async function findA11yProblems(page: Page): Promise<string[]> {
   return [...violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html).join(" ")}`), ...(fits ? [] : ["scrolls sideways"])];
 }
 
-/** Fills in the open form, by the keys of its fields. */
+/** Fills in the open form, by field key. Lists are given as in the CLI: `web1, web2`, `app=web` or `tcp/22@10.0.0.0/8`. */
 export async function fillForm(page: Page, values: Record<string, string>): Promise<void> {
   for (const [key, value] of Object.entries(values)) {
     const field = page.locator(`#form-${key}`);
-    await field.waitFor();
-    await ((await page.locator(`select#form-${key}`).count()) > 0 ? field.selectOption(value) : field.fill(value));
+    const type = await field.evaluate((element: { type: string }) => element.type);
+    if (type === "fieldset") await fillList(field, value.split(", ").filter(Boolean));
+    else if (type === "checkbox") await field.setChecked(value === "true");
+    else if (type === "select-one") await field.selectOption(value);
+    else await field.fill(value);
+  }
+}
+
+async function fillList(list: Locator, items: readonly string[]): Promise<void> {
+  const button = (name: RegExp): Locator => list.getByRole("button", { name });
+  while ((await button(/^Remove/).count()) > 0)
+    await button(/^Remove/)
+      .first()
+      .click();
+  for (const item of items) {
+    const row = list.locator(".row").last();
+    if ((await button(/^Add rule/).count()) > 0) {
+      const [, protocol = "", ports, source] = /^(\w+)(?:\/([^@]+))?(?:@(.+))?$/.exec(item)!;
+      await button(/^Add rule/).click();
+      await row.getByLabel("Protocol").selectOption(protocol);
+      if (ports !== undefined) await row.getByLabel("Ports").fill(ports);
+      if (source !== undefined) await row.getByLabel("Source").fill(source);
+    } else if (item.includes("=")) {
+      const [key = "", value = ""] = item.split("=");
+      await button(/^New/).click();
+      await row.getByLabel("Key").fill(key);
+      await row.getByLabel("Value").fill(value);
+    } else await list.locator("select").selectOption(item);
   }
 }
 

@@ -260,6 +260,8 @@ export interface Vm__Output {
   /** Who froze its file systems, and until when. Empty and 0 if they are not frozen. */
   quiescedBy: string;
   quiescedUntilMs: number;
+  /** When the VM last started; 0 if it is not running. Pauses, live migrations and guest reboots do not reset it. */
+  startedAtMs: number;
   /** Set if the request has `with_ha`, and in the dry run of a create. `ha_enabled` only says that HA is enabled. */
   ha: HaVerdict__Output | null;
 }

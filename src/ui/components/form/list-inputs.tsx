@@ -152,7 +152,11 @@ export function RulesInput({ value, onChange, options }: ListInputProps): JSX.El
       headings={["Protocol", "Ports", "Source (CIDR or VM label)"]}
       cells={({ protocol, ports, source }, i) => (
         <>
-          <select aria-label="Protocol" value={protocol} onChange={({ currentTarget }) => list.update(i, { protocol: currentTarget.value })}>
+          <select
+            aria-label="Protocol"
+            value={protocol}
+            onChange={({ currentTarget }) => list.update(i, { protocol: currentTarget.value })}
+          >
             {Object.entries(PROTOCOLS).map(([key, text]) => (
               <option key={key} value={key}>
                 {text}

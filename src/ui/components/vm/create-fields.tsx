@@ -75,7 +75,13 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             small={image.size === 0 ? "importing" : formatMemory(image.size / 2 ** 20)}
           />
         ))}
-        <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="blank disk or ISO" />
+        <RadioOption
+          group="image"
+          checked={draft.image === ""}
+          pick={() => onChange({ image: "" })}
+          text="None"
+          small="blank disk or ISO"
+        />
       </RadioGroup>
       {draft.image === "" && (
         <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} error={errors.get("cd")} />
@@ -191,11 +197,7 @@ function MachineFields({ draft, onChange, error }: PartProps): JSX.Element {
         </select>
       </Field>
       <Field id="firmware" label="Firmware" error={error}>
-        <select
-          id="firmware"
-          value={draft.firmware}
-          onChange={(event) => onChange({ firmware: event.currentTarget.value })}
-        >
+        <select id="firmware" value={draft.firmware} onChange={(event) => onChange({ firmware: event.currentTarget.value })}>
           {Object.entries(FIRMWARES).map(([firmware, text]) => (
             <option key={firmware} value={firmware}>
               {text}

@@ -38,7 +38,8 @@ const COMPUTE: readonly Setting[] = [
 const BOOT: readonly Setting[] = [
   {
     name: "Boot order",
-    format: ({ boot, bootOrder }) => (boot === null ? bootOrder.join(", ") || "Disks first, then CDs" : `Direct kernel boot: ${boot.kernel}`),
+    format: ({ boot, bootOrder }) =>
+      boot === null ? bootOrder.join(", ") || "Disks first, then CDs" : `Direct kernel boot: ${boot.kernel}`,
     form: "changeBootOrder",
   },
   { name: "Firmware", format: ({ firmware, tpm }) => joinParts(FIRMWARES[firmware || "bios"], tpm && "TPM 2.0"), form: "changeFirmware" },
@@ -138,7 +139,12 @@ function DiskRow({ vm, disk, change, volume }: DiskRowProps): JSX.Element {
   const format = (one: Disk__Output): string =>
     isCd(one)
       ? formatSource(one.source)
-      : joinParts(getSize(one) > 0 && formatSize(getSize(one)), `pool ${one.pool}`, one.bus, one.source && `from ${formatSource(one.source)}`);
+      : joinParts(
+          getSize(one) > 0 && formatSize(getSize(one)),
+          `pool ${one.pool}`,
+          one.bus,
+          one.source && `from ${formatSource(one.source)}`,
+        );
   return (
     <Row name={name} change={change} format={format} isHotplug={isHotplugging(vm, "disks")}>
       {isCd(disk) ? (

@@ -69,7 +69,8 @@ function InboundAccess({ vm }: { vm: Vm }): JSX.Element {
       readAll("/port-forwards", (page: ListPortForwardsResponse__Output) => page.portForwards),
     ]),
   ).value;
-  if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load firewalls and port forwards." error={error} />;
+  if (value === null)
+    return error === null ? <Skeleton /> : <ErrorMessage what="Could not load firewalls and port forwards." error={error} />;
   const [firewalls, forwards] = value;
   const { applied = [], others = [] } = Object.groupBy(firewalls.rows, (one) => (one.matchedVms.includes(vm.name) ? "applied" : "others"));
   return (
@@ -188,7 +189,11 @@ function PortForwards({ vm, forwards, rules }: { vm: Vm; forwards: PortForward__
             <FormButton role="admin" form={(forms) => forms.editResource("port-forward", forward)}>
               Edit<span class="hear"> port forward {forward.name}</span>
             </FormButton>
-            <DeleteButton role="admin" what={`port forward ${forward.name}`} form={(forms) => forms.deleteResource("port-forward", forward)} />
+            <DeleteButton
+              role="admin"
+              what={`port forward ${forward.name}`}
+              form={(forms) => forms.deleteResource("port-forward", forward)}
+            />
           </>
         )}
       />

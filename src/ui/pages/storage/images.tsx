@@ -29,9 +29,7 @@ export function Images(): JSX.Element {
   const { value, error } = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
   return (
     <>
-      <h1>
-        {value === null ? "Images" : value.images.length === 0 ? "No images yet." : `${pluralize(value.images.length, "image")}`}
-      </h1>
+      <h1>{value === null ? "Images" : value.images.length === 0 ? "No images yet." : `${pluralize(value.images.length, "image")}`}</h1>
       <Table
         rows={value?.images}
         error={error}
@@ -107,7 +105,9 @@ function Import(): JSX.Element {
     <section class="stack">
       <div>
         <h2>Import an image</h2>
-        <p class="soft">Upload or download a cloud image (raw or qcow2) or an installer ISO. In a local pool, two nodes each store a copy.</p>
+        <p class="soft">
+          Upload or download a cloud image (raw or qcow2) or an installer ISO. In a local pool, two nodes each store a copy.
+        </p>
       </div>
       <form
         class="stack"
@@ -170,7 +170,11 @@ function Import(): JSX.Element {
         {task && (
           <ul class="list">
             <TaskLine task={task} />
-            {verification !== "" && <li class="soft"><Prose text={verification} /></li>}
+            {verification !== "" && (
+              <li class="soft">
+                <Prose text={verification} />
+              </li>
+            )}
           </ul>
         )}
         <EquivalentCommand

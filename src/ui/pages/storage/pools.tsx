@@ -84,7 +84,9 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
           ))}
         </tbody>
       </table>
-      {rows.length < all.length && <p class="soft">Not shown: {pluralize(all.length - rows.length, "node")} with at least as much free space.</p>}
+      {rows.length < all.length && (
+        <p class="soft">Not shown: {pluralize(all.length - rows.length, "node")} with at least as much free space.</p>
+      )}
     </section>
   );
 }
@@ -97,7 +99,9 @@ function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): J
         {node.available ? (
           <StatusBadge shape="run">available</StatusBadge>
         ) : (
-          <StatusBadge shape="bad"><Prose text={node.problem || "unavailable"} period={false} /></StatusBadge>
+          <StatusBadge shape="bad">
+            <Prose text={node.problem || "unavailable"} period={false} />
+          </StatusBadge>
         )}
       </td>
       <td class="n lo">

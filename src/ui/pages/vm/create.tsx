@@ -91,13 +91,7 @@ export function CreateVm(): JSX.Element {
   const { name } = draft.value;
   const planned = name === "" ? null : (answer.value.plan?.vms[0]?.definition ?? null);
   const blocked =
-    name === ""
-      ? "enter a name"
-      : !isKnown
-        ? "the images are still loading"
-        : errors.value.size > 0
-          ? "the form has errors"
-          : null;
+    name === "" ? "enter a name" : !isKnown ? "the images are still loading" : errors.value.size > 0 ? "the form has errors" : null;
   return (
     <>
       <h1>Create VM</h1>
@@ -119,7 +113,7 @@ export function CreateVm(): JSX.Element {
             errors={errors.value}
           />
           <DryRun name={name} result={answer.value} />
-<ErrorMessage what={`Could not create ${name}.`} error={failed.value} />
+          <ErrorMessage what={`Could not create ${name}.`} error={failed.value} />
           <div class="acts">
             <Action kind="main" vdc={draft.value.vdc} blocked={blocked} onClick={() => void submit()}>
               Create {name || "VM"}

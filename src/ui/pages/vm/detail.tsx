@@ -118,8 +118,8 @@ function Header({ vm }: { vm: Vm }): JSX.Element {
       )}
       {vm.restartPendingFields.length > 0 && (
         <p>
-          <StatusBadge shape="wait">Restart pending:</StatusBadge> changes to {formatNames(vm.restartPendingFields, 9)} take effect after the
-          next restart.
+          <StatusBadge shape="wait">Restart pending:</StatusBadge> changes to {formatNames(vm.restartPendingFields, 9)} take effect after
+          the next restart.
         </p>
       )}
       {refused}
@@ -129,7 +129,9 @@ function Header({ vm }: { vm: Vm }): JSX.Element {
 
 function Summary({ vm }: { vm: Vm }): JSX.Element {
   const { cpus, memoryMib, disks, labels, ha, restart, description, protected: isProtected } = vm.definition!;
-  const diskSizes = disks.filter((disk) => !isCd(disk)).map(({ target, sizeBytes }) => (sizeBytes > 0 ? `${target} (${formatSize(sizeBytes)})` : target));
+  const diskSizes = disks
+    .filter((disk) => !isCd(disk))
+    .map(({ target, sizeBytes }) => (sizeBytes > 0 ? `${target} (${formatSize(sizeBytes)})` : target));
   return (
     <div class="stack gap">
       <CurrentTask vm={vm} />

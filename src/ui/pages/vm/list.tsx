@@ -118,8 +118,8 @@ export function VmList(): JSX.Element {
                 <SortHeader column="state" text="State" order={order.value} />
                 <SortHeader column="node" text="Node" order={order.value} />
                 <th class="address lo">IP address</th>
-<th class="ha lo">HA</th>
-<th class="labels lo">Labels</th>
+                <th class="ha lo">HA</th>
+                <th class="labels lo">Labels</th>
                 <SortHeader column="cpus" text="CPUs" order={order.value} kind="n lo" />
                 <SortHeader column="memory" text="Memory" order={order.value} kind="n" />
                 {isMeasured && <SortHeader column="load" text="CPU usage" order={order.value} kind="n lo" />}
@@ -130,7 +130,13 @@ export function VmList(): JSX.Element {
               line.isReason ? (
                 <Reason key={`${line.vm.id} why`} vm={line.vm} />
               ) : (
-                <Row key={line.vm.id} vm={line.vm} index={i} verdict={verdicts?.get(line.vm.id) ?? null} load={loads.value === null ? null : loads.value.get(line.vm.id)} />
+                <Row
+                  key={line.vm.id}
+                  vm={line.vm}
+                  index={i}
+                  verdict={verdicts?.get(line.vm.id) ?? null}
+                  load={loads.value === null ? null : loads.value.get(line.vm.id)}
+                />
               )
             }
           />
@@ -194,7 +200,9 @@ interface RowProps {
 }
 
 function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
-  const labels = Object.entries(vm.definition?.labels ?? {}).map(([key, value]) => `${key}=${value}`).join(", ");
+  const labels = Object.entries(vm.definition?.labels ?? {})
+    .map(([key, value]) => `${key}=${value}`)
+    .join(", ");
   const { shape, word } = vmBadge(vm);
   return (
     <tr class="line" aria-rowindex={index + 1}>
@@ -211,8 +219,12 @@ function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
       </td>
       <td class="clip">{vm.node || "–"}</td>
       <td class="clip lo">{vmAddresses(vm)[0] ?? "–"}</td>
-      <td class="lo" title={verdict?.reason || undefined}>{formatHa(vm, verdict)}</td>
-      <td class="clip labels lo" title={labels || undefined}>{labels || "–"}</td>
+      <td class="lo" title={verdict?.reason || undefined}>
+        {formatHa(vm, verdict)}
+      </td>
+      <td class="clip labels lo" title={labels || undefined}>
+        {labels || "–"}
+      </td>
       <td class="n lo">{vm.definition?.cpus}</td>
       <td class="n">{formatMemory(vm.definition?.memoryMib ?? 0)}</td>
       {load !== null && (
@@ -221,9 +233,7 @@ function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
           <span class="percent">{load === undefined ? "–" : `${Math.round(load)}%`}</span>
         </td>
       )}
-      <td class="n lo">
-        {vm.startedAtMs === 0 ? "–" : <Since ms={vm.startedAtMs} />}
-      </td>
+      <td class="n lo">{vm.startedAtMs === 0 ? "–" : <Since ms={vm.startedAtMs} />}</td>
     </tr>
   );
 }
@@ -238,9 +248,7 @@ function Reason({ vm }: { vm: VmRow }): JSX.Element {
           <span title={reason}>{reason}</span>
           {canViewCluster() && isPending(vm) && (
             <a href={`/vms/${encodeURIComponent(vm.name)}?tab=where`}>
-              <u>
-                Details
-              </u>
+              <u>Details</u>
             </a>
           )}
         </div>

@@ -20,7 +20,8 @@ export function Trash(): JSX.Element {
                 : `${pluralize(value.vms.length, "VM")} can be restored.`}
           </h1>
           <p class="soft">
-            Deleted VMs stay here until they expire. Disks that were removed from a VM are listed under <a href="/volumes?q=trash">Volumes</a>.
+            Deleted VMs stay here until they expire. Disks that were removed from a VM are listed under{" "}
+            <a href="/volumes?q=trash">Volumes</a>.
           </p>
         </div>
         {value !== null && value.vms.length > 1 && <FormButton form={(forms) => forms.emptyTrash(value.vms)}>Empty trash</FormButton>}
