@@ -35,7 +35,7 @@ t.test("a daemon that dies takes no VM along: they are unknown until it is back,
   await reaches(ID, "running");
   driver.disconnect("killed");
   t.match(await node("not-ready"), { stateWhy: "the simulated hypervisor is not responding" });
-  t.match(store.view().vms.get(ID), { state: "unknown", reason: /is not responding on n1; its process is there/ });
+  t.match(store.view().vms.get(ID), { state: "unknown", reason: /is not responding on n1, but the VM's process still exists/ });
   driver.reconnect();
   await node("ready");
   await reaches(ID, "running");

@@ -42,8 +42,8 @@ t.test("the loss of the quorum is told once, and its return, too", async (t) => 
   t.strictSame(await pass(6), [], "it cannot be sent yet");
   fails = false;
   const [only = "", ...more] = await pass(5);
-  t.match(only, /^began \[roost lab\] error: cluster: its quorum: is lost: n1 has heard no leader/);
+  t.match(only, /^began \[roost lab\] Error: The cluster has lost quorum/);
   t.strictSame(more, [], "once, and not by the node that does not vote");
   store.leads = { leading: true, leaderNodeId: voter, term: 4, silentMs: 0, ageMs: 0 };
-  t.match(await pass(3), [/^ended \[roost lab\] over: cluster: its quorum/]);
+  t.match(await pass(3), [/^ended \[roost lab\] Resolved: The cluster has lost quorum/]);
 });

@@ -96,13 +96,17 @@ t.test("a webhook gets the alerts as data, and its address is in no error", asyn
     {
       path: "/hooks/s3cret",
       key: "a1.began",
-      body: { cluster: "lab", text: /pool images/, alerts: [{ state: "began", code: "pool-room", endedAtMs: null }] },
+      body: {
+        cluster: "lab",
+        text: /Pool images is running out of space on n1/,
+        alerts: [{ state: "began", code: "pool-room", endedAtMs: null }],
+      },
     },
   ]);
   const failure = (): Promise<string> => sendNotification({ by }, url, message).then(() => "", String);
   for (const [given, expected] of [
-    [500, "answered 500 Internal Server Error"],
-    [302, "does not answer"],
+    [500, "responded with 500 Internal Server Error"],
+    [302, "is not responding"],
   ] as const) {
     status = given;
     const told = await failure();
@@ -111,7 +115,7 @@ t.test("a webhook gets the alerts as data, and its address is in no error", asyn
   server.closeAllConnections();
   await new Promise<void>((resolve) => void server.close(() => resolve()));
   const told = await failure();
-  t.ok(told.includes("does not answer") && !told.includes("s3cret"), told);
+  t.ok(told.includes("is not responding") && !told.includes("s3cret"), told);
 });
 
 t.test("a further alert makes another message, so that nobody drops it as a repeat", (t) => {

@@ -84,7 +84,11 @@ t.test("a problem that lasts is told once, and its end, too", async (t) => {
   found.now = found.now.slice(0, 2);
   t.strictSame((await look(1)).toSorted(), ["boss: began pool a", "ops: began pool a, began pool b"]);
   const [first] = messages;
-  t.match(first, { cluster: "lab", title: "[roost lab] 2 new", text: /^error: n1: pool a: is full\n {2}since .*; to do: free space\n/ });
+  t.match(first, {
+    cluster: "lab",
+    title: "[roost lab] 2 new",
+    text: /^Error: Pool a is running out of space on n1\n {2}Reason: is full\n {2}Since: .*\n {2}Fix: free space\n/,
+  });
   t.strictSame(await look(5), []);
   newLeader();
   t.strictSame(await look(5), [], "the next leader knows what was sent");

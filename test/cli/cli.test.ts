@@ -459,7 +459,7 @@ t.test("doctor without an agent looks at the host itself", async (t) => {
   t.match(await cli.run(["doctor"], alone), {
     code: 1,
     err: /The agent is not running/,
-    out: /! kvm: there is no \/dev\/kvm\n {2}switch on virtualization\n1 found on this host/,
+    out: /! kvm: there is no \/dev\/kvm\n {2}Fix: switch on virtualization\n1 problem found on this host/,
   });
   t.match(await cli.run(["doctor", "--host", "--data", "/d", "-o", "json"]), { code: 1, out: /"code": "kvm"/ });
   t.same(cli.handled, [

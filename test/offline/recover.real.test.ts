@@ -133,7 +133,7 @@ t.test(
     await n3.until("able to change things", async () => (await n3.roost("token", "create", "--timeout", "3s")).code === 0);
     t.same(await names(n3), ["a"]);
     const shown = JSON.parse(await n3.must("cluster", "show", "-o", "json")) as { generation: number; voters: number; alarms: string[] };
-    t.match(shown, { generation, voters: 1, alarms: [/not known what runs on n2, so no VM is placed/] });
+    t.match(shown, { generation, voters: 1, alarms: [/VM placement is suspended: it is unknown which VMs are running on n2/] });
 
     await t.test("the dead come back as they were: refused, and they know", async (t) => {
       await n2.up();

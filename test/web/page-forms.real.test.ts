@@ -174,7 +174,7 @@ const CASES: Record<string, Case> = {
   replaceDisk: {
     before: () => alert({ code: "lost-volume", ...findingSubject("vm", "shop1") }),
     at: "/alerts",
-    press: ["Give up the disk of shop1"],
+    press: ["Replace the disk of shop1"],
     fill: { confirmation: "shop1" },
     would: /vda given up/,
   },

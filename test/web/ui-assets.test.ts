@@ -28,6 +28,8 @@ t.test("the first page has at most 60 KiB, compressed", (t) => {
 
 t.test("places in the page get its document, files get themselves", (t) => {
   t.equal(findUiAsset("/vms/web1"), findUiAsset("/index.html"));
+  t.match(text("/docs/how-to/networks"), /<h1 id="how-to-/);
+  t.equal(findUiAsset("/docs/"), findUiAsset("/docs/README"));
   t.match(findUiAsset("/app.js").type, /^text\/javascript/);
   t.not(findUiAsset("/app.js").etag, findUiAsset("/app.css").etag);
   t.end();

@@ -168,28 +168,28 @@ export function certificateFindings(view: View, nowMs: number): Finding[] {
     });
   const caLeftMs = expiresAtMs(cluster.caCertificate) - nowMs;
   if (caLeftMs < CA_WARNING_MS) {
-    const todo = "`roost cluster rotate-ca` replaces it while everything runs";
-    add("warning", "cluster", "its CA", `ends in ${formatDuration(caLeftMs)}, and all certificates with it`, todo);
+    const todo = "replace it without downtime by running `roost cluster rotate-ca`";
+    add("warning", "cluster", "CA", `it expires in ${formatDuration(caLeftMs)}, and all certificates expire with it`, todo);
   }
   for (const { name, state, lapsed, info } of [...nodes.values()].toSorted((a, b) => a.peerId - b.peerId)) {
     const endsMs = info?.certificateEndsMs;
     if (state === "removed" || endsMs === undefined) continue;
     const leftMs = endsMs - nowMs;
-    const when = `${leftMs > 0 ? "ends" : "ended"} ${formatExpiry(endsMs, nowMs)}`;
+    const when = `it ${leftMs > 0 ? "expires" : "expired"} ${formatExpiry(endsMs, nowMs)}`;
     if (lapsed !== undefined)
       add(
         "error",
         name,
-        "its certificate",
-        `${when}, while the node was away`,
-        `on ${name}: roost join, with a token of roost token create`,
+        "certificate",
+        `${when}, while the node was offline`,
+        `create a token with \`roost token create\`; then run \`roost join\` on ${name}`,
       );
     else if (leftMs < nodeCertificateTtlMs(cluster) * OVERDUE_RATIO && endsMs < nowMs + caLeftMs)
       add(
         leftMs > 0 ? "warning" : "error",
         name,
-        "its certificate",
-        `${when} and was not renewed`,
+        "certificate",
+        `${when} and has not been renewed`,
         overdueAdvice(name, isResponsive({ state })),
       );
   }
@@ -198,6 +198,6 @@ export function certificateFindings(view: View, nowMs: number): Finding[] {
 
 function overdueAdvice(name: string, answers: boolean): string {
   return answers
-    ? `check the clock of ${name} and its agent's log; its VMs are safe`
-    : `start ${name} before it ends, or it needs a token to come back (roost token create)`;
+    ? `check the clock and the agent's log on ${name}; its VMs are not affected`
+    : `start ${name} before then, or it will need a new token from \`roost token create\` to rejoin`;
 }

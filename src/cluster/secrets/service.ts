@@ -25,9 +25,9 @@ export function secretsFindings(view: View): Finding[] {
       code: "secrets",
       severity: "error",
       where: "cluster",
-      subject: "its secrets",
-      what: "cannot be read by any voter that answers: no node can join, and no power device with a password works",
-      do: "start a voter that still has its key (/etc/roost/keys), or type `roost cluster recovery-key use`",
+      subject: "secrets",
+      what: "no reachable voter has the key, so nodes cannot join and fence devices with a password do not work",
+      do: "start a voter that still has its key in /etc/roost/keys; or run `roost cluster recovery-key use`",
     },
   ];
 }

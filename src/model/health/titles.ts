@@ -57,5 +57,9 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
 export function formatProblemTitle(view: Pick<View, "nodes" | "nodeIdByName">, problem: Problem): string {
   if (!Object.hasOwn(TITLES, problem.code)) return `${problem.subject} (${problem.where})`;
   const isFenced = view.nodes.get(view.nodeIdByName.get(problem.where) ?? "")?.state === "fenced";
-  return TITLES[problem.code as keyof typeof TITLES]({ ...problem, name: problem.about?.name ?? problem.subject, isFenced });
+  return TITLES[problem.code as keyof typeof TITLES]({
+    ...problem,
+    name: problem.about?.name ?? problem.subject.replace(/^\w+ /, ""),
+    isFenced,
+  });
 }

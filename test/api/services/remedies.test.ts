@@ -1,6 +1,7 @@
 /** What is found says what it is about, and which commands help now. */
 import t from "tap";
 import { listProblems } from "../../../src/api/alert-sources.ts";
+import { toFinding } from "../../../src/api/services/cluster/doctor.ts";
 import { listRemedies } from "../../../src/model/health/remedy.ts";
 import { seedCluster } from "../../support/web/sample-resources.ts";
 import { autoCluster } from "../../support/cluster/live-cluster.ts";
@@ -31,14 +32,26 @@ t.test("a full pool: only the trash that is in it", async (t) => {
   t.same(found("pool-room"), [`pool default: trash empty ${old.vm.id}`]);
 });
 
-t.test("a silent node is fenced while VMs wait for it, and can be removed after that", async (t) => {
+t.test("fencing is suggested while VMs wait for an unreachable node, and removing it never is", async (t) => {
   await store.propose({ type: "node.suspect", nodeId: node.id, silentMs: 2_000 }, { actor: "test", term: store.term });
   t.same(found("node"), [`node ${node.name}: node fence ${node.name}`]);
   await store.propose(
     { type: "node.fence", nodeId: node.id, proof: { kind: "operator", nodeId: node.id, user: "ann" } },
     { actor: "test" },
   );
-  t.same(found("node"), [`node ${node.name}: node remove ${node.name}`]);
+  t.same(found("node"), [`node ${node.name}: `]);
+  const failover = { ...shop1().failover!, toNodeId: state.nodeIdByName.get("n1")!, runningMs: 1 };
+  state.write({ table: "vms", key: shop1().id, row: { ...shop1(), failover } });
+  t.match(
+    toFinding(
+      state,
+      listProblems(state, Date.now(), null).find(({ code }) => code === "node")!,
+    ),
+    {
+      title: `Node ${node.name} was fenced`,
+      message: /^it stopped responding, and its VMs? .*shop1.* restarted on n1/,
+    },
+  );
 });
 
 t.test("a VM that has failed is started", async (t) => {

@@ -93,7 +93,7 @@ t.test("a network that a node could not make", async (t) => {
   t.same(
     found.map(({ where, subject, what, do: help }) => [where, subject, what, help]),
     [
-      ["n2", "network lan", "dnsmasq is not installed", "roost doctor --host, typed on n2, says what is missing there"],
+      ["n2", "network lan", "dnsmasq is not installed", "run `roost doctor --host` on n2 to see what is missing"],
       ["n3", "network lan", "this node has no bridge br0", "make it"],
     ],
   );
@@ -108,19 +108,21 @@ t.test("VMs with one MAC address", async (t) => {
   const found = (vms: Vm[]): unknown[] =>
     diagnose(testView(nodes, vms, []), []).map(({ severity, where, what }) => [severity, where, what]);
   t.same(found([vm("a", "br0")]), []);
-  t.match(found([vm("a", "br0"), vm("b", "br0"), vm("c", "br1")]), [["error", "bridge br0, br1", /52:54:00:00:00:01, and so has b, c/]]);
-  t.match(found([vm("a", "br0"), vm("c", "br1")]), [["warning", "bridge br0, br1", /and so has c/]], "they may never meet");
+  t.match(found([vm("a", "br0"), vm("b", "br0"), vm("c", "br1")]), [
+    ["error", "bridge br0, br1", /52:54:00:00:00:01 is also used by b, c/],
+  ]);
+  t.match(found([vm("a", "br0"), vm("c", "br1")]), [["warning", "bridge br0, br1", /also used by c/]], "they may never meet");
 });
 
 t.test("whose clock is wrong", async (t) => {
   const clocks = (...ahead: number[]) => ahead.map((aheadMs, i) => ({ node: `n${i + 1}`, aheadMs, boundMs: 600 }));
   const told = (...ahead: number[]): string[] =>
-    clockFindings(clocks(...ahead)).map(({ severity, where, what }) => `${severity} ${where} ${what}`);
+    clockFindings(clocks(...ahead)).map(({ severity, where, what }) => `${severity} ${where} ${what.split(",")[0]}`);
   t.same(told(0, 900, -2_400), [], "within what can be measured");
-  t.same(told(0, 864_000_400, 300), ["error n2 is 10d ahead of those of most nodes"]);
-  t.same(told(0, -90_000, -90_100), ["error n1 is 1m30s ahead of those of most nodes"], "it may be the asker's own");
+  t.same(told(0, 864_000_400, 300), ["error n2 it is 10d ahead of the other nodes"]);
+  t.same(told(0, -90_000, -90_100), ["error n1 it is 1m30s ahead of the other nodes"], "it may be the asker's own");
   t.same(medianOffsetMs(clocks(0, -90_000, -90_100)), -90_000, "the certificates are judged by the others' clock then");
-  t.same(told(0, 5_000), ["warning n2 is 5s ahead of that of n1"], "of two nobody knows which");
+  t.same(told(0, 5_000), ["warning n2 it is 5s ahead of n1"], "of two nobody knows which");
   t.same(told(0), []);
 });
 
@@ -157,11 +159,11 @@ t.test("pools that run full are told, a shared one once; and guests that a disk 
     subject,
     help,
   ]);
-  const room = "free space, delete VMs that you do not need, or make its file system larger";
+  const room = "delete unused VMs and images, or grow the file system";
   t.same(found, [
     ["pool-room", "warning", "cluster", "pool images", room],
     ["pool-room", "error", "n2", "pool local", room],
-    ["disk-trouble", "error", "n1", `vm ${ID}`, "free space there; the guest goes on by itself then"],
+    ["disk-trouble", "error", "n1", `vm ${ID}`, "free up space in the pool; the VM then resumes automatically"],
   ]);
   t.end();
 });

@@ -21,11 +21,15 @@ t.test("a node is not ready for as long as it says so, and its VMs are unknown i
   log.running("v", "n2");
   says("n2", BLIND);
   t.match(node("n2"), { state: "not-ready", stateWhy: BLIND.why });
-  t.match(log.vm("v"), { state: "unknown", claim: { nodeId: "n2" }, reason: "libvirtd does not answer on n2; its process is there" });
+  t.match(log.vm("v"), {
+    state: "unknown",
+    claim: { nodeId: "n2" },
+    reason: "libvirtd does not answer on n2, but the VM's process still exists",
+  });
   log.suspect("n2");
   log.ok({ type: "node.alive", nodeId: "n2" });
   says("n2", { ...BLIND, why: "libvirtd is asleep" });
-  t.match(log.vm("v"), { state: "unknown", reason: "libvirtd is asleep on n2; its process is there" });
+  t.match(log.vm("v"), { state: "unknown", reason: "libvirtd is asleep on n2, but the VM's process still exists" });
   says("n2", null);
   t.match(node("n2"), { state: "ready", stateWhy: "VMs can be started again" });
   says("n2", { why: "QEMU is missing", blind: false });
