@@ -16,7 +16,7 @@ const problem = (subject: string, severity: Problem["severity"] = "error"): Prob
   subject,
   what: "is full",
   do: "free space",
-  about: { kind: "pool", name: subject },
+  about: { kind: "pool", name: subject.replace("pool ", "") },
 });
 
 async function world() {

@@ -95,7 +95,7 @@ t.test("live migration", { skip: await labSkipReason() }, async (t) => {
         /only current copy of vda/,
         `${words[0]} is refused`,
       );
-    t.match((await cluster.roost(["doctor"])).stdout.split("\n")[0], /only current copy of vda/);
+    t.match((await cluster.roost(["doctor"])).stdout.split("\n")[1], /only current copy of vda/);
     await cluster.must(["vm", "pause", "wander", "--wait"]);
     execFileSync("cp", ["--sparse=always", `${fds}/${fd}`, path]);
     await cluster.must(["vm", "force-shutdown", "wander", "--wait"]);

@@ -22,7 +22,7 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   const before = await readSerial(home, "web");
   t.equal(await cluster.must(["vm", "move-disks", "web", "--pool", "shared", "--wait"]), "web: its disks are in pool shared\n");
   t.match(await cluster.must(["volume", "list"]), /^default\/vol-\S+.qcow2 .*trash/m);
-  t.notMatch((await cluster.roost(["doctor"])).stdout, /volume|not protected/);
+  t.notMatch((await cluster.roost(["doctor"])).stdout, /volume|not HA-protected/i);
   await cluster.must(["vm", "start", "web", "--node", home.name, "--wait"]);
   const after = await cluster.waitForMarks(home, "web", Date.now());
   t.ok(before !== null && before.lastN > 0 && after.foundN >= before.lastN, "the new disk has all that the guest wrote");

@@ -135,7 +135,7 @@ t.test("certificates of twenty seconds", async (t) => {
       (await nodesOf(n1)).every(({ certificateExpiresAtMs }) => certificateExpiresAtMs < Date.now() - 1_000),
     );
     const found = await n1.roost("doctor");
-    t.match(found.out, /n2: its certificate: ended .* ago and was not renewed/);
+    t.match(found.out, /certificate of n2 .*\n.*it expired .* ago and has not been renewed/);
     t.match(await n1.must("cluster", "show"), /n3: its certificate ended/);
     // All connections to and from it are new.
     await n1.kill();

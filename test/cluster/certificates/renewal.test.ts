@@ -166,7 +166,9 @@ t.test("a node that lapsed waits for its token, and one that was removed for not
   await pass(7_200_000);
   t.equal(taken.length, 0);
   const found = certificateFindings(store.view(), store.nowMs);
-  t.match(found, [{ severity: "error", where: "n1", what: /ended 1d ago, while the node was away/, do: /roost join, with a token/ }]);
+  t.match(found, [
+    { severity: "error", where: "n1", what: /expired 1d ago, while the node was offline/, do: /roost token create.*roost join/ },
+  ]);
 });
 
 t.test("what somebody has to mind", async (t) => {
@@ -178,10 +180,10 @@ t.test("what somebody has to mind", async (t) => {
   };
   t.same(await shows(YEAR_MS), []);
   t.same(await shows(0.25 * YEAR_MS), [], "it may be about to be renewed");
-  t.same(await shows(60 * DAY_MS), ["warning: ends in 60d and was not renewed"]);
-  t.same(await shows(-DAY_MS), ["error: ended 1d ago and was not renewed"]);
+  t.same(await shows(60 * DAY_MS), ["warning: it expires in 60d and has not been renewed"]);
+  t.same(await shows(-DAY_MS), ["error: it expired 1d ago and has not been renewed"]);
   const late = certificateFindings(store.view(), now() + 19 * YEAR_MS);
-  t.match(late[0], { severity: "warning", where: "cluster", what: /^ends in 3\d\dd.* and all certificates with it/ });
+  t.match(late[0], { severity: "warning", where: "cluster", what: /^it expires in 3\d\dd.* and all certificates expire with it/ });
 });
 
 t.test("kill -9 at any moment leaves a whole pair", async (t) => {
