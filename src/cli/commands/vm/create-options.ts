@@ -19,7 +19,7 @@ export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [fla
     ["--pool <pool>", "Pool for the disk (default: a shared pool if there is one, otherwise the image's pool)"],
     ["--network <network...>", "Networks to connect to, one NIC each, or `none` (default: the default network)"],
     ["--ip <address>", "Static IP address for the first NIC (default: assigned automatically)"],
-    ["--os <system>", "Use `windows` for the firmware and devices that Windows 11 needs (see `roost docs firmware`)"],
+    ["--os <system>", "Use `windows` for the firmware and devices that Windows 11 needs (see `roost docs windows`)"],
     ["--firmware <firmware>", "Firmware: bios or uefi (default: bios)"],
     ["--secure-boot", "Use UEFI with Secure Boot"],
     ["--tpm", "Add a TPM 2.0"],

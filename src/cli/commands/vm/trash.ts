@@ -18,7 +18,9 @@ function selectByName(vms: readonly TrashedVm__Output[], names: readonly string[
 export function addTrashCommands(program: RoostCommand, io: Io): void {
   const trash = program
     .command("trash")
-    .description("Manage deleted VMs. Their disks stay in the trash for a while, so that you can restore them (see `roost docs pools`).");
+    .description(
+      "Manage deleted VMs. Their disks stay in the trash for a while, so that you can restore them (see `roost docs delete-vms`).",
+    );
 
   trash
     .command("list")
