@@ -167,7 +167,7 @@ function UserForm({ caller: self, onCreated, closeButton }: StepProps & { onCrea
         value={name}
       />
       <div class="even gapped">
-        <Field id="form-role" label="Role">
+        <Field id="form-role" label={self.hasUsers ? "Role" : "Colleague's role"}>
           <select id="form-role" value={role.value} onChange={(event) => (role.value = event.currentTarget.value)}>
             {Object.entries(ROLE_LABELS).map(([key, label]) => (
               <option key={key} value={key}>
