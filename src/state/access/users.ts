@@ -105,8 +105,9 @@ export function endSession(tx: Transaction, { id, endsMs }: Command<"session.end
   return {};
 }
 
-export function withSessionsEnded(tx: Transaction, { keptSession: _, ...user }: User): User {
-  return { ...user, sessionsSince: tx.index, revision: tx.index };
+export function withSessionsEnded(tx: Transaction, user: User): User {
+  const { keptSession: _, ...rest } = user;
+  return { ...rest, sessionsSince: tx.index, revision: tx.index };
 }
 
 export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessions">): CommandResult {
