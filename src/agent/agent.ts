@@ -5,6 +5,7 @@ import type { Clock } from "../base/clock.ts";
 import type { Duplex } from "node:stream";
 import type { Logger } from "../base/log.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
+import { LoopMonitor } from "../cluster/components.ts";
 import type { Change, Store } from "../cluster/store.ts";
 import type { DomainEvent, DomainStatus, Driver } from "../hypervisor/driver.ts";
 import { findClaim, isClaimedByOtherNode } from "../model/ha/claim.ts";
@@ -103,11 +104,13 @@ export class Agent {
   readonly #ready = Promise.withResolvers<void>();
   /** Resolves when the node has said hello for the first time since `start`. */
   readonly ready = this.#ready.promise;
+  readonly reconcileMonitor: LoopMonitor;
 
   constructor(options: AgentOptions, deps: AgentDeps) {
     this.#options = options;
     this.#deps = deps;
     this.#log = deps.log.child("agent");
+    this.reconcileMonitor = new LoopMonitor(deps.clock);
     this.#cache = new ReconcileCache(deps.clock);
     const { nodeId, run, apiAddress, peerAddress } = options;
     const { store, driver, keeper, clock } = deps;
@@ -137,7 +140,7 @@ export class Agent {
     this.#devices = new DeviceWatcher({ nodeId, hypervisor: this.#hypervisor, clock, log: this.#log, ...watching });
   }
 
-  get hypervisor(): Pick<Hypervisor, "withSession"> {
+  get hypervisor(): Pick<Hypervisor, "withSession" | "notReady"> {
     return this.#hypervisor;
   }
 
@@ -262,8 +265,11 @@ export class Agent {
     while (this.#dirty && this.#running) {
       this.#dirty = false;
       try {
+        this.reconcileMonitor.runStarted();
         await this.#reconcileOnce();
+        this.reconcileMonitor.runEnded();
       } catch (error) {
+        this.reconcileMonitor.runEnded(asRoostError(error).message);
         this.#log.warn("failed to reconcile the node; retrying", { reason: asRoostError(error).message });
         this.#reconcileAfter(RETRY_MS);
         return;

@@ -106,7 +106,7 @@ export function alertsService(deps: AlertDeps): LeaderService {
   };
 
   return {
-    name: "alerts",
+    name: "alert-notifier",
     intervalMs: CHECK_INTERVAL_MS,
     onChange: false,
     async run(term) {

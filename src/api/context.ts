@@ -15,6 +15,7 @@ import type { Store } from "../cluster/store.ts";
 import type { SendNotification } from "../alerts/send.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
 import type { UnmanagedDefinition } from "../hypervisor/driver.ts";
+import type { Component } from "../model/health/component.ts";
 import type { Inspection } from "../model/health/doctor.ts";
 import type { FenceDevice } from "../model/ha/fencing.ts";
 import type { NodeRuns } from "../model/ha/run.ts";
@@ -84,6 +85,8 @@ export interface Hooks {
   sendAlert: SendNotification;
   /** What the answering node and its VMs use. */
   usage: UsageSource;
+  /** Runs the health checks of this node's internal services. */
+  checkComponents: () => Promise<Component[]>;
   /** This node's own records of runs. */
   runs: () => Promise<NodeRuns>;
   /** A client that calls another node as this one. The caller must close it. */

@@ -207,6 +207,10 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     CancelTask: inVdc(operate("task", "POST /tasks/{task}/cancel")),
   },
   LimitService: { ListLimits: view("task", "GET /limits"), ExplainLimits: view("task", "GET /tasks/{task}/limits") },
+  StatusService: {
+    GetStatus: inVdc(view("cluster", "GET /status")),
+    ListComponents: allowNodes(view("cluster", "GET /status/components")),
+  },
   DoctorService: { Diagnose: view("cluster", "GET /doctor") },
   HaService: { GetHa: view("cluster", "GET /ha"), ForecastHa: view("cluster", "GET /ha/forecast") },
   AuditService: {

@@ -31,6 +31,7 @@ import { nodeService } from "./services/node/node.ts";
 import { policyService } from "./services/placement/policy.ts";
 import { poolService } from "./services/storage/pool.ts";
 import { schedulerService } from "./services/placement/scheduler.ts";
+import { statusService } from "./services/cluster/status.ts";
 import { subscriptionService } from "./services/cluster/subscription.ts";
 import { usageService } from "./services/cluster/usage.ts";
 import { userService } from "./services/access/user.ts";
@@ -94,6 +95,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   PoolService: poolService,
   ResourceService: resourceService,
   SchedulerService: schedulerService,
+  StatusService: statusService,
   SubscriptionService: subscriptionService,
   TaskService: taskService,
   UsageService: usageService,

@@ -33,6 +33,7 @@ const READ_ONLY: ReadonlySet<string> = new Set([
   "runs",
   "limits",
   "top",
+  "status",
   "events",
   "doctor",
   "help",

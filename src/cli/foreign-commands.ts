@@ -28,7 +28,7 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** Foreign nouns → top-level roost commands. */
-const TOP_LEVEL_ALIASES: Readonly<Record<string, string>> = { bridge: "network", status: "cluster show", storage: "pool" };
+const TOP_LEVEL_ALIASES: Readonly<Record<string, string>> = { bridge: "network", storage: "pool" };
 
 /** Returns the commands that an unknown word may have meant, relative to `group`. */
 export function suggestCommands(word: string, group: Command): string[] {

@@ -25,6 +25,7 @@ import { addNodeCommands } from "./commands/node/node.ts";
 import { addPolicyVerbs, addZoneCommands } from "./commands/placement/policy.ts";
 import { addSubscriptionVerbs } from "./commands/cluster/subscription.ts";
 import { addTaskCommands } from "./commands/task.ts";
+import { addStatusCommand } from "./commands/cluster/status.ts";
 import { addTopCommand } from "./commands/cluster/top.ts";
 import { addTrashCommands } from "./commands/vm/trash.ts";
 import { addUpgradeCommand } from "./commands/node/upgrade.ts";
@@ -109,6 +110,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addHaCommands(program, io);
   addAuditCommands(program, io);
   addSchedulerCommands(program, io, handlers);
+  addStatusCommand(program);
   addTopCommand(program, io);
   addAlertCommands(program, io);
   addEventCommands(program, io);

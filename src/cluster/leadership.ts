@@ -2,12 +2,15 @@
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { STANDBY } from "../model/health/component.ts";
+import { type ComponentRegistry, LoopMonitor } from "./components.ts";
 import type { Store } from "./store.ts";
 
 /** Starting the leader services blocks the main thread for about 10 ms, so a new leader first answers the waiting callers. */
 const START_DELAY_MS = 50;
 
 export interface LeaderService {
+  /** As shown by `roost status --components`. */
   readonly name: string;
   /** Called about every `intervalMs` while this node leads, never twice at once. Must not throw for faults that pass by themselves. */
   run(term: number): Promise<void>;
@@ -16,15 +19,22 @@ export interface LeaderService {
   readonly onChange: boolean;
 }
 
+interface LeaderEffects {
+  clock: Clock;
+  log: Logger;
+  components?: ComponentRegistry;
+}
+
 /** Runs the services while this node leads. The returned function stops them. */
-export function runWhileLeading(store: Store, services: readonly LeaderService[], effects: { clock: Clock; log: Logger }): () => void {
+export function runWhileLeading(store: Store, services: readonly LeaderService[], effects: LeaderEffects): () => void {
   const stops = services.map((service) => runService(store, service, effects));
   return () => {
     for (const stop of stops) stop();
   };
 }
 
-function runService(store: Store, service: LeaderService, { clock, log }: { clock: Clock; log: Logger }): () => void {
+function runService(store: Store, service: LeaderService, { clock, log, components }: LeaderEffects): () => void {
+  const monitor = new LoopMonitor(clock);
   let running = false;
   let again = false;
   let stopped = false;
@@ -45,9 +55,12 @@ function runService(store: Store, service: LeaderService, { clock, log }: { cloc
     try {
       do {
         again = false;
+        monitor.runStarted();
         await service.run(term);
+        monitor.runEnded();
       } while (again && !stopped && store.leadership().leading);
     } catch (thrown) {
+      monitor.runEnded(asRoostError(thrown).message);
       log.warn(`${service.name} failed; will retry`, { error: asRoostError(thrown).message });
     } finally {
       running = false;
@@ -61,6 +74,7 @@ function runService(store: Store, service: LeaderService, { clock, log }: { cloc
     void runNow();
   };
   tick();
+  components?.add(service.name, () => (store.leadership().leading && ticking ? monitor.health() : STANDBY));
   // Run on the next turn of the event loop, so that a burst of changes causes one run.
   const unsubscribe = store.subscribe(() => {
     if (ticking && service.onChange) setImmediate(() => void runNow());

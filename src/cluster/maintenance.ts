@@ -9,7 +9,7 @@ export function maintenanceService(store: Store, clock: Clock): LeaderService {
   /** When this process last had the replicas compared, or when it started; monotonic ms. */
   let comparedMs = clock.monotonicMs();
   return {
-    name: "upkeep",
+    name: "state-maintenance",
     intervalMs: 500,
     onChange: false,
     async run(term) {

@@ -16,6 +16,7 @@ import type { PolicyService } from "./roost/v1/policy.ts";
 import type { PoolService } from "./roost/v1/pool.ts";
 import type { ResourceService } from "./roost/v1/resource.ts";
 import type { SchedulerService } from "./roost/v1/scheduler.ts";
+import type { StatusService } from "./roost/v1/status.ts";
 import type { SubscriptionService } from "./roost/v1/subscription.ts";
 import type { TaskService } from "./roost/v1/task.ts";
 import type { UsageService } from "./roost/v1/usage.ts";
@@ -42,6 +43,7 @@ export interface Services {
   PoolService: PoolService;
   ResourceService: ResourceService;
   SchedulerService: SchedulerService;
+  StatusService: StatusService;
   SubscriptionService: SubscriptionService;
   TaskService: TaskService;
   UsageService: UsageService;

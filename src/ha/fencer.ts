@@ -27,7 +27,7 @@ export function fencerService({ nodeId, store, source, clock, log }: FencerDeps)
   let seen = new Map<string, number>();
 
   return {
-    name: "fencer",
+    name: "fencing-controller",
     intervalMs: POLL_MS,
     onChange: true,
     async run(term) {

@@ -2,9 +2,12 @@
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { formatCount } from "../base/text/plural.ts";
+import { formatDuration } from "../base/units.ts";
 import type { Leadership, Store } from "../cluster/store.ts";
 import type { Cluster } from "../model/cluster/cluster.ts";
 import { findClaim } from "../model/ha/claim.ts";
+import { type ComponentHealth, down, healthy, STANDBY } from "../model/health/component.ts";
 import type { View } from "../model/view.ts";
 import { nodeIdSuffix, nodeRequestId } from "../state/requests/deduplication.ts";
 import { ExclusionTracker } from "./excluded-nodes.ts";
@@ -37,6 +40,8 @@ const POLL_MS = 100;
 /** If a look comes this late, the main thread stood still, and heartbeats may wait unread. */
 const STALL_MS = 400;
 const PROPOSE_TIMEOUT_MS = 2_000;
+/** After this long without a check, the monitor is reported as down. */
+const DOWN_MS = 5_000;
 
 export class Supervisor {
   readonly #deps: SupervisorDeps;
@@ -79,6 +84,14 @@ export class Supervisor {
     this.#running = false;
     this.#unsubscribe();
     this.#cancelCheck?.();
+  }
+
+  health(): ComponentHealth {
+    const { store, source, clock } = this.#deps;
+    if (!store.leadership().leading) return STANDBY;
+    const idleMs = clock.monotonicMs() - Math.max(this.#lastCheckMs, source.leadingSinceMs());
+    if (idleMs > DOWN_MS) return down(`has not checked the nodes for ${formatDuration(idleMs)}`);
+    return healthy(`tracking the heartbeats of ${formatCount(source.beats().length, "node")}`);
   }
 
   /** Looks at all nodes once. Called by the timer, and by tests. */

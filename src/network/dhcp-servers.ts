@@ -4,6 +4,8 @@ import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/log.ts";
 import { killStaleProcess, SupervisedProcess } from "../base/process/supervised.ts";
+import { formatCount } from "../base/text/plural.ts";
+import { type ComponentHealth, degraded, down, healthy } from "../model/health/component.ts";
 import { type ServerFiles, buildServerFiles } from "./dnsmasq.ts";
 import type { LocalNetwork } from "./fabric.ts";
 import { GUARD_DIRECTORY } from "./flush-guard.ts";
@@ -45,6 +47,14 @@ export class DhcpServers {
   /** Why the network has no DHCP and DNS now, for people; null if it has. */
   getProblem(network: LocalNetwork): string | null {
     return this.#servers.get(interfaceNames(network).bridge)?.program.problem ?? null;
+  }
+
+  check(): ComponentHealth | null {
+    const { size } = this.#servers;
+    if (size === 0) return null;
+    const problems = [...this.#servers.values()].flatMap(({ program }) => program.problem ?? []);
+    if (problems.length === 0) return healthy(`dnsmasq is serving ${formatCount(size, "network")}`);
+    return problems.length === size ? down(problems.join("; ")) : degraded(problems.join("; "));
   }
 
   async #serveOne(network: LocalNetwork): Promise<void> {

@@ -2,6 +2,7 @@
  * The contract of what makes virtual networks on a node. It is told everything that shall be there, compares that with what is there, and
  * changes the difference. So a call may be repeated at any time, and one without networks leaves nothing behind.
  */
+import type { ComponentHealth } from "../model/health/component.ts";
 import type { ForwardedPort } from "../model/network/port-forward.ts";
 import type { InfrastructureGroup } from "../model/network/infrastructure.ts";
 import type { Lan } from "../model/network/network.ts";
@@ -107,6 +108,8 @@ export interface Fabric {
   readonly warnings?: ReadonlyMap<string, string>;
   /** The node's public key, as of the last `apply`; undefined: it has no WireGuard. */
   readonly wireguardKey?: string | undefined;
+  /** The health of the DHCP and DNS servers; null if the node runs none. */
+  checkDhcp?(): ComponentHealth | null;
 }
 
 /**

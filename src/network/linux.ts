@@ -21,6 +21,7 @@ import { buildRuleset, NFT_TABLES } from "./nftables.ts";
 import { bridgeAddress, interfaceNames } from "./interface-names.ts";
 import { findPackage } from "./required-programs.ts";
 import { parseRoutes, type Route, ROUTES_PATH, formatRoute } from "./routes.ts";
+import type { ComponentHealth } from "../model/health/component.ts";
 import { DhcpServers } from "./dhcp-servers.ts";
 import { routeViaTunnel, Wireguard } from "./wireguard.ts";
 
@@ -81,6 +82,10 @@ export class LinuxFabric implements Fabric {
 
   get wireguardKey(): string | undefined {
     return this.#wireguard.publicKey;
+  }
+
+  checkDhcp(): ComponentHealth | null {
+    return this.#servers.check();
   }
 
   async apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>> {

@@ -184,7 +184,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
   };
 
   return {
-    name: "draining",
+    name: "drain-controller",
     intervalMs: 500,
     onChange: true,
     run: async (term) => {

@@ -104,7 +104,7 @@ export function placementService(store: Store, effects: PlacementEffects): Leade
   };
 
   return {
-    name: "placing",
+    name: "scheduler",
     intervalMs: 250,
     onChange: true,
     async run(term) {

@@ -51,7 +51,7 @@ export function outageService(
   begin();
 
   return {
-    name: "outage",
+    name: "outage-recovery",
     intervalMs: 500,
     onChange: true,
     async run(term) {

@@ -79,7 +79,7 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
   };
 
   return {
-    name: "shutdown",
+    name: "shutdown-controller",
     intervalMs: 500,
     onChange: true,
     async run(term) {

@@ -11,7 +11,7 @@ export function imagesService(store: Store, { clock, newId }: { clock: Clock; ne
   /** When each copy was last asked for, by image and node. */
   const requestedMs = new Map<string, number>();
   return {
-    name: "images",
+    name: "image-replicator",
     intervalMs: 1_000,
     onChange: false,
     async run(term) {

@@ -62,7 +62,7 @@ export function tasksService(store: Store, { clock }: { clock: Clock }): LeaderS
   };
 
   return {
-    name: "tasks",
+    name: "task-orchestrator",
     intervalMs: 250,
     onChange: true,
     async run(term) {

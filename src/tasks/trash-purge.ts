@@ -11,7 +11,7 @@ const MAX_BATCH = 50;
 
 export function trashService(store: Store, { clock }: { clock: Clock }): LeaderService {
   return {
-    name: "trash",
+    name: "trash-purger",
     intervalMs: 10_000,
     onChange: false,
     async run(term) {

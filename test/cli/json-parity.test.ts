@@ -44,6 +44,8 @@ const [volumeId] = store.state.volumes.keys();
 /** A command line, its REST path, and the field of the response that it prints (all of it if absent). */
 const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["cluster show", "/cluster"],
+  ["status", "/status"],
+  ["status --components", "/status/components", "components"],
   ["node list", "/nodes", "nodes"],
   ["node show n1", "/nodes/n1", "node"],
   ["node fencing list", "/fencing", "nodes"],

@@ -23,7 +23,7 @@ t.test("a cluster goes off and on", async (t) => {
   for (const host of all) t.equal(await host.waitForExit(), 0);
 
   for (const host of [third, second]) await host.up();
-  await second.until("waiting", async () => (await second.must("cluster", "show")).includes("not yet: n1"));
+  await second.until("waiting", async () => (await second.must("cluster", "show")).includes("still offline: n1"));
   t.same(await states(), ["a stopped", "b stopped", "off stopped"], "one is missing yet");
   await first.up();
   await second.until("as before", async () => (await states()).join() === "a running,b running,off stopped");

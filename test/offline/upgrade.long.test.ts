@@ -61,7 +61,7 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   t.match(refused.err, `needs level ${PROGRAM_LEVEL}, the cluster is at level ${MIN_LEVEL}: n3 cannot do more`);
 
   await upgrade(n3);
-  await n3.until("at the new level", async () => new RegExp(`Level: +${PROGRAM_LEVEL}\n`).test(await n3.must("cluster", "show")));
+  await n3.until("at the new level", async () => new RegExp(`Feature level: +${PROGRAM_LEVEL}\n`).test(await n3.must("cluster", "show")));
   await assertReplicasAgree(n3);
   await n3.until("running all VMs", async () => (await n3.must("vm", "list")).match(/ running /g)?.length === 5);
   const tasks = await n3.must("task", "list");

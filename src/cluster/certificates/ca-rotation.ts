@@ -42,7 +42,7 @@ export function buildCaIssueCommand(view: View, vault: Vault): Command<"ca.issue
 /** The leader goes on once all nodes trust the next CA. The last step is an operator's: users need new certificates before. */
 export function caService(store: Store, vault: Vault): LeaderService {
   return {
-    name: "ca",
+    name: "ca-rotator",
     intervalMs: 1_000,
     onChange: false,
     async run(term) {

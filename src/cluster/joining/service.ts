@@ -13,7 +13,7 @@ export function joiningService(replica: Replica, clock: Clock): LeaderService {
   /** When this leader first saw a node wait for its confirmation, monotonic ms. */
   const waitingSince = new Map<string, number>();
   return {
-    name: "joining",
+    name: "membership",
     intervalMs: 200,
     onChange: false,
     async run(term) {

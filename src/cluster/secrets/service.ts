@@ -38,7 +38,7 @@ export function secretsService(
   log: Logger,
 ): LeaderService {
   return {
-    name: "secrets",
+    name: "secrets-manager",
     intervalMs: 1_000,
     onChange: false,
     async run(term) {

@@ -31,6 +31,7 @@ import { isHostShuttingDown } from "../service/systemd.ts";
 import { AddressMonitor } from "../host/preflight.ts";
 import { collectNodeInfo } from "../host/node-info.ts";
 import { publicDir, type PartContext } from "./context.ts";
+import { checkHypervisor } from "./health-checks.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 
@@ -59,7 +60,7 @@ export interface AgentPartDeps {
 }
 
 export async function openAgent(context: PartContext, needs: AgentPartDeps): Promise<AgentPart> {
-  const { config, identity, certificate, vault, stopping, clock, log } = context;
+  const { config, identity, certificate, vault, stopping, components, clock, log } = context;
   const { replica, keeper, hypervisor, serialLogs, networks, bootId } = needs;
   const { nodeId, apiAddress, peerAddress } = identity;
   const { driver, resetFor } = hypervisor;
@@ -135,6 +136,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       .reportInfo()
       .catch((thrown: unknown) => log.warn(`failed to report ${what}; will retry`, { reason: asRoostError(thrown).message }));
   };
+  components.add("hypervisor", () => (identity.witness === true ? null : checkHypervisor(agent, driver.kind)));
+  components.add("vm-reconciler", () => agent.reconcileMonitor.health());
   certificate.onChange(() => void report("the new certificate"));
   networks.onChange(() => void report("network status"));
   return {

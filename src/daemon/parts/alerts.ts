@@ -10,7 +10,7 @@ import type { PartContext } from "./context.ts";
 
 const INSPECT_TIMEOUT_MS = 60_000;
 
-export function startAlerts({ vault, stopping, clock, log }: PartContext, server: ServerContext): void {
+export function startAlerts({ vault, stopping, components, clock, log }: PartContext, server: ServerContext): void {
   const { store, hooks, nodeId, newId } = server;
   const ending = new AbortController();
   stopping.onStop(() => ending.abort());
@@ -34,5 +34,5 @@ export function startAlerts({ vault, stopping, clock, log }: PartContext, server
     log: log.child("alerts"),
   });
   stopping.onStop(watchForLeader({ nodeId, store, vault, send: sendNotification, clock, log: log.child("alerts") }));
-  stopping.onStop(runWhileLeading(store, [service], { clock, log }));
+  stopping.onStop(runWhileLeading(store, [service], { clock, log, components }));
 }

@@ -9,6 +9,7 @@ import { checkDisks } from "../../agent/vms/disks/preflight.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
 import type { Hooks, ServerContext } from "../../api/context.ts";
 import { startApi } from "../../api/server.ts";
+import { down } from "../../model/health/component.ts";
 import { socketPath } from "../../model/node/config.ts";
 import { newId, newSecret } from "../../base/ids.ts";
 import { readRemoteClock } from "../../base/rpc/remote-clock.ts";
@@ -29,9 +30,10 @@ import { createUpgradesHook } from "../upgrade/remote.ts";
 import { releaseKeyDirectory } from "../upgrade/verify-release.ts";
 import type { PartContext } from "./context.ts";
 import { fencingHook } from "./fencing.ts";
+import { checkConsoleProxy, checkListener } from "./health-checks.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
-import { openWeb } from "./web.ts";
+import { openWeb, webAddress } from "./web.ts";
 
 /** Calls another node for a user. */
 const CONNECT_TIMEOUT_MS = 2_000;
@@ -48,7 +50,7 @@ export interface ApiDeps {
 
 /** Listens on the local socket, the API address and the web port. Returns the services' context for other parts to share. */
 export async function serveApi(context: PartContext, needs: ApiDeps): Promise<ServerContext> {
-  const { config, identity, certificate, vault, stopping, clock, log } = context;
+  const { config, identity, certificate, vault, stopping, components, clock, log } = context;
   const { consensus, agent } = needs;
   const server: ServerContext = {
     store: consensus.replica,
@@ -69,11 +71,19 @@ export async function serveApi(context: PartContext, needs: ApiDeps): Promise<Se
   stopping.onStop(() => api.close());
   certificate.onChange(() => api.updateIdentity(certificate.served));
   const listenWeb = openWeb(context, consensus.replica, { calls: api.calls, troubles: agent.troubles });
-  await listenWeb([identity.apiListen]);
+  let listening: readonly string[] = [identity.apiListen];
+  await listenWeb(listening);
+  components.add("api", () => checkListener(listening));
+  components.add("web", () => {
+    // If the port is taken, a connection would reach the other process.
+    const problem = agent.troubles.get("web");
+    return problem === undefined ? checkListener(listening.map(webAddress)) : down(problem);
+  });
   const mover = new Readdresser(identity, {
     async listenApi(addresses) {
       await api.listenAt(addresses);
       await listenWeb(addresses);
+      listening = addresses;
     },
     listenPeers: (place) => consensus.listenPeers(place),
     async save(addresses) {
@@ -89,9 +99,17 @@ function createHooks(
   context: PartContext,
   { consensus, keeper, hypervisor, serialLogs, agent: part, usage, guests }: ApiDeps,
 ): Omit<Hooks, "readdress"> {
-  const { identity, certificate, stopping } = context;
+  const { identity, certificate, stopping, components } = context;
   const { replica } = consensus;
   const { agent, pools, folders } = part;
+  const consoles = new Consoles({
+    nodeId: identity.nodeId,
+    view: () => replica.view(),
+    driver: hypervisor.driver,
+    serialLogPath: (vm) => serialLogs.path(vm),
+    log: context.log.child("consoles"),
+  });
+  components.add("console-proxy", () => (identity.witness === true ? null : checkConsoleProxy(consoles, agent)));
   return {
     lastEntry: () => replica.lastEntry(),
     excludedInGeneration: () => replica.excludedInGeneration(),
@@ -139,13 +157,8 @@ function createHooks(
     runs: () => hypervisor.runs(),
     nodeClient: (serverName, address) =>
       createClient({ endpoints: [address], tls: certificate.tls, serverName, connectMs: CONNECT_TIMEOUT_MS }),
-    consoles: new Consoles({
-      nodeId: identity.nodeId,
-      view: () => replica.view(),
-      driver: hypervisor.driver,
-      serialLogPath: (vm) => serialLogs.path(vm),
-      log: context.log.child("consoles"),
-    }),
+    consoles,
+    checkComponents: () => components.check(),
     async *readFile({ pool: name, file, from }, signal) {
       const pool = (await pools.current()).get(name);
       if (pool === undefined) throw notFound("pool", name);

@@ -18,6 +18,7 @@ import type { LinkAddresses } from "../../raft/transport/links.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { buildDefaultNetwork } from "../startup/default-network.ts";
 import type { PartContext } from "./context.ts";
+import { checkRaft } from "./health-checks.ts";
 import type { LoadedState } from "./state.ts";
 
 /** Of Raft's clock. */
@@ -63,6 +64,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     onCommit: (seconds) => commitDuration.observe(seconds),
     fatal,
   });
+  context.components.add("raft", () => checkRaft(replica));
   certificate.onChange((tls) => port.postMessage({ kind: "identity", identity: tls }));
   const placings = new PendingRequests<string | null>();
   const removed = new Promise<void>((resolve) => {

@@ -3,6 +3,7 @@ import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
 import type { Logger } from "../../base/log.ts";
+import type { ComponentRegistry } from "../../cluster/components.ts";
 import type { Identity } from "../../cluster/joining/identity.ts";
 import type { NodeCertificate } from "../../cluster/certificates/node-certificate.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
@@ -17,6 +18,8 @@ export interface PartContext {
   vault: Vault;
   /** Here a part says how it ends, and can ask for the end of the whole agent. */
   stopping: Lifecycle;
+  /** Where a part registers its health check for `roost status --components`. */
+  components: ComponentRegistry;
   clock: Clock;
   log: Logger;
   /** Ends the process now: a promise was broken, and the agent cannot repair this. */

@@ -9,6 +9,7 @@ import { selfCommand } from "../../base/process/self.ts";
 import { startUnit, isService } from "../service/systemd.ts";
 import { KEEPER_UNIT } from "../service/units.ts";
 import type { PartContext } from "./context.ts";
+import { checkKeeper } from "./health-checks.ts";
 
 const START_TIMEOUT_MS = 10_000;
 
@@ -21,7 +22,7 @@ export interface KeeperPart {
 }
 
 /** @param view the state as the agent before left it */
-export async function startKeeper({ config, stopping, log }: PartContext, { cluster }: View): Promise<KeeperPart> {
+export async function startKeeper({ config, stopping, components, log }: PartContext, { cluster }: View): Promise<KeeperPart> {
   const guardian = resolveGuardian(config);
   if (parseGuardian(guardian) === null) throw invalid("--guardian", `unknown guardian ${guardian}`);
   const client = new KeeperClient({ dataDir: config.data });
@@ -43,6 +44,7 @@ export async function startKeeper({ config, stopping, log }: PartContext, { clus
     await ensureKeeper({ dataDir: config.data, command, ...how, timeoutMs: START_TIMEOUT_MS, log });
   };
   await ensure();
+  components.add("keeper", () => checkKeeper(client));
   stopping.onStop(async () => {
     // It stays as long as VMs under HA run here. One that does not answer keeps nobody from ending.
     await client.shutdown().catch((thrown: unknown) => log.warn("keeper is not responding", { reason: asRoostError(thrown).message }));

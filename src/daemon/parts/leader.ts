@@ -17,11 +17,16 @@ import { tasksService } from "../../tasks/loop.ts";
 import { trashService } from "../../tasks/trash-purge.ts";
 import type { PartContext } from "./context.ts";
 
-export function startLeaderServices({ identity, vault, stopping, clock, log }: PartContext, replica: Replica, boots: HostBoots): void {
+export function startLeaderServices(
+  { identity, vault, stopping, components, clock, log }: PartContext,
+  replica: Replica,
+  boots: HostBoots,
+): void {
   const { nodeId } = identity;
   const supervisor = new Supervisor({ store: replica, source: replica, clock, log });
   stopping.onStop(() => supervisor.stop());
   supervisor.start();
+  components.add("ha-monitor", () => supervisor.health());
   const services = [
     joiningService(replica, clock),
     maintenanceService(replica, clock),
@@ -36,5 +41,5 @@ export function startLeaderServices({ identity, vault, stopping, clock, log }: P
     imagesService(replica, { clock, newId }),
     fencerService({ nodeId, store: replica, source: replica, clock, log }),
   ];
-  stopping.onStop(runWhileLeading(replica, services, { clock, log }));
+  stopping.onStop(runWhileLeading(replica, services, { clock, log, components }));
 }

@@ -12,6 +12,7 @@ import { parseIp } from "../../model/network/ipv4.ts";
 import { type Fabric, outboundOnlyFabric } from "../../network/fabric.ts";
 import { LinuxFabric } from "../../network/linux.ts";
 import { type PartContext, publicDir } from "./context.ts";
+import { checkNetworks } from "./health-checks.ts";
 import { splitListen } from "../../base/host-port.ts";
 
 const START_TIMEOUT_MS = 5_000;
@@ -20,10 +21,12 @@ const CAP_NET_ADMIN = 1n << 12n;
 
 /** Resolves once the networks in the local state exist. They are deleted when `removed` resolves. */
 export async function startNetworks(context: PartContext, store: Store, removed: Promise<void>): Promise<NetworkReconciler> {
-  const { identity, stopping, clock, log } = context;
+  const { identity, stopping, components, clock, log } = context;
   const { nodeId } = identity;
   const fabric = await createFabric(context);
   const networks = new NetworkReconciler({ nodeId, store, fabric, resolve: resolveHost, clock, log: log.child("networks") });
+  components.add("network-reconciler", () => checkNetworks(networks));
+  components.add("dhcp-dns", () => fabric.checkDhcp?.() ?? null);
   let isRemoved = false;
   void removed.then(() => (isRemoved = true));
   stopping.onStop(async () => {

@@ -19,7 +19,7 @@ const RETRY_MS = 10_000;
 
 type WebContext = Pick<PartContext, "config" | "identity" | "certificate" | "stopping" | "clock" | "log">;
 
-function webAddress(apiAddress: string): string {
+export function webAddress(apiAddress: string): string {
   const { host, port } = splitListen(apiAddress);
   return joinHostPort(host, webPort(port));
 }

@@ -32,7 +32,7 @@ t.test("the busiest come first, and a silent node is named", async (t) => {
     [
       "NODE  CPU  CPUS   MEMORY  TOTAL       READ  WRITE     NET IN  NET OUT",
       "n1    12%     2  100 MiB  2 GiB  1.5 KiB/s  0 B/s  1.9 MiB/s   10 B/s",
-      "no data: n2: is unreachable",
+      "no data: n2: the node is unreachable",
       "",
       "VM    NODE  CPU  CPUS   MEMORY    TOTAL       READ  WRITE     NET IN  NET OUT",
       "busy  n1    99%     2  100 MiB  128 MiB  1.5 KiB/s  0 B/s  1.9 MiB/s   10 B/s",

@@ -18,6 +18,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   describeUnmanaged: notHere,
   async *readLog() {},
   usage: { node: () => null, vms: () => [], since: () => [] },
+  checkComponents: () => Promise.resolve([]),
   sendAlert: async () => {},
   runs: () => Promise.resolve({ runs: [], sinceMs: 0, lost: 0 }),
   nodeClient: () => createClient({ endpoints: ["/nowhere.sock"] }),

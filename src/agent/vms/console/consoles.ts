@@ -20,9 +20,15 @@ export interface ConsoleDeps {
 
 export class Consoles {
   readonly #deps: ConsoleDeps;
+  #openCount = 0;
 
   constructor(deps: ConsoleDeps) {
     this.#deps = deps;
+  }
+
+  /** Serial and VNC connections to the hypervisor. */
+  get openCount(): number {
+    return this.#openCount;
   }
 
   /** What the guest prints. What is `typed` goes to the guest, as long as the output is read. An error of `typed` ends both. */
@@ -88,7 +94,13 @@ export class Consoles {
     if (vm?.claim?.nodeId !== nodeId) throw new RoostError({ kind: "unavailable", reason: "the VM is now on another node" });
     const session = await withTimeout(driver.login(), OPEN_TIMEOUT_MS, "connecting to the hypervisor");
     try {
-      return await withTimeout(connect(session, { vmId, generation: vm.claim.generation }), OPEN_TIMEOUT_MS, "opening the VM's console");
+      const stream = await withTimeout(
+        connect(session, { vmId, generation: vm.claim.generation }),
+        OPEN_TIMEOUT_MS,
+        "opening the VM's console",
+      );
+      this.#openCount++;
+      return stream.once("close", () => this.#openCount--);
     } finally {
       await session.logout();
     }

@@ -45,7 +45,7 @@ function requireReceiver(view: View, name: string): Receiver {
   return receiver;
 }
 
-function toAlert(view: View, alert: Alert): AlertMessage {
+export function toAlert(view: View, alert: Alert): AlertMessage {
   const { id, beganAtMs, endedAtMs = 0, told } = alert;
   return {
     ...toFinding(view, alert),

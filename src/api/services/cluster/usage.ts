@@ -1,20 +1,19 @@
 /** What nodes and VMs use now, and did during the last day. Each node knows its own, so the others are asked. */
-import { asRoostError, invalid } from "../../../base/errors.ts";
-import type { RpcClient } from "../../../base/rpc/client.ts";
+import { invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { formatDuration } from "../../../base/units.ts";
 import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../../gen/roost/v1/usage.ts";
-import { isResponsive, type Node } from "../../../model/node/node.ts";
+import type { Node } from "../../../model/node/node.ts";
 import { type Rates, resolutionMs, USAGE_RETENTION_MS } from "../../../model/health/usage.ts";
 import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 import { requireRole } from "../../auth/authorize.ts";
-import { type CallContext, nodeCaller, timeLeftMs } from "../../context.ts";
+import { type CallContext, nodeCaller } from "../../context.ts";
 import { renderMetrics } from "../../metrics.ts";
 import { findNode, findVm } from "../../lookup.ts";
+import { callLimits, listMembers, queryNodes } from "../../query-nodes.ts";
 import { visibleVdcs } from "../../auth/vdc-scope.ts";
 
-const NODE_TIMEOUT_MS = 3_000;
 const HOUR_MS = 3_600_000;
 
 export const usageService: ServiceMethods<"UsageService", CallContext> = {
@@ -118,47 +117,8 @@ function toUsage(rates: Rates): Usage {
   };
 }
 
-function listMembers(view: View): Node[] {
-  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
-  return nodes.toSorted((a, b) => a.peerId - b.peerId);
-}
-
 /** The nodes that may remember the VM. */
 function listHistoryNodes(view: View, { claim, history }: Vm): Node[] {
   const ids = new Set([claim?.nodeId, ...history.map(({ nodeId }) => nodeId)]);
   return listMembers(view).filter(({ id }) => ids.has(id));
-}
-
-interface NodeResponse<T> {
-  node: Node;
-  answer: T | null;
-  /** Empty if it answered. */
-  why: string;
-}
-
-/** @param ask gets null for the answering node itself */
-async function queryNodes<T>(
-  context: CallContext,
-  nodes: readonly Node[],
-  ask: (client: RpcClient | null) => Promise<T>,
-): Promise<NodeResponse<T>[]> {
-  return await Promise.all(
-    nodes.map(async (node): Promise<NodeResponse<T>> => {
-      if (node.id === context.nodeId) return { node, answer: await ask(null), why: "" };
-      // It would use up the call's time.
-      if (!isResponsive(node)) return { node, answer: null, why: `is ${node.state}` };
-      const client = context.hooks.nodeClient(node.id, node.apiAddress);
-      try {
-        return { node, answer: await ask(client), why: "" };
-      } catch (thrown) {
-        return { node, answer: null, why: asRoostError(thrown).message };
-      } finally {
-        client.close();
-      }
-    }),
-  );
-}
-
-function callLimits(context: CallContext): { timeoutMs: number; signal: AbortSignal } {
-  return { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
 }

@@ -9,6 +9,7 @@ import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/watch.ts";
+import { formatNodeState } from "./state.ts";
 
 interface DrainOptions {
   dryRun?: boolean;
@@ -52,7 +53,7 @@ export function addDrainCommands(node: RoostCommand, io: Io, change: NodeAction)
       const now = waits ? await getNode(session, name) : answer.node;
       if (now === null) return;
       if (session.isStructured) return await session.print(session.json("Node")(now));
-      io.out(`${now.name}: ${now.state}\n`);
+      io.out(`${now.name}: ${formatNodeState(now.state)}\n`);
     });
   node
     .command("undrain <node...>")

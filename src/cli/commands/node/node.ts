@@ -8,7 +8,7 @@ import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import type { Handlers } from "../../handlers.ts";
-import { colorize, type Io, statePainter } from "../../io.ts";
+import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
 import { findAll, forEachRow, type GlobalOptions, type Session, showEach } from "../../client/session.ts";
@@ -17,19 +17,9 @@ import { fetchUsage, formatUsage } from "../../output/usage.ts";
 import { addDrainCommands, formatDrain, getNode } from "./drain.ts";
 import { addFencingCommands } from "../ha/fencing.ts";
 import { addReaddress, readdressNode } from "./readdress.ts";
+import { colorNodeState, formatNodeState } from "./state.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 import { formatCount } from "../../../base/text/plural.ts";
-
-const colorNodeState = statePainter({
-  ready: "green",
-  "not-ready": "red",
-  unreachable: "red",
-  fenced: "red",
-  removed: "red",
-  disabled: "yellow",
-  draining: "yellow",
-  joining: "yellow",
-});
 
 function isParked(io: Io, node: Node__Output): boolean {
   return node.parkedUntilMs > io.nowMs();
@@ -208,7 +198,7 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
       const answer = await call(id);
       if (answer.node === null) return;
       done.push(answer.node);
-      if (!session.isStructured) io.out(`${answer.node.name}: ${answer.node.state}\n`);
+      if (!session.isStructured) io.out(`${answer.node.name}: ${formatNodeState(answer.node.state)}\n`);
     });
     if (session.isStructured) await session.print(done.map(session.json("Node")));
   };
@@ -294,7 +284,7 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
       const { name } = found;
       const { dead = false, confirmed = false, yes = false } = options;
       // --confirmed is already a confirmation, so do not ask again.
-      const loss = `Node ${name} (${found.state}, ${found.role}) will be removed permanently. Its host can only return as a new node, with a join token.`;
+      const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can only return as a new node, with a join token.`;
       await confirm(io, [loss], "Remove the node?", yes || confirmed);
       await change(session, [found.id], async (id) => {
         const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, requestId: io.newId() });

@@ -1,0 +1,47 @@
+/** Sends the same request to several nodes, for data that each node only knows about itself. */
+import { asRoostError } from "../base/errors.ts";
+import type { RpcClient } from "../base/rpc/client.ts";
+import { isResponsive, type Node } from "../model/node/node.ts";
+import type { View } from "../model/view.ts";
+import { type CallContext, timeLeftMs } from "./context.ts";
+
+const NODE_TIMEOUT_MS = 3_000;
+
+export function listMembers(view: View): Node[] {
+  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
+  return nodes.toSorted((a, b) => a.peerId - b.peerId);
+}
+
+interface NodeResponse<T> {
+  node: Node;
+  answer: T | null;
+  /** Why the node gave no answer; empty if it did. */
+  why: string;
+}
+
+/** @param ask is called with null for the serving node */
+export async function queryNodes<T>(
+  context: CallContext,
+  nodes: readonly Node[],
+  ask: (client: RpcClient | null) => Promise<T>,
+): Promise<NodeResponse<T>[]> {
+  return await Promise.all(
+    nodes.map(async (node): Promise<NodeResponse<T>> => {
+      if (node.id === context.nodeId) return { node, answer: await ask(null), why: "" };
+      // Waiting for it would only delay the response.
+      if (!isResponsive(node)) return { node, answer: null, why: `the node is ${node.state}` };
+      const client = context.hooks.nodeClient(node.id, node.apiAddress);
+      try {
+        return { node, answer: await ask(client), why: "" };
+      } catch (thrown) {
+        return { node, answer: null, why: asRoostError(thrown).message };
+      } finally {
+        client.close();
+      }
+    }),
+  );
+}
+
+export function callLimits(context: CallContext): { timeoutMs: number; signal: AbortSignal } {
+  return { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
+}
