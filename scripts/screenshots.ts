@@ -1,12 +1,11 @@
 /**
- * Takes pictures of the web page, over a cluster in memory with five nodes and 25 VMs. Those for README and docs are made by this, so they never show
- * an old page.
+ * Takes screenshots of the web UI against an in-memory cluster with five nodes and 25 VMs.
  *
- *   node scripts/screenshots.ts FOLDER                  every page, 1440 px wide and light, 390 px wide and dark
- *   node scripts/screenshots.ts FOLDER /vms '/vms/db2?tab=where'   only these
- *   node scripts/screenshots.ts FOLDER --swap           wide and dark, narrow and light
- *   node scripts/screenshots.ts FOLDER --broken         another cluster: also --empty, --large, --roomy, --alone (test/support/web/scenarios.ts)
- *   npm run pictures                                    those of the README
+ *   node scripts/screenshots.ts DIR                  every page, 1440 px wide and light, 390 px wide and dark
+ *   node scripts/screenshots.ts DIR /vms '/vms/db2?tab=where'   only these pages
+ *   node scripts/screenshots.ts DIR --swap           wide and dark, narrow and light
+ *   node scripts/screenshots.ts DIR --broken         another cluster; also --empty, --large, --roomy, --alone (test/support/web/scenarios.ts)
+ *   npm run pictures                                 the screenshots in the README
  */
 import "../test/support/real/private-network.ts";
 import { mkdirSync } from "node:fs";
@@ -14,7 +13,7 @@ import { join } from "node:path";
 import { serveSite } from "../test/support/web/browser.ts";
 import { vmNodeId, SCENES } from "../test/support/web/scenarios.ts";
 
-/** Some parts appear when they are read, and nothing says before that they will. */
+/** Some components render nothing until their data arrives, so they cannot be waited for. */
 const DRAWN_MS = 300;
 const PAGES = [
   "/",
@@ -50,7 +49,7 @@ const looks = [
 ]
   .map((look) => (words.includes("--swap") ? { ...look, dark: !look.dark } : look))
   .filter(({ width }) => width === 1440 || !words.includes("--wide"));
-if (folder === undefined) throw new Error("say into which folder: node scripts/screenshots.ts FOLDER");
+if (folder === undefined) throw new Error("usage: node scripts/screenshots.ts DIR [PATH...]");
 mkdirSync(folder, { recursive: true });
 
 const ends: (() => unknown)[] = [];

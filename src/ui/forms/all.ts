@@ -1,4 +1,4 @@
-/** All forms and their dialog. They are loaded when the first one is opened, because the first page has to be small. */
+/** All forms and their dialog. Loaded when the first form is opened, to keep the initial download small. */
 export { FormDialog } from "../components/form/dialog.tsx";
 export * from "./access.ts";
 export * from "./alerts.ts";

@@ -7,7 +7,11 @@ import { form, type Form, type FormField, confirmForm } from "./form.ts";
 /** A list for a choice, a number and its unit for a duration or size, and otherwise text. */
 function settingFields({ key, value }: Setting__Output): Record<string, FormField> {
   const { choices, zero, unit: fixedUnit } = settingDisplay(key);
-  if (choices !== undefined) return { value: { label: "Value", value, options: choices, isWide: true } };
+  if (choices !== undefined) {
+    // The description and the CLI refer to the choices by their values.
+    const options = Object.entries(choices).map(([choice, text]): [string, string] => [choice, text.toLowerCase().includes(choice) ? text : `${text} (${choice})`]);
+    return { value: { label: "Value", value, options: Object.fromEntries(options), isWide: true } };
+  }
   const notes = [fixedUnit, zero && `0: ${zero.toLowerCase()}`].filter(Boolean).join(", ");
   const label = notes === "" ? "Value" : `Value (${notes})`;
   const units = settingUnits(key);

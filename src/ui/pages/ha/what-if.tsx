@@ -66,7 +66,7 @@ export function WhatIf(): JSX.Element {
 
 function summarize({ stranded, steps, nodes: after }: WhatIfResponse__Output): string {
   const full = after.filter((node) => node.stateAfter === "draining" && node.vmsAfter > 0).map(({ node }) => node);
-  if (full.length > 0) return `${formatNames(full)} could not be fully drained.`;
+  if (full.length > 0) return `${formatNames(full)} would not drain completely.`;
   const before = new Set([...vms.value.values()].filter(isPending).map((vm) => vm.name));
   const more = stranded.filter(({ vm }) => !before.has(vm));
   const moved = new Set(steps.flatMap(({ moves }) => moves.filter(({ to }) => to !== "").map(({ vm }) => vm)));
@@ -192,7 +192,7 @@ function ScenarioResult({ answer, script }: { answer: WhatIfResponse__Output; sc
               <li key={vm}>
                 <StatusBadge shape="wait">{vm}</StatusBadge>
                 <span class="soft">
-                  <Prose text={formatReasons(reasons) || state} />
+                  <Prose text={formatReasons(reasons) || `its state would be ${state}`} />
                 </span>
               </li>
             ))}
@@ -270,7 +270,7 @@ function Snapshot({ title, shown, tilesByNode, lost, waiting }: SnapshotProps): 
           const gone = isLost ? (left.get(name) ?? []).filter((tile) => !tiles.includes(tile)) : [];
           const added = tiles.reduce((sum, { mib }) => sum + mib, 0) - (left.get(name) ?? []).reduce((sum, { mib }) => sum + mib, 0);
           return (
-            <li key={name}>
+            <li key={name} class={isNodeDown(node) ? "gone" : undefined}>
               <span class="clip">{name}</span>
               <div class="bar" style={sizeStyle({ "--of": Math.max(1, capacityMib(node)) })}>
                 {tiles.map((tile) => (

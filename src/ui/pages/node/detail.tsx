@@ -158,7 +158,7 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
       </VmOutcomes>
       {forecast !== undefined && forecast.recoveredCount > 0 && (
         <p class="soft">
-          roost first waits {formatSeconds(forecast.proofMs)} to be sure that the VMs are no longer running here.{" "}
+          This includes a wait of {formatSeconds(forecast.proofMs)} to be sure that the VMs have stopped here.{" "}
           <a href="/proof">View HA checks</a>
         </p>
       )}
