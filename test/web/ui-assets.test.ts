@@ -1,4 +1,5 @@
 /** The page as it is built and served: small, and whole without any other server. */
+import { existsSync, globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import t from "tap";
@@ -32,6 +33,16 @@ t.test("places in the page get its document, files get themselves", (t) => {
   t.equal(findUiAsset("/docs/"), findUiAsset("/docs/README"));
   t.match(findUiAsset("/app.js").type, /^text\/javascript/);
   t.not(findUiAsset("/app.js").etag, findUiAsset("/app.css").etag);
+  t.end();
+});
+
+t.test("every link to the documentation leads to a page", (t) => {
+  const root = join(import.meta.dirname, "../..");
+  const sources = globSync(join(root, "src/ui/**/*.{ts,tsx}")).map((file) => readFileSync(file, "utf8"));
+  const links = sources.join("\n").matchAll(/(?<=DocsLink page=")[^"]+|(?<=")(?:how-to|explanation|reference)\/[^"]+/g);
+  const pages = [...links].map(([link]) => link.split("#")[0]);
+  t.ok(pages.length > 10);
+  t.same(pages.filter((page) => !existsSync(join(root, "docs", `${page}.md`))), []);
   t.end();
 });
 

@@ -43,7 +43,7 @@ function Steps(): JSX.Element {
         <Step number={1} title="Add nodes" done={nodes.value.length > 1 ? formatNames(nodes.value.map((node) => node.name)) : null}>
           <p class="soft">
             One node is enough to get started. With three, the cluster survives the failure of any one of them.{" "}
-            <DocsLink page="how-to/install">How to install roost</DocsLink>
+            <DocsLink page="how-to/nodes">How to add nodes</DocsLink>
           </p>
           <div class="acts">
             <FormButton role="admin" form={(forms) => forms.addNode()}>

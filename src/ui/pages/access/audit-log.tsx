@@ -16,7 +16,7 @@ export function Audit(): JSX.Element {
         <div>
           <h1>Audit log</h1>
           <p class="soft">
-            The latest 1,000 changes, logins and denied requests. <DocsLink page="how-to/audit">How to use the audit log</DocsLink>
+            The latest 1,000 changes, logins and denied requests. <DocsLink page="how-to/audit">How to read the audit log</DocsLink>
           </p>
         </div>
         <button type="button" onClick={() => refreshes.value++}>

@@ -281,6 +281,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
         <FormButton kind="main" role="admin" form={(forms) => forms.drainNode(node.name, allowRestart.value)}>
           <span class="clip">Drain {node.name}</span>
         </FormButton>
+        <DocsLink page="how-to/maintenance">How to perform host maintenance</DocsLink>
       </div>
     </section>
   );

@@ -1,7 +1,7 @@
 /** Running, queued and finished tasks. */
 import type { JSX } from "preact";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
-import { Skeleton, ErrorMessage, Prose } from "../../components/basics.tsx";
+import { Skeleton, DocsLink, ErrorMessage, Prose } from "../../components/basics.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { FINISHED_QUERY, TaskLine, describeTask } from "../../components/tasks.tsx";
 import { PERIODIC, useQuery } from "../../client/store.ts";
@@ -22,7 +22,10 @@ export function TaskList(): JSX.Element {
   const many = `${value?.nextPageToken ? "More than " : ""}${pluralize(open.length, "task")} ${open.length === 1 ? "is" : "are"} in progress.`;
   return (
     <>
-      <h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "No tasks are in progress." : many}</h1>
+      <div>
+<h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "No tasks are in progress." : many}</h1>
+<p class="soft">Every operation on a VM, volume or image runs as a task. <DocsLink page="explanation/tasks">How tasks work</DocsLink></p>
+</div>
       <ErrorMessage what="Could not load the tasks." error={error} />
       {value === null && error === null && <Skeleton />}
       {open.length > 0 && (
