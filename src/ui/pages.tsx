@@ -29,6 +29,8 @@ export interface Page {
   title?: string;
   /** Other words that find it in the search. */
   keywords?: string;
+  /** The documentation page that the Help link opens. Absent: that of its sidebar entry. */
+  docs?: string;
   /** Opens it when pressed after `g`. */
   key?: string;
   /** Whether the user's roles give access to it. Absent: everyone has access. */
@@ -60,32 +62,32 @@ const isAdmin = (): boolean => hasRole("admin", null);
 // oxfmt-ignore
 const PAGES: readonly Page[] = [
   { path: "/", entry: "Overview", name: "Overview", key: "o", keywords: "dashboard home", view: Overview },
-  { path: "/vms", entry: "VMs", name: "VMs", key: "v", keywords: "virtual machines guests", view: VmList, count: () => vms.value.size },
-  { path: "/vms/:name", entry: "VMs", view: lazyView("VmPage") },
+  { path: "/vms", entry: "VMs", name: "VMs", key: "v", keywords: "virtual machines guests", docs: "how-to/create-vms", view: VmList, count: () => vms.value.size },
+  { path: "/vms/:name", entry: "VMs", docs: "how-to/updating-vms", view: lazyView("VmPage") },
   { path: "/create", entry: "VMs", title: "Create VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm") },
-  { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, view: NodeList, count: () => nodes.value.length },
-  { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, view: lazyView("NodePage") },
-  { path: "/storage", entry: "Storage", name: "Pools", key: "s", view: lazyView("Pools") },
-  { path: "/volumes", entry: "Storage", name: "Volumes", keywords: "disks", view: lazyView("Volumes") },
-  { path: "/images", entry: "Storage", name: "Images", key: "i", keywords: "iso templates", view: lazyView("Images") },
-  { path: "/trash", entry: "Storage", name: "Trash", keywords: "deleted restore", view: lazyView("Trash") },
-  { path: "/networks", entry: "Networks", name: "Networks", keywords: "subnets firewalls port forwards nat", view: lazyView("Networks") },
-  { path: "/failovers", entry: "High availability", name: "Failovers", key: "f", keywords: "ha", isVisible: canViewCluster, view: lazyView("Failovers") },
+  { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, docs: "how-to/nodes", view: NodeList, count: () => nodes.value.length },
+  { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, docs: "how-to/maintenance", view: lazyView("NodePage") },
+  { path: "/storage", entry: "Storage", name: "Pools", key: "s", docs: "how-to/pools", view: lazyView("Pools") },
+  { path: "/volumes", entry: "Storage", name: "Volumes", keywords: "disks", docs: "how-to/volumes", view: lazyView("Volumes") },
+  { path: "/images", entry: "Storage", name: "Images", key: "i", keywords: "iso templates", docs: "how-to/images", view: lazyView("Images") },
+  { path: "/trash", entry: "Storage", name: "Trash", keywords: "deleted restore", docs: "how-to/delete-vms", view: lazyView("Trash") },
+  { path: "/networks", entry: "Networks", name: "Networks", keywords: "subnets firewalls port forwards nat", docs: "how-to/networks", view: lazyView("Networks") },
+  { path: "/failovers", entry: "High availability", name: "Failovers", key: "f", keywords: "ha", isVisible: canViewCluster, docs: "how-to/ha", view: lazyView("Failovers") },
   { path: "/failovers/:name", entry: "High availability", title: "Failover", isVisible: canViewCluster, view: lazyView("Failovers") },
   { path: "/proof", entry: "High availability", name: "HA checks", keywords: "proof quorum", isVisible: canViewCluster, view: lazyView("ProofPage") },
   { path: "/what-if", entry: "High availability", name: "What-if", key: "w", keywords: "simulate", isVisible: canViewCluster, view: lazyView("WhatIf") },
-  { path: "/policies", entry: "Policies", name: "Policies", key: "p", keywords: "placement affinity", isVisible: canViewCluster, view: lazyView("Policies") },
-  { path: "/alerts", entry: "Alerts", name: "Alerts", key: "a", keywords: "receivers notifications", isVisible: canViewCluster, view: lazyView("Alerts") },
-  { path: "/tasks", entry: "Activity", name: "Tasks", key: "t", view: lazyView("TaskList") },
+  { path: "/policies", entry: "Policies", name: "Policies", key: "p", keywords: "placement affinity", isVisible: canViewCluster, docs: "how-to/policies", view: lazyView("Policies") },
+  { path: "/alerts", entry: "Alerts", name: "Alerts", key: "a", keywords: "receivers notifications", isVisible: canViewCluster, docs: "how-to/alerts", view: lazyView("Alerts") },
+  { path: "/tasks", entry: "Activity", name: "Tasks", key: "t", docs: "explanation/tasks", view: lazyView("TaskList") },
   { path: "/tasks/:name", entry: "Activity", view: lazyView("TaskPage") },
-  { path: "/events", entry: "Activity", name: "Events", key: "e", keywords: "log history", view: EventList },
-  { path: "/audit", entry: "Activity", name: "Audit log", isVisible: isAdmin, view: lazyView("Audit") },
-  { path: "/users", entry: "Access", name: "Users", key: "u", keywords: "roles tokens permissions", isVisible: isAdmin, view: lazyView("Users") },
-  { path: "/vdcs", entry: "Access", name: "Virtual datacenters", keywords: "vdcs quotas tenants", view: lazyView("Vdcs") },
-  { path: "/settings", entry: "Settings", name: "Cluster settings", keywords: "configuration options", isVisible: canViewCluster, view: lazyView("Settings") },
-  { path: "/account", name: "Account settings", keywords: "password two-factor 2fa totp tokens", view: lazyView("Account") },
-  { path: "/resources", entry: "Settings", name: "All resources", view: lazyView("Resources") },
-  { path: "/resources/:name", entry: "Settings", view: lazyView("Resources") },
+  { path: "/events", entry: "Activity", name: "Events", key: "e", keywords: "log history", docs: "how-to/monitoring", view: EventList },
+  { path: "/audit", entry: "Activity", name: "Audit log", isVisible: isAdmin, docs: "how-to/audit", view: lazyView("Audit") },
+  { path: "/users", entry: "Access", name: "Users", key: "u", keywords: "roles tokens permissions", isVisible: isAdmin, docs: "how-to/access", view: lazyView("Users") },
+  { path: "/vdcs", entry: "Access", name: "Virtual datacenters", keywords: "vdcs quotas tenants", docs: "how-to/quotas", view: lazyView("Vdcs") },
+  { path: "/settings", entry: "Settings", name: "Cluster settings", keywords: "configuration options", isVisible: canViewCluster, docs: "reference/settings", view: lazyView("Settings") },
+  { path: "/account", name: "Account settings", keywords: "password two-factor 2fa totp tokens", docs: "how-to/two-factor", view: lazyView("Account") },
+  { path: "/resources", entry: "Settings", name: "All resources", docs: "how-to/manifests", view: lazyView("Resources") },
+  { path: "/resources/:name", entry: "Settings", docs: "how-to/manifests", view: lazyView("Resources") },
 ];
 
 /** The named pages that the user has access to. */

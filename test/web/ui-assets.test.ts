@@ -42,7 +42,10 @@ t.test("every link to the documentation leads to a page", (t) => {
   const links = sources.join("\n").matchAll(/(?<=DocsLink page=")[^"]+|(?<=")(?:how-to|explanation|reference)\/[^"]+/g);
   const pages = [...links].map(([link]) => link.split("#")[0]);
   t.ok(pages.length > 10);
-  t.same(pages.filter((page) => !existsSync(join(root, "docs", `${page}.md`))), []);
+  t.same(
+    pages.filter((page) => !existsSync(join(root, "docs", `${page}.md`))),
+    [],
+  );
   t.end();
 });
 

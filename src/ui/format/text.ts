@@ -68,11 +68,6 @@ export function formatNumber(n: number): string {
   return NUMBER_FORMAT.format(n);
 }
 
-/** The cluster's own texts begin with a small letter, and have no full stop. One that begins with a name keeps it as it is. */
-export function toSentence(text: string): string {
-  return `${text.replace(/^(if|its?|the|no|node) /, (word) => word.charAt(0).toUpperCase() + word.slice(1))}${/[.?]$|^$/.test(text) ? "" : "."}`;
-}
-
 /** Drops the `user:` prefix, which only matters for other kinds of actor. */
 export function formatActor(actor: string): string {
   return actor.replace(/^user:/, "");

@@ -9,16 +9,19 @@ function settingFields({ key, value }: Setting__Output): Record<string, FormFiel
   const { choices, zero, unit: fixedUnit } = settingDisplay(key);
   if (choices !== undefined) {
     // The description and the CLI refer to the choices by their values.
-    const options = Object.entries(choices).map(([choice, text]): [string, string] => [choice, text.toLowerCase().includes(choice) ? text : `${text} (${choice})`]);
+    const options = Object.entries(choices).map(([choice, text]): [string, string] => [
+      choice,
+      text.toLowerCase().includes(choice) ? text : `${text} (${choice})`,
+    ]);
     return { value: { label: "Value", value, options: Object.fromEntries(options), isWide: true } };
   }
-  const notes = [fixedUnit, zero && `0: ${zero.toLowerCase()}`].filter(Boolean).join(", ");
-  const label = notes === "" ? "Value" : `Value (${notes})`;
+  const label = fixedUnit === undefined ? "Value" : `Value (${fixedUnit})`;
+  const help = zero === undefined ? {} : { help: `0 means “${zero.toLowerCase()}”.` };
   const units = settingUnits(key);
   const unit = units.findLast(({ size }) => Number(value) >= size && Number(value) % size === 0) ?? units[0];
-  if (unit === undefined) return { value: { label, value, isWide: true } };
+  if (unit === undefined) return { value: { label, value, ...help, isWide: true, ...(key.endsWith("Keys") && { lines: 4 }) } };
   return {
-    value: { label, value: String(Number(value) / unit.size), isNeeded: true },
+    value: { label, value: String(Number(value) / unit.size), ...help, isNeeded: true },
     unit: { label: "Unit", value: unit.suffix, options: Object.fromEntries(units.map(({ suffix, label }) => [suffix, label])) },
   };
 }

@@ -41,6 +41,9 @@ export function AppLayout(): JSX.Element {
         {canViewCluster() && <AlertCount />}
         <DataAge />
         <TaskCount />
+        <span class="lo">
+          <DocsLink page={found?.page.docs ?? entryPages(found?.page.entry)[0]?.docs ?? "how-to/web-ui"}>Help</DocsLink>
+        </span>
         <AccountMenu />
       </header>
       <main id="main" tabIndex={-1}>

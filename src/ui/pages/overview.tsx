@@ -33,7 +33,7 @@ import { GettingStarted } from "./getting-started.tsx";
 const MAX_FINDINGS = 3;
 const MAX_TASKS = 4;
 const MAX_OPEN_TASKS = 20;
-const NEEDS_ATTENTION = "/vms?q=needs:someone";
+const NEEDS_ATTENTION = "/vms?q=needs:attention";
 
 const isEmpty = computed(() => vms.value.size === 0);
 /** Nodes that are down and still have VMs. Each counts as one problem, however many VMs it has. */

@@ -57,7 +57,9 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
       <div class="stack">
         <div>
           <h2 id="form-title">{form.title}</h2>
-          <p class="soft">{shown.value?.about ?? form.about}</p>
+          <p class="soft">
+            <Prose text={shown.value?.about ?? form.about} />
+          </p>
         </div>
         {shown.value === null ? (
           <FormBody form={form} done={done} close={close} />

@@ -23,9 +23,11 @@ export function TaskList(): JSX.Element {
   return (
     <>
       <div>
-<h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "No tasks are in progress." : many}</h1>
-<p class="soft">Every operation on a VM, volume or image runs as a task. <DocsLink page="explanation/tasks">How tasks work</DocsLink></p>
-</div>
+        <h1 aria-live="polite">{value === null ? "Tasks" : open.length === 0 ? "No tasks are in progress." : many}</h1>
+        <p class="soft">
+          Every operation on a VM, volume or image runs as a task. <DocsLink page="explanation/tasks">How tasks work</DocsLink>
+        </p>
+      </div>
       <ErrorMessage what="Could not load the tasks." error={error} />
       {value === null && error === null && <Skeleton />}
       {open.length > 0 && (
