@@ -58,8 +58,6 @@ export interface Form<Key extends string = string> {
   typed?: Record<string, string>;
   /** A secret from the response that is shown only once. */
   oneTimeSecret?(response: never): { about: string; text: string };
-  /** The form to open on success. */
-  next?(response: never): Form;
   /** The page to open on success. */
   redirectTo?(values: Record<Key, string>): string;
 }

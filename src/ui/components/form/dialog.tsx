@@ -9,7 +9,6 @@ import type { Form, FormField } from "../../forms/form.ts";
 import { navigate } from "../../router.ts";
 import { formatCurl, withInput } from "../../format/shell-commands.ts";
 import { formatNames } from "../../format/text.ts";
-import { showForm } from "./button.tsx";
 import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand, Prose } from "../basics.tsx";
 import { FormInput } from "./input.tsx";
 
@@ -48,8 +47,6 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
   const done = (answer: unknown, values: Values): void => {
     shown.value = form.oneTimeSecret?.(answer as never) ?? null;
     if (shown.value === null) close();
-    const next = form.next?.(answer as never);
-    if (next !== undefined) void showForm(() => next);
     if (form.redirectTo !== undefined) navigate(form.redirectTo(values));
   };
   return (
