@@ -4,6 +4,7 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
+import { formatDurationExact } from "../base/units.ts";
 
 export type PowerState = "on" | "off";
 
@@ -45,7 +46,7 @@ export async function powerOff(
   steps: readonly PowerOffStep[],
   { clock, signal, confirm }: { clock: Clock; signal: AbortSignal; confirm: () => Promise<void> },
 ): Promise<PowerOffProof> {
-  if (steps.length === 0) throw new RoostError({ kind: "precondition", reason: "there is no device to switch off" });
+  if (steps.length === 0) throw new RoostError({ kind: "precondition", reason: "no fence device is configured" });
   for (const step of steps) {
     await confirm();
     await waitForOff(step, clock, signal);
@@ -53,7 +54,7 @@ export async function powerOff(
   if (steps.length > 1) {
     for (const { fence, timeoutMs } of steps) {
       const state = await withAbortTimeout(clock, Math.min(timeoutMs, STATUS_MAX_MS), fence.name, signal, (inner) => fence.status(inner));
-      if (state !== "off") throw new RoostError({ kind: "unavailable", reason: `${fence.name} was off, but is on again` });
+      if (state !== "off") throw new RoostError({ kind: "unavailable", reason: `${fence.name} reported power off, but then power on again` });
     }
   }
   return { off: true, devices: steps.map(({ fence }) => fence.name) };
@@ -77,7 +78,7 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
     const askMs = Math.max(STATUS_MIN_MS, Math.min(leftMs, STATUS_MAX_MS));
     try {
       if ((await withAbortTimeout(clock, askMs, fence.name, signal, (inner) => fence.status(inner))) === "off") return;
-      last = "says on";
+      last = "it still reports power on";
     } catch (error) {
       if (signal.aborted) throw error;
       last = asRoostError(error).message;
@@ -86,8 +87,8 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
     if (clock.monotonicMs() + POLL_MS > endMs) break;
     await new Promise<void>((resolve) => clock.after(POLL_MS, resolve));
   }
-  const detail = complaint === "" || complaint === last ? "" : `; the order: ${complaint}`;
-  throw new RoostError({ kind: "unavailable", reason: `${fence.name} did not report off within ${timeoutMs} ms: ${last}${detail}` });
+  const detail = complaint === "" || complaint === last ? "" : `; the power-off command failed: ${complaint}`;
+  throw new RoostError({ kind: "unavailable", reason: `${fence.name} did not report power off within ${formatDurationExact(timeoutMs)}: ${last}${detail}` });
 }
 
 /** Does the work with a time limit, which also ends the work. */

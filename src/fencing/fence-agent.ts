@@ -29,18 +29,18 @@ export async function findAgent(name: string, dirs: readonly string[]): Promise<
     const row = await stat(path).catch(() => null);
     if (row === null || !row.isFile()) continue;
     await access(path, constants.X_OK).catch(() => {
-      throw new RoostError({ kind: "unavailable", reason: `${path} cannot be executed` });
+      throw new RoostError({ kind: "unavailable", reason: `${path} is not executable` });
     });
     // It is run as root.
     if ((row.mode & 0o022) !== 0)
-      throw new RoostError({ kind: "unavailable", reason: `${path} can be written by other users than its owner` }, `chmod go-w ${path}`);
+      throw new RoostError({ kind: "unavailable", reason: `${path} is writable by users other than its owner` }, `run \`chmod go-w ${path}\``);
     if (row.uid !== 0 && row.uid !== process.getuid?.())
-      throw new RoostError({ kind: "unavailable", reason: `${path} belongs to user ${row.uid}, not to root` });
+      throw new RoostError({ kind: "unavailable", reason: `${path} is owned by user ${row.uid}, not by root` });
     return { name, path };
   }
   throw new RoostError(
-    { kind: "unavailable", reason: `${name} is not installed here (looked in ${dirs.join(", ")})` },
-    "install it on every node that shall be able to fence others: package fence-agents",
+    { kind: "unavailable", reason: `${name} is not installed on this node (searched ${dirs.join(", ")})` },
+    "install the fence-agents package on every node that should be able to fence others",
   );
 }
 
@@ -93,7 +93,7 @@ export function parseMetadata(xml: string): AgentMetadata {
   });
   const actions = list(fields(root["actions"])["action"]).map((one) => text(one["@_name"]));
   if (parameters.length === 0 || !actions.includes("off"))
-    throw new RoostError({ kind: "unsupported", what: "a program that says of itself that it cannot switch off" });
+    throw new RoostError({ kind: "unsupported", what: "a fence agent without an off action" });
   return { parameters, actions };
 }
 
@@ -104,11 +104,11 @@ export function validateAgentOptions(metadata: AgentMetadata, options: readonly 
   for (const option of options) {
     if (known.includes(option)) continue;
     const near = suggest(option, known);
-    violations.push({ field: `options.${option}`, message: `is not known to the agent${near === null ? "" : `; did you mean ${near}?`}` });
+    violations.push({ field: `options.${option}`, message: `not an option of this fence agent${near === null ? "" : `; did you mean ${near}?`}` });
   }
   for (const { name, required, hasDefault } of metadata.parameters) {
     if (required && !hasDefault && name !== "action" && !options.includes(name))
-      violations.push({ field: `options.${name}`, message: "is needed by the agent" });
+      violations.push({ field: `options.${name}`, message: "required by this fence agent" });
   }
   return violations;
 }

@@ -7,6 +7,7 @@ import { connect, type PeerCertificate, type TLSSocket } from "node:tls";
 import { isIP } from "node:net";
 import { RoostError, type Violation } from "../base/errors.ts";
 import { parseAddress } from "../base/host-port.ts";
+import { formatBytes } from "../base/units.ts";
 import type { PowerFence, PowerState } from "./driver.ts";
 
 const MAX_RESPONSE_BYTES = 1024 * 1024;
@@ -31,20 +32,20 @@ export function validateRedfishOptions(options: Readonly<Record<string, string>>
   const field = (name: string): string => `options.${name}`;
   for (const name of Object.keys(options)) {
     if (!Object.hasOwn(OPTIONS, name))
-      errors.push({ field: field(name), message: `is not one of ${[...Object.keys(OPTIONS), ...SECRETS].join(", ")}` });
+      errors.push({ field: field(name), message: `unknown option; valid options: ${[...Object.keys(OPTIONS), ...SECRETS].join(", ")}` });
   }
-  for (const name of secrets) if (!SECRETS.has(name)) errors.push({ field: field(name), message: "is not one of password" });
+  for (const name of secrets) if (!SECRETS.has(name)) errors.push({ field: field(name), message: "unknown secret; only password is supported" });
   for (const [name, { required }] of Object.entries(OPTIONS)) {
-    if (required && (options[name] ?? "") === "") errors.push({ field: field(name), message: "is needed" });
+    if (required && (options[name] ?? "") === "") errors.push({ field: field(name), message: "required" });
   }
-  if (!secrets.includes("password")) errors.push({ field: field("password"), message: "is needed, by --secret-file" });
+  if (!secrets.includes("password")) errors.push({ field: field("password"), message: "required; pass it with `--secret-file`" });
   const { ip, ca, fingerprint } = options;
   if (ip !== undefined && parseHost(ip) === null) errors.push({ field: field("ip"), message: "expected HOST or HOST:PORT" });
   if (ca !== undefined && fingerprint !== undefined)
-    errors.push({ field: field("ca"), message: "cannot be combined with fingerprint: use one of them to say which certificate is right" });
-  if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----")) errors.push({ field: field("ca"), message: "expected a PEM text" });
+    errors.push({ field: field("ca"), message: "cannot be combined with fingerprint; use only one of them to verify the certificate" });
+  if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----")) errors.push({ field: field("ca"), message: "expected a PEM certificate" });
   if (fingerprint !== undefined && !/^[0-9a-f]{64}$/.test(normalizeHex(fingerprint)))
-    errors.push({ field: field("fingerprint"), message: "expected the SHA-256 of the certificate: 64 hex digits" });
+    errors.push({ field: field("fingerprint"), message: "expected the certificate's SHA-256 fingerprint (64 hex digits)" });
   return errors;
 }
 
@@ -67,7 +68,7 @@ export function redfishFence(options: Readonly<Record<string, string>>, secrets:
       const reset = asRecord(asRecord(system["Actions"])["#ComputerSystem.Reset"]);
       const kinds = reset["ResetType@Redfish.AllowableValues"];
       if (Array.isArray(kinds) && !kinds.includes("ForceOff"))
-        throw new RoostError({ kind: "unsupported", what: `ForceOff at ${session.name} (it knows ${kinds.join(", ")})` });
+        throw new RoostError({ kind: "unsupported", what: `ForceOff on ${session.name} (it supports ${kinds.join(", ")})` });
       const { status } = await call(session, "POST", requireDevicePath(session, reset["target"]), { ResetType: "ForceOff" }, signal);
       if (status < 200 || status > 299) throw httpError(session, status);
     },
@@ -116,8 +117,8 @@ async function findSystem(session: Session, wanted: string, signal: AbortSignal)
   const path = paths[at];
   if (path === undefined || (wanted === "" && paths.length > 1)) {
     throw new RoostError(
-      { kind: "invalid", violations: [{ field: "options.system", message: `${session.name} has ${ids.join(", ") || "no system"}` }] },
-      "name one of them",
+      { kind: "invalid", violations: [{ field: "options.system", message: `${session.name} has ${ids.length === 0 ? "no systems" : `these systems: ${ids.join(", ")}`}` }] },
+      "choose one with `--option system=ID`",
     );
   }
   return { system: await get(session, path, signal) };
@@ -128,7 +129,7 @@ function requireDevicePath(session: Session, value: unknown): string {
   if (typeof value !== "string" || !/^\/[\x21-\x7e]*$/.test(value) || value.startsWith("//"))
     throw new RoostError({
       kind: "unavailable",
-      reason: `${session.name} answers with something that is not a path: ${JSON.stringify(value)?.slice(0, 100)}`,
+      reason: `${session.name} returned an invalid path: ${JSON.stringify(value)?.slice(0, 100)}`,
     });
   return value;
 }
@@ -139,14 +140,14 @@ async function get(session: Session, path: string, signal: AbortSignal): Promise
   try {
     return asRecord(JSON.parse(text));
   } catch {
-    throw new RoostError({ kind: "unavailable", reason: `${session.name} answers ${path} with something that is not JSON` });
+    throw new RoostError({ kind: "unavailable", reason: `${session.name} returned invalid JSON for ${path}` });
   }
 }
 
 function httpError(session: Session, status: number): RoostError {
   if (status === 401 || status === 403)
-    return new RoostError({ kind: "denied", reason: `${session.name} refuses username and password (HTTP ${status})` });
-  return new RoostError({ kind: "unavailable", reason: `${session.name} answers HTTP ${status}` });
+    return new RoostError({ kind: "denied", reason: `${session.name} rejected the username or password (HTTP ${status})` });
+  return new RoostError({ kind: "unavailable", reason: `${session.name} returned HTTP ${status}` });
 }
 
 /** Redirects are not followed, because the password would be sent along. */
@@ -175,7 +176,7 @@ async function call(
         let size = 0;
         response.on("data", (chunk: Buffer) => {
           size += chunk.length;
-          if (size > MAX_RESPONSE_BYTES) response.destroy(new Error(`answers with more than ${MAX_RESPONSE_BYTES} bytes`));
+          if (size > MAX_RESPONSE_BYTES) response.destroy(new Error(`the response is larger than ${formatBytes(MAX_RESPONSE_BYTES)}`));
           else chunks.push(chunk);
         });
         response.on("error", (error) => reject(unreachableError(session, signal, error)));
@@ -217,8 +218,8 @@ function dial(session: Session, signal: AbortSignal): Promise<TLSSocket> {
       socket.destroy();
       reject(
         new RoostError(
-          { kind: "denied", reason: `${session.name} has another certificate than the pinned one: ${seen}` },
-          "if it was renewed, set the new fingerprint",
+          { kind: "denied", reason: `the certificate of ${session.name} does not match the pinned fingerprint; its fingerprint is ${seen}` },
+          "if the certificate was renewed, set the new fingerprint",
         ),
       );
     });
@@ -231,13 +232,13 @@ function certificateError(session: Session, error: NodeJS.ErrnoException, certif
   const seen = certificate?.fingerprint256 === undefined ? "" : `; its fingerprint is ${normalizeHex(certificate.fingerprint256)}`;
   return new RoostError(
     { kind: "denied", reason: `the certificate of ${session.name} is not trusted: ${error.message}${seen}` },
-    "compare the fingerprint with the one that the device shows, and pin it with --option fingerprint=…; or give the certificate of the signer with --option ca=@FILE",
+    "compare the fingerprint with the one that the device shows and pin it with `--option fingerprint=…`, or pass the issuer's certificate with `--option ca=@FILE`",
   );
 }
 
 function unreachableError(session: Session, signal: AbortSignal, error: Error): Error {
   if (signal.aborted) return signal.reason as Error;
-  return new RoostError({ kind: "unavailable", reason: `${session.name} cannot be reached: ${error.message}` }, undefined, {
+  return new RoostError({ kind: "unavailable", reason: `${session.name} is unreachable: ${error.message}` }, undefined, {
     cause: error,
   });
 }

@@ -54,7 +54,7 @@ export class FenceExecutor {
   stop(): void {
     this.#stopped = true;
     this.#unsubscribe();
-    for (const run of this.#runs.values()) run.abort.abort(new RoostError({ kind: "unavailable", reason: "the agent stops" }));
+    for (const run of this.#runs.values()) run.abort.abort(new RoostError({ kind: "unavailable", reason: "the agent is stopping" }));
   }
 
   #reconcile(): void {
@@ -62,7 +62,7 @@ export class FenceExecutor {
     const view = this.#deps.store.view();
     for (const [nodeId, run] of this.#runs) {
       if (!isCurrent(view, nodeId, run, this.#deps.nodeId))
-        run.abort.abort(new RoostError({ kind: "conflict", reason: "the attempt was ended" }));
+        run.abort.abort(new RoostError({ kind: "conflict", reason: "the fencing attempt was cancelled" }));
     }
     for (const fencing of view.fencing.values()) {
       const { attempt, nodeId } = fencing;
@@ -85,7 +85,7 @@ export class FenceExecutor {
     } catch (error) {
       outcome = { off: false, reason: asRoostError(error).message };
     }
-    this.#log.info(outcome.off ? "a node was seen off" : "a node was not seen off", {
+    this.#log.info(outcome.off ? "fencing confirmed that the node is powered off" : "fencing could not confirm that the node is powered off", {
       nodeId,
       attempt: run.attempt,
       ...(outcome.off ? { device: outcome.device } : { reason: outcome.reason }),
@@ -121,7 +121,7 @@ export class FenceExecutor {
     const view = await store.read({ timeoutMs: READ_TIMEOUT_MS });
     const fencing = view.fencing.get(nodeId);
     if (fencing === undefined || !isCurrent(view, nodeId, run, this.#deps.nodeId))
-      throw new RoostError({ kind: "conflict", reason: "the attempt was ended" });
+      throw new RoostError({ kind: "conflict", reason: "the fencing attempt was cancelled" });
     return fencing;
   }
 
@@ -137,7 +137,7 @@ export class FenceExecutor {
         return;
       } catch (error) {
         const { kind } = asRoostError(error).fault;
-        this.#log.warn("the outcome of a fencing is not committed", { nodeId, reason: asRoostError(error).message });
+        this.#log.warn("failed to commit the fencing result", { nodeId, reason: asRoostError(error).message });
         if (kind !== "unavailable" && kind !== "timeout") return;
         await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve));
       }

@@ -1,6 +1,8 @@
 /** Decides which unreachable nodes to fence, and from where. Pure. Each decision is committed before any power is cut. */
 import { checkExpirable } from "../model/ha/proof.ts";
 import { formatList } from "../base/text/format-list.ts";
+import { formatCount } from "../base/text/plural.ts";
+import { formatDuration, formatDurationExact } from "../base/units.ts";
 import { findClaim } from "../model/ha/claim.ts";
 import { type FenceAttempt, type Fencing, findOpenAttempt } from "../model/ha/fencing.ts";
 import { isResponsive, type Node } from "../model/node/node.ts";
@@ -74,14 +76,14 @@ function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   const silentMs = input.silentMs(node.id);
   // A planned restart may take as long as the node's park.
   if (silentMs < Math.max(timeoutMs, node.parkedMs)) return null;
-  return { kind: "begin", nodeId: node.id, why: `silent for ${Math.round(silentMs)} ms, ${formatList(waiting)} wait for it to be off` };
+  return { kind: "begin", nodeId: node.id, why: `no heartbeat for ${formatDurationExact(Math.round(silentMs))}, and it must be powered off before ${formatList(waiting)} can fail over` };
 }
 
 function planAttempt(node: Node, fencing: Fencing, attempt: FenceAttempt, input: FencePlanInput): FenceDecision | null {
   const { nowMs } = input;
   const about = { nodeId: node.id, attempt: attempt.id };
   if (attempt.auto && listVmsAwaitingFence(node, input).length === 0)
-    return { kind: "end", ...about, state: "cancelled", why: "nothing waits for it any more" };
+    return { kind: "end", ...about, state: "cancelled", why: "no VMs are waiting for it any longer" };
   const able = listExecutors(node, fencing, input);
   const waitedMs = nowMs - input.sinceMs(attempt);
   const { current } = attempt;
@@ -95,7 +97,7 @@ function planAttempt(node: Node, fencing: Fencing, attempt: FenceAttempt, input:
     const limitMs = fencing.devices.reduce((sum, device) => sum + 2 * device.timeoutMs, ATTEMPT_SLACK_MS);
     const gone = !able.includes(current.executorId);
     if (!gone && waitedMs <= limitMs) return null;
-    const gaveUp = gone ? "does not answer" : `did not say what became of it within ${limitMs} ms`;
+    const gaveUp = gone ? "the node that was fencing it stopped responding" : `no result within ${formatDuration(limitMs)}`;
     return planNext(attempt, able, about, gaveUp, Infinity);
   }
   return planNext(attempt, able, about, null, waitedMs);
@@ -112,8 +114,8 @@ function planNext(
   const next = able.find((id) => !attempt.tried.includes(id));
   if (next !== undefined) return { kind: "try", ...about, executorId: next, newRound: false, gaveUp };
   if (!attempt.auto) {
-    const last = gaveUp ?? attempt.steps.at(-1)?.text ?? "no node could try";
-    return { kind: "end", ...about, state: "failed", why: `all ${attempt.tried.length} nodes that can have tried; last: ${last}` };
+    const last = gaveUp ?? attempt.steps.at(-1)?.text ?? "no node was available to fence it";
+    return { kind: "end", ...about, state: "failed", why: `tried from ${formatCount(attempt.tried.length, "node")} without success; last error: ${last}` };
   }
   const [first] = able;
   const backoffMs = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** Math.min(attempt.round - 1, 10));

@@ -184,7 +184,7 @@ export class Supervisor {
     if (nowMs < Math.max(this.#shorterSinceMs, electedMs, this.#exclusions.lastMs) + wait.grantedMs + wait.marginMs) return;
     this.#shorterSinceMs = null;
     this.#propose({ type: "claims.shorten", claimMs }, term).catch((error: unknown) => {
-      this.#log.warn("longer claims are not forgotten yet", { reason: asRoostError(error).message });
+      this.#log.warn("failed to commit the shorter claim duration", { reason: asRoostError(error).message });
     });
   }
 
@@ -252,7 +252,7 @@ export class Supervisor {
         const mark = nodeIdSuffix(this.#deps.store.leadership().leaderNodeId ?? "");
         const requestId = nodeRequestId(view.index, `${mark}expire/${term}/${nodeId}`);
         this.#expiring.set(nodeId, requestId);
-        this.#log.warn("claims ran out", { nodeId, term, sinceAckMs: Math.round(decision.proof.sinceAckMs) });
+        this.#log.warn("claims expired", { nodeId, term, sinceAckMs: Math.round(decision.proof.sinceAckMs) });
         this.#runOnce(decision, term, async () => {
           const proof = { ...decision.proof, sinceAckMs: Math.round(decision.proof.sinceAckMs) };
           const times = { ...this.#lastHeartbeat(nodeId, wallMs, decision.silentMs), suspectMs };
@@ -287,7 +287,7 @@ export class Supervisor {
         // These errors come from applying the command, so it will never take effect. After any other error it still may.
         const { kind } = asRoostError(error).fault;
         if (kind === "conflict" || kind === "precondition" || kind === "not-found") throw error;
-        this.#log.warn("the expiry is not committed yet; proposing it again", { requestId, reason: asRoostError(error).message });
+        this.#log.warn("the expiry is not committed yet; retrying", { requestId, reason: asRoostError(error).message });
         await new Promise<void>((resolve) => this.#deps.clock.after(POLL_MS, resolve));
       }
     }

@@ -18,10 +18,10 @@ export function checkGuarded(view: View, node: Node): UnguardedReason | null {
   if (devices > 0 && getSettings(view)["ha.fence"] !== "never") return { why, todo: "" };
   const { name, info, leftOut } = node;
   if (info?.keeperCannotKill === true && leftOut === undefined)
-    return { why, todo: `add a power device that stops its VMs: roost node fencing set ${name}` };
+    return { why, todo: `add a fence device that can stop its VMs with \`roost node fencing set ${name}\`` };
   const todo =
     info === null || leftOut !== undefined
-      ? `roost node show ${name}`
-      : `on ${name}: modprobe softdog soft_margin=3, then roost down --all and roost up; or give it a power device: roost node fencing set ${name}`;
+      ? `check the node with \`roost node show ${name}\``
+      : `on ${name}, run \`modprobe softdog soft_margin=3\`, \`roost down --all\` and \`roost up\`; or add a fence device with \`roost node fencing set ${name}\``;
   return { why, todo };
 }

@@ -1,7 +1,7 @@
 import { LEVEL_5 } from "./cluster/feature-level.ts";
 import { parseKeyLines } from "../base/crypto/authorized-keys.ts";
 import { either, number, record, type Schema, text } from "../base/schema.ts";
-import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
+import { formatDurationExact, formatSetting, parseDuration, parseMib } from "../base/units.ts";
 import { checkRank, formatExpressionError } from "./expression/check.ts";
 import { validateSshKeys } from "./vm/cloud-init.ts";
 import { parseFirewallRule, splitRules } from "./network/firewall.ts";
@@ -110,20 +110,20 @@ export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
 };
 
 function defineAllowSetting(destination: string, example: string): SettingRule {
-  const about = `Connections that VMs may open to ${destination}, as firewall rules such as ${example}. Empty: none.`;
+  const about = `Connections that VMs may open to ${destination}, as firewall rules such as ${example}. Empty allows none.`;
   return { kind: "rules", initial: "", level: LEVEL_5, about };
 }
 
 /** One rule for each key: its default, its bounds, and the text of `roost settings explain`. */
 export const SETTING_RULES: Record<SettingKey, SettingRule> = {
-  "ha.heartbeatMs": { kind: "number", initial: 500, min: 100, max: 10_000, about: "Time between two heartbeats of a node." },
+  "ha.heartbeatMs": { kind: "number", initial: 500, min: 100, max: 10_000, about: "Interval between node heartbeats." },
   "ha.claimMs": {
     kind: "number",
     initial: 4_000,
     min: 1_000,
     max: 600_000,
     about:
-      "How long a node may run its VMs under HA after an acknowledged heartbeat. Must be longer than an election, a stall and a heartbeat together.",
+      "How long a node may keep running its HA-protected VMs after its last acknowledged heartbeat. Must cover an election, a stall and a heartbeat.",
   },
   "ha.marginMs": {
     kind: "number",
@@ -131,14 +131,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 10,
     max: 60_000,
     about:
-      "Added to the claim before a node counts as expired. margin / claim is the largest allowed difference between the rates of clocks (default 6 %).",
+      "Safety margin added to a claim before the node's VMs fail over. The ratio of margin to claim is the tolerated clock drift (6% by default).",
   },
   "ha.killLeadMs": {
     kind: "number",
     initial: 500,
     min: 50,
     max: 60_000,
-    about: "How long before the deadline the keeper begins to kill VMs.",
+    about: "How long before a claim expires the keeper starts killing VMs.",
   },
   "ha.onQuorumLoss": {
     kind: "choice",
@@ -146,8 +146,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["freeze", "kill"],
     storedOnlyIfSet: true,
     about:
-      "What happens to a VM under HA when its node has no quorum until its claim runs out. freeze: the VM stands still, and continues if the quorum " +
-      "comes back soon. kill: the VM is ended. A VM can have its own on-quorum-loss.",
+      "What happens to an HA-protected VM when its claim expires because its node has lost quorum. freeze suspends the VM and resumes it if quorum " +
+      "returns soon. kill terminates it. A VM can override this with on-quorum-loss.",
   },
   "ha.freezeMs": {
     kind: "number",
@@ -155,36 +155,36 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 3_600_000,
     storedOnlyIfSet: true,
-    about: "How long a VM may be frozen. After that it is ended, and starts again when there is a quorum.",
+    about: "How long a VM may stay frozen. After that it is killed, and it restarts once quorum returns.",
   },
   "ha.suspectMs": {
     kind: "number",
     initial: 1_500,
     min: 200,
     max: 600_000,
-    about: "Silence after which a node is shown as unreachable.",
+    about: "Time without heartbeats after which a node is shown as unreachable.",
   },
-  "ha.restartsInPlace": { kind: "number", initial: 3, min: 0, max: 100, about: "Failed starts on one node before another node is tried." },
+  "ha.restartsInPlace": { kind: "number", initial: 3, min: 0, max: 100, about: "Number of failed starts on one node before another node is tried." },
   "ha.maxFailures": {
     kind: "number",
     initial: 6,
     min: 1,
     max: 1_000,
-    about: "After this many failed starts in a row the VM is failed, and not tried again.",
+    about: "Number of consecutive failed starts after which a VM is marked as failed and no longer retried.",
   },
   "ha.fence": {
     kind: "choice",
     initial: "needed",
     choices: ["never", "needed", "first"],
     about:
-      "When the leader switches a silent node off by its power devices. needed: if VMs under HA cannot be recovered otherwise (no guardian, on-quorum-loss: keep). first: for any VM under HA. never: only you do, with roost node fence.",
+      "When the leader powers off an unreachable node through its fence devices. needed: only if its HA-protected VMs cannot fail over otherwise (no guardian, or on-quorum-loss: keep). first: whenever it has an HA-protected VM. never: only when you run `roost node fence`.",
   },
   "ha.fenceAfterMs": {
     kind: "number",
     initial: 5_000,
     min: 0,
     max: 3_600_000,
-    about: "Silence after which a node is switched off, if ha.fence allows it. During a planned restart the leader waits longer.",
+    about: "Time without heartbeats after which a node is powered off, if ha.fence allows it. The leader waits longer during a planned restart.",
   },
   "ha.tolerate": {
     kind: "number",
@@ -193,7 +193,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 3,
     among: [0, 1, 2, 3],
     about:
-      "How many nodes may fail at the same time. Enough room is kept free so that all VMs under HA find a place again; VMs that would need this room wait. 0 keeps no room.",
+      "Number of simultaneous node failures to reserve failover capacity for. VMs that would use the reserved capacity stay pending. 0 reserves nothing.",
   },
   "ha.tolerateZones": {
     kind: "number",
@@ -201,14 +201,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 0,
     max: 1,
     among: [0, 1],
-    about: "1: keep enough room for the loss of any one zone, too.",
+    about: "Set to 1 to also reserve capacity for the failure of any one zone.",
   },
   "scheduler.enabled": {
     kind: "choice",
     initial: "on",
     choices: ["on", "off"],
     about:
-      "off: pending VMs wait until you place them with `roost vm start VM --node NODE`, or a scheduler of your own does. HA recovery goes on.",
+      "Whether VMs are placed automatically. When off, they stay pending until you run `roost vm start VM --node NODE` or an external scheduler places them. Failover is not affected.",
   },
   "raft.voters": {
     kind: "number",
@@ -216,61 +216,61 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1,
     max: 7,
     among: [1, 3, 5, 7],
-    about: "How many nodes vote: 1, 3, 5 or 7. Fewer if there are not enough nodes.",
+    about: "Number of voters: 1, 3, 5 or 7. A cluster with fewer nodes has fewer voters.",
   },
   "raft.replaceVoterMs": {
     kind: "number",
     initial: 300_000,
     min: 1_000,
     max: 86_400_000,
-    about: "A voter that is silent for this long is replaced by a healthy node, if there is one.",
+    about: "How long a voter may be unreachable before a healthy node replaces it, if one is available.",
   },
   "scheduler.scoring": {
     kind: "choice",
     initial: "balance",
     choices: ["balance", "even", "consolidate", "rank"],
     about:
-      "balance spreads the VMs, even spreads memory and vCPUs separately, consolidate packs the VMs, rank takes the node with the highest scheduler.rank. If a VM has its own rank, this is used.",
+      "How the scheduler chooses a node. balance spreads VMs, even spreads memory and vCPUs separately, consolidate packs VMs onto few nodes, and rank picks the node with the highest scheduler.rank. A VM's own rank takes precedence.",
   },
   "scheduler.rank": {
     kind: "rank",
     initial: "freeMemoryMib",
-    about: "Expression for scheduler.scoring rank, computed for each node: roost docs expressions.",
+    about: "Expression that ranks the nodes when scheduler.scoring is rank. See `roost docs expressions`.",
   },
   "scheduler.memoryRatio": {
     kind: "number",
     initial: 1,
     min: 0.1,
     max: 16,
-    about: "How much memory may be reserved for VMs, as a multiple of the physical memory without the node's reserve.",
+    about: "Memory overcommit ratio: how much memory VMs may be allocated, as a multiple of physical memory minus the node's reserve.",
   },
   "scheduler.cpuRatio": {
     kind: "number",
     initial: 0,
     min: 0,
     max: 1_000,
-    about: "How many vCPUs may be placed for each logical CPU; 0 for no limit.",
+    about: "CPU overcommit ratio: vCPUs per logical CPU. 0 means no limit.",
   },
   "scheduler.retryMs": {
     kind: "number",
     initial: 30_000,
     min: 100,
     max: 600_000,
-    about: "The longest time until the scheduler tries a pending VM again.",
+    about: "Maximum delay before the scheduler retries a pending VM.",
   },
   "state.eventsKept": {
     kind: "number",
     initial: 20_000,
     min: 100,
     max: 1_000_000,
-    about: "How many events are kept for watchers. A watcher that was away for longer must begin with the oldest.",
+    about: "Number of events to retain. A watcher that falls further behind must restart from the oldest one.",
   },
   "scheduler.historyMib": {
     kind: "number",
     initial: 16,
     min: 0,
     max: 256,
-    about: "How much history is kept to explain and replay decisions; 0 keeps nothing.",
+    about: "Amount of history to retain for explaining and replaying placement decisions. 0 disables the history.",
   },
   "raft.checkpointMbps": {
     kind: "number",
@@ -278,14 +278,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1,
     max: 100_000,
     about:
-      "Largest bandwidth in Mbit/s with which a voter sends checkpoints to nodes that are too far behind for its log. The receiver writes no faster either.",
+      "Bandwidth limit, in Mbit/s, for sending checkpoints to nodes that are too far behind the log. It also limits how fast the receiver writes them.",
   },
   "state.verifyMs": {
     kind: "number",
     initial: 3_600_000,
     min: 0,
     max: 604_800_000,
-    about: "How often the state of all nodes is compared (`roost cluster verify`); 0 for never.",
+    about: "How often the state is compared across nodes, as with `roost cluster verify`. 0 disables the check.",
   },
   "state.backupMs": {
     kind: "number",
@@ -294,7 +294,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 2_592_000_000,
     storedOnlyIfSet: true,
     about:
-      "How often nodes with --backup-to back the cluster's state up; 0 for never. If the newest backup is twice as old, there is an alert.",
+      "How often nodes with `--backup-to` back up the cluster state. 0 disables backups. An alert is raised when the latest backup is twice this old.",
   },
   "usage.everyMs": {
     kind: "number",
@@ -302,52 +302,52 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 60_000,
     storedOnlyIfSet: true,
-    about: "How often nodes measure what they and their VMs use. With thousands of VMs, less often saves work of the hypervisors.",
+    about: "How often nodes sample host and VM resource usage. With thousands of VMs, a longer interval reduces the load on the hypervisors.",
   },
   "network.encryption": {
     kind: "choice",
     initial: "none",
     choices: ["none", "wireguard"],
     storedOnlyIfSet: true,
-    about: "wireguard: the packets of VMs are encrypted between the nodes, except on LANs. All nodes need wireguard-tools, and UDP 7713.",
+    about: "Set to wireguard to encrypt VM traffic between nodes, except on LANs. All nodes need wireguard-tools and UDP port 7713.",
   },
-  "network.allowToNodes": defineAllowSetting("the nodes, besides DHCP and DNS", "tcp/7712@app=monitoring"),
-  "network.allowToPoolServers": defineAllowSetting("the servers of storage pools", "tcp/445"),
-  "network.allowToPowerDevices": defineAllowSetting("power devices (BMCs)", "tcp/443@10.200.0.5"),
+  "network.allowToNodes": defineAllowSetting("the nodes (DHCP and DNS are always allowed)", "tcp/7712@app=monitoring"),
+  "network.allowToPoolServers": defineAllowSetting("storage pool servers", "tcp/445"),
+  "network.allowToPowerDevices": defineAllowSetting("fence devices (BMCs)", "tcp/443@10.200.0.5"),
   "node.certificateMs": {
     kind: "number",
     initial: 31_536_000_000,
     min: 10_000,
     max: 157_680_000_000,
-    about: "How long a node's certificate is valid after its next renewal. Nodes renew it when 25 to 40 % of this time are left.",
+    about: "Lifetime of node certificates, starting with their next renewal. Nodes renew when 25% to 40% of the lifetime remains.",
   },
   "vm.bootTimeoutMs": {
     kind: "number",
     initial: 120_000,
     min: 1_000,
     max: 3_600_000,
-    about: "Time limit of preparing and starting a VM.",
+    about: "Timeout for preparing and starting a VM.",
   },
   "vm.migrateTimeoutMs": {
     kind: "number",
     initial: 1_800_000,
     min: 1_000,
     max: 86_400_000,
-    about: "Time limit of a live migration; after it the VM stays where it is.",
+    about: "Timeout for a live migration. When it expires, the VM stays on its current node.",
   },
   "vm.migrateDowntimeMs": {
     kind: "number",
     initial: 300,
     min: 10,
     max: 60_000,
-    about: "How long a guest may be paused at the end of a live migration. If it writes too fast for this, it is slowed down.",
+    about: "Maximum time a guest is paused at the end of a live migration. A guest that writes to memory too fast for this is throttled.",
   },
   "vm.migrateMibps": {
     kind: "number",
     initial: 0,
     min: 0,
     max: 100_000,
-    about: "Largest bandwidth of one live migration; 0 for no limit.",
+    about: "Bandwidth limit for each live migration. 0 means no limit.",
   },
   "vm.shutdownTimeoutMs": {
     kind: "number",
@@ -361,20 +361,20 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 600_000,
     min: 1_000,
     max: 86_400_000,
-    about: "Time limit of preparing or deleting a VM's disks.",
+    about: "Timeout for preparing or deleting a VM's disks.",
   },
   "vm.operationTimeoutMs": {
     kind: "number",
     initial: 15_000,
     min: 1_000,
     max: 600_000,
-    about: "Time limit of quick operations: power off, pause, unpause, reset, ask the guest.",
+    about: "Timeout for quick operations: power off, pause, unpause, reset and requests to the guest.",
   },
   "vm.sshKeys": {
     kind: "keys",
     initial: "",
     storedOnlyIfSet: true,
-    about: "Public SSH keys that cloud-init gives to every guest at its first boot, in all vdcs, beside the VM's own.",
+    about: "SSH public keys that cloud-init installs in every guest at first boot, in all vdcs, in addition to the VM's own keys.",
   },
   "volume.importTimeoutMs": {
     kind: "number",
@@ -382,14 +382,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 604_800_000,
     storedOnlyIfSet: true,
-    about: "Time limit of copying an image into a pool, with its download.",
+    about: "Timeout for importing an image into a pool, including the download.",
   },
   "tasks.kept": {
     kind: "number",
     initial: 10_000,
     min: 10,
     max: 1_000_000,
-    about: "How many finished tasks are kept. The oldest are dropped first.",
+    about: "Number of finished tasks to retain. The oldest are deleted first.",
   },
   "trash.keepMs": {
     kind: "number",
@@ -397,7 +397,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 0,
     max: 31_536_000_000,
     about:
-      "How long the disks of deleted VMs are kept. Until then `roost vm undelete` can bring a VM back. 0: the disks are deleted at once.",
+      "How long the disks of deleted VMs stay in the trash, where `roost vm undelete` can restore them. 0 deletes them immediately.",
   },
   "host.onShutdown": {
     kind: "choice",
@@ -405,8 +405,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["migrate", "shutdown", "leave"],
     storedOnlyIfSet: true,
     about:
-      "What a node does with its VMs when its host shuts down. migrate: those that can move while they run do so, the others are shut down. " +
-      "shutdown: all are shut down. leave: the host's own service manager ends them. Under HA they start elsewhere in each case.",
+      "What a node does with its VMs when its host shuts down. migrate live-migrates those that it can and shuts down the rest. " +
+      "shutdown shuts them all down. leave lets the host's service manager stop them. HA-protected VMs always restart on another node.",
   },
   "host.shutdownLimitMs": {
     kind: "number",
@@ -415,14 +415,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 480_000,
     storedOnlyIfSet: true,
     about:
-      "How long the VMs of a host that shuts down may take to move away, and then how long the guests that are left may take to shut down.",
+      "When a host shuts down, the timeout for migrating its VMs, and then again for shutting down the remaining guests.",
   },
   "ha.openSession": {
     kind: "number",
     initial: 16,
     min: 1,
     max: 1_000,
-    about: "How many recoveries one node does at the same time, in addition to openSession. Never more than it has CPUs.",
+    about: "Number of concurrent failovers per node, in addition to openSession. Capped at the node's CPU count.",
   },
   openSession: {
     kind: "number",
@@ -430,39 +430,39 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1,
     max: 1_000,
     about:
-      "How many operations one node does at the same time. Never more than it has CPUs. For a single driver write its name before it: libvirt.openSession.",
+      "Number of concurrent operations per node, capped at its CPU count. To set it for one driver, add the driver as a prefix: libvirt.openSession.",
   },
   "openSession.byvdc": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "true: openSession applies to each vdc separately, and the total has no limit. Only with drivers that know vdcs.",
+    about: "Apply openSession to each vdc separately, with no overall limit. Requires a driver that supports vdcs.",
   },
   "openSession.faststatechanges": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "true: only preparing and deleting disks count for openSession; starts, stops, pauses and resets never wait.",
+    about: "Count only disk preparation and deletion toward openSession, so that starts, stops, pauses and resets never wait.",
   },
-  "device.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "The same as openSession, for each network device." },
+  "device.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Number of concurrent operations per network device." },
   "device.openSession.byvdc": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "true: device.openSession applies to each vdc separately. Only with devices that know vdcs.",
+    about: "Apply device.openSession to each vdc separately. Requires devices that support vdcs.",
   },
-  "backup.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "The same as openSession, for each backup manager." },
+  "backup.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Number of concurrent operations per backup manager." },
   "backup.openSession.byvdc": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "true: backup.openSession applies to each vdc separately. Only with managers that know vdcs.",
+    about: "Apply backup.openSession to each vdc separately. Requires backup managers that support vdcs.",
   },
   "bench.enabled": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "Switches on the key-value store that `roost cluster bench` uses. Its rows stay in the state.",
+    about: "Enable the key-value store that `roost cluster bench` uses. Its rows remain in the cluster state.",
   },
 };
 
@@ -491,7 +491,7 @@ export function isUnsettable(key: SettingKey): boolean {
 /** Related settings that `roost settings profile` changes atomically, because the intermediate combinations would conflict. */
 export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: Partial<Settings> }>> = {
   default: {
-    about: "A dead node's VMs are started elsewhere within 4.75 s, 6.75 s if the leader died too.",
+    about: "A failed node's VMs restart on other nodes within 4.75s, or 6.75s if it was the leader.",
     values: pickDefaults(["ha.heartbeatMs", "ha.claimMs", "ha.marginMs", "ha.killLeadMs", "ha.suspectMs"]),
   },
   aggressive: {
@@ -499,7 +499,7 @@ export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: 
     // The margin covers about the same difference in clock rates as the default's: (120 − 50) / 1800 against (250 − 50) / 4000, with a
     // guardian that looks every 50 ms.
     about:
-      "The same within 2.5 s. Needs nodes that were started with --raft-tick-ms 50 (elections of 0.5 to 1 s), a local network, and a watchdog of 1 s.",
+      "Failover within 2.5s. Requires nodes started with `--raft-tick-ms 50` (elections take up to 1s), a local network, and a watchdog timeout of 1s.",
     values: { "ha.heartbeatMs": 250, "ha.claimMs": 1_800, "ha.marginMs": 120, "ha.killLeadMs": 400, "ha.suspectMs": 750 },
   },
 };
@@ -528,7 +528,7 @@ export function parseSetting(
     const checked = checkRank(text);
     return checked.ok
       ? { ok: true, key: known, value: text }
-      : { ok: false, expected: `a rank: ${formatExpressionError(text, checked.fault)}` };
+      : { ok: false, expected: `a rank expression (${formatExpressionError(text, checked.fault)})` };
   }
   if (rule.kind === "rules") {
     const rules = splitRules(text);
@@ -550,9 +550,9 @@ export function parseSetting(
 export function describeAllowedValues(key: SettingKey): string {
   const rule = SETTING_RULES[key];
   if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
-  if (rule.kind === "rank") return "an expression over a node's values";
+  if (rule.kind === "rank") return "an expression over node attributes";
   if (rule.kind === "rules") return `up to ${MAX_RULES} firewall rules, such as "tcp/22 tcp/7712@app=monitoring", or "" for none`;
-  if (rule.kind !== "number") return `public keys, one in each line and 16KiB at most, such as "$(cat ~/.ssh/id_ed25519.pub)"`;
+  if (rule.kind !== "number") return `public keys, one per line and at most 16 KiB, such as "$(cat ~/.ssh/id_ed25519.pub)"`;
   if (rule.among !== undefined) return `one of ${rule.among.join(", ")}`;
   const range = `from ${formatSetting(key, String(rule.min))} to ${formatSetting(key, String(rule.max))}`;
   if (/Mib(?:ps)?$/.test(key)) return `a size ${range} (a bare number is MiB)`;
@@ -566,18 +566,18 @@ const VDC_NAME = /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/;
 /** Why a vdc of that name cannot have this setting; null if it can. */
 export function validateVdcSetting(key: SettingKey, vdc: string): { field: string; message: string } | null {
   if (!VDC_SETTING_KEYS.includes(key))
-    return { field: "key", message: `${key} is the cluster's alone; a vdc can have ${VDC_SETTING_KEYS.join(", ")}` };
-  return VDC_NAME.test(vdc) ? null : { field: "vdc", message: `expected the name of a vdc, not ${JSON.stringify(vdc)}` };
+    return { field: "key", message: `${key} applies to the whole cluster; a vdc can only override ${VDC_SETTING_KEYS.join(", ")}` };
+  return VDC_NAME.test(vdc) ? null : { field: "vdc", message: `expected a vdc name, not ${JSON.stringify(vdc)}` };
 }
 
 /** Checks the rules between settings. Returns the first one that is broken, in words, or null. */
 export function findSettingsConflict(settings: Settings): string | null {
   const claim = settings["ha.claimMs"];
   const heartbeat = settings["ha.heartbeatMs"];
-  if (claim < 4 * heartbeat) return `ha.claimMs (${claim}) must be at least 4 × ha.heartbeatMs (${heartbeat})`;
+  if (claim < 4 * heartbeat) return `ha.claimMs (${formatDurationExact(claim)}) must be at least 4 times ha.heartbeatMs (${formatDurationExact(heartbeat)})`;
   if (settings["ha.killLeadMs"] * 2 > claim)
-    return `ha.killLeadMs (${settings["ha.killLeadMs"]}) must be at most half of ha.claimMs (${claim})`;
+    return `ha.killLeadMs (${formatDurationExact(settings["ha.killLeadMs"])}) must be at most half of ha.claimMs (${formatDurationExact(claim)})`;
   if (settings["ha.marginMs"] < claim * 0.01)
-    return `ha.marginMs (${settings["ha.marginMs"]}) must be at least 1 % of ha.claimMs (${claim})`;
+    return `ha.marginMs (${formatDurationExact(settings["ha.marginMs"])}) must be at least 1% of ha.claimMs (${formatDurationExact(claim)})`;
   return null;
 }

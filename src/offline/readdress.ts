@@ -16,7 +16,7 @@ import type { Node } from "../model/node/node.ts";
 export async function readdress(options: { dataDir: string; addresses: ReadonlyMap<string, string> }): Promise<ReaddressReport> {
   const { dataDir, addresses } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
+  if (identity === null) throw precondition(`no node found in ${dataDir}`, "specify its data directory with `--data`");
   const nodes = await loadNodes(dataDir);
   await requireNotCloned(identity, dataDir);
   const report: ReaddressReport = { node: identity.name, nodes: [] };
@@ -31,7 +31,7 @@ export async function readdress(options: { dataDir: string; addresses: ReadonlyM
     const node = nodes.find((one) => one.name === name);
     if (node === undefined) {
       const known = [identity.name, ...nodes.map((one) => one.name)].toSorted().join(", ");
-      throw notFound("node", name, `${identity.name} knows ${known}`);
+      throw notFound("node", name, `choose from the nodes known to ${identity.name}: ${known}`);
     }
     const { apiAddress, peerAddress } = node;
     const to = withNewAddress({ apiAddress, peerAddress, apiListen: apiAddress, peerListen: peerAddress }, text);

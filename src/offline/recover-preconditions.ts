@@ -23,21 +23,21 @@ export function requireRecoverable(
     if (other === null) continue;
     if (other.generation > (state.cluster?.generation ?? 1)) {
       throw precondition(
-        `the cluster was recovered without ${name} already: ${other.name} is of generation ${other.generation}`,
-        `roost cluster rejoin brings this node back`,
+        `the cluster was already recovered without ${name} (${other.name} is at generation ${other.generation})`,
+        "bring this node back with `roost cluster rejoin`",
       );
     }
     if (other.hasQuorum) {
       throw precondition(
-        `${other.name} sees a leader: the quorum is not lost`,
-        "a recover beside a working quorum would split the cluster; start this node instead (roost up)",
+        `the cluster has not lost quorum: ${other.name} has a leader`,
+        "start this node with `roost up` instead; recovering now would split the cluster",
       );
     }
     const isFresher = other.lastTerm > mine.lastTerm || (other.lastTerm === mine.lastTerm && other.lastIndex > mine.lastIndex);
     if (isFresher && !options.acceptLoss) {
       throw precondition(
-        `${other.name} has more: its log ends at ${other.lastIndex} of term ${other.lastTerm}, this one at ${mine.lastIndex} of term ${mine.lastTerm}`,
-        `run it on ${other.name}; with --accept-loss this node continues, and what it does not have is lost`,
+        `${other.name} has a newer log (index ${other.lastIndex} in term ${other.lastTerm}; this node has index ${mine.lastIndex} in term ${mine.lastTerm})`,
+        `run the recovery on ${other.name}, or pass \`--accept-loss\` to continue here and discard the newer entries`,
       );
     }
   }

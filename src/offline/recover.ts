@@ -30,17 +30,17 @@ const SHOW_TIMEOUT_MS = 3_000;
 export async function recover(options: RecoverOptions): Promise<RecoverReport> {
   const { dataDir, acceptLoss, off, yes } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
+  if (identity === null) throw precondition(`no node found in ${dataDir}`, "specify its data directory with `--data`");
   const db = await StateDb.open(join(dataDir, "state"));
   try {
     const { state } = await db.load();
     const { cluster } = state;
     const me = state.nodes.get(identity.nodeId);
     if (cluster === null || me === undefined)
-      throw precondition(`node ${identity.name} has no state of its cluster`, "recover on a node that has");
+      throw precondition(`node ${identity.name} has no cluster state`, "run the recovery on another node");
     const log = await replayLog(dataDir, state);
     const offIds = off.map((name) => requireNode(state, name).id);
-    if (offIds.includes(me.id)) throw precondition(`${me.name} continues, so it cannot be off`);
+    if (offIds.includes(me.id)) throw precondition(`${me.name} is the node being recovered, so it cannot be listed in \`--off\``);
     const others = [...state.nodes.values()]
       .filter((node) => node.id !== me.id && node.state !== "removed")
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -62,7 +62,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
     });
     for (const node of others) {
       if (offIds.includes(node.id) && seen.get(node.id) !== null)
-        throw precondition(`${node.name} answers: it is not off`, "leave it out of --off");
+        throw precondition(`${node.name} is responding, so it is not powered off`, "remove it from `--off`");
     }
     const report: RecoverReport = {
       done: yes,
@@ -77,7 +77,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
     };
     if (!yes) return report;
     if (!hasSecrets && !acceptLoss) throw missingCaKeyError(me.name);
-    const command = { generation, keepNodeId: me.id, node: null, off: offIds, why: `recover on ${me.name}` };
+    const command = { generation, keepNodeId: me.id, node: null, off: offIds, why: `recovery on ${me.name}` };
     const rebuilt = rebuild(state, command, { lastTerm: log.hardTerm, nowMs: Date.now(), actor: "user:root" });
     db.write([...log.changes, ...rebuilt.changes], rebuilt.position);
     await db.sync(rebuilt.position);
@@ -91,9 +91,9 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
 
 /** Nodes that come back believe only a signature by the CA's key (docs/design/022-recovery-proof.md). */
 function missingCaKeyError(name: string): RoostError {
-  const reason = `${name} cannot read the cluster's secrets, so it cannot prove to the voters of before that the cluster went on. When a majority of them comes back, it would start VMs that run here by then`;
+  const reason = `${name} cannot decrypt the cluster's secrets, so it cannot prove to the old voters that the cluster was recovered; if they regain quorum, they could start VMs that are already running here`;
   const hint =
-    "--recovery-key-file FILE names the file with the cluster's recovery key. If that is lost, --accept-loss continues without the secrets: first make sure that no voter of before starts again with its data folder";
+    "pass the cluster's recovery key with `--recovery-key-file FILE`; if it is lost, make sure that no old voter can start again with its data directory, then pass `--accept-loss` to continue without the secrets";
   return precondition(reason, hint);
 }
 
@@ -144,8 +144,8 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
     // A node that runs but cannot be asked may have newer data than this one, or a leader.
     if ((await identifyNode(node.apiAddress, tls.ca, SHOW_TIMEOUT_MS)) !== node.id) return null;
     throw precondition(
-      `${node.name} answers, but does not say what it has: ${asRoostError(thrown).message}`,
-      `look at its agent's log (has its certificate ended?); or stop the agent, and \`roost cluster recover\` there says how far its log goes`,
+      `${node.name} is reachable but did not report the state of its log: ${asRoostError(thrown).message}`,
+      "check its agent's log (its certificate may have expired), or stop its agent and run `roost cluster recover` there to see how far its log goes",
     );
   } finally {
     client.close();
@@ -154,6 +154,6 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
 
 function requireNode(state: State, name: string): Node {
   const node = state.nodes.get(state.nodeIdByName.get(name) ?? name);
-  if (node === undefined) throw notFound("node", name, `nodes: ${[...state.nodeIdByName.keys()].join(", ")}`);
+  if (node === undefined) throw notFound("node", name, `choose from ${[...state.nodeIdByName.keys()].join(", ")}`);
   return node;
 }

@@ -25,13 +25,13 @@ const GENERATION_FILES = ["raft", "raft.acked", "state"];
 export async function rejoin(options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }): Promise<RejoinReport> {
   const { dataDir, address, yes, acceptLoss } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null) throw precondition(`there is no node in ${dataDir}`, "name its folder with --data");
+  if (identity === null) throw precondition(`no node found in ${dataDir}`, "specify its data directory with `--data`");
   const { from, tls, vms } = await loadLocalState(identity, dataDir);
   const client = createClient({ endpoints: [address], tls });
   try {
     const there = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: CALL_TIMEOUT_MS });
     if (there.clusterId !== identity.clusterId)
-      throw precondition(`${address} is of cluster ${there.clusterId}, this node of ${identity.clusterId}`);
+      throw precondition(`${address} belongs to cluster ${there.clusterId}, but this node belongs to ${identity.clusterId}`);
     // It had heard something wrong. A leader in its own generation shows this, and the node keeps its log, because it may still be a voter there.
     if (identity.leftOut !== undefined && there.generation === from && there.hasQuorum) {
       const { leftOut: _, ...own } = identity;
@@ -40,10 +40,10 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
     }
     if (there.generation <= from) {
       throw precondition(
-        `${address} is of generation ${there.generation}, this node of ${from}: it was not left out`,
+        `this node was not left out of a recovery (it is at generation ${from}, and ${address} is at ${there.generation})`,
         identity.leftOut === undefined
-          ? "start it (roost up)"
-          : "to undo that it stays out, name a node that has a leader; if none has, `roost cluster recover` continues with one of them",
+          ? "start it with `roost up`"
+          : "specify a node that has a leader; if none has one, run `roost cluster recover` on one of them",
       );
     }
     const nodes = await fetchAllPages(
@@ -52,12 +52,12 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
     );
     const me = nodes.find((node) => node.id === identity.nodeId);
     if (me === undefined || me.state === "removed")
-      throw precondition(`node ${identity.name} was removed`, "join anew with a token, in an empty data folder");
+      throw precondition(`node ${identity.name} was removed`, "join again with a new token and an empty data directory");
     const unknown = await listUnknownVms(client, vms);
     if (yes && unknown.length > 0 && !acceptLoss) {
       throw precondition(
-        `the cluster does not know ${formatList(unknown)}, which run on ${identity.name}: they are ended when it is back`,
-        `to create them again there, first start this node once more and keep what \`roost --stale vm show ${unknown[0]} -o yaml\` says; then rejoin with --accept-loss`,
+        `rejoining would kill VMs on ${identity.name} that the cluster does not know about: ${formatList(unknown)}`,
+        `to recreate them later, start this node once more and save the output of \`roost --stale vm show ${unknown[0]} -o yaml\`, then rejoin with \`--accept-loss\``,
       );
     }
     const report = {

@@ -37,10 +37,10 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const { config, file, off, yes } = options;
   const { head, state } = await readStateBackup(file);
   const { cluster } = state;
-  if (cluster === null) throw new RoostError({ kind: "damaged", what: `backup ${file} (it has no cluster)` });
+  if (cluster === null) throw new RoostError({ kind: "damaged", what: `backup ${file} (it contains no cluster)` });
   const named = (name: string): string => {
     const id = state.nodeIdByName.get(name) ?? (state.nodes.has(name) ? name : undefined);
-    if (id === undefined) throw notFound("node", name, `nodes in the backup: ${formatList([...state.nodeIdByName.keys()], 20)}`);
+    if (id === undefined) throw notFound("node", name, `choose from the nodes in the backup: ${formatList([...state.nodeIdByName.keys()], 20)}`);
     return id;
   };
   const offIds = off.map(named);
@@ -72,7 +72,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const node = { id: nodeId, name, zone, labels, apiAddress, peerAddress };
   const rebuilt = rebuild(
     state,
-    { generation, keepNodeId: nodeId, node, off: offIds, why: `restore of a backup at revision ${head.index}` },
+    { generation, keepNodeId: nodeId, node, off: offIds, why: `restore of a backup from revision ${head.index}` },
     { lastTerm: head.term, nowMs, actor: "user:root" },
   );
   if (!yes) return { ...report, hasSecrets: vault.canRead(state) };
@@ -101,7 +101,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
     // Another process has begun there at the same moment, so do not delete it.
     if (asRoostError(thrown).fault.kind === "precondition") throw thrown;
     await rm(statePath, { recursive: true, force: true });
-    throw new RoostError(asRoostError(thrown).fault, "nothing was restored: free space on its disk, and restore again", { cause: thrown });
+    throw new RoostError(asRoostError(thrown).fault, "nothing was restored; free up disk space and try again", { cause: thrown });
   }
   // Written last, because with it the directory belongs to a node.
   await saveIdentity(config.data, {
@@ -121,5 +121,5 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
 
 async function requireEmptyDataDir(dataDir: string): Promise<void> {
   const used = (await loadIdentity(dataDir)) !== null || existsSync(join(dataDir, "state")) || existsSync(join(dataDir, "raft"));
-  if (used) throw precondition(`there is already a node in ${dataDir}`, "move it away, or name an empty folder with --data");
+  if (used) throw precondition(`${dataDir} already contains a node`, "move it elsewhere, or choose an empty directory with `--data`");
 }

@@ -47,7 +47,7 @@ export async function schedulerRebalance(cluster: string, options: RebalanceOpti
 }
 
 async function readBoth(files: SchedulerFiles): Promise<SchedulerFiles> {
-  if (files.cluster === "-" && files.request === "-") throw invalid("--request", "only one of both can be standard input");
+  if (files.cluster === "-" && files.request === "-") throw invalid("--request", "only one of the two files can be read from standard input");
   return { cluster: await read("--cluster", files.cluster), request: await read("--request", files.request) };
 }
 
@@ -55,6 +55,6 @@ async function read(field: string, path: string): Promise<string> {
   try {
     return path === "-" ? await readAll(process.stdin) : await readFile(path, "utf8");
   } catch (thrown) {
-    throw invalid(field, thrown instanceof Error ? thrown.message : String(thrown), "give the path of a file, or - for standard input");
+    throw invalid(field, thrown instanceof Error ? thrown.message : String(thrown), "pass a file path, or - for standard input");
   }
 }

@@ -34,6 +34,6 @@ async function readKeyFile(path: string): Promise<string> {
 export function recoveryKeyRequiredError(what: string): RoostError {
   return precondition(
     `the secrets of ${what} are encrypted, and this host has no key for them`,
-    "--recovery-key-file FILE names the file with the cluster's recovery key; - reads standard input",
+    "pass the cluster's recovery key with `--recovery-key-file FILE` (- reads standard input)",
   );
 }

@@ -223,7 +223,7 @@ function readyNodes(view: View): string[] {
 function describeReserve(view: View, reason: Shortfall, waiting: readonly PlannedPlacement[]): string {
   const vdcOfId = (id: string): string => getVdcName(view.vms.get(id)?.definition ?? {});
   const mayName = (id: string): boolean => waiting.every(({ vmId }) => vdcOfId(vmId) === vdcOfId(id));
-  return `room is kept: ${describeShortfall(view, reason, mayName)}`;
+  return `capacity is reserved for failover: ${describeShortfall(view, reason, mayName)}`;
 }
 
 /** Merges entries with the same nodes and the same reason. */

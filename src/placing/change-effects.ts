@@ -29,7 +29,7 @@ export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => b
     const { name } = vm.definition;
     const row = after.vms.get(vm.id);
     if (row === undefined || (row.desired.deleted && !vm.desired.deleted))
-      return [{ name, would: vm.claim === null ? "be deleted" : "be turned off at once, and be deleted" }];
+      return [{ name, would: vm.claim === null ? "be deleted" : "be powered off immediately and deleted" }];
     const [was, is] = [
       { state: before, vm },
       { state: after, vm: row },
@@ -58,14 +58,14 @@ function diffVm<Row>(before: ReadonlyMap<string, Row>, after: ReadonlyMap<string
 function describeRunState({ vm: was }: VmInState, { state, vm }: VmInState): string | null {
   const nameOf = (nodeId: string): string => state.nodes.get(nodeId)?.name ?? nodeId;
   const target = vm.migration?.claim.nodeId;
-  if (target !== undefined && target !== was.migration?.claim.nodeId) return `move to ${nameOf(target)}, and go on running meanwhile`;
+  if (target !== undefined && target !== was.migration?.claim.nodeId) return `be live-migrated to ${nameOf(target)}`;
   if (vm.desired.power === "off") return was.desired.power === "on" ? "stop" : null;
   if (vm.claim !== null) return vm.claim.generation === was.claim?.generation ? null : `start on ${nameOf(vm.claim.nodeId)}`;
   const waited = was.claim === null && was.desired.power === "on";
   // Other changes do not concern a VM that waits anyway.
   if (waited && vm.definition === was.definition && vm.desired === was.desired) return null;
-  const reason = vm.pendingReasons.map(({ detail }) => detail).join("; ") || vm.reason || "no node takes it now";
-  return `${waited ? "still " : ""}wait: ${reason}`;
+  const reason = vm.pendingReasons.map(({ detail }) => detail).join("; ") || vm.reason || "no node can run it right now";
+  return `${waited ? "stay" : "be"} pending: ${reason}`;
 }
 
 function describeProtection(was: VmInState, is: VmInState): string | null {
@@ -85,14 +85,14 @@ function withDisksMoved(was: VmInState, is: VmInState): { would: string; after: 
   const local = findLocalPool(state, definition);
   const { underHa } = computeHaStatus(definition, local === null ? [] : [local]);
   const node = state.nodes.get(task.targetNodeId ?? "")?.name ?? "";
-  const would = `stay off while ${node} copies the disks to pool ${task.targetPool}; the old files then go into the trash`;
+  const would = `stay stopped while ${node} copies the disks to pool ${task.targetPool}; the old files then move to the trash`;
   return { would, after: { state, vm: { ...vm, definition, underHa } } };
 }
 
 function describeDisks(was: VmInState, { state, vm }: VmInState): string | null {
   const home = state.nodes.get(vm.homeNodeId ?? "");
   const isRemoved = home?.removing !== undefined && was.state.nodes.get(home.id)?.removing === undefined;
-  return isRemoved && findLocalPool(state, vm.definition) !== null ? `lose the disks that only ${home.name} has` : null;
+  return isRemoved && findLocalPool(state, vm.definition) !== null ? `lose the local disks on ${home.name}` : null;
 }
 
 /** A VM that runs is not sent away by a change. That shows only when it starts again. */
@@ -103,7 +103,7 @@ function describeNextStart(was: VmInState, is: VmInState): string | null {
     return checkPlacement(state, { ...vm, definition: vm.nextDefinition ?? vm.definition }, node, { usage: state.usage })?.detail ?? null;
   };
   const reason = is.vm.claim?.generation === was.vm.claim?.generation ? refusalOf(is) : null;
-  return reason === null || reason === refusalOf(was) ? null : `go on running, but need another node at the next start: ${reason}`;
+  return reason === null || reason === refusalOf(was) ? null : `keep running, but need another node at the next start: ${reason}`;
 }
 
 function describePolicies(was: VmInState, is: VmInState): string[] {
@@ -117,7 +117,7 @@ function describePolicies(was: VmInState, is: VmInState): string[] {
 function describeFirewall(was: VmInState, is: VmInState): string | null {
   const [before, after] = [was, is].map(({ state, vm }) => listFirewallRules(state, vm.definition)?.join(", "));
   if (before === after) return null;
-  return after === undefined ? "be open to all" : after === "" ? "let nothing in" : `let in only ${after}`;
+  return after === undefined ? "accept all inbound connections" : after === "" ? "accept no inbound connections" : `accept only ${after}`;
 }
 
 /** Reports a port forward that a firewall would newly block or restrict, whether the firewall, the VM or the forward changes. */

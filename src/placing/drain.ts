@@ -5,6 +5,7 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
+import { formatDuration } from "../base/units.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import { type Drain, type DrainBlock, isResponsive, type Node } from "../model/node/node.ts";
@@ -52,11 +53,11 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
     if (move !== null) return { vm, action: "migrate", move, reasons: [] };
     const { notReady } = node.info ?? {};
     if (vm.state === "unknown" && notReady?.blind === true) {
-      const how = `it cannot move while ${node.name} is so; \`roost node fence ${node.name} --confirmed\` ends it there and starts it elsewhere`;
-      return { vm, action: "blocked", move: null, reasons: [`${notReady.why}: ${how}`] };
+      const how = `it cannot be migrated from ${node.name}; to kill it and restart it on another node, run \`roost node fence ${node.name} --confirmed\``;
+      return { vm, action: "blocked", move: null, reasons: [`${notReady.why}, so ${how}`] };
     }
     const reasons = reason.get(vm.id);
-    if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`is ${vm.state}`] };
+    if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`it is ${vm.state}`] };
     const local = findLocalPool(view, vm.definition);
     if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };
     const hints = local === null ? [] : [localPoolHint(view, vm.definition, true)];
@@ -121,8 +122,8 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
       const left =
         names.length === 0
           ? ""
-          : `; still there: ${names.slice(0, 5).join(", ")}${names.length > 5 ? ` and ${names.length - 5} more` : ""}`;
-      await propose({ type: "node.undrain", nodeId: node.id, why: `its time of ${Math.round(drain.limitMs / 1000)} s is over${left}` });
+          : `; still on the node: ${names.slice(0, 5).join(", ")}${names.length > 5 ? ` and ${names.length - 5} more` : ""}`;
+      await propose({ type: "node.undrain", nodeId: node.id, why: `timed out after ${formatDuration(drain.limitMs)}${left}` });
       return;
     }
     const view = store.view();
@@ -133,7 +134,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
       if (vm?.state === "migrating") continue;
       started.delete(vmId);
       // The VM still runs on this node. Its row says why.
-      if (vm?.claim?.nodeId === node.id && vm.generation >= generation) pause(vm, vm.reason ?? "the migration was given up");
+      if (vm?.claim?.nodeId === node.id && vm.generation >= generation) pause(vm, vm.reason ?? "the migration was aborted");
     }
     let free = drain.parallel - steps.filter(({ action }) => action === "wait").length;
     const blocked: DrainBlock[] = [];
@@ -147,7 +148,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
         blocked.push({ vmId: vm.id, name, reasons: [paused.why] });
       else if (action === "migrate" && move !== null && free > 0) {
         free--;
-        const refused = await propose({ type: "vm.migrate", ...move, why: `drain of ${node.name}` });
+        const refused = await propose({ type: "vm.migrate", ...move, why: `draining ${node.name}` });
         if (refused === null) started.set(vm.id, vm.generation + 1);
         else pause(vm, refused);
       } else if (action === "restart" && free > 0) {
@@ -178,7 +179,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
     const movable = steps.flatMap(({ move, vm }) => (move === null || (pauses.get(vm.id)?.untilMs ?? 0) > nowMs ? [] : [{ move, vm }]));
     const free = SHUTDOWN_PARALLEL - steps.filter(({ vm }) => vm.state === "migrating").length;
     for (const { move, vm } of movable.slice(0, Math.max(0, free))) {
-      const refused = await propose({ type: "vm.migrate", ...move, why: `the host of ${node.name} shuts down` });
+      const refused = await propose({ type: "vm.migrate", ...move, why: `${node.name} is shutting down` });
       if (refused !== null) pause(vm, refused);
     }
   };

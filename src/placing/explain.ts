@@ -39,18 +39,18 @@ export function explainVm(present: State, vm: Vm, revision: number | null): VmEx
     answer.problem =
       decision === null
         ? noDecisionReason(present)
-        : `the decision at revision ${decision.index} is no longer kept; the history begins at ${oldestHistoryIndex(present)} (scheduler.historyMib); what is shown was kept with the VM`;
+        : `the decision at revision ${decision.index} is older than the history, which starts at revision ${oldestHistoryIndex(present)} (scheduler.historyMib); showing the summary stored with the VM`;
     return answer;
   }
   const inputs = loadPlanInputs(new HistoryCursor(present), certificate);
   if (inputs === null) {
-    answer.problem = `the view at revision ${certificate.viewIndex} is no longer kept; the history begins at ${oldestHistoryIndex(present)} (scheduler.historyMib)`;
+    answer.problem = `the state at revision ${certificate.viewIndex} is older than the history, which starts at revision ${oldestHistoryIndex(present)} (scheduler.historyMib)`;
     return answer;
   }
   const { view, request } = inputs;
   const again = toCertificate(planPlacements(view, request, certificate.seed, view.usage), request);
   answer.same = JSON.stringify(again) === JSON.stringify(certificate);
-  if (!answer.same) answer.problem = "the new plan differs from the recorded one, which another release made";
+  if (!answer.same) answer.problem = "the replayed plan differs from the recorded one, which was made by another version of roost";
   answer.regenerated = explainPlacement(view, request, certificate.seed, vm.id, view.usage);
   return answer;
 }
@@ -62,7 +62,7 @@ function explainMigration(present: State, vm: Vm, { viewIndex, nodeId }: VmDecis
   if (view === null || then === undefined)
     return {
       regenerated: null,
-      problem: `the view at revision ${viewIndex} is no longer kept; the history begins at ${oldestHistoryIndex(present)} (scheduler.historyMib)`,
+      problem: `the state at revision ${viewIndex} is older than the history, which starts at revision ${oldestHistoryIndex(present)} (scheduler.historyMib)`,
     };
   // Ignore the node that was asked for when the VM was created. That wish was for the first placement only.
   view.write({ table: "vms", key: vm.id, row: { ...then, desired: { ...then.desired, nodeId: null } } });
@@ -77,8 +77,8 @@ function explainMigration(present: State, vm: Vm, { viewIndex, nodeId }: VmDecis
 function noDecisionReason(present: State): string {
   const unknown = listExcludedNodes(present).map((node) => node.name);
   return unknown.length > 0
-    ? `nothing is placed, wherever there is room, until each of ${unknown.join(", ")} has rejoined or is confirmed off (roost node fence)`
-    : "the scheduler has not decided about this VM yet";
+    ? `no VMs are placed until these nodes have rejoined or been confirmed off with \`roost node fence\`: ${unknown.join(", ")}`
+    : "the scheduler has not considered this VM yet";
 }
 
 /** Asks the scheduler as the loop would do next, but for this VM alone. */

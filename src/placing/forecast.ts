@@ -73,7 +73,7 @@ export function forecastFailure(
     const fate = { vmId: vm.id, from, to: null, reasons: [], lockedMs: 0 };
     if (reason !== undefined) return { ...fate, fate: reason.fate, why: reason.why };
     const place = planned.get(vm.id);
-    if (place?.nodeId === undefined) return { ...fate, fate: "waits", why: "no room", reasons: place?.reasons ?? [] };
+    if (place?.nodeId === undefined) return { ...fate, fate: "waits", why: "not enough capacity", reasons: place?.reasons ?? [] };
     const lock = findStaleLock(view, vm.definition, from);
     const why = lock === null ? "" : `its disk in pool ${lock.pool} may stay locked for ${formatDuration(lock.ms)}`;
     return { ...fate, fate: "recovers", to: place.nodeId, why, lockedMs: lock?.ms ?? 0 };
@@ -110,12 +110,12 @@ export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
 /** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
 export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
   const definitions = listDefinitions(vm);
-  if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is turned off for it" };
+  if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is disabled for it" };
   for (const definition of definitions) {
     const pool = findLocalPool(view, definition);
     if (pool !== null) return { code: "local-disk", fate: "stays-down", why: `it uses pool ${pool}, which is local to its node` };
   }
-  return vm.underHa ? null : { code: "ha-off", fate: "stays-down", why: "HA is off until the VM is shut down and started again" };
+  return vm.underHa ? null : { code: "ha-off", fate: "stays-down", why: "HA is inactive until the VM is shut down and started again" };
 }
 
 /** Returns a function of the failed nodes, which returns a function of the VM. Each stage does the work that the next one shares. */
@@ -145,8 +145,8 @@ export function failoverObstacles(
     return (vm) => {
       const obstacle = definitionObstacle(view, vm);
       if (obstacle !== null) return obstacle;
-      if (!isAtRisk(view, vm)) return { code: "not-running", fate: "stays-down", why: "it is to be off" };
-      if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum, and could not restart any VM" };
+      if (!isAtRisk(view, vm)) return { code: "not-running", fate: "stays-down", why: "it is being stopped" };
+      if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum and could not restart any VMs" };
       const { nodeId } = vm.claim!;
       const node = view.nodes.get(nodeId);
       const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node));
@@ -157,14 +157,14 @@ export function failoverObstacles(
         return { code: "image", fate: "waits", why: `no other node has a copy of image ${parseImageName(image)} yet` };
       const lock = findStaleLock(view, vm.definition, nodeId);
       if (lock?.ms !== Infinity) return null;
-      const why = `its disk in pool ${lock.pool} stays locked until ${node?.name ?? "its node"} is back: NFS version 3`;
+      const why = `NFSv3 keeps its disk in pool ${lock.pool} locked until ${node?.name ?? "its node"} returns`;
       return { code: "locked", fate: "waits", why };
     };
   };
 }
 
 function checkProvable(vm: Vm, whyNoExpiry: string | null): string | null {
-  if (!needsDeadline(vm)) return "on-quorum-loss is keep: only a release, a fence or an operator frees it";
+  if (!needsDeadline(vm)) return "on-quorum-loss is set to keep, so failover requires power fencing or an operator's confirmation";
   if (whyNoExpiry !== null) return whyNoExpiry.replace(/^it /, "its node ");
   return vm.claim?.deadline === true ? null : "its node has not armed the HA deadline yet";
 }

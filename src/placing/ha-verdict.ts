@@ -69,7 +69,7 @@ export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
       const fate = fates.get(id);
       if (fate?.fate === "recovers") return PROTECTED;
       const details = fate?.reasons.map(({ detail }) => detail).join("; ") ?? "";
-      return { code: "placement", reason: `no other node can take it${details === "" ? "" : ` (${details})`}` };
+      return { code: "placement", reason: `no other node can run it${details === "" ? "" : ` (${details})`}` };
     };
   };
 

@@ -32,7 +32,7 @@ export function outageService(
     try {
       await store.propose(command, { actor: `leader:${nodeId}`, term });
     } catch (thrown) {
-      log.info("waiting to go on", { command: command.type, reason: asRoostError(thrown).message });
+      log.info("proposal failed; will retry", { command: command.type, reason: asRoostError(thrown).message });
     }
   };
   /**

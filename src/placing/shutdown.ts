@@ -33,7 +33,7 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
       await store.propose(command, { actor: `leader:${nodeId}`, term: ownTerm });
       return true;
     } catch (thrown) {
-      log.info("waiting to go on", { command: command.type, reason: asRoostError(thrown).message });
+      log.info("proposal failed; will retry", { command: command.type, reason: asRoostError(thrown).message });
       return false;
     }
   };

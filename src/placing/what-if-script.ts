@@ -21,7 +21,7 @@ const USAGE: Readonly<Record<string, string>> = {
   drain: "drain NODE",
   disable: "disable NODE, or disable policy POLICY",
   enable: "enable NODE, or enable policy POLICY",
-  add: "add COUNT VM: so many more like this VM, or like a definition of the file",
+  add: "add COUNT VM (copies of an existing VM, or of a definition in the file)",
   remove: "remove VM",
   stop: "stop VM",
   start: "start VM",
@@ -48,7 +48,7 @@ export function parseWhatIf(text: string): Statement[] {
     violations.push({ field: "script", message: `expected statements such as ${USAGE["fail"]}` });
   if (statements.length > WHAT_IF_LIMITS.statements)
     violations.push({ field: "script", message: `expected at most ${WHAT_IF_LIMITS.statements} statements, not ${statements.length}` });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `a question is such as 'fail n1; add 20 web; drain n2'`);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "write a scenario such as 'fail n1; add 20 web; drain n2'");
   return statements;
 }
 
@@ -57,7 +57,7 @@ function parseStatement(words: readonly string[], text: string, column: number):
   const [verb = "", ...rest] = words;
   const form = USAGE[verb];
   if (form === undefined)
-    return `${JSON.stringify(verb)} is no statement${didYouMean(verb, Object.keys(USAGE))}; expected one of ${Object.keys(USAGE).join(", ")}`;
+    return `unknown statement ${JSON.stringify(verb)}${didYouMean(verb, Object.keys(USAGE))}; expected one of ${Object.keys(USAGE).join(", ")}`;
   const wrong = `${JSON.stringify(text)}: expected ${form}`;
   const at = { text, column };
   const [first = "", second = "", ...more] = rest;
@@ -80,7 +80,7 @@ function parseStatement(words: readonly string[], text: string, column: number):
     case "add": {
       const count = Number(first);
       if (!two || !Number.isSafeInteger(count) || count < 1 || count > WHAT_IF_LIMITS.add)
-        return `${wrong}, COUNT from 1 to ${WHAT_IF_LIMITS.add}`;
+        return `${wrong}, with COUNT from 1 to ${WHAT_IF_LIMITS.add}`;
       return { ...at, verb, count, vm: second };
     }
     case "set":
@@ -96,7 +96,7 @@ function parseResize(at: { text: string; column: number }, vm: string, pairs: re
     const [key, value = ""] = pair.split("=");
     if (key === "cpus") {
       cpus = Number(value);
-      if (!Number.isSafeInteger(cpus) || cpus < 1) return `${wrong}; cpus is ${JSON.stringify(value)}`;
+      if (!Number.isSafeInteger(cpus) || cpus < 1) return `${wrong}; ${JSON.stringify(value)} is not a valid CPU count`;
     } else if (key === "memory") {
       const parsed = parseMib(value);
       if (!parsed.ok) return `${wrong}; memory: expected ${parsed.expected}`;

@@ -1,7 +1,8 @@
 /** `roost what-if`: runs statements through the production appliers and scheduler on a copy of the state. Pure. */
-import { invalid, RoostError } from "../base/errors.ts";
+import { formatNoun, invalid, RoostError } from "../base/errors.ts";
 import { finishSteps, type Steps } from "../base/async/steps.ts";
 import { suggest } from "../base/text/suggest.ts";
+import { formatCount } from "../base/text/plural.ts";
 import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
 import { withoutAddresses } from "../model/network/network.ts";
 import type { Node } from "../model/node/node.ts";
@@ -245,7 +246,7 @@ class Simulation {
     const proof = { kind: "expiry", nodeId: node.id, term: state.term, sinceAckMs: grantedMs + marginMs, grantedMs, marginMs } as const;
     const expire = { type: "node.expire", nodeId: node.id, proof, lastHeartbeatMs: 0, leaderChanged: false, suspectMs: 0 } as const;
     const refused = this.#tryApply(expire);
-    if (refused !== null) this.#notes.push(`${node.name}: ${refused}; its VMs wait for \`roost node fence\``);
+    if (refused !== null) this.#notes.push(`${node.name}: ${refused}; its VMs would wait for \`roost node fence\``);
   }
 
   /** As the leader empties a node: its planner decides, and looks again after each round of moves. */
@@ -266,8 +267,8 @@ class Simulation {
     }
     const blocked = steps.map(({ vm, reasons }) => ({ vmId: vm.id, name: vm.definition.name, reasons }));
     this.#apply({ type: "node.drain-report", nodeId: node.id, done: blocked.length === 0, blocked, restarting: [] });
-    for (const { name, reasons } of blocked) this.#notes.push(`${name} stays: ${reasons.join("; ")}`);
-    if (blocked.length > 0) this.#notes.push(`${node.name}: ${blocked.length} of ${size} VMs cannot leave`);
+    for (const { name, reasons } of blocked) this.#notes.push(`${name} cannot be migrated: ${reasons.join("; ")}`);
+    if (blocked.length > 0) this.#notes.push(`${node.name}: ${blocked.length} of ${formatCount(size, "VM")} cannot be migrated`);
   }
 
   /** The whole of a live migration: the leader's command, then the word of each of the two agents. @returns false if it was refused. */
@@ -300,14 +301,14 @@ class Simulation {
     this.#arrive(vmId);
     const { moves, blocked } = planMigrations(state, [vmId], { seed: vmId });
     for (const move of moves) this.#migrate(move);
-    for (const { reasons } of blocked) this.#notes.push(`${vm.definition.name} stays: ${reasons.join("; ")}`);
+    for (const { reasons } of blocked) this.#notes.push(`${vm.definition.name} cannot be migrated: ${reasons.join("; ")}`);
   }
 
   *#add(statement: Statement & { verb: "add" }): Steps<void> {
     const known = this.state.vms.get(this.state.vmIdByName.get(statement.vm) ?? "");
     const model = this.#definitions.get(statement.vm) ?? known?.definition;
     if (model === undefined)
-      throw unknownNameError(statement, "vm or definition", statement.vm, [...this.#definitions.keys(), ...this.state.vmIdByName.keys()]);
+      throw unknownNameError(statement, "VM or definition", statement.vm, [...this.#definitions.keys(), ...this.state.vmIdByName.keys()]);
     const names: string[] = [];
     for (let i = 1; names.length < statement.count; i++)
       if (!this.state.vmIdByName.has(`${model.name}-${i}`)) names.push(`${model.name}-${i}`);
@@ -430,7 +431,7 @@ function unknownNameError({ column, text }: Statement, what: string, name: strin
   const near = suggest(name, names);
   return invalid(
     `column ${column}`,
-    `${JSON.stringify(text)}: there is no ${what} ${name}`,
+    `${JSON.stringify(text)}: ${formatNoun(what)} ${JSON.stringify(name)} not found`,
     near === null ? undefined : `did you mean ${near}?`,
   );
 }

@@ -4,6 +4,8 @@
  * changes of the kinds below, then the gentlest, then the least memory moved. Pure.
  */
 import { finishSteps, type Steps } from "../base/async/steps.ts";
+import { formatCount } from "../base/text/plural.ts";
+import { formatMib } from "../base/units.ts";
 import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
 import { formatNodeState, type Node, type NodeInfo } from "../model/node/node.ts";
 import { checkPlacement, findLocalPool, getSettings, listRequiredPools, type Rejection } from "../model/placement/constraints.ts";
@@ -259,22 +261,22 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
     case "requested-node":
       return [
         {
-          ...vmAs(`ask for ${node.name} or for no node`, "request", (row) => ({ ...row, desired: { ...row.desired, nodeId: null } })),
+          ...vmAs(`request ${node.name}, or no specific node`, "request", (row) => ({ ...row, desired: { ...row.desired, nodeId: null } })),
           remedy: remedy("vm start", [vm.definition.name]),
         },
       ];
     case "partition": {
       const partition = node.partition ?? "";
-      return [defined(partition === "" ? "take the VM out of its partition" : `put the VM into partition ${partition}`, { partition })];
+      return [defined(partition === "" ? "remove the VM from its partition" : `move the VM to partition ${partition}`, { partition })];
     }
     case "bridge": {
       const known = node.info?.bridges ?? [];
       const missing = vm.definition.nics.filter(({ bridge }) => !known.includes(bridge));
       const bridges = [...new Set(missing.map(({ bridge }) => bridge))];
       const names = [
-        ...new Set(missing.map(({ network, bridge }) => (network === undefined ? `the bridge ${bridge}` : `the network ${network}`))),
+        ...new Set(missing.map(({ network, bridge }) => (network === undefined ? `bridge ${bridge}` : `network ${network}`))),
       ];
-      const text = `give ${node.name} ${names.join(", ")}`;
+      const text = `set up ${names.join(", ")} on ${node.name}`;
       return [nodeAs(text, "network", (row) => withInfo(row, (info) => ({ ...info, bridges: [...info.bridges, ...bridges] })))];
     }
     case "pool": {
@@ -282,7 +284,7 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
       if (ids.includes(undefined)) return [];
       const reached = ids.map((poolId) => ({ poolId: poolId ?? "", available: true, problem: "", totalBytes: 0, freeBytes: 0 }));
       const others = (info: NodeInfo): NodeInfo["pools"] => info.pools.filter(({ poolId }) => !ids.includes(poolId));
-      const text = `make its pools reachable from ${node.name}: ${reason}`;
+      const text = `make the VM's pools reachable from ${node.name} (${reason})`;
       return [nodeAs(text, "storage", (row) => withInfo(row, (info) => ({ ...info, pools: [...others(info), ...reached] })))];
     }
     case "pool-full": {
@@ -290,26 +292,26 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
         ...info,
         pools: info.pools.map((pool) => ({ ...pool, freeBytes: pool.totalBytes })),
       });
-      const text = `free up space on ${node.name}, where ${reason} (roost trash list shows what deleted VMs still use)`;
+      const text = `free up space on ${node.name}, where ${reason} (check \`roost trash list\` for deleted VMs that still use space)`;
       return [nodeAs(text, "storage", (row) => withInfo(row, emptied))];
     }
     case "home-node": {
-      const text = `free it from the local pool ${findLocalPool(state, vm.definition) ?? ""}; ${localPoolHint(state, vm.definition, vm.claim !== null)}`;
+      const text = `stop using the local pool ${findLocalPool(state, vm.definition) ?? ""}: ${localPoolHint(state, vm.definition, vm.claim !== null)}`;
       return [vmAs(text, "storage", (row) => ({ ...row, homeNodeId: node.id }))];
     }
     case "requirements":
       return [
         ...requiredLabels(vm, node).map(([name, value]) => ({
-          ...nodeAs(`label ${node.name} ${name}=${value}`, "label", (row) => ({ ...row, labels: { ...row.labels, [name]: value } })),
+          ...nodeAs(`add the label ${name}=${value} to ${node.name}`, "label", (row) => ({ ...row, labels: { ...row.labels, [name]: value } })),
           remedy: remedy("node set", [node.name], { label: `${name}=${value}` }),
         })),
-        defined(`change the VM's requirements: ${reason}`, { requirements: null }),
+        defined(`change the VM's requirements (${reason})`, { requirements: null }),
       ];
     case "cpu":
-      return [defined(`ask for another CPU: ${reason}`, { cpu: null })];
+      return [defined(`choose another CPU model (${reason})`, { cpu: null })];
     case "pinning":
       return [
-        defined(`do without pinned CPUs: ${reason}`, { cpuPinning: null }),
+        defined(`turn off CPU pinning: ${reason}`, { cpuPinning: null }),
         ...migrationChanges(state, vm, node, { memoryMib: 0, cpus: 1 }, partial),
       ];
     case "policy":
@@ -326,15 +328,15 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
 function readinessChange(node: Node): Pick<SuggestedChange, "text" | "remedy"> {
   switch (node.state) {
     case "disabled":
-      return { text: `enable ${node.name} (roost node enable ${node.name})`, remedy: remedy("node enable", [node.name]) };
+      return { text: `enable ${node.name} with \`roost node enable ${node.name}\``, remedy: remedy("node enable", [node.name]) };
     case "maintenance":
     case "draining":
       return {
-        text: `end the ${node.state === "draining" ? "drain" : "maintenance"} of ${node.name}`,
+        text: node.state === "draining" ? `stop draining ${node.name}` : `take ${node.name} out of maintenance`,
         remedy: remedy("node undrain", [node.name]),
       };
     default:
-      return { text: `bring ${node.name} back: it is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
+      return { text: `bring ${node.name} back; it is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
   }
 }
 
@@ -390,7 +392,7 @@ function capacityChanges(state: State, vm: Vm, node: Node, refusal: Rejection, p
   if (refusal.code === "memory" && freeMib >= 1)
     found.push({
       kind: "shrink",
-      text: `give the VM at most ${freeMib} MiB, ${short.memoryMib} MiB less`,
+      text: `reduce the VM's memory by ${formatMib(short.memoryMib)}, to ${formatMib(freeMib)}`,
       remedy: remedy("vm set", [definition.name], { memory: `${freeMib}MiB` }),
       edit: vmEdit(vm.id, (row) => ({ ...row, definition: { ...row.definition, memoryMib: freeMib } })),
       memoryMib: short.memoryMib,
@@ -398,7 +400,7 @@ function capacityChanges(state: State, vm: Vm, node: Node, refusal: Rejection, p
   if (refusal.code === "cpus" && freeCpus >= 1)
     found.push({
       kind: "shrink",
-      text: `give the VM at most ${freeCpus} vCPUs, ${short.cpus} fewer`,
+      text: `reduce the VM's vCPUs by ${short.cpus}, to ${freeCpus}`,
       remedy: remedy("vm set", [definition.name], { cpus: String(freeCpus) }),
       edit: vmEdit(vm.id, (row) => ({ ...row, definition: { ...row.definition, cpus: freeCpus } })),
       memoryMib: 0,
@@ -440,7 +442,7 @@ function migrationChanges(
     const { name, memoryMib, cpus } = other.definition;
     found.push({
       kind: "stop",
-      text: `stop ${name} (${memoryMib} MiB, ${cpus} vCPUs) on ${node.name}`,
+      text: `stop ${name} (${formatMib(memoryMib)}, ${formatCount(cpus, "vCPU")}) on ${node.name}`,
       remedy: remedy("vm shutdown", [name]),
       edit: vmEdit(other.id, (row) => ({ ...row, claim: null, state: "stopped", desired: { ...row.desired, power: "off" } })),
       memoryMib,
@@ -465,7 +467,7 @@ function migrateAway(state: State, other: Vm, from: Node): SuggestedChange | nul
   const nodeId = best.id;
   return {
     kind: "move",
-    text: `move ${name} (${memoryMib} MiB, ${cpus} vCPUs) from ${from.name} to ${best.name}`,
+    text: `migrate ${name} (${formatMib(memoryMib)}, ${formatCount(cpus, "vCPU")}) from ${from.name} to ${best.name}`,
     remedy: remedy("vm migrate", [name], { node: best.name }),
     edit: vmEdit(other.id, (row) => ({ ...row, claim: { ...claim, nodeId }, homeNodeId: nodeId })),
     memoryMib,

@@ -54,18 +54,18 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
 
 const currentNodeFilter: Filter = {
   code: "current-node",
-  about: "a migration leaves the node the VM is on",
+  about: "a migration's target is not the VM's current node",
   kind: "fixed",
   key: (context, vm) => (context.request.kind === "migrate" ? (vm.claim?.nodeId ?? "") : ""),
   check: (context, vm, node) =>
     context.request.kind === "migrate" && vm.claim?.nodeId === node.id
-      ? { code: "current-node", detail: `${node.name}: the VM runs there already`, numbers: {} }
+      ? { code: "current-node", detail: `${node.name}: the VM is already on this node`, numbers: {} }
       : null,
 };
 
 const liveFilter: Filter = {
   code: "live",
-  about: "a guest that runs on finds there what it has here",
+  about: "the node is compatible with the running guest",
   kind: "fixed",
   key: (context, vm) => (context.request.live === true ? `${vm.claim?.nodeId ?? ""} ${vm.definition.cpu?.model ?? ""}` : ""),
   check(context, vm, node) {
@@ -101,7 +101,7 @@ const poolFullFilter: Filter = {
 
 const haReserveFilter: Filter = {
   code: "ha-reserve",
-  about: "room that HA keeps for failures (ha.tolerate) stays free",
+  about: "capacity reserved for failover (ha.tolerate) stays free",
   kind: "fixed",
   key: (context, vm) =>
     JSON.stringify((context.request.reserve ?? []).filter(({ vms }) => vms.includes(vm.id)).map(({ nodes, why }) => [nodes, why])),

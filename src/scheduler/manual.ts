@@ -41,9 +41,9 @@ export function listUnmetPreferences(view: View, vm: Vm, nodeId: string): string
   for (const policy of policies) {
     if (isHardPolicy(policy)) continue;
     const others = otherMemberNodes(view, policy, free);
-    keep(`${describePolicy(view, policy)}, and there is room on`, (node) => satisfiesPolicy(view, policy, node, others));
+    keep(`${describePolicy(view, policy)}, and capacity is available on`, (node) => satisfiesPolicy(view, policy, node, others));
   }
-  if (!policies.some((policy) => policy.target.kind === "zones")) keep("the primary zone has room on", (node) => !isSecondary(view, node));
+  if (!policies.some((policy) => policy.target.kind === "zones")) keep("the primary zone has capacity on", (node) => !isSecondary(view, node));
   return reasons;
 }
 

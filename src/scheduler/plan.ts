@@ -2,6 +2,7 @@
  * The core of the scheduler: it takes a view and a request, and returns placements and reasons. Pure: the same inputs give the same bytes. Each
  * placement passes `checkPlacement` if they are applied in the given order.
  */
+import { formatCount } from "../base/text/plural.ts";
 import { computeUsage, type Usage } from "../model/placement/capacity.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
@@ -78,7 +79,7 @@ function pinnedPlacement({ pinning, vm }: Item, i: number): Pick<PlannedPlacemen
   if (pinning === null) return {};
   const own = pinning(i);
   return own === null
-    ? { unpinned: `no node left had ${vm.definition.cpus} CPUs to be this VM's alone, so its recovery went without` }
+    ? { unpinned: `no remaining node had ${formatCount(vm.definition.cpus, "CPU")} to dedicate, so the VM failed over without pinning` }
     : { cpus: [...own.cpus] };
 }
 
@@ -125,7 +126,7 @@ function admit(view: View, request: PlanRequest): { vms: Vm[]; refused: Map<stri
     const id = request.vms[k]!;
     if (seen.has(id)) continue;
     seen.add(id);
-    const problem = vm === null ? { code: "vm-unknown", detail: `there is no VM with id ${id}` } : checkPlannable(vm, request);
+    const problem = vm === null ? { code: "vm-unknown", detail: `VM ${id} not found` } : checkPlannable(vm, request);
     if (problem !== null) refused.set(id, [{ ...problem, nodes: 0 }]);
     else if (vm !== null) vms.push(vm);
   }
@@ -134,10 +135,10 @@ function admit(view: View, request: PlanRequest): { vms: Vm[]; refused: Map<stri
 
 function checkPlannable(vm: Vm, request: PlanRequest): { code: string; detail: string } | null {
   const name = vm.definition.name;
-  if (vm.state === "deleted") return { code: "vm-unknown", detail: `${name} is deleted` };
-  if (vm.desired.hold && request.manual !== true) return { code: "held", detail: `${name} is held until it is deployed by hand` };
-  if (request.kind === "start" && vm.claim !== null) return { code: "claimed", detail: `${name} has a node already` };
-  if (request.kind === "migrate" && vm.claim === null) return { code: "not-running", detail: `${name} has no node to move from` };
+  if (vm.state === "deleted") return { code: "vm-unknown", detail: `${name} was deleted` };
+  if (vm.desired.hold && request.manual !== true) return { code: "held", detail: `${name} is on hold until you deploy it` };
+  if (request.kind === "start" && vm.claim !== null) return { code: "claimed", detail: `${name} is already placed` };
+  if (request.kind === "migrate" && vm.claim === null) return { code: "not-running", detail: `${name} is not running on any node` };
   return null;
 }
 

@@ -106,7 +106,7 @@ function findContradictions(view: View, policy: Policy, rest: readonly Policy[],
     {
       code: alone ? "no-node" : "impossible",
       severity: alone ? "warning" : "error",
-      message: alone ? `nothing satisfies it now: ${conflict.why}` : `cannot all be satisfied: ${conflict.why}`,
+      message: alone ? `cannot currently be satisfied: ${conflict.why}` : `cannot all be satisfied: ${conflict.why}`,
       policies: conflict.policies,
       vmIds: listPolicyMembers(view, policy).slice(0, MAX_LISTED_VMS),
       lost: [],
@@ -129,7 +129,7 @@ function findWeaknesses(view: View, policy: Policy): Finding[] {
     vmIds: members.slice(0, MAX_LISTED_VMS),
     lost: [],
   });
-  if (members.length === 0) return [finding("no-members", "no VM is a member yet")];
+  if (members.length === 0) return [finding("no-members", "no VM matches it yet")];
   const { target } = policy;
   const found: Finding[] = [];
   const all = [...view.nodes.values()].filter((node) => node.state !== "removed");
@@ -142,7 +142,7 @@ function findWeaknesses(view: View, policy: Policy): Finding[] {
       found.push(
         finding(
           "one-zone",
-          `all its nodes are in zone ${only === "" ? "without a name" : only}: HA has nowhere to go when that zone fails`,
+          `all its nodes are in ${only === "" ? "the unnamed zone" : `zone ${only}`}, so its VMs cannot fail over if that zone fails`,
         ),
       );
   }
@@ -151,7 +151,7 @@ function findWeaknesses(view: View, policy: Policy): Finding[] {
     if (secondary.length > 0 && target.kind !== "vms") {
       const names = secondary.map((node) => node.name).slice(0, MAX_LISTED_VMS);
       found.push(
-        finding("prefer-secondary", `it prefers ${names.join(", ")} in a secondary zone, and takes its VMs out of the primary one`),
+        finding("prefer-secondary", `it prefers ${names.join(", ")} in a secondary zone, which pulls its VMs out of the primary zone`),
       );
     }
   }
@@ -199,7 +199,7 @@ class FailureLinter {
           vmIds: [...new Set([...known.vmIds, ...found.vmIds])].slice(0, MAX_LISTED_VMS),
         });
     }
-    return [...merged.values()].map((found) => ({ ...found, message: `${found.message} after the loss of ${orList(found.lost)}` }));
+    return [...merged.values()].map((found) => ({ ...found, message: `${found.message} after the failure of ${orList(found.lost)}` }));
   }
 
   /** The losses to try. Zones come first, if there are several. Then come nodes: those with members, those that `must` policies name, the rest. */
@@ -245,7 +245,7 @@ class FailureLinter {
     return {
       code,
       severity: "warning",
-      message: "members cannot all be placed",
+      message: "its VMs cannot all be placed",
       policies: minimal,
       vmIds: vmIds.slice(0, MAX_LISTED_VMS),
       lost: names,

@@ -204,7 +204,7 @@ class Rebalancer {
       inFlight: arenaReservations(context, arena, item),
       where: arena.where,
     });
-    if (refusal !== null) throw new TypeError(`a step of rebalancing does not fit: ${refusal.detail}`);
+    if (refusal !== null) throw new TypeError(`a rebalancing step does not fit: ${refusal.detail}`);
     const cells = arena.cells.slice(to * WIDTH, to * WIDTH + WIDTH);
     const own = item.pinning?.(to) ?? null;
     this.shiftLoad(item, from, to);

@@ -219,7 +219,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     if (thrown instanceof RoostError) return { outcome: errorOutcome(thrown), events: [], changes: [], repeated: false };
     if (isResourceExhaustion(thrown)) throw thrown;
     // The same text on all replicas, whatever the JavaScript engine says.
-    const outcome = errorOutcome(new RoostError({ kind: "internal", reason: `no ${type} looks like this command` }));
+    const outcome = errorOutcome(new RoostError({ kind: "internal", reason: `malformed ${type} command` }));
     return {
       outcome,
       events: [failureEvent(tx, type)],
@@ -239,7 +239,7 @@ function failureEvent(tx: Transaction, type: CommandType): Event {
   const { state, envelope, index, term } = tx;
   const eventTx = new Transaction(state, envelope, { index, term });
   const name = state.nodes.get(envelope.origin)?.name ?? envelope.origin;
-  eventTx.emit("command.failed", envelope.origin, name, `${type} of ${name} could not be applied, and was refused`, envelope.origin);
+  eventTx.emit("command.failed", envelope.origin, name, `${type} from ${name} could not be applied and was rejected`, envelope.origin);
   return eventTx.events[0] as Event;
 }
 

@@ -58,13 +58,13 @@ export function authorizeProposal(view: View, { origin, actor, requestId, atMs, 
   // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/authorize-sender.ts).
   if (command.type === "cluster.recover") return null;
   if (NODE_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) {
-    if (hasLongId({ requestId, command })) return invalid("command", `expected ids of at most ${MAX_ID_LENGTH} characters`);
+    if (hasLongId({ requestId, command })) return invalid("command", `IDs can be at most ${MAX_ID_LENGTH} characters long`);
     // The time goes into rows and events, and every client formats it as a date.
     if (clusterLevel(view) >= LEVEL_5 && !(atMs >= 0 && atMs <= MAX_TIMESTAMP_MS))
       return invalid("command", "expected a time between the years 1970 and 9999");
     return null;
   }
-  return voterRequiredError(view, origin, "it reports for itself and changes nothing else");
+  return voterRequiredError(view, origin, "it can only report its own status");
 }
 
 /**
@@ -74,8 +74,8 @@ export function authorizeProposal(view: View, { origin, actor, requestId, atMs, 
 export function voterRequiredError(view: View, nodeId: string, why: string): RoostError {
   const names = formatList(listVoters(view).map(({ name, apiAddress }) => `${name} (${apiAddress})`));
   return new RoostError(
-    { kind: "precondition", reason: `node ${view.nodes.get(nodeId)?.name ?? nodeId} does not vote: ${why}`, elsewhere: true },
-    `from here, \`roost login\` asks for a user's name and password and then calls ${names}; or run \`roost context issue --out FILE\` there, and use that file here: --context FILE`,
+    { kind: "precondition", reason: `node ${view.nodes.get(nodeId)?.name ?? nodeId} is not a voter: ${why}`, elsewhere: true },
+    `log in with \`roost login\` to send requests to ${names}; or run \`roost context issue --out FILE\` there and pass \`--context FILE\` here`,
   );
 }
 

@@ -4,6 +4,7 @@
  */
 import { invalid, RoostError } from "../base/errors.ts";
 import { decodeValue, encodeValue, exceedsDepth } from "../base/value-codec.ts";
+import { formatBytes } from "../base/units.ts";
 import { validateCommand, type Envelope } from "./commands.ts";
 import { newerVersionError } from "./feature-levels.ts";
 import { type PackedResult, unpackResult } from "./requests/deduplication.ts";
@@ -25,14 +26,14 @@ export const MAX_COMMAND_BYTES = 6 * 2 ** 20;
 /** @throws RoostError `invalid` for a command that does not match its type, or that no node could read or send */
 export function encodeEnvelope(envelope: Envelope): Uint8Array {
   const violation = validateCommand(envelope.command);
-  if (violation !== null) throw invalid("command", `is no ${envelope.command.type}: ${violation}`);
-  if (exceedsDepth(envelope, MAX_COMMAND_DEPTH)) throw invalid("command", `is more than ${MAX_COMMAND_DEPTH} lists and objects deep`);
+  if (violation !== null) throw invalid("command", `malformed ${envelope.command.type}: ${violation}`);
+  if (exceedsDepth(envelope, MAX_COMMAND_DEPTH)) throw invalid("command", `nested more than ${MAX_COMMAND_DEPTH} levels deep`);
   const bytes = encodeValue(envelope);
   if (bytes.length > MAX_COMMAND_BYTES)
     throw invalid(
       "command",
-      `takes ${bytes.length} bytes in the log, more than ${MAX_COMMAND_BYTES}`,
-      "ask for it in several smaller requests",
+      `too large (${formatBytes(bytes.length)}; the limit is ${formatBytes(MAX_COMMAND_BYTES)})`,
+      "split it into smaller requests",
     );
   return bytes;
 }
@@ -42,7 +43,7 @@ export function decodeEnvelope(bytes: Uint8Array): Envelope {
   let value: unknown;
   try {
     value = decodeValue(bytes);
-    if (exceedsDepth(value, MAX_COMMAND_DEPTH)) throw new Error(`more than ${MAX_COMMAND_DEPTH} lists and objects deep`);
+    if (exceedsDepth(value, MAX_COMMAND_DEPTH)) throw new Error(`nested more than ${MAX_COMMAND_DEPTH} levels deep`);
   } catch (thrown) {
     throw new RoostError({ kind: "damaged", what: "a command in the log" }, undefined, { cause: thrown });
   }
@@ -77,7 +78,7 @@ export function decodeCheckpointHeader(bytes: Uint8Array): Position {
     throw new RoostError({ kind: "damaged", what: "a checkpoint" });
   const { format, ...position } = head;
   if (format !== CHECKPOINT_FORMAT)
-    throw new RoostError({ kind: "unsupported", what: `checkpoint format ${format}` }, "it was written by a newer roost: use that one");
+    throw new RoostError({ kind: "unsupported", what: `checkpoint format ${format}` }, "use the newer version of roost that wrote it");
   return position;
 }
 
@@ -164,7 +165,7 @@ function decodeOrThrow<T>(read: () => T): T {
   try {
     return read();
   } catch (thrown) {
-    if (thrown instanceof UnknownTableError) throw newerVersionError(`a checkpoint, with a table ${thrown.message}`);
+    if (thrown instanceof UnknownTableError) throw newerVersionError(`a checkpoint with table ${thrown.message}`);
     throw new RoostError({ kind: "damaged", what: "a checkpoint" }, undefined, { cause: thrown });
   }
 }

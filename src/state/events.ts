@@ -104,8 +104,8 @@ export class EventRing implements TableRows<EventRow> {
   since(revision: number, limit: number): Event[] {
     if (revision !== 0 && revision < this.from) {
       throw new RoostError(
-        { kind: "precondition", reason: `revision ${revision} is compacted: events are kept from revision ${this.from} on` },
-        `begin at ${this.from}, and list the objects once to know their state (setting state.eventsKept)`,
+        { kind: "precondition", reason: `revision ${revision} has been compacted; the oldest retained event is at revision ${this.from}` },
+        `list the objects again and watch from revision ${this.from}; raise state.eventsKept to retain more events`,
       );
     }
     const found: Event[] = [];

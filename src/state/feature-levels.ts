@@ -40,11 +40,11 @@ export function checkFeatureLevel(view: View, level: number, what: string): Roos
   return new RoostError(
     {
       kind: "precondition",
-      reason: `${what} needs level ${level}, the cluster is at level ${clusterLevel(view)}${names === "" ? "" : `: ${names} cannot do more`}`,
+      reason: `${what} requires feature level ${level}, but the cluster is at level ${clusterLevel(view)}${names === "" ? "" : ` because of ${names}`}`,
     },
     nodes.length === 0
-      ? "the level is raised within seconds; try again"
-      : `upgrade roost on ${names}; the level is raised when all nodes have it`,
+      ? "try again in a few seconds, once the level has been raised"
+      : `upgrade roost on ${names}; the level rises automatically once all nodes support it`,
   );
 }
 
@@ -52,13 +52,13 @@ export function checkFeatureLevel(view: View, level: number, what: string): Roos
 export function checkProgramLevel(programLevel: number, level: number): { reason: string; hint: string } | null {
   if (programLevel < level)
     return {
-      reason: `it can apply level ${programLevel}, and the cluster is at level ${level}`,
-      hint: "nodes cannot go back to it any more",
+      reason: `it supports feature level ${programLevel}, but the cluster is at level ${level}`,
+      hint: "use a newer version; nodes can no longer be downgraded to this one",
     };
   if (programLevel > level + 1)
     return {
-      reason: `it is of level ${programLevel}, and the cluster is at level ${level}: one version was left out`,
-      hint: `first upgrade all nodes to a version of level ${level + 1}`,
+      reason: `it has feature level ${programLevel} and the cluster is at level ${level}, and upgrades cannot skip a level`,
+      hint: `first upgrade all nodes to a version with feature level ${level + 1}`,
     };
   return null;
 }
@@ -70,19 +70,19 @@ export function checkProgramLevel(programLevel: number, level: number): { reason
 export function requireSupportedLevel(cluster: { level?: number } | null, what: string): void {
   if (cluster === null) return;
   const { level = 1 } = cluster;
-  if (level > PROGRAM_LEVEL) throw newerVersionError(`${what}, of level ${level}`);
+  if (level > PROGRAM_LEVEL) throw newerVersionError(`${what} at feature level ${level}`);
   if (level < MIN_LEVEL)
     throw new RoostError(
-      { kind: "unsupported", what: `${what} is at feature level ${level}, and this roost needs level ${MIN_LEVEL} or later; reading it` },
-      `nothing is damaged: upgrade the cluster with a roost of level ${MIN_LEVEL} first, then back it up and restore it with this one`,
+      { kind: "unsupported", what: `${what} at feature level ${level} (this version of roost requires level ${MIN_LEVEL} or later)` },
+      `the data is intact; upgrade the cluster to a version with feature level ${MIN_LEVEL}, then back it up and restore it with this version`,
     );
 }
 
 /** The data are not damaged and must not be called so, because the advice for damaged data is to delete them. */
 export function newerVersionError(what: string): RoostError {
   return new RoostError(
-    { kind: "unsupported", what: `${what}, was written by a newer roost; to read it with this one (level ${PROGRAM_LEVEL})` },
-    "nothing is damaged: use the version of roost that wrote it, which the other nodes run",
+    { kind: "unsupported", what: `${what} (it was written by a newer roost; this version supports level ${PROGRAM_LEVEL})` },
+    "the data is intact; install the version of roost that wrote it, as on the other nodes",
   );
 }
 
@@ -91,8 +91,8 @@ export function unknownCommandError(type: string, index: number): RoostError {
   return new RoostError(
     {
       kind: "unsupported",
-      what: `command ${JSON.stringify(type)} at index ${index} of the log: this roost (level ${PROGRAM_LEVEL}) is too old for the cluster; it`,
+      what: `command ${JSON.stringify(type)} at log index ${index} (this roost has feature level ${PROGRAM_LEVEL} and is too old for the cluster)`,
     },
-    "install the version of roost that the other nodes run and start this node again: it goes on where it stopped",
+    "install the same version of roost as on the other nodes and restart this node; it will resume where it stopped",
   );
 }

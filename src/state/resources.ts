@@ -40,7 +40,7 @@ export function createResource(tx: Transaction, { kind: name, spec }: Pick<Comma
     throw new RoostError({ kind: "exists", what: kindNoun(kind), name: spec.name });
   if (others.length >= kind.limit)
     throw new RoostError(
-      { kind: "exhausted", reason: `the limit of ${kind.limit} ${kindPluralNoun(kind)} is reached` },
+      { kind: "exhausted", reason: `${kindNoun(kind)} limit reached (${kind.limit})` },
       `delete one with \`roost ${kind.name} delete NAME\``,
     );
   kind.checkConflicts?.(spec, tx.state, undefined);
@@ -97,7 +97,7 @@ function requireRow(tx: Transaction, kind: ResourceKind, key: string, ifRevision
   if (ifRevision === undefined || ifRevision === revision) return row;
   throw new RoostError(
     { kind: "conflict", reason: `${kindNoun(kind)} ${qualifiedName(row)} is at revision ${revision}, not ${ifRevision}` },
-    "someone else has changed it; read it again and retry",
+    "someone else changed it; reload it and try again",
   );
 }
 

@@ -1,4 +1,5 @@
 /** Shows the pools of slots to people: which jobs hold slots, which ones wait and in what order, and for about how long. Pure. */
+import { formatCount } from "../base/text/plural.ts";
 import { parseLimitKey } from "../model/task/limit-settings.ts";
 import { computeConnection, findJobConnection, isSlotFree, getSlotPool, getJobSlot, type Connection } from "../model/task/limits.ts";
 import { JOBS } from "../model/task/definitions.ts";
@@ -103,19 +104,19 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
   const pools = listSlotPools(view, atMs);
   return task.jobs.map((job) => {
     const base = { path: job.path, job: job.name, state: job.state, pool: null, place: 0, expectedMs: -1 };
-    if (JOBS[job.name].takes === "none") return { ...base, why: "it takes no slot" };
+    if (JOBS[job.name].takes === "none") return { ...base, why: "it does not need a slot" };
     const target = getJobTarget(view.vms.get(task.object.id), task, job);
     const node = view.nodes.get(target?.nodeId ?? "") ?? view.nodes.get(job.nodeId ?? "");
     if (FINISHED_STATES.has(task.state)) return { ...base, why: `the task is ${task.state}` };
-    if (node === undefined) return { ...base, why: "which node, and so which pool, is known once it has a place" };
+    if (node === undefined) return { ...base, why: "its node and slot pool are unknown until the VM is placed" };
     const connection = findJobConnection(task, job, node);
     if (connection === null) return { ...base, why: `${node.name} has no ${JOBS[job.name].pool} ${task.connection ?? ""}` };
     const slot = getJobSlot(view.cluster, task, job, connection);
-    if (slot === null || slot.size === null) return { ...base, why: "openSession.faststatechanges: it waits for no slot" };
+    if (slot === null || slot.size === null) return { ...base, why: "it does not need a slot (openSession.faststatechanges)" };
     const pool = pools.find(({ key }) => key === slot.key) ?? poolView(view, connection, task.vdc);
     if (isDispatched(job)) return { ...base, pool, why: "it holds a slot" };
     const place = pool.waiting.findIndex((one) => one.taskId === task.id && one.path === job.path) + 1;
-    if (place === 0) return { ...base, pool, why: "its turn in the task has not come" };
+    if (place === 0) return { ...base, pool, why: "it is waiting for earlier jobs in the task" };
     const free = isSlotFree(slot, (key) => view.slots.get(key) ?? 0);
     const meanMs = meanDurationMs(view, job, node.id);
     const expectedMs = free ? 0 : meanMs === null ? -1 : Math.round((meanMs * place) / pool.limit);
@@ -124,7 +125,7 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
       pool,
       place,
       expectedMs,
-      why: free ? "a slot is free: it is about to be sent" : `${pool.holders.length} of ${pool.limit} slots are taken`,
+      why: free ? "a slot is free, so it is about to start" : `${pool.holders.length} of ${formatCount(pool.limit, "slot")} in use`,
     };
   });
 }
@@ -139,8 +140,8 @@ function poolView(view: View, connection: Connection, vdc: string): PoolView {
   const capped = sessions !== null && sessions < wished;
   const name = pool === "compute" ? (view.nodes.get(id)?.name ?? id) : id;
   const why = capped
-    ? `the driver ${driver} allows for ${sessions} (${setting} is ${wished})`
-    : `${setting}${byVdc ? ", for each vdc" : recovery === true ? ", for recoveries" : ""}`;
+    ? `the ${driver} driver allows ${sessions} (${setting} is ${wished})`
+    : `${setting}${byVdc ? ", per vdc" : recovery === true ? ", for failovers" : ""}`;
   return { key, kind: pool, connection: name, vdc: byVdc ? vdc : "", limit: size, why, holders: [], waiting: [] };
 }
 

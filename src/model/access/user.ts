@@ -86,7 +86,7 @@ export const USER_LIMITS = {
 } as const;
 
 const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$/;
-export const USER_NAME_RULE = "1 to 64 letters, digits, dots, dashes, underscores and @, beginning with a letter or digit";
+export const USER_NAME_RULE = "1 to 64 letters, digits, dots, dashes, underscores or @, starting with a letter or digit";
 
 /** Root on a node is `root@NODE` without being a user of the cluster. */
 const ROOT_PREFIX = "root@";

@@ -46,7 +46,7 @@ export function stateBackupProblems(view: View, nowMs: number): Problem[] {
   if (rows.length === 0 || everyMs === 0) return [];
   const lastMs = latestStateBackup(view)?.last?.atMs;
   if (lastMs !== undefined && nowMs - lastMs < OVERDUE_INTERVALS * everyMs) return [];
-  const age = lastMs === undefined ? "there is none yet" : `the newest is ${formatDuration(nowMs - lastMs)} old`;
+  const age = lastMs === undefined ? "no backup has been made yet" : `the latest backup is ${formatDuration(nowMs - lastMs)} old`;
   const why = rows.flatMap(({ nodeId, problem }) =>
     problem === undefined ? [] : [`${view.nodes.get(nodeId)?.name ?? nodeId}: ${problem}`],
   );
@@ -55,9 +55,9 @@ export function stateBackupProblems(view: View, nowMs: number): Problem[] {
       code: "backup",
       severity: "error",
       where: "cluster",
-      subject: "backups of its state",
+      subject: "state backups",
       what: [age, ...why].join("; "),
-      do: "repair the destination for state backups (--backup-to); meanwhile: roost state backup FILE",
+      do: "fix the backup destination (`--backup-to`); until then, back up manually with `roost state backup FILE`",
     },
   ];
 }

@@ -45,7 +45,7 @@ export function checkRank(text: string): CheckResult {
 
 /** The fault on one line, with its place: `"cpus >" at 7: a value is missing`. */
 export function formatExpressionError(text: string, error: ExpressionError): string {
-  return `${JSON.stringify(text)} at ${error.at + 1}: ${error.message}`;
+  return `${JSON.stringify(text)} at column ${error.at + 1}: ${error.message}`;
 }
 
 class TypeCheckError extends Error {
@@ -71,6 +71,8 @@ function checkExpression(text: string, wanted: ValueType, names: Readonly<Record
 }
 
 /** Labels and the values of probes are texts. Compared with a number, they count as numbers if they can be read as such. */
+const TYPE_NAMES: Readonly<Record<ValueType, string>> = { truth: "condition", number: "number", text: "string" };
+
 function inferType(expression: Expression, names: Readonly<Record<string, ValueType>>): ValueType {
   switch (expression.kind) {
     case "number":
@@ -82,20 +84,20 @@ function inferType(expression: Expression, names: Readonly<Record<string, ValueT
       const type = Object.hasOwn(names, expression.name) ? names[expression.name] : undefined;
       if (type !== undefined) return type;
       const known = Object.hasOwn(LOAD_VALUES, expression.name)
-        ? `${expression.name} changes with every placement and is for rank only`
-        : `nothing is named ${expression.name}${didYouMean(expression.name, Object.keys(names))}; there are ${Object.keys(names).join(", ")}, label.NAME and probe.NAME`;
+        ? `${expression.name} changes with every placement, so it can only be used in rank`
+        : `unknown name ${expression.name}${didYouMean(expression.name, Object.keys(names))}; valid names: ${Object.keys(names).join(", ")}, label.NAME and probe.NAME`;
       throw new TypeCheckError(expression.at, known);
     }
     case "not":
-      expectType(expression.of, "truth", names, "! goes with a condition");
+      expectType(expression.of, "truth", names, "! requires a condition");
       return "truth";
     case "minus":
-      expectType(expression.of, "number", names, "- goes with a number");
+      expectType(expression.of, "number", names, "- requires a number");
       return "number";
     case "and":
     case "or":
-      expectType(expression.left, "truth", names, `${expression.kind} goes with conditions`);
-      expectType(expression.right, "truth", names, `${expression.kind} goes with conditions`);
+      expectType(expression.left, "truth", names, `${expression.kind} requires conditions`);
+      expectType(expression.right, "truth", names, `${expression.kind} requires conditions`);
       return "truth";
     case "=":
     case "!=":
@@ -107,18 +109,18 @@ function inferType(expression: Expression, names: Readonly<Record<string, ValueT
       const right = inferType(expression.right, names);
       const label = isDynamicValue(expression.left) || isDynamicValue(expression.right);
       if (left !== right && !(label && left !== "truth" && right !== "truth")) {
-        throw new TypeCheckError(expression.at, `${expression.kind} compares a ${left} with a ${right}`);
+        throw new TypeCheckError(expression.at, `${expression.kind} cannot compare a ${TYPE_NAMES[left]} with a ${TYPE_NAMES[right]}`);
       }
       if (left === "truth" && expression.kind !== "=" && expression.kind !== "!=")
-        throw new TypeCheckError(expression.at, `${expression.kind} needs numbers or texts`);
+        throw new TypeCheckError(expression.at, `${expression.kind} requires numbers or strings`);
       return "truth";
     }
     case "+":
     case "-":
     case "*":
     case "/":
-      expectType(expression.left, "number", names, `${expression.kind} goes with numbers`);
-      expectType(expression.right, "number", names, `${expression.kind} goes with numbers`);
+      expectType(expression.left, "number", names, `${expression.kind} requires numbers`);
+      expectType(expression.right, "number", names, `${expression.kind} requires numbers`);
       return "number";
   }
 }
@@ -126,7 +128,7 @@ function inferType(expression: Expression, names: Readonly<Record<string, ValueT
 function expectType(expression: Expression, wanted: ValueType, names: Readonly<Record<string, ValueType>>, otherwise: string): void {
   const found = inferType(expression, names);
   if (found !== wanted && !(wanted === "number" && isDynamicValue(expression)))
-    throw new TypeCheckError(expression.at, `${otherwise}, this is a ${found}`);
+    throw new TypeCheckError(expression.at, `${otherwise}, not a ${TYPE_NAMES[found]}`);
 }
 
 /** `label.rack` is a label, `probe.GPUS` a value that a probe printed. Null for the names in the lists above. */

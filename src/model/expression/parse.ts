@@ -52,7 +52,7 @@ class ParseError extends Error {
 
 export function parseExpression(text: string): ParseResult {
   if (text.length > MAX_EXPRESSION_LENGTH)
-    return { ok: false, fault: { at: MAX_EXPRESSION_LENGTH, message: `is longer than ${MAX_EXPRESSION_LENGTH} characters` } };
+    return { ok: false, fault: { at: MAX_EXPRESSION_LENGTH, message: `the expression is longer than ${MAX_EXPRESSION_LENGTH} characters` } };
   try {
     return { ok: true, expression: new Parser(tokenize(text)).parse() };
   } catch (problem) {
@@ -71,7 +71,7 @@ function tokenize(text: string): Token[] {
     if (match === null)
       throw new ParseError(
         start,
-        text[start] === '"' || text[start] === "'" ? "the text in quotes has no end" : `${text[start]} means nothing here`,
+        text[start] === '"' || text[start] === "'" ? "unterminated string" : `unexpected character ${text[start]}`,
       );
     const [, number, double, single, name, sign] = match;
     const quoted = double ?? single;
@@ -102,12 +102,12 @@ class Parser {
   parse(): Expression {
     const found = this.or();
     const rest = this.peek();
-    if (rest.kind !== "end") throw new ParseError(rest.at, `${rest.text} is not expected here; & or | between conditions?`);
+    if (rest.kind !== "end") throw new ParseError(rest.at, `unexpected ${rest.text}; join conditions with & or |`);
     return found;
   }
 
   private or(): Expression {
-    if (++this.depth > MAX_DEPTH) throw new ParseError(this.peek().at, `nests deeper than ${MAX_DEPTH}`);
+    if (++this.depth > MAX_DEPTH) throw new ParseError(this.peek().at, `nested more than ${MAX_DEPTH} levels deep`);
     let left = this.and();
     for (let at = this.accept("|"); at !== -1; at = this.accept("|")) left = { kind: "or", left, right: this.and(), at };
     this.depth--;
@@ -123,7 +123,7 @@ class Parser {
   private not(): Expression {
     const at = this.accept("!");
     if (at === -1) return this.compare();
-    if (++this.depth > MAX_DEPTH) throw new ParseError(at, `nests deeper than ${MAX_DEPTH}`);
+    if (++this.depth > MAX_DEPTH) throw new ParseError(at, `nested more than ${MAX_DEPTH} levels deep`);
     const of = this.not();
     this.depth--;
     return { kind: "not", of, at };
@@ -166,17 +166,17 @@ class Parser {
       return { kind: "name", name: token.text, at: token.at };
     }
     if (token.text === "-") {
-      if (++this.depth > MAX_DEPTH) throw new ParseError(token.at, `nests deeper than ${MAX_DEPTH}`);
+      if (++this.depth > MAX_DEPTH) throw new ParseError(token.at, `nested more than ${MAX_DEPTH} levels deep`);
       const of = this.unary();
       this.depth--;
       return { kind: "minus", of, at: token.at };
     }
     if (token.text === "(" && token.kind === "sign") {
       const inner = this.or();
-      if (this.accept(")") === -1) throw new ParseError(this.peek().at, "a ) is missing here");
+      if (this.accept(")") === -1) throw new ParseError(this.peek().at, "missing closing parenthesis");
       return inner;
     }
-    throw new ParseError(token.at, `a value is missing before ${token.text}`);
+    throw new ParseError(token.at, `expected a value before ${token.text}`);
   }
 
   private acceptAny<T extends string>(signs: readonly T[]): { text: T; at: number } | null {

@@ -54,7 +54,7 @@ export function validateFenceOptions({ agent, options, secrets }: Device): Viola
     const plain = name.replaceAll("-", "_");
     if (!known.includes(plain))
       return [
-        { field, message: `is not one of the options that ${agent} may get${didYouMean(plain, known)}; it gets ${known.join(", ")}` },
+        { field, message: `not an allowed option for ${agent}${didYouMean(plain, known)}; allowed options: ${known.join(", ")}` },
       ];
     const isGood = FREE_TEXT_OPTIONS.has(plain) || (NAME_OPTIONS.has(plain) ? NAME_PATTERN : SINGLE_WORD).test(value);
     return isGood
@@ -62,7 +62,7 @@ export function validateFenceOptions({ agent, options, secrets }: Device): Viola
       : [
           {
             field,
-            message: `expected ${NAME_OPTIONS.has(plain) ? "a name" : "one word"} without quotes and signs of a shell, and no dash in front`,
+            message: `expected ${NAME_OPTIONS.has(plain) ? "a name" : "one word"} without quotes, shell metacharacters or a leading dash`,
           },
         ];
   });

@@ -1,6 +1,7 @@
 /** Power fencing configuration and progress. Stored apart from the node row, which is copied into histories and exports. */
 import { objectSchema, number, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Violation } from "../../base/errors.ts";
+import { formatDurationExact } from "../../base/units.ts";
 import { parseSealed } from "../cluster/keyring.ts";
 
 /** One power device of a node, as an operator configured it. */
@@ -103,7 +104,7 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
   const violations: Violation[] = [];
   const { name, level, agent, options, secrets, timeoutMs } = device;
   if (!/^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(name))
-    violations.push({ field: "device", message: "expected 1 to 63 lower-case letters, digits and dashes, with no dash at either end" });
+    violations.push({ field: "device", message: "expected 1 to 63 lowercase letters, digits or dashes, not starting or ending with a dash" });
   if (!Number.isInteger(level) || level < 1 || level > FENCING_LIMITS.levels)
     violations.push({ field: "level", message: `expected 1 to ${FENCING_LIMITS.levels}` });
   if (agent !== REDFISH && !AGENT_PATTERN.test(agent))
@@ -114,24 +115,24 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
   if (timeoutMs < FENCING_LIMITS.timeoutMinMs || timeoutMs > FENCING_LIMITS.timeoutMaxMs)
     violations.push({
       field: "timeout_ms",
-      message: `expected ${FENCING_LIMITS.timeoutMinMs} to ${FENCING_LIMITS.timeoutMaxMs} ms, not ${timeoutMs}`,
+      message: `expected a duration from ${formatDurationExact(FENCING_LIMITS.timeoutMinMs)} to ${formatDurationExact(FENCING_LIMITS.timeoutMaxMs)}`,
     });
   const all = [...Object.entries(options), ...Object.entries(secrets)];
-  if (all.length > FENCING_LIMITS.options) violations.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options}` });
+  if (all.length > FENCING_LIMITS.options) violations.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options} options` });
   for (const [key, value] of all) {
     const field = `options.${key.slice(0, 64)}`;
-    if (!OPTION_PATTERN.test(key)) violations.push({ field, message: "expected a name of letters, digits, dashes and underscores" });
-    else if (RESERVED_OPTIONS.has(key)) violations.push({ field, message: "is what roost says itself" });
-    else if (key.endsWith("_script")) violations.push({ field, message: "would run a program of the node's: not supported" });
+    if (!OPTION_PATTERN.test(key)) violations.push({ field, message: "option names can only contain letters, digits, dashes and underscores" });
+    else if (RESERVED_OPTIONS.has(key)) violations.push({ field, message: "this option is set by roost and cannot be overridden" });
+    else if (key.endsWith("_script")) violations.push({ field, message: "options that run a script on the node are not supported" });
     else if (value.length > FENCING_LIMITS.optionLength * (parseSealed(value) === null ? 1 : SEALED_SIZE_FACTOR))
-      violations.push({ field, message: `is longer than ${FENCING_LIMITS.optionLength} characters` });
+      violations.push({ field, message: `expected at most ${FENCING_LIMITS.optionLength} characters` });
     // The agents' contract is one option on each line.
-    else if (/[\0\r\n]/.test(value) && agent !== REDFISH) violations.push({ field, message: "expected one line" });
+    else if (/[\0\r\n]/.test(value) && agent !== REDFISH) violations.push({ field, message: "expected a single line" });
   }
   for (const key of Object.keys(options)) {
-    if (Object.hasOwn(secrets, key)) violations.push({ field: `options.${key}`, message: "is given as a secret, too" });
+    if (Object.hasOwn(secrets, key)) violations.push({ field: `options.${key}`, message: "also specified as a secret" });
     else if (isSecretOption(key) && !key.endsWith("_script"))
-      violations.push({ field: `options.${key}`, message: "is a secret: command lines are seen by others; it goes into --secret-file" });
+      violations.push({ field: `options.${key}`, message: "pass this secret with `--secret-file`, because other users can see command lines" });
   }
   return violations;
 }

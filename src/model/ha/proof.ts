@@ -26,10 +26,10 @@ export const operatorProofSchema = objectSchema<Proof & { kind: "operator" }>({ 
 
 /** Why the node's claims cannot run out by time alone, as text for people; null if they can. */
 export function checkExpirable(node: Node): string | null {
-  if (node.leftOut !== undefined) return "it was left out by a recover or restore: only its hello, a fence or an operator accounts for it";
-  if (node.info === null) return "it never reported ready, so nothing is known of its guardian";
+  if (node.leftOut !== undefined) return "it was left out of a recovery or restore, so it must rejoin or be fenced first";
+  if (node.info === null) return "it has never reported in, so its guardian is unknown";
   if (node.info.keeperCannotKill === true)
-    return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill: failover waits for a power fence or an operator's confirmation`;
-  if (node.info.guardian === null) return "it has no guardian: only a release, a fence or an operator frees its VMs";
+    return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill, so failover requires power fencing or an operator's confirmation`;
+  if (node.info.guardian === null) return "it has no guardian, so failover requires power fencing or an operator's confirmation";
   return null;
 }

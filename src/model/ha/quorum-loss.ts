@@ -30,14 +30,14 @@ export function deadlineRules(view: View, nodeId: string): DeadlineRules | null 
 /** Why the VM is ended at its deadline on this node, and not frozen; null if it is frozen. */
 export function checkFreezable(view: View, vm: Vm, nodeId: string): string | null {
   const { onQuorumLoss } = vm.definition.ha;
-  if (onQuorumLoss === "kill") return "its on-quorum-loss is kill";
-  if (onQuorumLoss !== "freeze" && getSettings(view)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is kill";
+  if (onQuorumLoss === "kill") return "its on-quorum-loss is set to kill";
+  if (onQuorumLoss !== "freeze" && getSettings(view)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is set to kill";
   const node = view.nodes.get(nodeId);
   const name = node?.name ?? nodeId;
   if (node?.info?.actions?.includes("freeze") !== true) return `${name} cannot freeze VMs`;
   // The host would have to write its cache before the VM stands still, which may take longer than there is time.
   const cached = vm.definition.disks.find((disk) => !disk.readonly && isCached(view, disk));
-  return cached === undefined ? null : `the host caches its disk ${cached.target}: cache: none lets it freeze`;
+  return cached === undefined ? null : `its disk ${cached.target} uses the host's cache; set \`cache: none\` to allow freezing`;
 }
 
 function isCached(view: View, disk: DiskDefinition): boolean {

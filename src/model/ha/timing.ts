@@ -1,5 +1,6 @@
 /** Checks that an election and a watchdog timeout both fit into the lifetime of a claim. */
 import { formatList } from "../../base/text/format-list.ts";
+import { formatDurationExact } from "../../base/units.ts";
 import { isResponsive, type Node } from "../node/node.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
@@ -37,9 +38,9 @@ export function checkElectionTiming(view: View, settings: Settings): { reason: s
   const tickMs = Math.floor(budgetMs / maxElectionMs(1) / 10) * 10;
   return {
     reason:
-      `an election may last ${longestMs} ms on ${formatList(slow.map(({ name }) => name))}, and claims of ${settings["ha.claimMs"]} ms leave ${budgetMs} ms for it: ` +
-      "each death of a leader would end the HA VMs of all nodes",
-    todo: tickMs >= 10 ? `restart them one after the other: roost down, then roost up --raft-tick-ms ${tickMs}` : "give ha.claimMs more",
+      `an election can take ${formatDurationExact(longestMs)} on ${formatList(slow.map(({ name }) => name))}, but a claim of ${formatDurationExact(settings["ha.claimMs"])} allows only ${formatDurationExact(budgetMs)}, ` +
+      "so any leader failure would stop the HA-protected VMs on all nodes",
+    todo: tickMs >= 10 ? `restart these nodes one at a time with \`roost down\`, then \`roost up --raft-tick-ms ${tickMs}\`` : "increase ha.claimMs",
   };
 }
 
@@ -64,11 +65,11 @@ export function checkWatchdogTiming(view: View, settings: Settings): { reason: s
   const seconds = Math.floor(budgetMs / 1_000);
   return {
     reason:
-      `the watchdog takes ${longestMs} ms on ${formatList(slow.map(({ name }) => name).toSorted())}, and claims of ${settings["ha.claimMs"]} ms leave ${budgetMs} ms for it: ` +
-      "VMs under HA could not run there",
+      `the watchdog timeout is ${formatDurationExact(longestMs)} on ${formatList(slow.map(({ name }) => name).toSorted())}, but a claim of ${formatDurationExact(settings["ha.claimMs"])} allows only ${formatDurationExact(budgetMs)}, ` +
+      "so HA-protected VMs could not run there",
     todo:
       seconds >= 1
-        ? `drain these nodes one after the other, and there: roost down --all, wdctl --settimeout ${seconds}, roost up; for later boots: systemctl edit --full roost-watchdog`
-        : "give ha.claimMs more",
+        ? `drain these nodes one at a time, and on each run \`roost down --all\`, \`wdctl --settimeout ${seconds}\` and \`roost up\`; make it permanent with \`systemctl edit --full roost-watchdog\``
+        : "increase ha.claimMs",
   };
 }

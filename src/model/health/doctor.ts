@@ -4,7 +4,7 @@ import { formatList } from "../../base/text/format-list.ts";
 import { formatBytes } from "../../base/units.ts";
 import { validateFenceOptions } from "../ha/fence-options.ts";
 import { groupNicsByMac } from "../network/mac.ts";
-import { isResponsive, type Node, WEB_DOWN_PREFIX, type PoolStatus } from "../node/node.ts";
+import { isResponsive, isWebDownProblem, type Node, type PoolStatus } from "../node/node.ts";
 import { resumeAtMs } from "../storage/io-errors.ts";
 import { poolMountFindings } from "../storage/mount.ts";
 import { listPossibleNvramDisks } from "../storage/nvram.ts";
@@ -361,7 +361,7 @@ function fencingFindings(view: View): Finding[] {
 /** Nodes that cannot bind the port of the web UI and REST API. */
 function webFindings(view: View): Finding[] {
   return [...view.nodes.values()].flatMap((node): Finding[] => {
-    const problem = isResponsive(node) ? node.info?.problems?.find((text) => text.startsWith(WEB_DOWN_PREFIX)) : undefined;
+    const problem = isResponsive(node) ? node.info?.problems?.find(isWebDownProblem) : undefined;
     if (problem === undefined) return [];
     const [what = "", ...todo] = problem.replace(/^it /, "").split("; ");
     const then = "the agent starts listening as soon as the port is free";

@@ -1,7 +1,7 @@
 /** Checks a new or changed network against the other networks, the nodes and the leases. */
 import { invalid, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
-import { LEVEL_5 } from "../cluster/feature-level.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import type { Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
@@ -22,8 +22,8 @@ function checkOverlap(network: NewNetwork, view: View): void {
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
   throw precondition(
-    `${formatSubnet(network)} overlaps ${formatSubnet(other)}, which is network ${other.name}`,
-    (view.cluster?.level ?? 0) < LEVEL_5 ? "choose another --base, or a longer --prefix" : "choose another subnet",
+    `${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`,
+    "choose another subnet",
   );
 }
 
@@ -34,7 +34,7 @@ function checkNodeAddresses(network: NewNetwork, nodes: readonly Node[]): void {
       .map((address) => address.split(":")[0] ?? "")
       .find((host) => checkLeasable(network, host) === null);
     if (ip === undefined) continue;
-    throw precondition(`a VM would get ${ip}, which is the address of node ${name}`, "choose addresses that nobody else has");
+    throw precondition(`the addresses for VMs include ${ip}, which belongs to node ${name}`, "choose addresses that are not in use");
   }
 }
 
@@ -44,7 +44,7 @@ function checkSpaceForNodes(network: NewNetwork, before: NewNetwork, nodes: read
   const missing = nodeAddresses(before, hosts).size - nodeAddresses(network, hosts).size;
   if (missing <= 0) return;
   const field = network.fixed === undefined ? "size" : "fixed";
-  throw invalid(field, `expected ${missing} fewer at the end: each node needs an address in ${formatSubnet(network)}`);
+  throw invalid(field, `leave ${formatCount(missing, "more address", "more addresses")} free at the end of ${formatSubnet(network)}, because each node needs one`);
 }
 
 function checkLeases(network: NewNetwork, view: View): void {
@@ -55,6 +55,6 @@ function checkLeases(network: NewNetwork, view: View): void {
   const vms = lost.map(({ vmId, ip }) => `${view.vms.get(vmId)?.definition.name ?? vmId} (${ip})`);
   throw precondition(
     `${formatList(vms)} would lose an address in network ${network.name}`,
-    "keep these addresses with their MAC addresses, or take the NICs out first",
+    "keep these IP and MAC addresses, or remove the NICs first",
   );
 }

@@ -60,11 +60,11 @@ export function validateFirewall({ name, vms, labels, allow }: Firewall): Violat
   const violations: Violation[] = validateLabels(labels, "labels");
   if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (vms.length === 0 && Object.keys(labels).length === 0)
-    violations.push({ field: "vms", message: "expected names of VMs, or labels that they have" });
+    violations.push({ field: "vms", message: "expected VM names or labels" });
   if (vms.length > LIMITS.vms)
-    violations.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; a label takes any number of VMs` });
+    violations.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; use a label to select more VMs` });
   if (allow.length > LIMITS.allow) violations.push({ field: "allow", message: `expected at most ${LIMITS.allow} rules` });
-  for (const [i, vm] of vms.entries()) if (!isValidName(vm)) violations.push({ field: `vms[${i}]`, message: "expected the name of a VM" });
+  for (const [i, vm] of vms.entries()) if (!isValidName(vm)) violations.push({ field: `vms[${i}]`, message: "expected a VM name" });
   for (const [i, rule] of allow.entries()) {
     if (parseFirewallRule(rule) !== null) continue;
     const message = `expected a rule such as tcp/80, tcp/22@10.0.0.0/8, udp/53@app=web or icmp, not ${JSON.stringify(rule.slice(0, 80))}`;

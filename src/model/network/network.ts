@@ -132,11 +132,11 @@ export function fixedRange(addresses: readonly FixedAddress[]): Required<Pick<Ne
 export function checkLeasable(network: NewNetwork, ip: string): string | null {
   const listed = network.fixed?.map((address) => address.ip);
   if (listed !== undefined)
-    return listed.includes(ip) ? null : `${ip} is not among the addresses of network ${network.name}: ${formatList(listed)}`;
+    return listed.includes(ip) ? null : `${ip} is not one of the addresses of network ${network.name} (${formatList(listed)})`;
   const { first, last } = leaseRange(network);
   const number = parseIp(ip) ?? -1;
   if (number >= first && number <= last) return null;
-  return `${ip} is not among the addresses of network ${network.name}, ${formatIp(first)} to ${formatIp(last)}`;
+  return `${ip} is outside the range of network ${network.name} (${formatIp(first)} to ${formatIp(last)})`;
 }
 
 export function findNetworkByName(view: Pick<View, "networks" | "networkIdByName">, name: string): Network | null {

@@ -40,7 +40,7 @@ export function findPortConflict(
   const isRoostPort = ({ apiAddress, peerAddress, state }: Pick<Node, "apiAddress" | "peerAddress" | "state">): boolean =>
     state !== "removed" && [port(apiAddress), port(peerAddress), webPort(port(apiAddress))].includes(forward.port);
   const use = forward.protocol === "tcp" && [...nodes].some(isRoostPort) ? "roost" : RESERVED_PORTS[formatPort(forward)];
-  return use === undefined ? null : `the nodes need ${formatPort(forward)} for ${use}`;
+  return use === undefined ? null : `${formatPort(forward)} is reserved on the nodes for ${use}`;
 }
 
 /** @param nodeAddresses `host:port` at which the nodes listen */
@@ -50,6 +50,6 @@ export function validatePortForward(forward: ForwardedPort, nodeAddresses: reado
   const isOfRoost = forward.protocol === "tcp" && nodeAddresses.some((address) => address.endsWith(`:${forward.port}`));
   const use = isOfRoost ? "roost" : RESERVED_PORTS[formatPort(forward)];
   if (use !== undefined)
-    violations.push({ field: "port", message: `the nodes need ${formatPort(forward)} for ${use}: choose another port` });
+    violations.push({ field: "port", message: `${formatPort(forward)} is reserved on the nodes for ${use}; choose another port` });
   return violations;
 }

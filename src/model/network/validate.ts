@@ -1,5 +1,6 @@
 /** What can be wrong with a network that is to be made. Fields are named as the API names them. Pure. */
 import type { Violation } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import { isValidName, NAME_RULE } from "../vm/validate.ts";
 import { isUnicastMac } from "./mac.ts";
 import { formatIp, parseIp } from "./ipv4.ts";
@@ -35,8 +36,8 @@ export function validateNetwork(network: NewNetwork): Violation[] {
 function validateFields({ name, base, size, prefix, mtu, fixed, lan, gateway, dns = [] }: NewNetwork, expect: Expect): void {
   expect(isValidName(name), "name", `expected ${NAME_RULE}`);
   validateIp(base, "base", expect);
-  expect(isInRange(size, 1, Infinity), "size", "expected a number of addresses from 1");
-  const ofLan = lan === undefined ? "" : ", as the LAN has them: 24 for the netmask 255.255.255.0";
+  expect(isInRange(size, 1, Infinity), "size", "expected at least 1 address");
+  const ofLan = lan === undefined ? "" : ", matching the LAN (24 for netmask 255.255.255.0)";
   expect(isInRange(prefix, PREFIX_LENGTH.shortest, PREFIX_LENGTH.longest), "prefix", `expected 8 to 30 bits${ofLan}`);
   expect(isInRange(mtu, MTU.min, MTU.max), "mtu", `expected ${MTU.min} to ${MTU.max} bytes`);
   if (gateway !== undefined) validateIp(gateway, "gateway", expect);
@@ -45,18 +46,18 @@ function validateFields({ name, base, size, prefix, mtu, fixed, lan, gateway, dn
   if (fixed !== undefined) validateFixed(fixed, expect);
   if (lan === undefined) return;
   const isOwners = isBridgeName(lan.bridge) && !isNetworkBridge(lan.bridge);
-  expect(isOwners, "hostBridge", `expected a bridge that you made on the nodes, such as br0, not ${quote(lan.bridge)}`);
+  expect(isOwners, "hostBridge", `expected an existing bridge on the nodes, such as br0, not ${quote(lan.bridge)}`);
   expect(isInRange(lan.vlan ?? 1, 1, LIMITS.vlan), "vlan", `expected 1 to ${LIMITS.vlan}`);
 }
 
 function validateFixed(fixed: readonly FixedAddress[], expect: Expect): void {
-  if (fixed.length > LIMITS.fixed) return expect(false, "fixed", `expected at most ${LIMITS.fixed} addresses; a range takes more`);
+  if (fixed.length > LIMITS.fixed) return expect(false, "fixed", `expected at most ${LIMITS.fixed} addresses; use a range for more`);
   const seen = new Set<string>();
   for (const { ip, mac = ipToMac(ip) } of fixed) {
     validateIp(ip, "fixed", expect);
     expect(isUnicastMac(mac), "fixed", `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
     if (parseIp(ip) === null) continue;
-    expect(!seen.has(ip) && !seen.has(mac), "fixed", `${quote(seen.has(ip) ? ip : mac)} is in the list twice`);
+    expect(!seen.has(ip) && !seen.has(mac), "fixed", `${quote(seen.has(ip) ? ip : mac)} is listed twice`);
     seen.add(ip).add(mac);
   }
 }
@@ -65,9 +66,9 @@ function validateRange(network: NewNetwork, expect: Expect): void {
   const { first, last } = leaseRange(network);
   // The broadcast address is at the end. Where roost routes, the gateway and one address for a node are before it.
   const highest = subnetRange(network).last - (network.lan === undefined ? 3 : 1);
-  const subnet = `a subnet ${formatSubnet(network)}`;
-  if (network.fixed === undefined) expect(last <= highest, "size", `${subnet} has room for ${Math.max(0, highest - first + 1)}`);
-  else expect(last <= highest, "fixed", `${subnet} has addresses for VMs up to ${formatIp(highest)}, not ${formatIp(last)}`);
+  const subnet = `subnet ${formatSubnet(network)}`;
+  if (network.fixed === undefined) expect(last <= highest, "size", `${subnet} only has ${formatCount(Math.max(0, highest - first + 1), "address", "addresses")} available for VMs`);
+  else expect(last <= highest, "fixed", `${formatIp(last)} is out of range; the last address for VMs in ${subnet} is ${formatIp(highest)}`);
 }
 
 function validateGateway(network: NewNetwork, expect: Expect): void {
@@ -76,11 +77,11 @@ function validateGateway(network: NewNetwork, expect: Expect): void {
   const ip = parseIp(gateway) ?? 0;
   const { first, last } = subnetRange(network);
   expect(ip > first && ip < last, "gateway", `expected an address in ${formatSubnet(network)}, not ${gateway}`);
-  expect(checkLeasable(network, gateway) !== null, "gateway", `a VM would get ${gateway}, too: leave it out of the VMs' addresses`);
+  expect(checkLeasable(network, gateway) !== null, "gateway", `${gateway} could be assigned to a VM; exclude it from the VMs' addresses`);
   if (network.lan !== undefined) return;
   const isOfNodes = ip > leaseRange(network).last && ip < last - 1;
-  expect(!isOfNodes, "gateway", `${gateway} is kept for a node: expected an address before those of the VMs, or ${formatIp(last - 1)}`);
-  expect(network.dns?.includes(gateway) !== true, "dns", `VMs ask ${gateway} in any case: expected the servers that it asks in turn`);
+  expect(!isOfNodes, "gateway", `${gateway} is reserved for a node; use an address below the VMs' range, or ${formatIp(last - 1)}`);
+  expect(network.dns?.includes(gateway) !== true, "dns", `VMs already use ${gateway} for DNS; list only the upstream servers`);
 }
 
 function validateIp(text: string, field: string, expect: Expect): void {

@@ -59,15 +59,15 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_DATA",
     initial: "/var/lib/roost",
     expected: "an absolute path",
-    about: "Folder for everything that the node writes: identity, state, logs, the local socket.",
+    about: "Directory for the node's data: identity, state, logs and the local socket.",
     valid: (text) => text.startsWith("/"),
   },
   name: {
     flag: "--name <name>",
     env: "ROOST_NAME",
     initial: "",
-    expected: "lower-case letters, digits and dashes",
-    about: "Name of the node; the host's name if not given. It cannot be changed later.",
+    expected: "lowercase letters, digits and dashes",
+    about: "Name of the node. Defaults to the hostname and cannot be changed later.",
     valid: isLabel,
   },
   listen: {
@@ -75,7 +75,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_LISTEN",
     initial: `0.0.0.0:${DEFAULT_API_PORT}`,
     expected: "an address, with or without a port",
-    about: `Address of the API (TLS); other nodes use the port after it. Default port ${DEFAULT_API_PORT}.`,
+    about: `Address that the API listens on (TLS). The default port is ${DEFAULT_API_PORT}; traffic between nodes uses the next port.`,
     valid: isHost,
   },
   advertise: {
@@ -83,14 +83,14 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_ADVERTISE",
     initial: "",
     expected: "an address, with or without a port",
-    about: "Address under which other nodes reach this one; that of listen if not given, or the host's main address if that is 0.0.0.0.",
+    about: "Address that other nodes use to reach this one. Defaults to the listen address, or to the host's primary address if that is 0.0.0.0.",
     valid: isHost,
   },
   zone: {
     flag: "--zone <zone>",
     env: "ROOST_ZONE",
     initial: "",
-    expected: "lower-case letters, digits and dashes",
+    expected: "lowercase letters, digits and dashes",
     about: "Availability zone of the first node. A joining node gets its zone from the join token.",
     valid: (text) => text === "" || isLabel(text),
   },
@@ -98,8 +98,8 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     flag: "--labels <k=v,...>",
     env: "ROOST_LABELS",
     initial: "",
-    expected: "key=value pairs with commas between them",
-    about: "Labels of the node. Used when it joins.",
+    expected: "comma-separated key=value pairs",
+    about: "Labels that the node gets when it joins.",
     valid: (text) => text === "" || text.split(",").every((pair) => /^[a-z0-9][a-z0-9._/-]*=[^,=]*$/.test(pair)),
   },
   driver: {
@@ -108,7 +108,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "libvirt",
     expected: "libvirt or simulated",
     about:
-      "What runs the VMs. If libvirt does not answer yet, the node waits for it. simulated only pretends to run VMs, to try roost without a hypervisor.",
+      "Hypervisor driver. With libvirt, the node waits until libvirt responds. The simulated driver runs no real VMs, so you can try roost without a hypervisor.",
     // `auto` comes from older config files. It means libvirt.
     valid: oneOf("libvirt", "simulated", "auto"),
   },
@@ -117,7 +117,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_LIBVIRT_URI",
     initial: "qemu:///system",
     expected: "a libvirt URI",
-    about: "Which of the host's hypervisors libvirt uses.",
+    about: "Connection URI for libvirt.",
     valid: (text) => /^[a-z+]+:\/\//.test(text),
   },
   guardian: {
@@ -126,8 +126,8 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "auto",
     expected: "auto, file, watchdog, watchdog:/dev/NAME or none",
     about:
-      "What resets the host when both agent and keeper have gone: a watchdog device, or an init or service manager that reads <data>/run/guardian every 50 ms and holds a lock on it (file). " +
-      "auto uses /dev/watchdog if there is one. Without a guardian the node's silence proves nothing, and its VMs are recovered only after `roost node fence`.",
+      "What resets the host if both the agent and the keeper fail: a watchdog device, or (file) an init or service manager that locks <data>/run/guardian and reads it every 50ms. " +
+      "auto uses /dev/watchdog if it exists. Without a guardian, an unreachable node's VMs fail over only after `roost node fence`.",
     valid: (text) => /^(?:auto|file|none|watchdog(?::\/dev\/[A-Za-z0-9_-]+)?)$/.test(text),
   },
   memory: {
@@ -135,17 +135,17 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_MEMORY",
     initial: "",
     expected: "a size such as 16GiB, or a number of MiB",
-    about: "Memory for VMs on this node, instead of all that the host has, such as 16GiB; a number without a unit is MiB.",
+    about: "Memory available to VMs on this node, such as 16GiB. Defaults to all of the host's memory. A number without a unit is MiB.",
     valid: (text) => text === "" || parseMemoryOption(text) !== null,
   },
   poolFolders: {
     flag: "--pool-folders <dir,...>",
     env: "ROOST_POOL_FOLDERS",
     initial: "/var/lib/roost,/srv,/mnt",
-    expected: "absolute paths with commas between them",
+    expected: "comma-separated absolute paths",
     about:
-      "Folders of this host in which pools may be, and from which images may be imported. Users of the API reach no file elsewhere. " +
-      "Inside the data folder only `volumes` is for pools.",
+      "Directories on this host that may contain pools and images to import. API users cannot access files anywhere else. " +
+      "Inside the data directory, only `volumes` may contain pools.",
     valid: (text) => text.split(",").every((path) => isCanonicalPath(path)),
   },
   webCertificate: {
@@ -154,18 +154,18 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "an absolute path",
     about:
-      "PEM file with a certificate, its chain and its key, for the web page and REST. Without it browsers warn, because they do not know the cluster's CA. " +
-      "It is read again when it changes.",
+      "PEM file with the certificate, chain and key for the web UI and the REST API. Without it, browsers show a warning because they do not trust the cluster's CA. " +
+      "The file is reloaded when it changes.",
     valid: (text) => text === "" || text.startsWith("/"),
   },
   backupTo: {
     flag: "--backup-to <dir|command>",
     env: "ROOST_BACKUP_TO",
     initial: "",
-    expected: "an absolute path, or | and a command",
+    expected: "an absolute path, or | followed by a command",
     about:
-      "Where this node puts state backups: a folder in which a share is mounted, or `| command`, which finds the file's path in " +
-      "$ROOST_BACKUP. Only nodes that vote make state backups: give it to two of them, and one will do it when the other is away.",
+      "Destination for this node's state backups: a directory on a mounted share, or `| command`, which receives the file's path in " +
+      "$ROOST_BACKUP. Only voters make state backups. Set this on two of them, so that one takes over when the other is down.",
     valid: (text) => text === "" || isCanonicalPath(text) || /^\|\s*\S/.test(text),
   },
   raftTickMs: {
@@ -174,16 +174,16 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "100",
     expected: "10 to 1000",
     about:
-      "Raft's clock. The leader sends a heartbeat each tick, and the others elect a new one after 10 to 20 ticks without it. Must be the same on all nodes.",
+      "Raft tick interval. The leader sends a heartbeat every tick, and the other nodes elect a new leader after missing 10 to 20. Must be the same on all nodes.",
     valid: (text) => /^\d{2,4}$/.test(text) && Number(text) >= 10 && Number(text) <= 1_000,
   },
   simulatedCpus: {
     flag: "--simulated-cpus <n[/numa]>",
     env: "ROOST_SIMULATED_CPUS",
     initial: "",
-    expected: "a number of CPUs, and of NUMA nodes after a slash, such as 8/2",
+    expected: "CPUS or CPUS/NUMA_NODES, such as 8/2",
     about:
-      "CPUs that a node with the simulated driver reports, and after a slash the number of NUMA nodes; default: the host's CPUs, in one NUMA node.",
+      "Number of CPUs that the simulated driver reports, optionally followed by a slash and the number of NUMA nodes. Defaults to the host's CPUs in one NUMA node.",
     valid: (text) => /^[1-9]\d{0,3}(?:\/[1-9]\d{0,2})?$/.test(text),
   },
   logLevel: {
@@ -191,7 +191,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_LOG_LEVEL",
     initial: "info",
     expected: "debug, info, warn or error",
-    about: "Least severe log lines that are written.",
+    about: "Minimum severity of log messages.",
     valid: oneOf("debug", "info", "warn", "error"),
   },
   logFormat: {
@@ -199,7 +199,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_LOG_FORMAT",
     initial: "auto",
     expected: "auto, text or json",
-    about: "How log lines are written. auto: as text into the journal of systemd, and as JSON into files.",
+    about: "Log format. auto writes text to the systemd journal and JSON to files.",
     valid: oneOf("auto", "text", "json"),
   },
 };
@@ -256,7 +256,7 @@ export function configTemplate(): string {
     const text = `${about} Expected: ${expected}.`.replace(/(?=.{99})(.{1,98}) /g, "$1\n# ");
     return `# ${text}\n#${fileKey(key)}: ${initial}\n`;
   });
-  return ["# Options of this host's node. Flags of `roost up` and variables such as ROOST_MEMORY go before them.\n", ...options].join("\n");
+  return ["# Configuration of the roost node on this host. Flags of `roost up` and environment variables such as ROOST_MEMORY take precedence.\n", ...options].join("\n");
 }
 
 const SAVED_OPTIONS_FILE = "options.json";
@@ -292,8 +292,8 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
     const key = findConfigKey(written);
     const known = CONFIG_KEYS.map(fileKey);
     const field = `config file: ${written}`;
-    if (key === null) violations.push({ field, message: `unknown key${didYouMean(written, known)}; known: ${known.join(", ")}` });
-    else if (Object.hasOwn(inFile, key)) violations.push({ field, message: `${fileKey(key)} is given twice, in two spellings` });
+    if (key === null) violations.push({ field, message: `unknown key${didYouMean(written, known)}; valid keys: ${known.join(", ")}` });
+    else if (Object.hasOwn(inFile, key)) violations.push({ field, message: `${fileKey(key)} is specified twice, with different spellings` });
     else inFile[key] = value;
   }
   const values: Partial<NodeConfig> = {};
@@ -321,7 +321,7 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
     const given = source === "flag" || source === "environment" ? values[key] : forgets ? rule.initial : known;
     if (given !== rule.initial) keep[key] = given;
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "roost config explain lists all options");
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "list all options with `roost config explain`");
   return { values: values as NodeConfig, sources: sources as ResolvedConfig["sources"], kept: keep };
 }
 

@@ -100,7 +100,7 @@ export interface DrainBlock {
 
 /** The state as people read it: `not ready`. */
 export function formatNodeState({ state }: Pick<Node, "state">): string {
-  return state.replace("-", " ");
+  return state === "maintenance" ? "in maintenance" : state.replace("-", " ");
 }
 export const drainBlockSchema = objectSchema<DrainBlock>({ vmId: text, name: text, reasons: list(text) });
 
@@ -125,7 +125,7 @@ export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; stat
   if (own === undefined || voters.length === 1) return null;
   const away = voters.filter((node) => node !== own && !isResponsive(node)).map(({ name }) => name);
   if (voters.length - 1 - away.length > voters.length / 2) return null;
-  return `${formatList(away)} of ${voters.length} voters cannot be reached: without ${own.name}, too, VMs under HA would end on all nodes`;
+  return `${formatList(away)} of ${voters.length} voters ${away.length === 1 ? "is" : "are"} unreachable; stopping ${own.name} too would lose quorum and stop the HA-protected VMs on all nodes`;
 }
 
 /** Why no VM can be started on a node that answers. */
@@ -153,7 +153,7 @@ export const PARK_MS = 10 * 60_000;
 export function nodeRemovedError(name: string, why: string): RoostError {
   return new RoostError(
     { kind: "precondition", reason: `node ${name} was removed from the cluster (${why})`, elsewhere: true },
-    "`roost join` there makes a new node of that host, with a fresh token (`roost token create` on another node)",
+    "to add the host as a new node, run `roost token create` on another node, then `roost join` on this host",
   );
 }
 
@@ -166,7 +166,13 @@ export function listExcludedNodes(view: { readonly nodes: ReadonlyMap<string, No
 /** How the problem text begins for a node that others can no longer find. The address follows. */
 export const ADDRESS_LOST_PREFIX = "its host has lost the address";
 /** How it begins for a node that browsers cannot reach. The reason follows, and after a semicolon what to do. */
-export const WEB_DOWN_PREFIX = "it serves neither the web page nor REST";
+export const WEB_DOWN_PREFIX = "it is not serving the web UI or the REST API";
+/** What level-4 nodes report instead. */
+const LEGACY_WEB_DOWN_PREFIX = "it serves neither the web page nor REST";
+
+export function isWebDownProblem(problem: string): boolean {
+  return problem.startsWith(WEB_DOWN_PREFIX) || problem.startsWith(LEGACY_WEB_DOWN_PREFIX);
+}
 
 /** What the agent found out about its node. Each report replaces all of it. */
 export interface NodeInfo {

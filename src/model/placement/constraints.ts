@@ -2,6 +2,8 @@
  * May this VM be on this node? These are the hard constraints in order, each with a code and its numbers. The scheduler filters with
  * them, and the state runs the same checks again when a plan is applied.
  */
+import { formatCount } from "../../base/text/plural.ts";
+import { formatMib } from "../../base/units.ts";
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import { parseImageName } from "../storage/image-catalog.ts";
 import { checkRequirements, formatExpressionError } from "../expression/check.ts";
@@ -90,56 +92,56 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
     code: "requested-node",
     kind: "fixed",
-    about: "the node is the one asked for, if one was",
+    about: "the node is the requested one, if a node was requested",
     // This check comes first: if one node was asked for, what is wrong with the others does not matter.
     check: (context, vm, node) => {
       const wanted = vm.desired.nodeId;
       if (wanted === null || wanted === node.id) return null;
-      return rejection("requested-node", node, `the VM was asked to be on ${nodeName(context.view, wanted)}`);
+      return rejection("requested-node", node, `the VM was requested on ${nodeName(context.view, wanted)}`);
     },
   },
   {
     code: "outage",
     kind: "fixed",
-    about: "after all hosts were off, a VM starts where it ran",
+    about: "after a full power outage, a VM starts on the node it last ran on",
     check: (context, vm, node) => {
       const home = getAwaitedHome(context.view, vm);
       if (home === null || home === node.id) return null;
-      return rejection("outage", node, `all hosts were off, and the VM waits for ${nodeName(context.view, home)}, where it ran`);
+      return rejection("outage", node, `after the power outage, the VM is waiting for ${nodeName(context.view, home)}, where it last ran`);
     },
   },
   {
     code: "node-not-ready",
     kind: "fixed",
-    about: "the node is alive and ready",
+    about: "the node is reachable and ready",
     check: (_context, _vm, node) =>
       node.witness === true
-        ? rejection("node-not-ready", node, "is a witness: it votes and runs no VMs")
+        ? rejection("node-not-ready", node, "witness nodes do not run VMs")
         : node.state === "ready"
           ? null
-          : rejection("node-not-ready", node, `is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`),
+          : rejection("node-not-ready", node, `node is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`),
   },
   {
     code: "witness",
     kind: "fixed",
-    about: "the node is there for more than its vote",
-    check: (_context, _vm, node) => (node.witness === true ? rejection("witness", node, "is a witness: it votes and runs no VMs") : null),
+    about: "the node is not a witness",
+    check: (_context, _vm, node) => (node.witness === true ? rejection("witness", node, "witness nodes do not run VMs") : null),
   },
   {
     code: "node-unknown",
     kind: "fixed",
-    about: "the agent has said what the node has",
-    check: (_context, _vm, node) => (node.info === null ? rejection("node-unknown", node, "has not reported what it has yet") : null),
+    about: "the node has reported its resources",
+    check: (_context, _vm, node) => (node.info === null ? rejection("node-unknown", node, "node has not reported its resources yet") : null),
   },
   {
     code: "partition",
     kind: "fixed",
-    about: "node and VM are of the same partition",
+    about: "the node and the VM are in the same partition",
     check: (_context, vm, node) => {
       const [mine, its] = [vm.definition.partition ?? "", node.partition ?? ""];
       if (mine === its) return null;
       const nodePartition = its === "" ? "no partition" : `partition ${its}`;
-      return rejection("partition", node, `is in ${nodePartition}, the VM in ${mine === "" ? "none" : mine}`);
+      return rejection("partition", node, `node is in ${nodePartition}, but the VM is in ${mine === "" ? "none" : mine}`);
     },
   },
   {
@@ -150,19 +152,19 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
       const info = requireNodeInfo(node);
       return info.arch === vm.definition.arch
         ? null
-        : rejection("architecture", node, `is ${info.arch}, the VM needs ${vm.definition.arch}`);
+        : rejection("architecture", node, `node is ${info.arch}, but the VM needs ${vm.definition.arch}`);
     },
   },
   { code: "cpu", kind: "fixed", about: "the guest's CPU model and features are supported", check: checkCpuModel },
   {
     code: "firmware",
     kind: "fixed",
-    about: "the node has the VM's firmware, and TPMs if it has one",
+    about: "the node supports the VM's firmware and TPM",
     check: (_context, { definition: { firmware, tpm } }, node) => {
       if (firmware !== undefined && requireNodeInfo(node).firmwares?.includes(firmware) !== true)
-        return rejection("firmware", node, `has no firmware ${firmware} for VMs (Debian: apt install ovmf)`);
+        return rejection("firmware", node, `${firmware} firmware is not installed (on Debian, run \`apt install ovmf\`)`);
       if (tpm === true && requireNodeInfo(node).tpm !== true)
-        return rejection("firmware", node, "has no TPMs for VMs (Debian: apt install swtpm swtpm-tools)");
+        return rejection("firmware", node, "TPM emulation is not installed (on Debian, run `apt install swtpm swtpm-tools`)");
       return null;
     },
   },
@@ -179,7 +181,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
     code: "home-node",
     kind: "fixed",
-    about: "volumes in pools that are not shared stay where they are",
+    about: "a VM with local volumes stays on their node",
     check: (context, vm, node) => {
       if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
       const pool = findLocalPool(context.view, vm.definition);
@@ -188,25 +190,25 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
         : rejection("home-node", node, `the VM's volumes in pool ${pool} are local to ${nodeName(context.view, vm.homeNodeId)}`);
     },
   },
-  { code: "requirements", kind: "fixed", about: "the VM's requirements hold on the node", check: checkRequirement },
+  { code: "requirements", kind: "fixed", about: "the node meets the VM's requirements", check: checkRequirement },
   {
     code: "policy",
     kind: "fixed",
-    about: "must policies of the VM on nodes and zones",
+    about: "the VM's mandatory node and zone policies are satisfied",
     check: (context, vm, node) => checkPolicies(context, vm, node, (policy) => !isInterVmPolicy(policy), "policy"),
   },
-  { code: "memory", kind: "capacity", about: "used + in flight + asked ≤ (physical − reserve) × ratio", check: checkMemory },
-  { code: "cpus", kind: "capacity", about: "vCPUs placed + asked ≤ logical CPUs × ratio, where a ratio is set", check: checkCpus },
+  { code: "memory", kind: "capacity", about: "used + in flight + requested ≤ (physical − reserve) × ratio", check: checkMemory },
+  { code: "cpus", kind: "capacity", about: "placed + requested vCPUs ≤ logical CPUs × ratio, if a ratio is set", check: checkCpus },
   {
     code: "pinning",
     kind: "others",
-    about: "enough CPUs that are no other VM's alone, where the VM asks for its own",
+    about: "enough CPUs are free for pinning, if the VM needs dedicated CPUs",
     check: checkPinning,
   },
   {
     code: "vm-policy",
     kind: "others",
-    about: "must policies of the VM with other VMs",
+    about: "the VM's mandatory affinity policies are satisfied",
     check: (context, vm, node) => checkPolicies(context, vm, node, isInterVmPolicy, "vm-policy"),
   },
 ];
@@ -275,7 +277,7 @@ function checkMemory(context: PlacementContext, vm: Vm, node: Node): Rejection<R
   const askedMib = getVmSize(vm).memoryMib;
   if (fits(usedMib, askedMib, limitMib)) return null;
   const freeMib = Math.max(0, limitMib - usedMib);
-  return rejection("memory", node, `needs ${askedMib} MiB, ${freeMib} MiB free of ${limitMib}`, { askedMib, usedMib, freeMib, limitMib });
+  return rejection("memory", node, `not enough memory (needs ${formatMib(askedMib)}, ${formatMib(freeMib)} free of ${formatMib(limitMib)})`, { askedMib, usedMib, freeMib, limitMib });
 }
 
 function checkCpus(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
@@ -288,7 +290,7 @@ function checkCpus(context: PlacementContext, vm: Vm, node: Node): Rejection<Rej
   const askedCpus = getVmSize(vm).cpus;
   if (fits(usedCpus, askedCpus, limitCpus)) return null;
   const freeCpus = Math.max(0, limitCpus - usedCpus);
-  return rejection("cpus", node, `needs ${askedCpus} vCPUs, ${freeCpus} free of ${limitCpus}`, {
+  return rejection("cpus", node, `not enough vCPUs (needs ${askedCpus}, ${freeCpus} free of ${limitCpus})`, {
     askedCpus,
     usedCpus,
     freeCpus,
@@ -301,25 +303,25 @@ function checkCpuModel(_context: PlacementContext, vm: Vm, node: Node): Rejectio
   const { cpuModels, cpuFeatures, machineTypes } = requireNodeInfo(node);
   const machineType = requiredMachineType(vm);
   if (machineType !== null && isPcMachineType(machineType) && machineTypes?.includes(machineType) === false)
-    return rejection("cpu", node, `does not support machine type ${machineType}: upgrade its QEMU, or change the VM's machine-type`);
+    return rejection("cpu", node, `machine type ${machineType} is not supported; upgrade QEMU on the node, or change the VM's machine-type`);
   if (model !== null && model !== "host" && cpuModels !== undefined && !cpuModels.includes(model))
-    return rejection("cpu", node, `cannot give a guest the CPU model ${model}`);
+    return rejection("cpu", node, `CPU model ${model} is not supported`);
   const missing = cpuFeatures === undefined ? [] : features.filter((feature) => !cpuFeatures.includes(feature));
   return missing.length === 0
     ? null
-    : rejection("cpu", node, `has not the CPU feature ${missing.join(", ")}`, { missingFeatures: missing.length });
+    : rejection("cpu", node, `missing CPU ${missing.length === 1 ? "feature" : "features"} ${missing.join(", ")}`, { missingFeatures: missing.length });
 }
 
 function checkPinning(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
   if (!isPinned(vm) || context.pinning === "preferred") return null;
-  if (requireNodeInfo(node).cpuTopology === undefined) return rejection("pinning", node, "has not reported which CPUs it has");
+  if (requireNodeInfo(node).cpuTopology === undefined) return rejection("pinning", node, "node has not reported its CPU topology");
   const held = listPinnedCpus(context.view, vm, node.id, context.inFlight);
   if (chooseCpus(node, vm, held) !== null) return checkSharedCpus(context, vm, node, held);
   const { free, most, all } = countFreeCpus(node, held);
   const askedCpus = vm.definition.cpus;
   const numbers = { askedCpus, freeCpus: free, mostOfOneNuma: most, limitCpus: all };
-  const where = vm.definition.cpuPinning?.numa === "one" ? `, ${most} of one NUMA node` : "";
-  return rejection("pinning", node, `needs ${askedCpus} CPUs of its own, ${free} free of ${all}${where}; one is left to the host`, numbers);
+  const where = vm.definition.cpuPinning?.numa === "one" ? `, at most ${most} in one NUMA node` : "";
+  return rejection("pinning", node, `not enough CPUs to pin (needs ${askedCpus}, ${free} free of ${all}${where}; one is reserved for the host)`, numbers);
 }
 
 /** Checks that the VMs which share CPUs have enough without the pinned ones. */
@@ -333,7 +335,7 @@ function checkSharedCpus(context: PlacementContext, vm: Vm, node: Node, held: re
   return rejection(
     "pinning",
     node,
-    `${sharedCpus} vCPUs share its CPUs, and only ${numbers.limitCpus} could beside ${exclusiveCpus} CPUs given away`,
+    `dedicating ${formatCount(exclusiveCpus, "CPU")} would leave capacity for only ${numbers.limitCpus} of its ${formatCount(sharedCpus, "shared vCPU")}`,
     numbers,
   );
 }
@@ -352,7 +354,7 @@ export function verifyPlacement(
   const without = placed.cpus === undefined && placed.unpinned !== undefined && vm.state === "recovering";
   const found = checkPlacement(view, vm, node, { ...options, pinning: without ? "preferred" : "needed" });
   if (found !== null || without) return found;
-  if (!isPinned(vm)) return placed.cpus === undefined ? null : rejection("pinning", node, "the VM did not ask for CPUs of its own");
+  if (!isPinned(vm)) return placed.cpus === undefined ? null : rejection("pinning", node, "the VM did not request dedicated CPUs");
   const problem = checkPinnedCpus(node, vm, placed.cpus ?? [], listPinnedCpus(view, vm, node.id, options.inFlight));
   return problem === null ? null : rejection("pinning", node, problem);
 }
@@ -361,9 +363,9 @@ function checkRequirement(_context: PlacementContext, vm: Vm, node: Node): Rejec
   const text = vm.definition.requirements ?? null;
   if (text === null || text.trim() === "") return null;
   const checked = checkRequirements(text);
-  if (!checked.ok) return rejection("requirements", node, `the requirements are wrong: ${formatExpressionError(text, checked.fault)}`);
+  if (!checked.ok) return rejection("requirements", node, `invalid requirements: ${formatExpressionError(text, checked.fault)}`);
   if (evaluateCondition(checked.expression, (name) => nodeValue(node, name))) return null;
-  return rejection("requirements", node, `${text} does not hold`);
+  return rejection("requirements", node, `requirement not met: ${text}`);
 }
 
 function checkPolicies(
@@ -384,9 +386,9 @@ function checkPolicies(
 function checkPools(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
   for (const name of listRequiredPools(vm.definition)) {
     const id = context.view.poolIdByName.get(name);
-    if (id === undefined) return rejection("pool", node, `no pool is named ${name}`);
+    if (id === undefined) return rejection("pool", node, `pool ${JSON.stringify(name)} not found`);
     const status = requireNodeInfo(node).pools.find((pool) => pool.poolId === id);
-    if (status === undefined) return rejection("pool", node, `has not reported pool ${name}`);
+    if (status === undefined) return rejection("pool", node, `node has not reported pool ${name} yet`);
     if (!status.available)
       return rejection("pool", node, `pool ${name} is not available${status.problem === "" ? "" : `: ${status.problem}`}`);
   }
@@ -404,7 +406,7 @@ export function nodeName(view: View, nodeId: string): string {
 
 /** The node's facts. Every check after `node-unknown` can rely on them. If they are missing, the chain is in the wrong order, which is a bug. */
 function requireNodeInfo(node: Node): NodeInfo {
-  if (node.info === null) throw new TypeError(`node ${node.name} has no facts: node-unknown must come first in the chain`);
+  if (node.info === null) throw new TypeError(`node ${node.name} has no info; the node-unknown check must run first`);
   return node.info;
 }
 
@@ -414,8 +416,8 @@ function rejection(code: RejectionCode, node: Node, why: string, numbers: Readon
 
 /** What the node lacks of a NIC's network, and why as far as it has told. */
 function describeMissingNetwork(view: View, { network: name, bridge }: NicDefinition, info: NodeInfo): string {
-  if (name === undefined) return `has no bridge ${bridge}`;
+  if (name === undefined) return `bridge ${bridge} does not exist`;
   const id = view.networkIdByName.get(name);
   const why = info.networks?.find(({ networkId }) => networkId === id)?.problem ?? "";
-  return `has no network ${name}${why === "" ? " yet" : `: ${why}`}`;
+  return `network ${name} is not available${why === "" ? " yet" : `: ${why}`}`;
 }

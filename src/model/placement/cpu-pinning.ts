@@ -3,6 +3,7 @@
  * given are still right when a plan is applied. Such a CPU counts for no other VM: the vCPU ratio applies only to the CPUs that
  * are left. One CPU is always left for the host and for VMs without pinning.
  */
+import { formatCount } from "../../base/text/plural.ts";
 import { findClaim } from "../ha/claim.ts";
 import type { Reservation } from "./capacity.ts";
 import type { Node, NumaNode } from "../node/node.ts";
@@ -68,18 +69,18 @@ export function checkPinnedCpus(node: Node, vm: Vm, cpus: readonly number[], hel
   const numa = node.info?.cpuTopology?.numa ?? [];
   const of = new Map(numa.flatMap((one) => one.cpus.map((cpu) => [cpu, one] as const)));
   if (cpus.length !== vm.definition.cpus || new Set(cpus).size !== cpus.length)
-    return `${cpus.length} CPUs for ${vm.definition.cpus} vCPUs, one each`;
+    return `expected one CPU for each of ${formatCount(vm.definition.cpus, "vCPU")}, not ${cpus.length}`;
   const foreign = cpus.find((cpu) => !of.has(cpu));
-  if (foreign !== undefined) return `it has no CPU ${foreign}`;
+  if (foreign !== undefined) return `CPU ${foreign} does not exist`;
   const taken = new Set(held.flatMap((other) => other.cpus));
   const twice = cpus.find((cpu) => taken.has(cpu));
-  if (twice !== undefined) return `CPU ${twice} is another VM's alone`;
+  if (twice !== undefined) return `CPU ${twice} is dedicated to another VM`;
   if (of.size - taken.size - cpus.length < 1) return "no CPU would be left for the host";
   if (vm.definition.cpuPinning?.numa !== "one") return null;
   const homes = new Set(cpus.map((cpu) => of.get(cpu)!));
-  if (homes.size > 1) return "the CPUs are of more than one NUMA node";
+  if (homes.size > 1) return "the CPUs span more than one NUMA node";
   const [home] = homes;
-  return home === undefined || numaFreeMib(home, held) >= numaMemoryMib(vm) ? null : `NUMA node ${home.id} has not enough memory`;
+  return home === undefined || numaFreeMib(home, held) >= numaMemoryMib(vm) ? null : `NUMA node ${home.id} does not have enough memory`;
 }
 
 /** How many CPUs are free for a VM, for messages. */

@@ -27,19 +27,19 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   const { name } = vm.definition;
   if (vm.migration !== undefined) {
     const to = view.nodes.get(vm.migration.claim.nodeId)?.name ?? vm.migration.claim.nodeId;
-    const detail = vm.migration.phase === "incoming" ? `migrates to ${to} already` : `what had arrived on ${to} is not gone yet`;
-    return { code: "under-way", detail: `vm ${name} ${detail}` };
+    const detail = vm.migration.phase === "incoming" ? `is already migrating to ${to}` : `is waiting for ${to} to clean up an aborted migration`;
+    return { code: "under-way", detail: `VM ${name} ${detail}` };
   }
   if (isStoppedBySignal(vm) && clusterLevel(view) >= LEVEL_5)
-    return { code: "not-running", detail: `vm ${name} is paused: ${STOPPED_BY_SIGNAL}` };
+    return { code: "not-running", detail: `VM ${name} is paused: ${STOPPED_BY_SIGNAL}` };
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
-    return { code: "not-running", detail: `vm ${name} is ${vm.state}: only a running VM migrates live` };
+    return { code: "not-running", detail: `VM ${name} is ${vm.state}; live migration requires a running VM` };
   if (vm.detachedDevices !== undefined) {
-    const detail = `the guest of vm ${name} released ${vm.detachedDevices.join(", ")}: wait for its reconfigure task, or restart the VM`;
+    const detail = `the guest of VM ${name} released ${vm.detachedDevices.join(", ")}; wait for its reconfigure task, or restart the VM`;
     return { code: "under-way", detail };
   }
   const local = findLocalPool(view, vm.definition);
-  if (local !== null) return { code: "local-disks", detail: `vm ${name} has disks in pool ${local}, which is local to its node` };
+  if (local !== null) return { code: "local-disks", detail: `VM ${name} has disks in pool ${local}, which is local to its node` };
   const source = view.nodes.get(vm.claim.nodeId);
   return source === undefined ? null : checkMigrationSupport(source);
 }
@@ -52,23 +52,23 @@ export function findTargetBlocker(view: View, vm: Vm, target: Node): MigrationBl
   const [from, to] = [source?.info ?? null, target.info];
   if (from === null || to === null || source === undefined) return null;
   if (from.driver !== to.driver)
-    return { code: "driver", detail: `${target.name} runs VMs by ${to.driver}, ${source.name} by ${from.driver}` };
+    return { code: "driver", detail: `${target.name} uses the ${to.driver} driver, but ${source.name} uses ${from.driver}` };
   if (from.hardwareAccelerated !== to.hardwareAccelerated) {
-    const how = (accelerated: boolean): string => (accelerated ? "runs guests on the processor" : "emulates them");
+    const how = (accelerated: boolean): string => (accelerated ? "uses hardware virtualization" : "uses emulation");
     return {
       code: "acceleration",
-      detail: `${target.name} ${how(to.hardwareAccelerated)}, ${source.name} ${how(from.hardwareAccelerated)}`,
+      detail: `${target.name} ${how(to.hardwareAccelerated)}, but ${source.name} ${how(from.hardwareAccelerated)}`,
     };
   }
   if (vm.definition.cpu?.model === "host" && from.cpuModel !== to.cpuModel) {
-    const detail = `vm ${vm.definition.name} sees ${source.name}'s own CPU (${from.cpuModel}), ${target.name} has ${to.cpuModel}`;
+    const detail = `VM ${vm.definition.name} uses the host CPU of ${source.name} (${from.cpuModel}), but ${target.name} has ${to.cpuModel}`;
     return { code: "host-cpu", detail };
   }
   return null;
 }
 
 function checkMigrationSupport(node: Node): MigrationBlocker | null {
-  if (node.info === null) return { code: "driver", detail: `${node.name} has not reported what it has yet` };
+  if (node.info === null) return { code: "driver", detail: `${node.name} has not reported its resources yet` };
   if (node.info.actions?.includes("migrate") === true) return null;
-  return { code: "driver", detail: `${node.name}'s driver (${node.info.driver}) cannot migrate running VMs` };
+  return { code: "driver", detail: `the ${node.info.driver} driver on ${node.name} does not support live migration` };
 }

@@ -98,11 +98,11 @@ export function findContradiction(view: ConflictView, policies: readonly Policy[
     const seen = new Map<string, string>();
     for (const id of ids) {
       const other = seen.get(groups.find(id));
-      if (other !== undefined) return `${vmName(view, other)} and ${vmName(view, id)} are to be on one node and on different ones`;
+      if (other !== undefined) return `${vmName(view, other)} and ${vmName(view, id)} must be both on the same node and on different nodes`;
       seen.set(groups.find(id), id);
     }
     const left = findUnmatchedVm(ids, allowedOf);
-    if (left !== null) return `there are not enough different nodes for ${ids.map((id) => vmName(view, id)).join(", ")}`;
+    if (left !== null) return `not enough nodes to separate ${ids.map((id) => vmName(view, id)).join(", ")}`;
   }
   return null;
 }

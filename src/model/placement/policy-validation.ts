@@ -18,8 +18,8 @@ export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" 
   if (!Number.isSafeInteger(policy.weight) || policy.weight < 0 || policy.weight > POLICY_LIMITS.weight)
     add("weight", `expected a whole number from 0 to ${POLICY_LIMITS.weight}, not ${policy.weight}`);
   if (policy.members.length > POLICY_LIMITS.members)
-    add("members", `expected at most ${POLICY_LIMITS.members} VMs, not ${policy.members.length}; choose them by a label`);
-  for (const [i, id] of policy.members.entries()) if (!view.vms.has(id)) add(`members[${i}]`, `there is no VM ${id}`);
+    add("members", `expected at most ${POLICY_LIMITS.members} VMs, not ${policy.members.length}; select them by label instead`);
+  for (const [i, id] of policy.members.entries()) if (!view.vms.has(id)) add(`members[${i}]`, `VM ${id} not found`);
   violations.push(...validateLabels(policy.memberLabels ?? {}, "member_labels"));
   validateTarget(policy, view, add);
   return violations;
@@ -31,13 +31,13 @@ function validateTarget(
   add: (field: string, message: string) => void,
 ): void {
   if (target.kind !== "nodes" && (strength === "must-not" || strength === "prefer-not"))
-    add("rule", `${strength} goes with nodes only: zones and other VMs take must or prefer`);
+    add("rule", `${strength} only applies to nodes; use must or prefer with zones and affinities`);
   switch (target.kind) {
     case "nodes": {
       if (target.nodeIds.length > POLICY_LIMITS.targets) add("nodes", `expected at most ${POLICY_LIMITS.targets} nodes`);
       for (const [i, id] of target.nodeIds.entries()) {
         const node = view.nodes.get(id);
-        if (node === undefined || node.state === "removed") add(`nodes[${i}]`, `there is no node ${id}`);
+        if (node === undefined || node.state === "removed") add(`nodes[${i}]`, `node ${id} not found`);
       }
       for (const { field, message } of validateLabels(target.labels ?? {}, "node_labels")) add(field, message);
       if (target.nodeIds.length === 0 && Object.keys(target.labels ?? {}).length === 0) add("nodes", "expected at least one node or label");
@@ -51,7 +51,7 @@ function validateTarget(
         const names = [...known].toSorted();
         add(
           `zones[${i}]`,
-          `there is no zone ${JSON.stringify(zone)}${didYouMean(zone, names)}; there are ${[...names, ...ZONE_ROLES].join(", ")}`,
+          `zone ${JSON.stringify(zone)} not found${didYouMean(zone, names)}; available: ${[...names, ...ZONE_ROLES].join(", ")}`,
         );
       }
       return;

@@ -2,6 +2,7 @@
  * The small checker of N+k proofs. It trusts nothing that the scheduler says, and shares no code with its planning. It goes through
  * every loss itself, and uses only the check that is used when a placement is applied (`checkPlacement`). O(losses × VMs lost).
  */
+import { formatCount } from "../../base/text/plural.ts";
 import { computeUsage, getNodeLimits, nodeUsage, replaceVm, type Usage } from "./capacity.ts";
 import type { Node } from "../node/node.ts";
 import { getAwaitedHome } from "../cluster/shutdown.ts";
@@ -23,13 +24,13 @@ import { getVmSize, type Vm } from "../vm/vm.ts";
 
 /** Everything that is wrong with the proof, in words. Empty if the proof holds for this view. */
 export function validateToleranceProof(view: View, proof: ToleranceProof): string[] {
-  if (proof.viewIndex !== view.index) return [`the proof is of revision ${proof.viewIndex}, this is ${view.index}`];
+  if (proof.viewIndex !== view.index) return [`the proof is for revision ${proof.viewIndex}, not ${view.index}`];
   const violations = proof.evidence.flatMap((one) =>
     one.kind === "room" ? validateCapacity(view, one.losses) : validatePlacements(view, one),
   );
   for (const lost of enumerateFailures(view, proof.goal)) {
     if (!proof.evidence.some((one) => covers(one, lost)))
-      violations.push(`nothing is shown for the loss of ${formatNodeNames(view, lost)}`);
+      violations.push(`the proof does not cover the failure of ${formatNodeNames(view, lost)}`);
   }
   return violations;
 }
@@ -61,7 +62,7 @@ function listAffectedVms(view: View, lost: readonly string[]): Vm[] {
 
 /** Checks that each lost VM has one place, and that the VMs may be put there one after the other. */
 function validatePlacements(view: View, { lost, moves }: Evidence & { kind: "places" }): string[] {
-  const where = `loss of ${formatNodeNames(view, lost)}`;
+  const where = `failure of ${formatNodeNames(view, lost)}`;
   const after = simulateFailure(view, lost);
   const waiting = new Map(listAffectedVms(view, lost).map((vm) => [vm.id, vm]));
   const violations: string[] = [];
@@ -69,14 +70,14 @@ function validatePlacements(view: View, { lost, moves }: Evidence & { kind: "pla
     const vm = after.view.vms.get(vmId);
     const node = after.view.nodes.get(nodeId);
     if (vm === undefined || node === undefined || !waiting.delete(vmId)) {
-      violations.push(`${where}: ${vmId} on ${nodeId} is no answer`);
+      violations.push(`${where}: ${vmId} on ${nodeId} is not a valid placement`);
       continue;
     }
     const refusal = checkPlacement(after.view, vm, node, { usage: after.usage, pinning: "preferred" });
-    if (refusal !== null) violations.push(`${where}: ${vm.definition.name} cannot be on ${refusal.detail}`);
+    if (refusal !== null) violations.push(`${where}: ${vm.definition.name} cannot be placed on ${refusal.detail}`);
     after.put(vm, node);
   }
-  for (const vm of waiting.values()) violations.push(`${where}: ${vm.definition.name} has no place`);
+  for (const vm of waiting.values()) violations.push(`${where}: ${vm.definition.name} is not placed`);
   return violations;
 }
 
@@ -112,8 +113,8 @@ function simulateFailure(view: View, lost: readonly string[]): { view: View; usa
  * limited. If the sum is not that low, every VM finds a place, in whatever order and wherever the others are put.
  */
 function validateCapacity(view: View, { all, among, more }: FailureSet): string[] {
-  const where = `room after the loss of ${[...all.map((id) => nodeName(view, id)), `${more} of ${among.length} nodes`].join(", ")}`;
-  if (all.some((id) => among.includes(id)) || new Set(among).size !== among.length) return [`${where}: a node is named twice`];
+  const where = `capacity after the failure of ${[...all.map((id) => nodeName(view, id)), `${more} of ${formatCount(among.length, "node")}`].join(", ")}`;
+  if (all.some((id) => among.includes(id)) || new Set(among).size !== among.length) return [`${where}: a node is listed twice`];
   const settings = getSettings(view);
   const limited = settings["scheduler.cpuRatio"] > 0;
   const usage = view.usage ?? computeUsage(view);
@@ -123,7 +124,7 @@ function validateCapacity(view: View, { all, among, more }: FailureSet): string[
   const bound = concerned.find(
     (vm) => (limited && isPinned(vm)) || listVmPolicies(view, vm.id).some((policy) => isHardPolicy(policy) && isInterVmPolicy(policy)),
   );
-  if (bound !== undefined) return [`${where}: where ${bound.definition.name} may be depends on other VMs`];
+  if (bound !== undefined) return [`${where}: the placement of ${bound.definition.name} depends on other VMs`];
   const total = (vms: readonly Vm[], of: "memoryMib" | "cpus"): number => vms.reduce((sum, vm) => sum + getVmSize(vm)[of], 0);
   const worst = (of: "memoryMib" | "cpus"): number =>
     total(certain, of) +

@@ -3,6 +3,8 @@
  * the evidence that answers it. The scheduler looks for evidence (src/scheduler/tolerance/tolerance.ts). A small checker
  * verifies it and trusts nothing (tolerance-check.ts). docs/design/013-admission.md.
  */
+import { formatCount } from "../../base/text/plural.ts";
+import { formatMib } from "../../base/units.ts";
 import type { Node } from "../node/node.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
@@ -124,20 +126,20 @@ type VmVisibility = (vmId: string) => boolean;
 /** `if n1 died, 3 VMs (a, b, c) would need 6144 MiB, with 4096 MiB free for them`. `mayName` says which VMs the reader may know. */
 export function describeShortfall(view: Pick<View, "nodes" | "vms">, impossible: Shortfall, mayName: VmVisibility = () => true): string {
   const { kind, vmIds, resource, needed, available, size } = impossible;
-  const loss = `if ${describeFailure(view, impossible)} died`;
-  const unit = resource === "cpus" ? "vCPUs" : "MiB";
+  const loss = `if ${describeFailure(view, impossible)} failed`;
+  const format = (amount: number): string => (resource === "cpus" ? formatCount(amount, "vCPU") : formatMib(amount));
   const who = describeVms(view, vmIds, mayName);
   switch (kind) {
     case "node":
-      return `${loss}, no node left may run ${who}`;
+      return `${loss}, no remaining node would be allowed to run ${who}`;
     case "vm":
-      return `${loss}, ${who} would need ${needed} ${unit}, and no node left has more than ${available} free`;
+      return `${loss}, ${who} would need ${format(needed)}, but no remaining node has more than ${format(available)} free`;
     case "sum":
-      return `${loss}, ${who} would need ${needed} ${unit}, with ${available} free for them`;
+      return `${loss}, ${who} would need ${format(needed)}, but only ${format(available)} would be free`;
     case "slots":
-      return `${loss}, ${who} would need ${size} ${unit} or more each, with room for ${available} of them`;
+      return `${loss}, ${who} would each need at least ${format(size)}, and only ${available} of them would fit`;
     case "search":
-      return `${loss}, there would be no way to place ${who}: all were tried`;
+      return `${loss}, no combination of the remaining nodes could run ${who}`;
   }
 }
 
@@ -148,7 +150,7 @@ export function describeFailure(view: Pick<View, "nodes">, { lost, zone }: { los
 }
 
 function describeVms(view: Pick<View, "vms">, ids: readonly string[], mayName: VmVisibility): string {
-  const names = ids.slice(0, MAX_LISTED).map((id) => (mayName(id) ? (view.vms.get(id)?.definition.name ?? id) : "another vdc's VM"));
+  const names = ids.slice(0, MAX_LISTED).map((id) => (mayName(id) ? (view.vms.get(id)?.definition.name ?? id) : "a VM in another vdc"));
   if (ids.length === 1) return names[0]!;
   return `${ids.length} VMs (${[...names, ...(ids.length > MAX_LISTED ? ["…"] : [])].join(", ")})`;
 }

@@ -1,5 +1,6 @@
 /** The resource kind `network`. */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/network.ts";
 import { cidrRange, formatIp, parseIp } from "../network/ipv4.ts";
 import {
@@ -39,7 +40,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     subnet: {
       type: "text",
       label: "Subnet",
-      help: "in CIDR notation; by default an unused /16",
+      help: "in CIDR notation; defaults to an unused /16",
       immutable: true,
       example: "192.168.50.0/24",
     },
@@ -51,7 +52,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
     size: { type: "integer", label: "Number of addresses", help: "number of addresses for VMs; required on a LAN" },
-    fixed: { type: "list", label: "Fixed addresses", help: "instead of a range: the only addresses for VMs, each as IP or IP=MAC" },
+    fixed: { type: "list", label: "Fixed addresses", help: "individual addresses for VMs instead of a range, each as IP or IP=MAC" },
     hostBridge: {
       type: "text",
       label: "Host bridge",
@@ -60,9 +61,9 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
     vlan: { type: "integer", label: "VLAN", help: "VLAN ID on the host bridge", immutable: true },
-    gateway: { type: "text", label: "Gateway", help: "the LAN's router, or else the address at which the nodes route", immutable: true },
-    dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; by default the gateway" },
-    mtu: { type: "integer", label: "MTU", help: "by default that of the network `default`, or 1500 on a LAN", immutable: true },
+    gateway: { type: "text", label: "Gateway", help: "the LAN's router, or the address on which the nodes route a virtual network", immutable: true },
+    dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
+    mtu: { type: "integer", label: "MTU", help: "defaults to the MTU of the `default` network, or 1500 on a LAN", immutable: true },
   },
   columns: [
     { label: "Subnet", cell: ({ subnet }) => subnet },
@@ -91,7 +92,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       return { ...spec, ...resize(input, before, updated), ...dns };
     }
     const { name, hostBridge: bridge, vlan = 0, gateway, mtu } = input;
-    if (vlan !== 0 && bridge === "") throw invalid("vlan", "a VLAN needs a host bridge to carry it", "add --bridge br0");
+    if (vlan !== 0 && bridge === "") throw invalid("vlan", "a VLAN requires a host bridge", "add `--bridge br0`");
     return {
       id: newId(),
       name,
@@ -122,7 +123,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     };
   },
   warnings: (network) => [
-    ...(summarizeProblems(network) === "" ? [] : [`${summarizeProblems(network)} (roost network show ${network.name})`]),
+    ...(summarizeProblems(network) === "" ? [] : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
     ...(network.gateway === "" ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
     ...(network.hostBridge !== "" && network.leased > 0
       ? ["its VMs keep their DNS servers until they reboot; those with cloud-init also need `roost vm set VM --rerun`"]
@@ -136,7 +137,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     while (taken.has(number)) number++;
     return { number };
   },
-  summarize: (network) => `${network.size} addresses in ${formatSubnet(network)}`,
+  summarize: (network) => `${formatCount(network.size, "address", "addresses")} in ${formatSubnet(network)}`,
   usedBy: ({ id }, { leases, vms }) =>
     [...leases.values()].filter(({ networkId }) => networkId === id).map(({ vmId }) => `VM ${vms.get(vmId)?.definition.name ?? vmId}`),
 };
@@ -153,7 +154,7 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
     if (list !== null)
       return { ...list, prefix: computePrefixLength(leaseRange(list).first - 1, leaseRange(list).last - leaseRange(list).first + 1) };
     const free = defaultRange(listResources(NETWORK, view).map(subnetRange));
-    if (free === null) throw invalid("subnet", "all default subnets are in use", "choose one, such as --subnet 10.20.0.0/24");
+    if (free === null) throw invalid("subnet", "all default subnets are in use", "choose one, such as `--subnet 10.20.0.0/24`");
     return { ...free, size: size || free.size };
   }
   const { prefix, block } = parseSubnet(subnet);
@@ -162,13 +163,13 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
     throw invalid(list === null ? "first" : "fixed", `expected an address in ${subnet}`);
   if (list !== null) return { ...list, prefix };
   if (hostBridge !== "") {
-    const message = "required on a LAN, where VMs must only get addresses that nothing else uses";
+    const message = "required on a LAN, so that VMs only get addresses that nothing else uses";
     const violations: Violation[] = [
       ...(first === "" ? [{ field: "first", message }] : []),
       ...(size === 0 ? [{ field: "size", message }] : []),
     ];
     if (violations.length > 0)
-      throw new RoostError({ kind: "invalid", violations }, "for example: --first-address 192.168.1.200 --size 50");
+      throw new RoostError({ kind: "invalid", violations }, "for example, add `--first-address 192.168.1.200 --size 50`");
   }
   const reserved = Math.min(Math.max((block.last - block.first + 1) / 8, RESERVED_ADDRESSES.min), RESERVED_ADDRESSES.max);
   return { base: formatIp(start - 1), size: size || Math.max(1, block.last - reserved - start + 1), prefix };
@@ -199,7 +200,7 @@ function resize({ size, fixed }: Network__Output, before: Network, updated: Read
     return { size: size || before.size };
   }
   if (updated.has("size") && size !== 0 && size !== fixed.length)
-    throw invalid("size", `network ${before.name} has fixed addresses`, "set the whole new list instead");
+    throw invalid("size", `network ${before.name} has fixed addresses`, "set the complete new list instead");
   return fixed.length === 0 ? {} : fixedRange(fixed.map(parseFixedAddress));
 }
 
@@ -224,10 +225,10 @@ function listNetworkNodes(view: View, network: Network): NetworkNode__Output[] {
 function describeNode({ mode, address, problem }: NetworkNode__Output): string {
   if (problem !== "") return problem;
   if (mode !== "outgoing") return `${mode} ${address}`.trim();
-  return "outbound only; for inbound connections the node needs root, a host of its own and a non-loopback address";
+  return "outbound only; inbound connections require the node to run as root on its own host, with a non-loopback address";
 }
 
 function summarizeProblems({ nodes }: Network__Output): string {
   const affected = nodes.filter(({ problem }) => problem !== "");
-  return affected.length === 0 ? "" : `${affected.length} of ${nodes.length} nodes: ${affected[0]?.problem ?? ""}`;
+  return affected.length === 0 ? "" : `${affected.length} of ${formatCount(nodes.length, "node")}: ${affected[0]?.problem ?? ""}`;
 }

@@ -25,7 +25,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     path: {
       type: "text",
       label: "Directory",
-      help: "for the dir driver: the directory, the same on each node",
+      help: "directory for the dir driver; must be the same on every node",
       immutable: true,
       example: "/srv/vms",
     },
@@ -38,8 +38,8 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       default: "dir",
       immutable: true,
     },
-    settings: { type: "labels", label: "Driver settings", help: "settings of the driver", flag: "--set", immutable: true },
-    secrets: { type: "labels", label: "Secret settings", help: "secret settings of the driver, one KEY=VALUE per line", secret: true },
+    settings: { type: "labels", label: "Driver settings", help: "driver-specific settings", flag: "--set", immutable: true },
+    secrets: { type: "labels", label: "Secret settings", help: "secret driver settings, one KEY=VALUE per line", secret: true },
   },
   columns: [
     { label: "Driver", cell: ({ driver }) => driver },
@@ -53,7 +53,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   ],
   details: ({ secretNames }) => [["Secrets", secretNames.join(", ")]],
   example: "vms --path /srv/vms --shared",
-  deleteWarning: "roost will forget the pool and its images. The files will not be deleted.",
+  deleteWarning: "The pool and its images will be removed from roost. Their files will not be deleted.",
 
   schema: objectSchema<PoolSpec>({
     id: text,
@@ -94,13 +94,13 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     const twin = others.find((other) => other.kind === pool.kind && poolLocation(other) === poolLocation(pool));
     if (twin !== undefined)
-      throw precondition(`${poolLocation(pool)} is the ${pool.path === undefined ? "place" : "folder"} of pool ${twin.name} already`);
+      throw precondition(`${poolLocation(pool)} is already used by pool ${twin.name}`);
     // The outer pool would list the inner pool's disks under a second name, with no owner.
     const nested = others.find((other) => isInside(other.path, pool.path) || isInside(pool.path, other.path));
     if (nested !== undefined)
       throw precondition(
-        `${pool.path} and the folder of pool ${nested.name}, ${nested.path}, lie in each other`,
-        "give each pool a folder of its own",
+        `${pool.path} overlaps the directory of pool ${nested.name} (${nested.path})`,
+        "give each pool its own directory",
       );
   },
   summarize: (pool) => `${pool.kind} pool at ${poolLocation(pool)}${pool.shared ? ", shared" : ""}`,

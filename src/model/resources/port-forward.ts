@@ -19,7 +19,7 @@ type Spec = Omit<PortForward, "revision">;
 export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> = {
   name: "port-forward",
   plural: "port-forwards",
-  description: "Port forwards pass a port on every node to a port of a VM, wherever the VM runs.",
+  description: "Port forwards send traffic from a port on every node to a port of a VM, wherever the VM is running.",
   table: { prefix: "37", level: 5 },
   // Each one is a rule on every node.
   limit: 1_000,
@@ -29,8 +29,8 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     port: { type: "integer", label: "Node port", help: "port on the nodes", required: true, example: "2222" },
     protocol: { type: "text", label: "Protocol", help: "transport protocol", choices: ["tcp", "udp"], default: "tcp" },
     vm: { type: "text", picks: "vms", label: "VM", help: "VM to forward to", required: true, refersToVms: true, example: "web1" },
-    vmPort: { type: "integer", label: "VM port", help: "port on the VM; by default the same as on the nodes", example: "22" },
-    network: { type: "text", picks: "networks", label: "Network", help: "needed if the VM is in more than one routed network" },
+    vmPort: { type: "integer", label: "VM port", help: "port on the VM; defaults to the node port", example: "22" },
+    network: { type: "text", picks: "networks", label: "Network", help: "required if the VM is in more than one routed network" },
   },
   columns: [
     { label: "Port", cell: formatPort },
@@ -57,7 +57,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     const conflict = findPortConflict(forward, nodes.values());
     return [
       ...outOfRange.map((field) => ({ field, message: `expected 1 to 65535, not ${forward[field]}` })),
-      ...(conflict === null ? [] : [{ field: "port", message: `${conflict}: choose another port` }]),
+      ...(conflict === null ? [] : [{ field: "port", message: `${conflict}; choose another port` }]),
     ];
   },
   checkConflicts(forward, view) {
@@ -66,7 +66,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     const other = listResources(PORT_FORWARD, view).find((row) => row.name !== forward.name && formatPort(row) === formatPort(forward));
     if (other !== undefined) throw precondition(`port forward ${other.name} already uses ${formatPort(forward)}`, "choose another port");
   },
-  summarize: (forward, { vms }) => `${formatPort(forward)} leads to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
+  summarize: (forward, { vms }) => `${formatPort(forward)} is forwarded to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
   // Level 4 stored port forwards in the leases, without names. The raise to level 5 moves them into the table.
   builtIn: ({ leases }) =>
     [...leases.values()].flatMap(({ ip, vmId, forwards = [] }) =>
@@ -88,7 +88,7 @@ function findLease({ vm, network }: PortForward__Output, { view, updated, findVm
     throw invalid(
       "vm",
       `VM ${vm} has no address in ${networkId === null ? "a virtual network" : `network ${network}`}`,
-      "roost lease list shows all addresses",
+      "list all addresses with `roost lease list`",
     );
   throw invalid(
     "vm",

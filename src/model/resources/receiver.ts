@@ -33,7 +33,7 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
     minSeverity: {
       type: "text",
       label: "Minimum severity",
-      help: "least severe alerts to send",
+      help: "only send alerts of at least this severity",
       choices: ["warning", "error"],
       default: "warning",
     },
@@ -106,7 +106,7 @@ function readEmail({ server, from, to, password }: Receiver__Output, before: Rec
     throw invalid(
       "password",
       "expected both a user and a password for the SMTP server, or neither",
-      "put the user in the server: smtp://USER@HOST",
+      "include the user in the server URL: smtp://USER@HOST",
     );
   return { by: { kind: "mail", server, from, to }, ...(secret !== undefined && { secret }) };
 }

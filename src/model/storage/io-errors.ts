@@ -26,8 +26,8 @@ export function formatDiskIoError({ definition }: Pick<Vm, "definition">, { caus
   const pools = [...new Set((troubled.length === 0 ? definition.disks : troubled).map(({ pool }) => pool))].join(", ");
   const which = disks.length === 0 ? "a disk" : `disk ${disks.join(", ")}`;
   return cause === "no-space"
-    ? `pool ${pools} is full on ${node}: ${which} cannot be written`
-    : `I/O error of ${which} in pool ${pools} on ${node}`;
+    ? `cannot write to ${which} because pool ${pools} is full on ${node}`
+    : `I/O error on ${which} in pool ${pools} on ${node}`;
 }
 
 /** When the guest may go on, if its pools work, wall clock ms; null: this did not help, and an operator must decide. */

@@ -1,5 +1,6 @@
 /** How a shared pool's file system affects HA: how long a failed node's image locks persist, and what is wrong with the mount. */
 
+import { formatDuration } from "../../base/units.ts";
 import { parsePoolName } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
@@ -86,8 +87,8 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
     return [
       {
         severity: "warning",
-        what: `is on ${name}, where nobody has tried what happens to the locks and late writes of a dead node`,
-        do: "try a failover before you rely on HA there; NFS version 4 was tried",
+        what: `is on ${name}, where locks and delayed writes after a node failure are untested`,
+        do: "test a failover before you rely on HA with this pool, or use NFSv4, which is tested",
       },
     ];
   }
@@ -95,20 +96,20 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
   const found: MountFinding[] = [];
   if (isNfs3(mount)) {
     const what = hasNoLocks(mount)
-      ? "is mounted without locks between nodes (NFS version 3, nolock): nothing at the disk prevents a second writer"
-      : "is NFS version 3, which keeps a dead node's locks until that node is back: its VMs wait for it";
+      ? "is mounted without locking between nodes (NFSv3 with nolock), so the storage cannot prevent a second writer"
+      : "uses NFSv3, which holds a failed node's locks until the node returns, so its VMs cannot fail over";
     found.push({ severity: "error", what, do: formatMountCommand(mount) });
   } else if (mount.leaseMs !== undefined && mount.leaseMs > SHORT_LEASE_MS) {
     found.push({
       severity: "warning",
-      what: `keeps a dead node's locks for ${mount.leaseMs / 1_000} s (the NFS server's lease): its VMs start elsewhere only after that`,
-      do: `on ${mountServer(mount)}: put lease-time=10 and grace-time=10 under [nfsd] in /etc/nfs.conf, then: systemctl restart nfs-server`,
+      what: `holds a failed node's locks for ${formatDuration(mount.leaseMs)} (the NFS lease time), which delays failover by that long`,
+      do: `on ${mountServer(mount)}, set \`lease-time=10\` and \`grace-time=10\` under [nfsd] in /etc/nfs.conf, then run \`systemctl restart nfs-server\``,
     });
   }
   if (mountOptions(mount).some((option) => option === "soft" || option === "softerr")) {
     found.push({
       severity: "warning",
-      what: "is mounted soft: when the server does not answer for a while, guests get I/O errors and are paused instead of waiting",
+      what: "is mounted with the soft option, so if the server stops responding, guests get I/O errors and are paused",
       do: formatMountCommand(mount),
     });
   }
@@ -133,5 +134,5 @@ function mountServer({ source }: PoolMount): string {
 
 /** NFS takes these options only when it is mounted, not with a remount. */
 function formatMountCommand({ source, at }: PoolMount): string {
-  return `stop its VMs on this node, umount ${at}, and mount it again; in /etc/fstab: ${source} ${at} nfs4 vers=4.2,hard,_netdev 0 0`;
+  return `stop the pool's VMs on this node, run \`umount ${at}\`, and mount it again with this line in /etc/fstab: \`${source} ${at} nfs4 vers=4.2,hard,_netdev 0 0\``;
 }

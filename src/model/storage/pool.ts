@@ -53,7 +53,7 @@ export function poolSettings({ path, settings }: Pick<Pool, "path" | "settings">
 /** Where the pool is, for people, and to distinguish pools of the same kind: the path of a directory, or `portal=san target=iqn.x`. */
 export function poolLocation({ path, settings = {} }: Pick<Pool, "path" | "settings">): string {
   const others = Object.keys(settings).toSorted();
-  if (path === undefined && others.length === 0) return "each node's data folder";
+  if (path === undefined && others.length === 0) return "each node's data directory";
   return [...(path === undefined ? [] : [path]), ...others.map((key) => `${key}=${settings[key]}`)].join(" ");
 }
 
@@ -91,5 +91,5 @@ export function getSpaceLevel({ totalBytes, freeBytes }: PoolSpace): "enough" | 
 /** `97 % full, 1.2GiB free of 40GiB`. */
 export function formatPoolSpace({ totalBytes, freeBytes }: PoolSpace): string {
   const percent = Math.floor(100 * (1 - freeBytes / Math.max(1, totalBytes)));
-  return `${percent} % full, ${formatBytes(freeBytes)} free of ${formatBytes(totalBytes)}`;
+  return `${percent}% full, ${formatBytes(freeBytes)} free of ${formatBytes(totalBytes)}`;
 }

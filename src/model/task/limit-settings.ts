@@ -47,14 +47,14 @@ export function ignoredLimits(cluster: Cluster | null, nodes: Iterable<Node>): {
     if (base.startsWith("device.") && compute?.devices === true)
       found.push({
         key,
-        why: `${kind} is a cloud that also handles devices: ${kind}.openSession applies to both, and this setting is ignored`,
+        why: `${kind} is a cloud that also manages devices, so ${kind}.openSession applies to both and this setting is ignored`,
       });
     else if (base === "openSession.byvdc" && cluster?.limits?.[key] === "true" && compute !== undefined && compute.vdcs !== true)
-      found.push({ key, why: `the driver ${kind} does not know vdcs: the limit applies to each connection` });
+      found.push({ key, why: `the ${kind} driver does not support vdcs, so the limit applies per connection` });
     else if (base === "device.openSession.byvdc" && cluster?.limits?.[key] === "true") {
       const device = infos.flatMap((info) => info.connections ?? []).find((one) => one.pool === "device" && one.driver === kind);
       if (device !== undefined && !device.vdcs)
-        found.push({ key, why: `${kind} devices do not know vdcs: the limit applies to each device` });
+        found.push({ key, why: `${kind} devices do not support vdcs, so the limit applies per device` });
     }
   }
   return found;

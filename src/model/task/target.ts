@@ -53,5 +53,5 @@ export function admitJob(
     return { ok: false, why: `node ${node.name} has no ${JOBS[job.name].pool} ${task.connection ?? ""}`, slot: null };
   const slot = getJobSlot(cluster, task, job, connection);
   if (isSlotFree(slot, used)) return { ok: true, slot };
-  return { ok: false, why: `all ${slot?.size ?? 0} slots of ${slot?.key ?? ""} are taken`, slot };
+  return { ok: false, why: `no free slot in ${slot?.key ?? ""} (limit ${slot?.size ?? 0})`, slot };
 }

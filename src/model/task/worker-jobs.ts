@@ -47,7 +47,7 @@ export const VM_JOBS = {
 export const WORKER_JOBS = {
   ...VM_JOBS,
   /** A VM's entries on a network device: firewall policies, load balancers, NAT. */
-  "configure-device": { ...ON_DEVICE, undo: "take its entries off the device" },
+  "configure-device": { ...ON_DEVICE, undo: "remove its entries from the device" },
   "unconfigure-device": { ...ON_DEVICE, onFailure: "retry" },
   "perform-backup": {
     ...BACKGROUND,

@@ -39,7 +39,7 @@ export function withPasswordHash(definition: ReceivedDefinition, hash: string): 
 
 export function validateSshKeys(keys: readonly string[]): Violation[] {
   if (keys.length > MAX_KEYS) return [{ field: "ssh-keys", message: `expected at most ${MAX_KEYS} keys` }];
-  const message = "expected a public key in one line, as ~/.ssh/id_ed25519.pub has it";
+  const message = "expected a public key on one line, like the contents of ~/.ssh/id_ed25519.pub";
   return keys.flatMap((key, i) => (PUBLIC_KEY.test(key) && isPrintable(key) ? [] : [{ field: `ssh-keys[${i}]`, message }]));
 }
 
@@ -70,21 +70,21 @@ export function validateGuestContext(input: ContextInput): { context: ContextDef
   const violations: Violation[] = [];
   const expect = (isGood: boolean, field: string, message: string): void => void (isGood || violations.push({ field, message }));
   const sshKeys = input.sshKeys.map((key) => key.trim());
-  expect(hostname === "" || HOST_NAME.test(hostname), "hostname", "expected a host name such as web1 or web1.example.com");
-  expect(user === "" || USER.test(user), "user", "expected the name of a Linux account, such as ann");
+  expect(hostname === "" || HOST_NAME.test(hostname), "hostname", "expected a hostname such as web1 or web1.example.com");
+  expect(user === "" || USER.test(user), "user", "expected a Linux username, such as ann");
   violations.push(...validateSshKeys(sshKeys));
   expect(
     password === "" || PASSWORD_HASH.test(password),
     "password",
-    "expected its hash, as `openssl passwd -6` prints it: the password itself is kept nowhere",
+    "expected a password hash, as printed by `openssl passwd -6`; plain-text passwords are never stored",
   );
   expect(
     userData === "" || userData.startsWith("#") || /^content-type:/i.test(userData),
     "user-data",
-    "expected what cloud-init takes: its first line is #cloud-config, #!/bin/sh or the like",
+    "expected cloud-init user data, starting with a line such as #cloud-config or #!/bin/sh",
   );
   expect(["", "nocloud", "configdrive"].includes(format), "format", "expected nocloud or configdrive");
-  expect(reruns >= 0 && reruns <= MAX_RERUNS, "reruns", `expected 0 to ${MAX_RERUNS}; leave it out, and use --rerun`);
+  expect(reruns >= 0 && reruns <= MAX_RERUNS, "reruns", `expected 0 to ${MAX_RERUNS}; omit it and use \`--rerun\` instead`);
   const paths = Object.keys(files);
   expect(paths.length <= MAX_FILES, "files", `expected at most ${MAX_FILES} files`);
   for (const path of paths)
@@ -95,7 +95,7 @@ export function validateGuestContext(input: ContextInput): { context: ContextDef
     );
   // A hidden password or user-data is refused above, like any other text that is none.
   for (const [path, text] of Object.entries(files))
-    expect(text !== REDACTED, `files.${path}`, "expected what is in the file: it was hidden from whoever exported this definition");
+    expect(text !== REDACTED, `files.${path}`, "expected the file's contents, which were redacted when this definition was exported");
   return {
     context: {
       ...(hostname === "" ? {} : { hostname }),

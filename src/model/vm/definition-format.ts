@@ -34,8 +34,8 @@ export type ReceivedDefinition = VmDefinition__Output;
 export const REDACTED = "(hidden: only operators see it)";
 
 /** Stands above what `roost vm export` prints. */
-export const EXPORT_NOTE = `# This is the definition, without the data: \`roost vm create\` makes a VM with new disks, copied from their sources.
-# To make a second VM beside this one, change the name and leave out mac and ip.
+export const EXPORT_NOTE = `# This is the VM's definition, without its data. \`roost vm create\` gives the VM new disks, copied from their sources.
+# To create a second VM alongside this one, change the name and remove mac and ip.
 `;
 
 /** Keys of what the caller was not shown: `context.password`, `context.files./etc/key`. */

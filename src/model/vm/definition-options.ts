@@ -44,11 +44,11 @@ export function applySetOptions(definition: DefinitionInput, options: SetOptions
     const [target, size] = parseKeyValue("--disk-size", text);
     const disk = ((plain["disks"] ?? []) as Record<string, unknown>[]).find((one) => one["target"] === target);
     if (disk === undefined)
-      throw invalid("--disk-size", `there is no disk ${target}`, "`roost vm show` lists the disks; `roost vm edit` adds one");
+      throw invalid("--disk-size", `the VM has no disk ${target}`, "list its disks with `roost vm show`, or add one with `roost vm edit`");
     disk["size"] = size.startsWith("+") ? growSize(disk["size"], size.slice(1)) : parseDiskSize("--disk-size", size);
   }
   if (options.rerun === true) {
-    if (plain["context"] === undefined) throw invalid("--rerun", "the VM has no context, so cloud-init is told nothing");
+    if (plain["context"] === undefined) throw invalid("--rerun", "the VM has no cloud-init configuration (`context`) to rerun");
     plain["context"] = { ...(plain["context"] as Plain), reruns: (definition.context?.reruns ?? 0) + 1 };
   }
   changeDevices(plain, options);
@@ -69,7 +69,7 @@ export function applySetOptions(definition: DefinitionInput, options: SetOptions
 
 /** In a file a bare number is MiB. Somebody who types one for a disk means GiB, if he comes from Proxmox VE. */
 export function parseDiskSize(option: string, text: string): string {
-  if (/^[\d.]+$/.test(text)) throw invalid(option, `expected a size with its unit, such as ${text}GiB`);
+  if (/^[\d.]+$/.test(text)) throw invalid(option, `expected a size with a unit, such as ${text}GiB`);
   return text;
 }
 
@@ -77,7 +77,7 @@ function growSize(size: unknown, more: string): string {
   const [was, added] = [parseBytes(typeof size === "string" ? size : ""), parseBytes(parseDiskSize("--disk-size", more))];
   if (!added.ok) throw invalid("--disk-size", `expected ${added.expected}`);
   if (!was.ok)
-    throw invalid("--disk-size", "expected the whole size, because the disk is as large as its source", "roost volume list shows it");
+    throw invalid("--disk-size", "expected an absolute size, because the disk takes its size from its source", "look up the current size with `roost volume list`");
   return formatBytesExact(was.value + added.value);
 }
 
@@ -92,8 +92,8 @@ function changeDevices(plain: Plain, options: SetOptions): void {
       if (length !== 1)
         throw invalid(
           option,
-          length === 0 ? `the VM has no ${name}` : `the VM has ${length} on ${name}: name one by its address`,
-          "`roost vm show` lists its disks and network cards",
+          length === 0 ? `the VM has no ${name}` : `the VM has ${length} NICs on ${name}; specify one by its address`,
+          "list its disks and NICs with `roost vm show`",
         );
     }
     return all.filter((one) => !keys.some((key) => names.includes(one[key] as string)));

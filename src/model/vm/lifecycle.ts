@@ -73,8 +73,10 @@ export function allowedActions(state: VmState): readonly VmAction[] {
   return ALLOWED_ACTIONS[state];
 }
 
-/** The reason of a VM whose QEMU process received SIGSTOP. */
-export const STOPPED_BY_SIGNAL = "its process was stopped by a signal (SIGSTOP); on its node, kill -CONT PID lets it continue";
+/** Marks the reason of a VM whose QEMU process received SIGSTOP. Older versions stored it too and appliers match on it, so never reword it. */
+const SIGSTOP_MARKER = "(SIGSTOP)";
+
+export const STOPPED_BY_SIGNAL = `its process was stopped by a signal ${SIGSTOP_MARKER}; resume it with \`kill -CONT PID\` on its node`;
 
 const UP_STATES: readonly VmState[] = ["running", "paused", "migrating", "shutdown", "unknown"];
 
@@ -85,7 +87,7 @@ export function findStartTime({ state, history }: Pick<Vm, "state" | "history">)
 }
 
 export function isStoppedBySignal({ state, reason }: Vm): boolean {
-  return state === "paused" && reason === STOPPED_BY_SIGNAL;
+  return state === "paused" && reason?.includes(SIGSTOP_MARKER) === true;
 }
 
 /** True if the VM is paused, or was paused when its current migration began or its node became unreachable. */

@@ -36,7 +36,7 @@ export function newVm(
     desired: { power, how: "graceful", deleted: false, hold, nodeId },
     state,
     stateSinceMs: by.atMs,
-    reason: hold && power === "on" ? "held: deploy it with `roost vm deploy`" : null,
+    reason: hold && power === "on" ? "on hold; deploy it with `roost vm deploy`" : null,
     pendingReasons: [],
     claim: null,
     generation: by.cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION,
@@ -65,7 +65,7 @@ export function computeHaStatus(definition: VmDefinition, localPools: readonly s
 function describeUnprotected({ name, disks }: VmDefinition, localPools: readonly string[]): string {
   const pools = localPools.join(", ");
   const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
-    ? `roost vm move-disks ${name} --pool POOL moves its disks to a shared pool`
-    : "it uses a file there in place, and a copy in a shared pool would help";
-  return `not protected: pool ${pools} is local to a node, so the VM is off for as long as that node is; ${help} (roost docs pools)`;
+    ? `move its disks to a shared pool with \`roost vm move-disks ${name} --pool POOL\``
+    : "it uses a file from that pool in place, so switch to a copy in a shared pool";
+  return `not HA-protected: pool ${pools} is local to one node, so the VM is down whenever that node is; ${help} (see \`roost docs pools\`)`;
 }

@@ -1,6 +1,7 @@
 /** Compares what a definition asks for with what the cluster has. Faults that no waiting can cure are reported when the VM is created. */
 import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
+import { formatMib } from "../../base/units.ts";
 import { fits, getNodeLimits } from "../placement/capacity.ts";
 import { splitReference } from "./validate.ts";
 import { listIdentifiers, formatExpressionError, parseDynamicName } from "../expression/check.ts";
@@ -60,8 +61,8 @@ function validatePoolRefs(definition: VmDefinition, view: View): Violation[] {
   const need = (field: string, pool: string | undefined): void => {
     if (pool === undefined || view.poolIdByName.has(pool)) return;
     const names = [...view.poolIdByName.keys()].toSorted();
-    const known = names.length === 0 ? "there is none yet: roost pool create" : `known: ${names.slice(0, 20).join(", ")}`;
-    violations.push({ field, message: `no pool is named ${JSON.stringify(pool)}${didYouMean(pool, names)}; ${known}` });
+    const known = names.length === 0 ? "create one with `roost pool create`" : `available: ${names.slice(0, 20).join(", ")}`;
+    violations.push({ field, message: `pool ${JSON.stringify(pool)} not found${didYouMean(pool, names)}; ${known}` });
   };
   if (definition.boot !== null) {
     need("boot.kernel", splitReference(definition.boot.kernel)?.pool);
@@ -82,8 +83,8 @@ function validateNetworkRefs({ nics }: VmDefinition, view: View): Violation[] {
     const network = findNetworkByName(view, name);
     if (network === null) {
       const names = [...view.networkIdByName.keys()].toSorted();
-      const known = names.length === 0 ? "there is none yet: roost network create" : `known: ${names.slice(0, 20).join(", ")}`;
-      return [{ field: `nics[${i}].network`, message: `no network is named ${JSON.stringify(name)}${didYouMean(name, names)}; ${known}` }];
+      const known = names.length === 0 ? "create one with `roost network create`" : `available: ${names.slice(0, 20).join(", ")}`;
+      return [{ field: `nics[${i}].network`, message: `network ${JSON.stringify(name)} not found${didYouMean(name, names)}; ${known}` }];
     }
     const why = ip === undefined ? null : checkLeasable(network, ip);
     const own = networkBridgeName(network);
@@ -91,7 +92,7 @@ function validateNetworkRefs({ nics }: VmDefinition, view: View): Violation[] {
       ...(why === null ? [] : [{ field: `nics[${i}].ip`, message: why }]),
       ...(bridge === "" || bridge === own
         ? []
-        : [{ field: `nics[${i}].bridge`, message: `expected a network or a bridge: ${name} has ${own}` }]),
+        : [{ field: `nics[${i}].bridge`, message: `specify either a network or a bridge; network ${name} uses bridge ${own}` }]),
     ];
   });
 }
@@ -102,7 +103,7 @@ function validateVdcRef({ vdc }: VmDefinition, view: View): Violation[] {
   return [
     {
       field: "vdc",
-      message: `no vdc is named ${JSON.stringify(vdc)}${didYouMean(vdc, names)}; an admin makes it: roost vdc create ${vdc}`,
+      message: `vdc ${JSON.stringify(vdc)} not found${didYouMean(vdc, names)}; an admin can create it with \`roost vdc create ${vdc}\``,
     },
   ];
 }
@@ -121,10 +122,10 @@ function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
       known ??= new Set([...view.nodes.values()].flatMap((node) => Object.keys(node.info?.values ?? {})));
       if (known.has(open.key)) continue;
       const names = [...known].toSorted();
-      const there = names.length === 0 ? "no node has a probe that prints anything" : `there are ${names.slice(0, 20).join(", ")}`;
+      const there = names.length === 0 ? "no node reports any probe values" : `available: ${names.slice(0, 20).join(", ")}`;
       violations.push({
         field,
-        message: formatExpressionError(text, { at, message: `no node's probes print ${open.key}${didYouMean(open.key, names)}; ${there}` }),
+        message: formatExpressionError(text, { at, message: `no probe reports ${open.key}${didYouMean(open.key, names)}; ${there}` }),
       });
     }
   }
@@ -139,17 +140,17 @@ function validateSize({ memoryMib, cpus }: VmDefinition, { nodes, settings, larg
     const detail =
       info === null
         ? ""
-        : ` (${info.memoryMib} MiB − ${info.reserveMib} MiB reserve, × scheduler.memoryRatio ${settings["scheduler.memoryRatio"]})`;
-    const message = `${memoryMib} MiB can never fit: ${where(largest.node)} ${largest.memoryMib} MiB for VMs${detail}`;
+        : ` (${formatMib(info.memoryMib)} minus a ${formatMib(info.reserveMib)} reserve, times scheduler.memoryRatio ${settings["scheduler.memoryRatio"]})`;
+    const message = `${formatMib(memoryMib)} does not fit on any node: ${where(largest.node)} ${formatMib(largest.memoryMib)} for VMs${detail}`;
     violations.push({ field: "memory", message });
   }
   if (!fits(0, cpus, widest.cpus)) {
-    const message = `${cpus} vCPUs can never fit: ${where(widest.node)} ${widest.cpus} (scheduler.cpuRatio ${settings["scheduler.cpuRatio"]})`;
+    const message = `${cpus} vCPUs do not fit on any node: ${where(widest.node)} ${widest.cpus} (scheduler.cpuRatio ${settings["scheduler.cpuRatio"]})`;
     violations.push({ field: "cpus", message });
   }
   return violations;
 }
 
 function validateArch({ arch }: VmDefinition, { archs }: MaxCapacity): Violation[] {
-  return archs.includes(arch) ? [] : [{ field: "arch", message: `no node is ${arch}; there are ${archs.join(", ")}` }];
+  return archs.includes(arch) ? [] : [{ field: "arch", message: `no node has architecture ${arch}; available: ${archs.join(", ")}` }];
 }

@@ -9,6 +9,7 @@ import { isPrintable } from "../../base/text/sanitize.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { KNOWN_IMAGES } from "../storage/image-catalog.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
+import { formatBytes } from "../../base/units.ts";
 import { hash32 } from "../placement/hash.ts";
 import { DEFAULT_POOL } from "../storage/pool.ts";
 import { checkRank, checkRequirements, formatExpressionError } from "../expression/check.ts";
@@ -147,7 +148,7 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
   if (errors.all.length === 0 && bytes > VM_LIMITS.definitionBytes)
     errors.add(
       "",
-      `expected a definition of at most ${VM_LIMITS.definitionBytes} bytes, not ${bytes}: shorten its labels, expressions or cmdline`,
+      `the definition is too large (${formatBytes(bytes)}; the limit is ${formatBytes(VM_LIMITS.definitionBytes)}); shorten its labels, expressions or cmdline`,
     );
   return errors.all.length === 0 ? { ok: true, definition } : { ok: false, violations: errors.all, partial: definition };
 }
@@ -207,7 +208,7 @@ function isUuid(text: string): boolean {
   return /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(text);
 }
 
-export const NAME_RULE = `1 to ${VM_LIMITS.nameLength} lower-case letters, digits and dashes, with no dash at either end`;
+export const NAME_RULE = `1 to ${VM_LIMITS.nameLength} lowercase letters, digits or dashes, not starting or ending with a dash`;
 
 /** `POOL/FILE` where FILE stays inside its pool; null if it is anything else. */
 export function splitReference(reference: string): { pool: string; file: string } | null {
@@ -251,7 +252,7 @@ class Validator {
 
   reference(field: string, value: string): string {
     if (splitReference(value) === null) {
-      this.add(field, `expected POOL/FILE, a file of a pool, with no \`..\` and no path outside it, not ${quote(value)}`);
+      this.add(field, `expected POOL/FILE, with a path inside the pool and no \`..\`, not ${quote(value)}`);
     }
     return value;
   }
@@ -281,12 +282,12 @@ function validateCpu(cpu: ReceivedDefinition["cpu"], key: string, errors: Valida
   if (cpu === null) return undefined;
   const { model, features } = cpu;
   if (model !== "" && !CPU_NAME_PATTERN.test(model))
-    errors.add(`${key}.model`, `expected a CPU model as libvirt names it, or host, not ${quote(model)}`);
+    errors.add(`${key}.model`, `expected a libvirt CPU model or host, not ${quote(model)}`);
   if (features.length > VM_LIMITS.cpuFeatures)
     errors.add(`${key}.features`, `expected at most ${VM_LIMITS.cpuFeatures} features, not ${features.length}`);
   features.forEach((feature, i) => {
     if (!CPU_NAME_PATTERN.test(feature))
-      errors.add(`${key}.features[${i}]`, `expected a CPU feature as libvirt names it, such as avx2, not ${quote(feature)}`);
+      errors.add(`${key}.features[${i}]`, `expected a libvirt CPU feature such as avx2, not ${quote(feature)}`);
   });
   if (model === "" && features.length === 0) return undefined;
   return { model: model === "" ? null : model, features: [...new Set(features)].toSorted() };
@@ -295,7 +296,7 @@ function validateCpu(cpu: ReceivedDefinition["cpu"], key: string, errors: Valida
 function validateBoot(boot: ReceivedDefinition["boot"], key: string, errors: Validator): BootDefinition | null {
   if (boot === null) return null;
   const { kernel, initrd, cmdline } = boot;
-  if (kernel === "") errors.add(`${key}.kernel`, "expected POOL/FILE of a kernel; leave out boot to boot from the first disk");
+  if (kernel === "") errors.add(`${key}.kernel`, "expected a kernel as POOL/FILE; omit `boot` to boot from the first disk");
   else errors.reference(`${key}.kernel`, kernel);
   if (initrd !== "") errors.reference(`${key}.initrd`, initrd);
   if (cmdline.length > MAX_CMDLINE) errors.add(`${key}.cmdline`, `expected at most ${MAX_CMDLINE} characters, not ${cmdline.length}`);
@@ -317,18 +318,18 @@ function validateMachine(definition: VmDefinition, errors: Validator): void {
   }
   const bootable = [...disks.map(({ target }) => target), "cdrom"];
   const unknown = bootOrder?.find((name) => !bootable.includes(name));
-  if (unknown !== undefined) errors.add("boot-order", `expected some of ${bootable.join(", ")}, not ${quote(unknown)}`);
-  if (bootOrder !== undefined && boot !== null) errors.add("boot-order", "has no effect beside boot, which starts a kernel directly");
+  if (unknown !== undefined) errors.add("boot-order", `expected one or more of ${bootable.join(", ")}, not ${quote(unknown)}`);
+  if (bootOrder !== undefined && boot !== null) errors.add("boot-order", "cannot be combined with `boot`, which boots a kernel directly");
   for (const field of ["firmware", "tpm"] as const) {
     if (definition[field] === undefined) continue;
-    if (arch !== "x86_64") errors.add(field, `cannot be given to a VM for ${arch}: only x86_64 has it`);
+    if (arch !== "x86_64") errors.add(field, `only supported on x86_64, not on ${arch}`);
     if (listNvramDisks(definition).length === 0)
-      errors.add(field, "needs a disk that is the VM's own, because its state is kept in the same pool");
+      errors.add(field, "requires a disk owned by the VM, because its state is stored in the same pool");
   }
   if (firmware === undefined) return;
-  if (boot !== null) errors.add("firmware", "expected either a firmware or boot, which starts a kernel without one");
+  if (boot !== null) errors.add("firmware", "cannot be combined with `boot`, which boots a kernel without firmware");
   disks.forEach(({ bus }, i) => {
-    if (bus === "ide") errors.add(`disks[${i}].bus`, `expected sata: a VM with firmware ${firmware} has no IDE`);
+    if (bus === "ide") errors.add(`disks[${i}].bus`, `IDE is not available with ${firmware} firmware; use sata`);
   });
 }
 
@@ -342,8 +343,8 @@ function validateDisks(disks: ReceivedDefinition["disks"], key: string, errors: 
       const other = taken.get(name);
       if (other === undefined) taken.set(name, i);
       else if (disks[other]?.target === disk.target)
-        errors.add(`${key}[${i}].target`, `${quote(disk.target)} is the target of ${key}[${other}] already`);
-      else errors.add(`${key}[${i}].target`, `expected another letter: ${key}[${other}] has this place on bus ${bus}`);
+        errors.add(`${key}[${i}].target`, `${quote(disk.target)} is already used by ${key}[${other}]`);
+      else errors.add(`${key}[${i}].target`, `${key}[${other}] already has this position on the ${bus} bus; choose another letter`);
     }
   });
   for (const target of context.existingTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
@@ -365,7 +366,7 @@ function resolveDiskVolume(disk: DiskInput, field: string, errors: Validator, { 
   if (disk.volumeId === "" || findVolume === undefined) return disk;
   const volume = findVolume(disk.volumeId);
   if (volume === undefined) {
-    errors.add(`${field}.volume-id`, `volume ${quote(disk.volumeId)} does not exist; see roost volume list`);
+    errors.add(`${field}.volume-id`, `volume ${quote(disk.volumeId)} not found; list volumes with \`roost volume list\``);
     return disk;
   }
   const { id, pool, format, sizeBytes, standalone = false } = volume;
@@ -381,11 +382,11 @@ function resolveDiskSource(disk: DiskInput, field: string, errors: Validator, { 
   const source = images.get(disk.image);
   if (source !== undefined) return { ...disk, source };
   const known =
-    images.size === 0 ? "there is none yet: roost image import" : `there are ${[...images.keys()].toSorted().slice(0, 20).join(", ")}`;
+    images.size === 0 ? "import one with `roost image import`" : `available: ${[...images.keys()].toSorted().slice(0, 20).join(", ")}`;
   const way = KNOWN_IMAGES.has(disk.image)
-    ? `; get it first: roost image import ${disk.image}`
+    ? `; import it first with \`roost image import ${disk.image}\``
     : `${didYouMean(disk.image, [...images.keys()])}; ${known}`;
-  errors.add(`${field}.image`, `no image is named ${quote(disk.image)}${way}`);
+  errors.add(`${field}.image`, `image ${quote(disk.image)} not found${way}`);
   // Something legal, so that nothing else is said about a missing source.
   return { ...disk, source: [...images.values()][0] ?? "default/unknown" };
 }
@@ -396,30 +397,30 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
   const { source, sizeBytes: size } = disk;
   if (source !== "") errors.reference(`${field}.source`, source);
   const pool = disk.pool !== "" ? disk.pool : (splitReference(source)?.pool ?? "");
-  if (pool === "") errors.add(`${field}.pool`, "expected the name of a pool");
-  else if (!isValidName(pool)) errors.add(`${field}.pool`, `expected the name of a pool, not ${quote(pool)}`);
+  if (pool === "") errors.add(`${field}.pool`, "expected a pool name");
+  else if (!isValidName(pool)) errors.add(`${field}.pool`, `expected a pool name, not ${quote(pool)}`);
   // A read-only medium needs no copy of its own.
   const clone = disk.clone ?? !cdrom;
-  if (source === "" && cdrom) errors.add(`${field}.source`, "expected POOL/FILE of an image; a cdrom cannot be empty");
+  if (source === "" && cdrom) errors.add(`${field}.source`, "expected an image as POOL/FILE; a CD-ROM drive cannot be empty");
   if (source === "" && !cdrom && disk.clone === false) errors.add(`${field}.source`, "expected POOL/FILE, because clone is false");
   if (source === "" && !cdrom && size === 0 && disk.volumeId === "")
     errors.add(`${field}.size`, "expected a size, because the disk has no source");
   if (source !== "" && !clone && size !== 0)
-    errors.add(`${field}.size`, "cannot be given for a source that is used as it is (clone: false)");
-  if (size < 0 || size > MAX_DISK_BYTES || !Number.isSafeInteger(size)) errors.add(`${field}.size`, "expected a size up to 1024TiB");
+    errors.add(`${field}.size`, "cannot be set for a source that is used in place (`clone: false`)");
+  if (size < 0 || size > MAX_DISK_BYTES || !Number.isSafeInteger(size)) errors.add(`${field}.size`, "expected a size of at most 1024 TiB");
   else if (size % 512 !== 0)
     errors.add(
       `${field}.size`,
       `expected a multiple of 512 bytes, not ${size}B; use a binary unit, such as ${Math.ceil(size / 2 ** 20)}MiB`,
     );
   const bus = errors.choice(`${field}.bus`, disk.bus, VM_CHOICES.diskBus, cdrom ? "sata" : "virtio");
-  if (cdrom && bus === "virtio") errors.add(`${field}.bus`, "expected sata, scsi or ide for a cdrom");
+  if (cdrom && bus === "virtio") errors.add(`${field}.bus`, "expected sata, scsi or ide for a CD-ROM drive");
   const format = errors.choice(`${field}.format`, disk.format, VM_CHOICES.diskFormat, cdrom ? "raw" : "qcow2");
   if (disk.shareable) {
     if (clone || source === "")
-      errors.add(`${field}.shareable`, "expected a source with clone: false: no other VM can use a disk that belongs to this VM");
-    if (format !== "raw") errors.add(`${field}.shareable`, "expected format: raw: two writers would damage the tables inside a qcow2 file");
-    if (cdrom || disk.readonly) errors.add(`${field}.shareable`, "is only for disks that are written; a read-only disk does not need it");
+      errors.add(`${field}.shareable`, "requires a source with `clone: false`, because a disk owned by one VM cannot be shared");
+    if (format !== "raw") errors.add(`${field}.shareable`, "requires `format: raw`, because two writers would corrupt a qcow2 file");
+    if (cdrom || disk.readonly) errors.add(`${field}.shareable`, "only applies to writable disks; read-only disks can always be shared");
   }
   return {
     ...(disk.volumeId === "" ? {} : { volumeId: disk.volumeId }),
@@ -477,19 +478,19 @@ function nicsOrDefault({ nics, noNics }: ReceivedDefinition, { network = null }:
 }
 
 function validateNics(nics: readonly NicInput[], key: string, errors: Validator, context: DefinitionContext): NicDefinition[] {
-  if (nics.length > VM_LIMITS.nics) errors.add(key, `expected at most ${VM_LIMITS.nics} nics, not ${nics.length}`);
+  if (nics.length > VM_LIMITS.nics) errors.add(key, `expected at most ${VM_LIMITS.nics} NICs, not ${nics.length}`);
   const seen = new Map<string, number>();
   return nics.map((nic, i) => {
     const place = { ...validateNicAttachment(nic, `${key}[${i}]`, errors, context), ...(nic.script === "" ? {} : { script: nic.script }) };
     if (nic.script !== "" && !isScriptName(nic.script))
-      errors.add(`${key}[${i}].script`, `expected the name of a file in the nodes' folder nic-scripts, not ${quote(nic.script)}`);
+      errors.add(`${key}[${i}].script`, `expected the name of a file in the nodes' nic-scripts directory, not ${quote(nic.script)}`);
     const model = errors.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
     // On a network it follows from the address.
     if (nic.mac === "" && place.network !== undefined) return { ...place, mac: "", model };
     const mac = nic.mac === "" ? generateMac(context.vmId, i) : nic.mac.toLowerCase();
     if (!isUnicastMac(mac)) errors.add(`${key}[${i}].mac`, `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
     const other = seen.get(mac);
-    if (other !== undefined) errors.add(`${key}[${i}].mac`, `${quote(mac)} is the address of ${key}[${other}] already`);
+    if (other !== undefined) errors.add(`${key}[${i}].mac`, `${quote(mac)} is already used by ${key}[${other}]`);
     seen.set(mac, i);
     return { ...place, mac, model };
   });
@@ -509,16 +510,16 @@ function validateNicAttachment(
 ): Pick<NicDefinition, "network" | "ip" | "bridge"> {
   const network = value === "" && bridge === "" ? (context.network ?? "") : value;
   if (network !== "") {
-    if (!isValidName(network)) errors.add(`${field}.network`, `expected the name of a network, not ${quote(network)}`);
+    if (!isValidName(network)) errors.add(`${field}.network`, `expected a network name, not ${quote(network)}`);
     if (ip !== "" && parseIp(ip) === null) errors.add(`${field}.ip`, `expected an IPv4 address such as 10.0.0.7, not ${quote(ip)}`);
     return { network, ...(ip === "" ? {} : { ip }), bridge };
   }
   if (!isBridgeName(bridge))
     errors.add(`${field}.bridge`, `expected the name of a bridge on the node${bridge === "" ? "" : `, not ${quote(bridge)}`}`);
   if (isNetworkBridge(bridge))
-    errors.add(`${field}.bridge`, `${bridge} belongs to a virtual network: name that with network (roost network list -o wide)`);
+    errors.add(`${field}.bridge`, `${bridge} belongs to a virtual network; set \`network\` instead (find its name with \`roost network list -o wide\`)`);
   if (ip !== "")
-    errors.add(`${field}.ip`, "expected a network too: roost gives addresses on a bridge of the nodes after roost network create --bridge");
+    errors.add(`${field}.ip`, "requires `network`; to assign addresses on a host bridge, create a network with `roost network create --bridge`");
   return { bridge };
 }
 
@@ -540,7 +541,7 @@ export function validateLabels(labels: Record<string, string>, field: string): V
     if (!/^[a-z0-9](?:[a-z0-9._/-]{0,61}[a-z0-9])?$/.test(key)) {
       violations.push({
         field: `${field}.${key.slice(0, 80)}`,
-        message: "expected a key of 1 to 63 lower-case letters, digits, dots, slashes and dashes",
+        message: "expected a key of 1 to 63 lowercase letters, digits, dots, slashes or dashes",
       });
     }
     if (value.length > 255 || !isPrintable(value)) {

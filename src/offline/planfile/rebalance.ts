@@ -1,4 +1,5 @@
 /** `roost scheduler rebalance --cluster FILE`: runs the real rebalancing on a cluster from a file. Pure. */
+import { formatMib } from "../../base/units.ts";
 import { rebalance, type RebalanceOptions, type RebalancePlan } from "../../scheduler/rebalance.ts";
 import type { CommandOutput } from "./run.ts";
 import { readCluster } from "./read.ts";
@@ -22,7 +23,7 @@ export function runRebalance(clusterText: string, options: RebalanceOptions): Co
     to,
     `${memoryMib} MiB`,
     scoreAfter.toFixed(4),
-    `${target.usedMib} + ${memoryMib} of ${target.limitMib} MiB`,
+    `${formatMib(target.usedMib)} + ${formatMib(memoryMib)} of ${formatMib(target.limitMib)}`,
   ]);
   rows.push([
     "",
@@ -32,5 +33,5 @@ export function runRebalance(clusterText: string, options: RebalanceOptions): Co
     json.scoreAfter.toFixed(4),
     `from ${json.scoreBefore.toFixed(4)}; stopped: ${json.stopped}`,
   ]);
-  return { json, table: { head: ["VM", "FROM", "TO", "MOVES", "SCORE", "ON THE TARGET"], rows } };
+  return { json, table: { head: ["VM", "FROM", "TO", "MOVES", "SCORE", "TARGET MEMORY"], rows } };
 }

@@ -51,7 +51,7 @@ export function runRecordingReplay(
         one.kind,
         String(one.vms),
         String(one.placed),
-        one.placedAgain === null ? "out of retention" : String(one.placedAgain),
+        one.placedAgain === null ? "no longer in the history" : String(one.placedAgain),
         one.same ? "yes" : "no",
         one.differences.map(({ vm, before, after }) => `${vm}: ${before ?? "-"} → ${after ?? "-"}`).join(", "),
       ]),
@@ -63,7 +63,7 @@ function parseRecording(text: string): State {
   const file = parseJson(text, "cluster") as { recording?: Recording } | null;
   const recording = file?.recording;
   if (recording === undefined || !Array.isArray(recording.rows))
-    throw invalid("--cluster", "the file has no recording", "export one with `roost scheduler export --history FILE`, or give a --request");
+    throw invalid("--cluster", "the file has no recording", "export one with `roost scheduler export --history FILE`, or pass `--request`");
   const state = new State();
   for (const row of recording.rows) state.write(row);
   state.index = recording.index;

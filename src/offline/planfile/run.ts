@@ -1,5 +1,6 @@
 /** `roost scheduler plan --cluster FILE --request FILE`: runs the real scheduler on a cluster from a file. Pure. */
 import { invalid } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import { whatIf, type WhatIf } from "../../placing/what-if.ts";
 import { parseWhatIf } from "../../placing/what-if-script.ts";
 import { type ChangeKind, explainWhyNot } from "../../placing/why-not.ts";
@@ -46,7 +47,7 @@ export function runSchedulerPlan(clusterText: string, requestText: string): Comm
         ...json.rejections.map(({ vm, reasons }) => [
           vm,
           "-",
-          reasons.map((reason) => `${reason.code} on ${reason.nodes}: ${reason.detail}`).join("; "),
+          reasons.map((reason) => `${reason.code} on ${formatCount(reason.nodes, "node")}: ${reason.detail}`).join("; "),
         ]),
       ],
     },
@@ -87,9 +88,9 @@ export function runSchedulerExplain(
   whyNotNode: string | null,
 ): CommandOutput<ExplainOutput> {
   const { view, request, seed } = readPlanFiles(clusterText, requestText);
-  if (!request.vms.includes(vm)) throw invalid("vm", `the request has no VM named ${vm}`, `it has ${request.vms.slice(0, 10).join(", ")}`);
+  if (!request.vms.includes(vm)) throw invalid("vm", `VM ${JSON.stringify(vm)} not found in the request`, `choose from ${request.vms.slice(0, 10).join(", ")}`);
   if (whyNotNode !== null && whyNotNode !== "all" && !view.nodes.has(whyNotNode))
-    throw invalid("why-not", `no node is named ${whyNotNode}`);
+    throw invalid("why-not", `node ${JSON.stringify(whyNotNode)} not found`);
   const { nodeId, position, refused, verdicts } = explainPlacement(view, request, seed, vm);
   const changes = whyNotNode === null ? [] : explainWhyNot(view, vm, whyNotNode === "all" ? null : whyNotNode);
   const toOutputs = (list: readonly ChangeOutput[]): ChangeOutput[] => list.map(({ kind, text }) => ({ kind, text }));
@@ -166,7 +167,7 @@ export function runSchedulerReplay(clusterText: string, requestText: string, ans
 function parsePlanOutput(text: string): PlanOutput {
   const value = parseJson(text, "answer") as Partial<PlanOutput> | null;
   if (value === null || !Array.isArray(value.placements) || !Array.isArray(value.rejections))
-    throw invalid("--answer", "is not what `roost scheduler plan -o json` prints");
+    throw invalid("--answer", "expected the output of `roost scheduler plan -o json`");
   return value as PlanOutput;
 }
 
@@ -189,6 +190,6 @@ export function readPlanFiles(clusterText: string, requestText: string): { view:
   const cluster = readCluster(clusterText);
   const parsedRequest = readRequest(requestText);
   const { state, request } = buildPlanState(cluster, parsedRequest);
-  if (request === null) throw new TypeError("a state made with a request has one");
+  if (request === null) throw new TypeError("buildPlanState dropped the request");
   return { view: state, request, seed: parsedRequest.seed };
 }

@@ -188,7 +188,7 @@ export function parsePlanCluster(value: unknown): PlanCluster {
     validateReference(vm.node, nodes, "node", `vms[${k}].node`, violations);
     validateReference(vm.requestedNode, nodes, "node", `vms[${k}].requestedNode`, violations);
     if (vm.state !== undefined && vm.node === undefined)
-      violations.push({ field: `vms[${k}].state`, message: "means something only with a node" });
+      violations.push({ field: `vms[${k}].state`, message: "requires a node" });
   }
   for (const [k, policy] of cluster.policies.entries()) {
     for (const [j, node] of (policy.nodes ?? []).entries())
@@ -199,7 +199,7 @@ export function parsePlanCluster(value: unknown): PlanCluster {
     if (policy.nodes === undefined && policy.nodeLabels === undefined && (policy.rule === "must-not" || policy.rule === "prefer-not")) {
       violations.push({
         field: `policies[${k}].rule`,
-        message: "must-not and prefer-not are only for nodes; with zones and place use must or prefer",
+        message: "must-not and prefer-not only apply to nodes; use must or prefer with zones and place",
       });
     }
   }
@@ -226,7 +226,7 @@ export function parsePlanRequest(value: unknown): PlanFileRequest {
 }
 
 function throwIfInvalid(violations: Violation[], where: string): void {
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `see roost docs planfile for the form of ${where}`);
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `see \`roost docs planfile\` for the format of ${where}`);
 }
 
 function parseRows<F extends Fields>(value: unknown, path: string, fields: F, violations: Violation[]): Row<F>[] {
@@ -244,7 +244,7 @@ function parseRow<F extends Fields>(value: unknown, path: string, fields: F, vio
   for (const name of Object.keys(found)) if (found[name] === null) delete found[name];
   for (const [name, rule] of Object.entries(fields)) {
     const field = path === "" ? name : `${path}.${name}`;
-    const problem = found[name] === undefined ? (rule.needed === true ? "is missing" : null) : validateValue(found[name], rule);
+    const problem = found[name] === undefined ? (rule.needed === true ? "required" : null) : validateValue(found[name], rule);
     if (problem !== null) violations.push({ field, message: problem });
   }
   return found as Row<F>;
@@ -257,7 +257,7 @@ function parseRecord(value: unknown, path: string, violations: Violation[], know
   }
   for (const name of Object.keys(value)) {
     if (!known.includes(name))
-      violations.push({ field: path === "" ? name : `${path}.${name}`, message: `is not known; expected one of ${known.join(", ")}` });
+      violations.push({ field: path === "" ? name : `${path}.${name}`, message: `unknown key; expected one of ${known.join(", ")}` });
   }
   return value as Record<string, unknown>;
 }
@@ -268,12 +268,12 @@ const MAX_INTEGER = 2 ** 40;
 function validateValue(value: unknown, rule: Rule): string | null {
   switch (rule.is) {
     case "name":
-      return typeof value === "string" && /^[^\s,=#]+$/.test(value) ? null : "must be a name without blanks, commas, = and #";
+      return typeof value === "string" && /^[^\s,=#]+$/.test(value) ? null : "must be a name without spaces, commas, = or #";
     case "text":
-      return typeof value === "string" ? null : "must be text";
+      return typeof value === "string" ? null : "must be a string";
     case "requirements":
     case "rank": {
-      if (typeof value !== "string") return "must be text";
+      if (typeof value !== "string") return "must be a string";
       const checked = rule.is === "rank" ? checkRank(value) : checkRequirements(value);
       return checked.ok ? null : formatExpressionError(value, checked.fault);
     }
@@ -288,13 +288,13 @@ function validateValue(value: unknown, rule: Rule): string | null {
     case "labels":
       return typeof value === "object" && value !== null && Object.values(value).every((entry) => typeof entry === "string")
         ? null
-        : "must be an object of texts";
+        : "must be an object with string values";
     case "number":
-      return typeof value === "number" && Number.isFinite(value) && value >= rule.min ? null : `must be a number from ${rule.min}`;
+      return typeof value === "number" && Number.isFinite(value) && value >= rule.min ? null : `must be a number of at least ${rule.min}`;
     case "whole":
       return typeof value === "number" && Number.isInteger(value) && value >= rule.min && value <= MAX_INTEGER
         ? null
-        : `must be a whole number from ${rule.min}${typeof value === "number" && value > MAX_INTEGER ? ` to ${MAX_INTEGER}` : ""}`;
+        : `must be a whole number ${typeof value === "number" && value > MAX_INTEGER ? `from ${rule.min} to ${MAX_INTEGER}` : `of at least ${rule.min}`}`;
     case "choice":
       return typeof value === "string" && rule.of.includes(value) ? null : `must be one of ${rule.of.join(", ")}`;
   }
@@ -303,7 +303,7 @@ function validateValue(value: unknown, rule: Rule): string | null {
 function validateUnique(list: readonly { name: string }[], path: string, violations: Violation[]): void {
   const seen = new Set<string>();
   for (const [k, { name }] of list.entries()) {
-    if (seen.has(name)) violations.push({ field: `${path}[${k}].name`, message: `${name} is there twice` });
+    if (seen.has(name)) violations.push({ field: `${path}[${k}].name`, message: `${name} is listed twice` });
     seen.add(name);
   }
 }
@@ -315,5 +315,5 @@ function validateReference(
   field: string,
   violations: Violation[],
 ): void {
-  if (name !== undefined && !known.has(name)) violations.push({ field, message: `no ${what} is named ${name}` });
+  if (name !== undefined && !known.has(name)) violations.push({ field, message: `${what} ${JSON.stringify(name)} not found` });
 }

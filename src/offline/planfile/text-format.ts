@@ -56,7 +56,7 @@ export function parseJson(text: string, what: string): unknown {
     return JSON.parse(text.trimStart()) as unknown;
   } catch (problem) {
     const message = problem instanceof Error ? problem.message : String(problem);
-    throw new RoostError({ kind: "invalid", violations: [{ field: what, message: `is not JSON: ${message}` }] }, undefined, {
+    throw new RoostError({ kind: "invalid", violations: [{ field: what, message: `not valid JSON: ${message}` }] }, undefined, {
       cause: problem,
     });
   }
@@ -73,14 +73,14 @@ function eachLine(
     if (word === undefined) continue;
     const reportError = (message: string): void => void violations.push({ field: `line ${at + 1}`, message });
     if (words.includes(word)) take(word, rest, reportError);
-    else reportError(`begins with ${word}; expected one of ${words.join(", ")}`);
+    else reportError(`unknown keyword ${word}; expected one of ${words.join(", ")}`);
   }
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
 function parseNamedEntry(words: string[], reportError: (message: string) => void): Record<string, unknown> {
   const [name, ...rest] = words;
-  if (name === undefined || name.includes("=")) reportError("needs a name first");
+  if (name === undefined || name.includes("=")) reportError("expected a name first");
   return { name, ...parsePairs(rest, reportError) };
 }
 
@@ -89,7 +89,7 @@ function parsePairs(words: readonly string[], reportError: (message: string) => 
   for (const word of words) {
     const equals = word.indexOf("=");
     if (equals < 1) {
-      reportError(`${word} is not KEY=VALUE`);
+      reportError(`expected KEY=VALUE, not ${word}`);
       continue;
     }
     const key = word.slice(0, equals);

@@ -21,17 +21,17 @@ export function buildPlanState(cluster: PlanCluster, request: PlanFileRequest | 
   for (const [k, entry] of (request?.vms ?? []).entries()) {
     if (typeof entry === "string") {
       if (!known.has(entry))
-        throw invalid(`vms[${k}]`, `no VM of the cluster is named ${entry}`, "write a new VM whole: name, cpus, memoryMib");
-      if (requested.has(entry)) throw invalid(`vms[${k}]`, `${entry} is there twice`);
+        throw invalid(`vms[${k}]`, `VM ${JSON.stringify(entry)} not found in the cluster`, "to add a new VM, specify its name, cpus and memoryMib");
+      if (requested.has(entry)) throw invalid(`vms[${k}]`, `${entry} is listed twice`);
       requested.add(entry);
       continue;
     }
-    if (requested.has(entry.name)) throw invalid(`vms[${k}].name`, `${entry.name} is there twice`);
+    if (requested.has(entry.name)) throw invalid(`vms[${k}].name`, `${entry.name} is listed twice`);
     if (known.has(entry.name))
-      throw invalid(`vms[${k}].name`, `there is already a VM named ${entry.name}`, "for a VM of the cluster write only its name");
+      throw invalid(`vms[${k}].name`, `VM ${JSON.stringify(entry.name)} already exists`, "to refer to an existing VM, specify only its name");
     for (const field of ["node", "requestedNode"] as const) {
       const name = entry[field];
-      if (name !== undefined && !nodeNames.has(name)) throw invalid(`vms[${k}].${field}`, `no node is named ${name}`);
+      if (name !== undefined && !nodeNames.has(name)) throw invalid(`vms[${k}].${field}`, `node ${JSON.stringify(name)} not found`);
     }
     known.add(entry.name);
     all.push(entry);

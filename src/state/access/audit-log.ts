@@ -93,7 +93,7 @@ export function recordAudit(
     subject: truncateAuditText(outcome.ok && names.length > 0 ? formatList(names) : describeSubject(state, command)),
     done: outcome.ok
       ? truncateAuditText(
-          events.length === 0 ? "nothing had to be changed" : formatList([...new Set(events.map(({ message }) => message))]),
+          events.length === 0 ? "no changes" : formatList([...new Set(events.map(({ message }) => message))]),
         )
       : "",
     refused: outcome.ok ? "" : truncateAuditText(describeError(outcome.fault)),

@@ -14,15 +14,15 @@ export function set(tx: Transaction, { provider }: Command<"provider.set">): Com
   for (const { vdc, role } of provider.rules) if (vdc !== undefined) requireVdcs(tx, { vdcs: { [vdc]: role } });
   if (provider.secret !== undefined) requireSealedText(tx, provider.secret);
   tx.put("provider", "self", { ...provider, revision: tx.index });
-  tx.emit("provider.changed", id, provider.issuer, `users may log in at ${provider.issuer}`);
+  tx.emit("provider.changed", id, provider.issuer, `single sign-on enabled with ${provider.issuer}`);
   return {};
 }
 
 export function unset(tx: Transaction): CommandResult {
   const provider = tx.get("provider", "self");
-  if (provider === undefined) throw new RoostError({ kind: "precondition", reason: "no identity provider is set" });
+  if (provider === undefined) throw new RoostError({ kind: "precondition", reason: "no identity provider is configured" });
   tx.put("provider", "self", null);
-  tx.emit("provider.changed", tx.requireCluster().id, provider.issuer, `nobody logs in at ${provider.issuer} any more`);
+  tx.emit("provider.changed", tx.requireCluster().id, provider.issuer, `single sign-on with ${provider.issuer} disabled`);
   return {};
 }
 

@@ -4,7 +4,6 @@
  */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import { LEVEL_5 } from "../../model/cluster/feature-level.ts";
 import { USAGE_KEYS, USAGE_LABELS, UsageByVdc, type Vdc, getVdcName, type VdcUsage } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, VM_LIMITS } from "../../model/vm/vm.ts";
 import { COMMANDS } from "../commands.ts";
@@ -37,8 +36,8 @@ export function requireQuotas(tx: Transaction): void {
       )
         throw invalid(
           "disks",
-          `${row.source} is copied, and its size is not known here: vdc ${row.vdc} has a limit for disks`,
-          "say its size",
+          `the size of ${row.source} is unknown, and vdc ${row.vdc} has a disk quota`,
+          "specify the disk's size",
         );
       more.replaceVolume(before, row);
     }
@@ -52,7 +51,7 @@ export function requireQuotas(tx: Transaction): void {
 }
 
 function requireVdc(tx: Transaction, name: string): void {
-  if (tx.get("vdcs", name) === undefined) throw invalid("vdc", `no vdc is named ${JSON.stringify(name)}`, `roost vdc create ${name}`);
+  if (tx.get("vdcs", name) === undefined) throw invalid("vdc", `vdc ${JSON.stringify(name)} not found`, `create it with \`roost vdc create ${name}\``);
 }
 
 function requireQuota(tx: Transaction, vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): void {
@@ -61,13 +60,12 @@ function requireQuota(tx: Transaction, vdc: Vdc | undefined, more: VdcUsage, use
     const limit = vdc.quota[key];
     if (limit === undefined || more[key] <= 0 || used[key] + more[key] <= limit) return [];
     const { name, text } = USAGE_LABELS[key];
-    return [`${name}: ${text(used[key])} used, ${text(more[key])} more asked, ${text(limit)} allowed`];
+    return [`${name}: ${text(more[key])} requested, ${text(used[key])} of ${text(limit)} used`];
   });
   if (over.length === 0) return;
   throw new RoostError(
-    { kind: "exhausted", reason: `vdc ${vdc.name} has no room for this (${over.join("; ")})` },
-    // Level 4 stored this hint, although the command has since been renamed.
-    `delete what is not needed there (disks in the trash count until \`roost trash empty\`), or have its limits raised: roost vdc ${tx.hasLevel(LEVEL_5) ? "set" : "quota"} ${vdc.name}`,
+    { kind: "exhausted", reason: `quota exceeded in vdc ${vdc.name} (${over.join("; ")})` },
+    `delete what you no longer need (disks in the trash count until you run \`roost trash empty\`), or ask an admin to raise the quota with \`roost vdc set ${vdc.name}\``,
   );
 }
 
@@ -78,8 +76,8 @@ function requireDefinitionSpace(more: number, used: number): void {
   throw new RoostError(
     {
       kind: "exhausted",
-      reason: `the definitions of all VMs take ${formatBytes(used)}, and these ${formatBytes(more)} more; at most ${formatBytes(limit)} are kept`,
+      reason: `VM definitions would exceed the cluster's limit of ${formatBytes(limit)} (${formatBytes(more)} requested, ${formatBytes(used)} used)`,
     },
-    "delete VMs that are not needed, or give them fewer and shorter labels",
+    "delete VMs that you no longer need, or use fewer and shorter labels",
   );
 }

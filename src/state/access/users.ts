@@ -25,8 +25,8 @@ function requireAdmin(tx: Transaction, without: User, after: User | null): void 
   if (!isAdmin(without) || (after !== null && isAdmin(after))) return;
   if (tx.rows("users", (user) => user.id !== without.id && isActive(user) && isAdmin(user)).length > 0) return;
   throw new RoostError(
-    { kind: "precondition", reason: `user ${without.name} is the last admin of the cluster` },
-    "make another user admin first: roost user set NAME --role admin",
+    { kind: "precondition", reason: `user ${without.name} is the cluster's last admin` },
+    "first make another user an admin with `roost user set NAME --role admin`",
   );
 }
 
@@ -40,13 +40,13 @@ export function create(tx: Transaction, command: Command<"user.create">): Comman
   if (tx.get("users", id) !== undefined) throw new RoostError({ kind: "exists", what: "user", name: id });
   const former = tx.get("users", tx.state.users.idByName.get(name) ?? "");
   if (former !== undefined && isActive(former))
-    throw new RoostError({ kind: "exists", what: "user", name }, `roost user set ${name} changes the roles`);
+    throw new RoostError({ kind: "exists", what: "user", name }, `change their roles with \`roost user set ${name}\``);
   if (tx.state.users.size - forgotten.length >= USER_LIMITS.users)
-    throw new RoostError({ kind: "exhausted", reason: `there are ${USER_LIMITS.users} users, with those that were deleted` });
+    throw new RoostError({ kind: "exhausted", reason: `user limit reached (${USER_LIMITS.users}, including deleted users)` });
   if (tx.rows("users", isActive).length === 0 && !hasRole(grants, "admin", null)) {
     throw new RoostError(
-      { kind: "precondition", reason: "the first user has to be an admin: from then on everybody needs a user with a role" },
-      `roost user create ${name} --role admin`,
+      { kind: "precondition", reason: "the first user must be an admin, because access requires a role once any user exists" },
+      `run \`roost user create ${name} --role admin\``,
     );
   }
   if (passwordHash !== undefined) requireSealedText(tx, passwordHash);
@@ -82,7 +82,7 @@ export function update(tx: Transaction, { userId, description, grants }: Command
   requireAdmin(tx, user, after);
   tx.put("users", userId, after);
   const [before, now] = [formatGrants(user.grants), formatGrants(after.grants)];
-  tx.emit("user.changed", userId, user.name, before === now ? "described anew" : `${before} → ${now}`);
+  tx.emit("user.changed", userId, user.name, before === now ? "description changed" : `${before} → ${now}`);
   return { ids: [userId] };
 }
 
@@ -98,8 +98,8 @@ export function endSession(tx: Transaction, { id, endsMs }: Command<"session.end
   }
   if (own >= USER_LIMITS.endedSessionsPerUser)
     throw new RoostError(
-      { kind: "exhausted", reason: `logout limit reached (${USER_LIMITS.endedSessionsPerUser} sessions that have not expired yet)` },
-      "end all your sessions with `roost logout`",
+      { kind: "exhausted", reason: `logout limit reached (${USER_LIMITS.endedSessionsPerUser} unexpired sessions)` },
+      "log out of all your sessions with `roost logout`",
     );
   tx.put("endedSessions", id, { by: actor, endsMs });
   return {};
@@ -113,7 +113,7 @@ export function withSessionsEnded(tx: Transaction, user: User): User {
 export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessions">): CommandResult {
   const user = requireUser(tx, userId);
   tx.put("users", userId, withSessionsEnded(tx, user));
-  tx.emit("user.changed", userId, user.name, "sessions ended");
+  tx.emit("user.changed", userId, user.name, "logged out of all sessions");
   return { ids: [userId] };
 }
 
@@ -121,14 +121,14 @@ export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set
   const { passwordHash: _, ...user } = requireUser(tx, userId);
   if (hash !== null) requireSealedText(tx, hash);
   tx.put("users", userId, withSessionsEnded(tx, { ...user, ...(hash === null ? {} : { passwordHash: hash }) }));
-  tx.emit("user.changed", userId, user.name, hash === null ? "password taken away; sessions ended" : "password set; sessions ended");
+  tx.emit("user.changed", userId, user.name, hash === null ? "password removed; logged out of all sessions" : "password set; logged out of all sessions");
   return { ids: [userId] };
 }
 
 export function revoke(tx: Transaction, { userId }: Command<"user.revoke">): CommandResult {
   const { passwordHash: _, revokedSerials: __, totp: ___, ...user } = requireUser(tx, userId);
   tx.put("users", userId, { ...user, tokens: [], credentialsSince: tx.index, revision: tx.index });
-  tx.emit("user.revoked", userId, user.name, "password, certificates, tokens and sessions of before are refused");
+  tx.emit("user.revoked", userId, user.name, "password, certificates, tokens and sessions revoked");
   return { ids: [userId] };
 }
 
@@ -137,11 +137,11 @@ export function revokeCertificate(tx: Transaction, { userId, serial }: Command<"
   const revokedSerials = [...new Set([...(user.revokedSerials ?? []), serial])];
   if (revokedSerials.length > USER_LIMITS.revokedSerials)
     throw new RoostError(
-      { kind: "exhausted", reason: `${USER_LIMITS.revokedSerials} single certificates of ${user.name} are revoked already` },
-      `revoke all of them: roost user revoke ${user.name}`,
+      { kind: "exhausted", reason: `user ${user.name} has reached the limit of ${USER_LIMITS.revokedSerials} individually revoked certificates` },
+      `revoke all their credentials with \`roost user revoke ${user.name}\``,
     );
   tx.put("users", userId, { ...user, revokedSerials, revision: tx.index });
-  tx.emit("user.revoked", userId, user.name, `the certificate with serial ${serial} is refused`);
+  tx.emit("user.revoked", userId, user.name, `certificate ${serial} revoked`);
   return { ids: [userId] };
 }
 
@@ -164,17 +164,17 @@ export function addToken(tx: Transaction, { userId, token }: Command<"user.add-t
   if (tokens.some((other) => other.name === name)) {
     throw new RoostError(
       { kind: "exists", what: `token of ${user.name}`, name },
-      `choose another name, or end that one first: roost user token revoke ${name} --user ${user.name}`,
+      `choose another name, or revoke the existing token with \`roost user token revoke ${name} --user ${user.name}\``,
     );
   }
   if (tokens.length >= USER_LIMITS.tokensPerUser) {
     throw new RoostError(
-      { kind: "exhausted", reason: `user ${user.name} has ${tokens.length} tokens` },
-      `roost user token revoke NAME --user ${user.name} ends one`,
+      { kind: "exhausted", reason: `user ${user.name} has reached the limit of ${tokens.length} tokens` },
+      `revoke one with \`roost user token revoke NAME --user ${user.name}\``,
     );
   }
   tx.put("users", userId, { ...user, tokens: [...tokens, token], revision: tx.index });
-  tx.emit("user.token", userId, user.name, `token ${name} made: ${formatGrants(token.grants)}`);
+  tx.emit("user.token", userId, user.name, `token ${name} created (${formatGrants(token.grants)})`);
   return { ids: [userId] };
 }
 

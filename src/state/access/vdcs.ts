@@ -22,5 +22,5 @@ export function revokeVdcRoles(tx: Transaction, { name }: Vdc): void {
 export function requireVdcs(tx: Transaction, { vdcs = {} }: GrantChanges): void {
   for (const [name, role] of Object.entries(vdcs))
     if (role !== "none" && name !== DEFAULT_VDC && tx.get("vdcs", name) === undefined)
-      throw new RoostError({ kind: "not-found", what: "vdc", name }, "roost vdc list shows them");
+      throw new RoostError({ kind: "not-found", what: "vdc", name }, "list vdcs with `roost vdc list`");
 }

@@ -10,10 +10,10 @@ import { grantsVote, consumeToken } from "./join-tokens.ts";
 export function rotate(tx: Transaction, { certificate, key }: Command<"ca.rotate">): CommandResult {
   const cluster = tx.requireCluster();
   if (cluster.nextCa !== undefined || cluster.formerCa !== undefined)
-    throw new RoostError({ kind: "precondition", reason: "the CA is being replaced already" }, "`roost cluster show` says how far it is");
+    throw new RoostError({ kind: "precondition", reason: "a CA rotation is already in progress" }, "check its progress with `roost cluster show`");
   requireSealedText(tx, key);
   tx.put("cluster", "self", { ...cluster, nextCa: { certificate, key } });
-  tx.emit("cluster.ca", cluster.id, cluster.name, "the CA is to be replaced: all nodes learn to trust the next one");
+  tx.emit("cluster.ca", cluster.id, cluster.name, "CA rotation started; distributing the new CA to all nodes");
   return { ids: [cluster.id] };
 }
 
@@ -22,7 +22,7 @@ export function issue(tx: Transaction, { certificate, key }: Command<"ca.issue">
   if (nextCa?.certificate !== certificate) throw noRotationError();
   requireSealedText(tx, key);
   tx.put("cluster", "self", { ...cluster, caCertificate: certificate, caKey: key, formerCa: cluster.caCertificate });
-  tx.emit("cluster.ca", cluster.id, cluster.name, "the new CA signs: all nodes get new certificates");
+  tx.emit("cluster.ca", cluster.id, cluster.name, "the new CA is active; reissuing all node certificates");
   return { ids: [cluster.id] };
 }
 
@@ -33,8 +33,8 @@ export function end(tx: Transaction, { certificate, without }: Command<"ca.end">
   const left = without.map((id) => tx.requireNode(id)).filter(({ state }) => state !== "removed");
   for (const node of left) tx.putNode({ ...node, lapsed: tx.atMs });
   const names = left.map(({ name }) => name);
-  const rest = names.length === 0 ? "" : `; ${formatList(names)} ${names.length === 1 ? "needs" : "need"} a join token to come back`;
-  tx.emit("cluster.ca", cluster.id, cluster.name, `the CA of before is not trusted any more${rest}`);
+  const rest = names.length === 0 ? "" : `; ${formatList(names)} ${names.length === 1 ? "needs" : "need"} a join token to rejoin`;
+  tx.emit("cluster.ca", cluster.id, cluster.name, `CA rotation finished; the old CA is no longer trusted${rest}`);
   return { ids: [cluster.id] };
 }
 
@@ -45,14 +45,14 @@ export function recertify(tx: Transaction, command: Command<"node.recertify">): 
   // The token alone yields this node's identity, and with it the node's vote.
   if (!grantsVote(tx, token) && (node.nonVoter !== true || node.role === "voter"))
     throw new RoostError(
-      { kind: "denied", reason: `node ${node.name} may vote, but this join token does not allow voting` },
+      { kind: "denied", reason: `node ${node.name} is eligible to vote, but this join token does not allow voting` },
       "create a token with `roost token create --voter`",
     );
   tx.putNode(node);
-  tx.emit("node.certificate", node.id, node.name, "has a certificate of the present CA, for a join token", node.id);
+  tx.emit("node.certificate", node.id, node.name, "received a certificate from the current CA using a join token", node.id);
   return { ids: [node.id] };
 }
 
 function noRotationError(): RoostError {
-  return new RoostError({ kind: "conflict", reason: "the CA has changed meanwhile" }, "`roost cluster show` says how far it is");
+  return new RoostError({ kind: "conflict", reason: "the CA changed while this request was in progress" }, "check its progress with `roost cluster show`");
 }

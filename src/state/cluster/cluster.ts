@@ -64,11 +64,11 @@ export function updateSetting(tx: Transaction, command: Command<"setting.update"
     const before = cluster.limits?.[command.key];
     if (before === undefined && Object.keys(cluster.limits ?? {}).length >= MAX_DRIVER_LIMITS)
       throw new RoostError(
-        { kind: "exhausted", reason: `${MAX_DRIVER_LIMITS} limits of single kinds are set` },
-        "take one away with --reset",
+        { kind: "exhausted", reason: `too many per-driver limits are set (the maximum is ${MAX_DRIVER_LIMITS})` },
+        "remove one with `--reset`",
       );
     tx.put("cluster", "self", { ...cluster, limits: sortKeys({ ...cluster.limits, [command.key]: limit.value }) });
-    tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${before ?? "as the platform's"} → ${limit.value}`);
+    tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${before ?? "inherited"} → ${limit.value}`);
     return { ids: [command.key] };
   }
   const parsed = parseSetting(command.key, String(command.value), cluster.level);
@@ -79,7 +79,7 @@ export function updateSetting(tx: Transaction, command: Command<"setting.update"
     const before = cluster.vdcSettings?.[command.vdc];
     const own: VdcSettings = { ...before, [parsed.key]: parsed.value };
     tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys({ ...cluster.vdcSettings, [command.vdc]: own }) });
-    tx.emit("cluster.setting", cluster.id, command.key, `${command.key} of vdc ${command.vdc}: ${parsed.value}`);
+    tx.emit("cluster.setting", cluster.id, command.key, `${command.key} set to ${parsed.value} for vdc ${command.vdc}`);
     return { ids: [command.key] };
   }
   if (parsed.key === "network.encryption" && parsed.value === "wireguard") requireWireguard(tx);
@@ -104,7 +104,7 @@ export function applyProfile(tx: Transaction, command: Command<"settings.profile
   const conflict = findSettingsConflict(settings);
   if (conflict !== null) throw invalid("profile", conflict);
   tx.put("cluster", "self", { ...cluster, settings, longestClaimMs: Math.max(cluster.longestClaimMs, settings["ha.claimMs"]) });
-  tx.emit("cluster.setting", cluster.id, `profile ${command.profile}`, changes.join(", ") || "as it was");
+  tx.emit("cluster.setting", cluster.id, `profile ${command.profile}`, changes.join(", ") || "no changes");
   return { ids: Object.keys(command.values) };
 }
 
@@ -116,14 +116,14 @@ export function resetSetting(tx: Transaction, command: Command<"setting.reset">)
     if (value === undefined) return { ids: [known] };
     const next = { ...cluster, settings: rest as Settings };
     tx.put("cluster", "self", next);
-    tx.emit("cluster.setting", cluster.id, known, `${known}: ${value} → ${resolveSettings(next)[known]}, the default`);
+    tx.emit("cluster.setting", cluster.id, known, `${known}: ${value} → ${resolveSettings(next)[known]} (default)`);
     return { ids: [known] };
   }
   if (command.vdc === "") {
     const { [command.key]: value, ...rest } = cluster.limits ?? {};
     if (value === undefined) return { ids: [command.key] };
     tx.put("cluster", "self", { ...cluster, limits: rest });
-    tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${value} → as the platform's`);
+    tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${value} → inherited`);
     return { ids: [command.key] };
   }
   const before = cluster.vdcSettings?.[command.vdc];
@@ -132,7 +132,7 @@ export function resetSetting(tx: Transaction, command: Command<"setting.reset">)
   const others = Object.entries(cluster.vdcSettings ?? {}).filter(([vdc]) => vdc !== command.vdc);
   const left = Object.keys(own).length === 0 ? others : [...others, [command.vdc, own] as const];
   tx.put("cluster", "self", { ...cluster, vdcSettings: sortKeys(Object.fromEntries(left)) });
-  tx.emit("cluster.setting", cluster.id, command.key, `${command.key} of vdc ${command.vdc}: as the cluster's`);
+  tx.emit("cluster.setting", cluster.id, command.key, `${command.key} reset to the cluster's value for vdc ${command.vdc}`);
   return { ids: [command.key] };
 }
 
@@ -150,7 +150,7 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
   if (behind.length > 0)
     throw new RoostError({
       kind: "precondition",
-      reason: `${formatList(behind.map(({ name }) => name))} cannot apply level ${command.level}`,
+      reason: `feature level ${command.level} is not supported by ${formatList(behind.map(({ name }) => name))}`,
     });
   tx.put("cluster", "self", { ...cluster, level: command.level });
   if (level < LEVEL_5 && command.level >= LEVEL_5) {
@@ -161,7 +161,7 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
   if (level < LEVEL_5 && command.level >= LEVEL_5)
     for (const vm of tx.rows("vms")) {
       const row = reassessHa(tx, vm);
-      if (row.underHa !== vm.underHa || row.warnings.join() !== vm.warnings.join()) tx.putVm(row);
+      if (row.underHa !== vm.underHa || row.warnings.length !== vm.warnings.length) tx.putVm(row);
     }
   emitLevel(tx, level, command.level);
   return { ids: [cluster.id] };
@@ -169,16 +169,16 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
 
 function emitLevel(tx: Transaction, from: number, to: number): void {
   const { id, name } = tx.requireCluster();
-  tx.emit("cluster.level", id, name, `level ${from} → ${to}: all nodes can apply it`);
+  tx.emit("cluster.level", id, name, `feature level raised from ${from} to ${to}, now that all nodes support it`);
 }
 
 /** The leader says that nothing is in force any more that was granted with an earlier, longer `ha.claimMs`. */
 export function shortenClaims(tx: Transaction, command: Command<"claims.shorten">): CommandResult {
   const cluster = tx.requireCluster();
   if (tx.envelope.term !== tx.term)
-    throw new RoostError({ kind: "conflict", reason: `decided in term ${tx.envelope.term}, not in ${tx.term}` });
+    throw new RoostError({ kind: "conflict", reason: `the leader changed (decided in term ${tx.envelope.term}, now term ${tx.term})` });
   if (cluster.settings["ha.claimMs"] !== command.claimMs)
-    throw new RoostError({ kind: "conflict", reason: "ha.claimMs has changed since" });
+    throw new RoostError({ kind: "conflict", reason: "ha.claimMs has changed again" });
   tx.put("cluster", "self", { ...cluster, longestClaimMs: command.claimMs });
   return { ids: [cluster.id] };
 }
@@ -192,7 +192,7 @@ function requireWireguard(tx: Transaction): void {
   const without = connected.filter(({ info }) => info?.wireguardKey === undefined).map(({ name }) => name);
   if (without.length > 0)
     throw new RoostError(
-      { kind: "precondition", reason: `there is no WireGuard on ${formatList(without)}` },
-      "apt install wireguard-tools there; a node notices it within 30 s",
+      { kind: "precondition", reason: `WireGuard is not installed on ${formatList(without)}` },
+      "run `apt install wireguard-tools` there; nodes detect it within 30s",
     );
 }

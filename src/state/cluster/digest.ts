@@ -24,12 +24,12 @@ export function report(tx: Transaction, command: Command<"digest.report">): Comm
     const [first] = diffDigests(row, other);
     if (first === undefined) continue;
     const name = tx.state.nodes.get(other.nodeId)?.name ?? other.nodeId;
-    const where = first.first === "" ? "" : `, first at keys that begin with ${JSON.stringify(first.first)}`;
+    const where = first.first === "" ? "" : `, starting at keys with the prefix ${JSON.stringify(first.first)}`;
     tx.emit(
       "cluster.diverged",
       node.id,
       node.name,
-      `table ${first.table} differs from ${name}'s at revision ${request.revision}${where}`,
+      `table ${first.table} differs from the copy on ${name} at revision ${request.revision}${where}`,
       node.id,
     );
     break;

@@ -1,5 +1,7 @@
 /** Join tokens: only hashes are stored. */
 import { RoostError } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatDuration } from "../../base/units.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { lacksVoters } from "../../model/cluster/membership.ts";
 import { LEVEL_5 } from "../feature-levels.ts";
@@ -18,7 +20,7 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
     else alive += 1;
   }
   if (alive >= MAX_TOKENS) {
-    throw new RoostError({ kind: "exhausted", reason: `${MAX_TOKENS} join tokens exist` }, "revoke some with `roost token revoke ID`");
+    throw new RoostError({ kind: "exhausted", reason: `join token limit reached (${MAX_TOKENS})` }, "revoke some with `roost token revoke ID`");
   }
   const scope = tx.hasLevel(LEVEL_5) ? command.scope : undefined;
   // A token that was created for a complete cluster must not gain a vote when a voter is removed later.
@@ -32,7 +34,7 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
     createdBy: tx.envelope.actor,
     ...(scope === undefined ? {} : { scope: { zone: scope.zone, voter } }),
   });
-  tx.emit("token.created", command.id, command.id, `join token for ${command.uses} node(s), ${Math.round(command.ttlMs / 1000)} s`);
+  tx.emit("token.created", command.id, command.id, `join token for ${formatCount(command.uses, "node")}, valid for ${formatDuration(command.ttlMs)}`);
   return { ids: [command.id] };
 }
 
@@ -65,16 +67,16 @@ export function grantsVote(tx: Transaction, { scope }: JoinToken): boolean {
 export function requireUsable(known: JoinToken | undefined, shown: PresentedToken, nowMs: number): JoinToken {
   const token = requireToken(known, shown);
   if (token.expiresAtMs < nowMs) throw deniedError("has expired");
-  if (token.usesLeft <= 0) throw deniedError("has been used");
+  if (token.usesLeft <= 0) throw deniedError("has already been used");
   return token;
 }
 
 /** The same answer for unknown and wrong tokens, so that nobody can find out which exist. */
 export function requireToken(token: JoinToken | undefined, { secretHash }: PresentedToken): JoinToken {
-  if (token === undefined || token.secretHash !== secretHash) throw deniedError("is not known to the cluster");
+  if (token === undefined || token.secretHash !== secretHash) throw deniedError("is not valid for this cluster");
   return token;
 }
 
 function deniedError(why: string): RoostError {
-  return new RoostError({ kind: "denied", reason: `this join token ${why}` }, "make a new one with `roost token create`");
+  return new RoostError({ kind: "denied", reason: `this join token ${why}` }, "create a new one with `roost token create`");
 }

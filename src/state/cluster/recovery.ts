@@ -21,14 +21,14 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   if (generation <= cluster.generation)
     throw new RoostError({
       kind: "conflict",
-      reason: `the cluster is in generation ${cluster.generation} already, not below ${generation}`,
+      reason: `cannot recover to generation ${generation}: the cluster is already at generation ${cluster.generation}`,
     });
   if (!Number.isSafeInteger(generation) || generation > MAX_GENERATION) throw invalid("generation", `expected at most ${MAX_GENERATION}`);
   const isNew = joining !== null && !tx.state.nodes.has(joining.id);
   if (isNew && tx.state.nodeIdByName.has(joining.name)) {
     throw new RoostError(
       { kind: "exists", what: "node", name: joining.name },
-      `on that very host go on as it: --as ${joining.name}; else choose another --name`,
+      `if this is the same host, pass \`--as ${joining.name}\`; otherwise choose another \`--name\``,
     );
   }
   tx.put("cluster", "self", { ...cluster, generation, nextPeerId: cluster.nextPeerId + (isNew ? 1 : 0) });
@@ -46,7 +46,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
       });
       continue;
     }
-    const reason = `left out by ${why}, generation ${generation}`;
+    const reason = `left out of generation ${generation} by the ${why}`;
     if (node.state !== "unreachable") tx.emitTransition("node.state", node, "unreachable", reason, node.id);
     // Its keeper may know a claim set of the earlier generation. The first acknowledgement here replaces it (never-twice.md, rule 8).
     const ours = { claimRevision: tx.index, leftOut: generation, parkedMs: 0 };
@@ -62,8 +62,8 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
     }
   }
   // No node works on the attempt any more, and it was meant for the earlier cluster.
-  for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, `the cluster went on by ${why}`);
+  for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, `interrupted by the ${why}`);
   if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
-  tx.emit("cluster.recovered", cluster.id, cluster.name, `generation ${cluster.generation} → ${generation}: ${why}`, keepNodeId);
+  tx.emit("cluster.recovered", cluster.id, cluster.name, `${why} (generation ${cluster.generation} → ${generation})`, keepNodeId);
   return { ids: [keepNodeId], peerId: tx.requireNode(keepNodeId).peerId };
 }

@@ -52,7 +52,7 @@ export function seal(tx: Transaction, command: Command<"secrets.seal">): Command
   const clearUpTo = wasClear ? tx.index : cluster.keyring?.clearUpTo;
   const { clearUpTo: _, ...keyring } = command.keyring;
   tx.put("cluster", "self", { ...row, keyring: { ...keyring, ...(clearUpTo === undefined ? {} : { clearUpTo }) } });
-  tx.emit("cluster.secrets", cluster.id, cluster.name, `all secrets are encrypted anew: ${command.why}`);
+  tx.emit("cluster.secrets", cluster.id, cluster.name, `all secrets were re-encrypted: ${command.why}`);
   return { ids: [cluster.id] };
 }
 
@@ -67,7 +67,7 @@ export function share(tx: Transaction, command: Command<"secrets.share">): Comma
 export function setRecovery(tx: Transaction, command: Command<"secrets.recovery">): CommandResult {
   const { cluster, keyring } = requireKeyring(tx, command.publicKey);
   tx.put("cluster", "self", { ...cluster, keyring: { ...keyring, recovery: command.copy } });
-  tx.emit("cluster.secrets", cluster.id, cluster.name, keyring.recovery === undefined ? "has a recovery key" : "has another recovery key");
+  tx.emit("cluster.secrets", cluster.id, cluster.name, keyring.recovery === undefined ? "recovery key created" : "recovery key replaced");
   return { ids: [cluster.id] };
 }
 
@@ -89,7 +89,7 @@ function requireKeyring(tx: Transaction, publicKey: string): { cluster: Cluster;
 
 function keyChangedError(): RoostError {
   return new RoostError(
-    { kind: "conflict", reason: "the key of the cluster's secrets, or one of them, has changed meanwhile" },
+    { kind: "conflict", reason: "a secret or the cluster's encryption key changed while this request was in progress" },
     "try again",
   );
 }

@@ -1,6 +1,8 @@
 /** Switches the cluster off and on. The wish and the progress are in its row, and the leader's service (placing/shutdown.ts) carries them out. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatDuration } from "../../base/units.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import { type ClusterShutdown, isVmInactive, listMissingNodes, sortByPriority } from "../../model/cluster/shutdown.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -18,7 +20,7 @@ function put(tx: Transaction, cluster: Cluster, shutdown: ClusterShutdown, what:
 export function shutDown(tx: Transaction, { limitMs }: Command<"cluster.shut-down">): CommandResult {
   const cluster = tx.requireCluster();
   if (!(limitMs > 0 && limitMs <= MAX_TIMEOUT_MS))
-    throw invalid("limit_ms", `expected more than 0 and at most ${MAX_TIMEOUT_MS} ms (one hour)`);
+    throw invalid("limit_ms", `expected a positive duration of at most ${formatDuration(MAX_TIMEOUT_MS)}`);
   const { phase, vms: before = [] } = cluster.shutdown ?? {};
   if (phase === "stopping" || phase === "off") return { ids: [cluster.id] };
   const { actor } = tx.envelope;
@@ -26,24 +28,24 @@ export function shutDown(tx: Transaction, { limitMs }: Command<"cluster.shut-dow
   // VMs that were still to be started after the last shutdown.
   const vms = [...new Set([...before, ...on])];
   const shutdown = { phase: "stopping" as const, actor, beganMs: tx.atMs, limitMs, vms, runs: {} };
-  return put(tx, cluster, shutdown, `shut down by ${actor}: ${vms.length} VMs are shut down first`);
+  return put(tx, cluster, shutdown, `shutdown requested by ${actor}; stopping ${formatCount(vms.length, "VM")} first`);
 }
 
 export function markOff(tx: Transaction, _command: Command<"cluster.off">): CommandResult {
   const cluster = tx.requireCluster();
   const { shutdown } = cluster;
-  if (shutdown?.phase !== "stopping") throw new RoostError({ kind: "precondition", reason: "the cluster is not being shut down" });
+  if (shutdown?.phase !== "stopping") throw new RoostError({ kind: "precondition", reason: "the cluster is not shutting down" });
   const left = tx.rows("vms", (vm) => !isVmInactive(tx.state, vm)).map((vm) => vm.definition.name);
-  if (left.length > 0) throw new RoostError({ kind: "precondition", reason: `${left[0]} is not off yet` });
+  if (left.length > 0) throw new RoostError({ kind: "precondition", reason: `${left[0]} has not stopped yet` });
   const nodes = tx.rows("nodes", (node) => node.state !== "removed");
   const runs = Object.fromEntries(nodes.flatMap(({ id, run }) => (run === undefined ? [] : [[id, run]])));
-  return put(tx, cluster, { ...shutdown, phase: "off", runs }, "all VMs are off; all agents stop");
+  return put(tx, cluster, { ...shutdown, phase: "off", runs }, "all VMs are stopped; stopping the agents");
 }
 
 export function recordOutage(tx: Transaction, { boots }: Command<"cluster.outage">): CommandResult {
   const cluster = tx.requireCluster();
   tx.put("cluster", "self", { ...cluster, outage: { sinceMs: tx.atMs, boots } });
-  tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were off: VMs wait for the nodes on which they ran");
+  tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were powered off; each VM is waiting for the node it last ran on");
   return { ids: [cluster.id] };
 }
 
@@ -53,13 +55,13 @@ export function start(tx: Transaction, _command: Command<"cluster.start">): Comm
   if (before !== undefined) {
     tx.put("cluster", "self", cluster);
     const away = listMissingNodes(tx.state, before).map(({ name }) => name);
-    const message = away.length === 0 ? "all nodes are back" : `VMs wait no longer for ${formatList(away)}`;
+    const message = away.length === 0 ? "all nodes are back" : `VMs are no longer waiting for ${formatList(away)}`;
     tx.emit("cluster.power", cluster.id, cluster.name, message);
     if (shutdown === undefined) return { ids: [cluster.id] };
   }
-  if (shutdown === undefined) throw new RoostError({ kind: "precondition", reason: "the cluster was not shut down: it is on" });
+  if (shutdown === undefined) throw new RoostError({ kind: "precondition", reason: "the cluster is already running" });
   if (shutdown.phase === "starting") return { ids: [cluster.id] };
-  return put(tx, cluster, { ...shutdown, phase: "starting" }, `on again by ${tx.envelope.actor}: ${shutdown.vms.length} VMs are started`);
+  return put(tx, cluster, { ...shutdown, phase: "starting" }, `start requested by ${tx.envelope.actor}; starting ${formatCount(shutdown.vms.length, "VM")}`);
 }
 
 export function markStarted(tx: Transaction, { vms }: Command<"cluster.started">): CommandResult {
@@ -70,7 +72,7 @@ export function markStarted(tx: Transaction, { vms }: Command<"cluster.started">
   if (sortByPriority(tx.state, left).length > 0) tx.put("cluster", "self", { ...cluster, shutdown: { ...shutdown, vms: left } });
   else {
     tx.put("cluster", "self", cluster);
-    tx.emit("cluster.power", cluster.id, cluster.name, "all VMs that ran before the shutdown are started");
+    tx.emit("cluster.power", cluster.id, cluster.name, "all VMs that were running before the shutdown have been started");
   }
   return { ids: [cluster.id] };
 }
@@ -79,5 +81,5 @@ export function markStarted(tx: Transaction, { vms }: Command<"cluster.started">
 export function requireNoShutdown(tx: Transaction): void {
   const phase = tx.cluster()?.shutdown?.phase;
   if (phase === "stopping" || phase === "off")
-    throw new RoostError({ kind: "precondition", reason: "the cluster is shut down: no VM starts" }, "`roost cluster start` takes it back");
+    throw new RoostError({ kind: "precondition", reason: "cannot start VMs while the cluster is shut down" }, "start the cluster with `roost cluster start`");
 }

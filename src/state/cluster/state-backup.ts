@@ -6,7 +6,7 @@ import type { Transaction } from "../transaction.ts";
 
 export function report(tx: Transaction, { nodeId, place, made, problem }: Command<"backup.report">): CommandResult {
   if (tx.envelope.origin !== nodeId)
-    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report backups of node ${nodeId}` });
+    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report backups on behalf of node ${nodeId}` });
   const node = tx.requireNode(nodeId);
   const last = made === null ? tx.get("backups", nodeId)?.last : { atMs: tx.atMs, ...made };
   tx.put("backups", nodeId, {
@@ -19,7 +19,7 @@ export function report(tx: Transaction, { nodeId, place, made, problem }: Comman
     "cluster.backup",
     nodeId,
     node.name,
-    problem === null ? `backed up to ${place}` : `could not back up to ${place}: ${problem}`,
+    problem === null ? `cluster state backed up to ${place}` : `state backup to ${place} failed: ${problem}`,
     nodeId,
   );
   return { ids: [nodeId] };

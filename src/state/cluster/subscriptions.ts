@@ -8,7 +8,7 @@ import type { Transaction } from "../transaction.ts";
 /** Emits no event, because the consumer would have to acknowledge that too. */
 export function acknowledge(tx: Transaction, { key, revision }: Command<"subscription.acknowledge">): CommandResult {
   const subscription = tx.get("subscriptions", key);
-  const hint = "roost subscription list shows yours; roost subscription create makes one";
+  const hint = "list yours with `roost subscription list`, or create one with `roost subscription create`";
   if (subscription === undefined) throw new RoostError({ kind: "not-found", what: "subscription", name: key }, hint);
   if (revision > subscription.acknowledged)
     tx.put("subscriptions", key, { ...subscription, acknowledged: revision, acknowledgedAtMs: tx.atMs, revision: tx.index });

@@ -4,6 +4,7 @@
  */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import { validateReceiver } from "../../model/health/alert.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validate.ts";
 import { LEVEL_5 } from "../../model/cluster/feature-level.ts";
@@ -34,12 +35,12 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     const { name, vms, labels, allow } = firewall;
     throwIfInvalid(validateFirewall(firewall));
     if (!tx.state.firewalls.has(name) && tx.state.firewalls.size >= 1_000)
-      throwExhausted("there are 1000 firewalls: no more are kept", "one can be for many VMs, by a label");
+      throwExhausted("firewall limit reached (1000)", "use a label to apply one firewall to many VMs");
     tx.put("firewalls", name, { name, vms: vms.toSorted(), labels, allow });
     return done(tx, "firewall.changed", name, name, `allows ${allow.join(", ") || "nothing"}`);
   },
   "firewall.delete"(tx, { name }) {
-    take(tx, "firewalls", "firewall", name, "roost firewall list shows them");
+    take(tx, "firewalls", "firewall", name, "list firewalls with `roost firewall list`");
     return done(tx, "firewall.changed", name, name, "deleted");
   },
 
@@ -52,22 +53,22 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     throwIfInvalid(validatePortForward(forward, addresses));
     const [lease] = tx.rows("leases", (row) => row.vmId === vmId && row.networkId === networkId);
     if (lease === undefined)
-      throwPrecondition(`vm ${name} has no address in network ${network.name}`, "roost lease list shows its networks");
+      throwPrecondition(`VM ${name} has no address in network ${network.name}`, "list its addresses with `roost lease list`");
     if (network.lan !== undefined)
       throwPrecondition(
         `network ${network.name} is on a LAN, which the nodes do not route`,
-        `connect to ${lease.ip} itself, or forward the port at the LAN's router`,
+        `connect to ${lease.ip} directly, or forward the port on the LAN's router`,
       );
     const port = formatPort(forward);
     const ports = tx.rows("leases").flatMap(listPorts);
     if (ports.includes(port))
       throw new RoostError(
         { kind: "exists", what: "forward", name: port },
-        "choose another port; roost network forward list shows those that are taken",
+        "choose another port; `roost port-forward list` shows the ports in use",
       );
-    if (ports.length >= 1_000) throwExhausted("there are 1000 forwards: no more are kept", "remove some, or put the VMs on a LAN");
+    if (ports.length >= 1_000) throwExhausted("port forward limit reached (1000)", "delete some, or put the VMs on a LAN");
     tx.put("leases", lease.ip, { ...lease, forwards: [...(lease.forwards ?? []), forward] });
-    tx.emit("network.forward", networkId, network.name, `${port} leads to port ${forward.vmPort} of vm ${name}`);
+    tx.emit("network.forward", networkId, network.name, `${port} is forwarded to port ${forward.vmPort} of VM ${name}`);
     return { ids: [lease.ip] };
   },
   "forward.remove"(tx, command) {
@@ -75,7 +76,7 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     const port = formatPort(command);
     const [lease] = tx.rows("leases", (row) => row.networkId === network.id && listPorts(row).includes(port));
     const { forwards: before = [], ...rest } =
-      lease ?? throwNotFound("forward", port, `roost network forward list ${network.name} shows them`);
+      lease ?? throwNotFound("forward", port, "list port forwards with `roost port-forward list`");
     const forwards = before.filter((forward) => formatPort(forward) !== port);
     tx.put("leases", rest.ip, forwards.length === 0 ? rest : { ...rest, forwards });
     tx.emit("network.forward", network.id, network.name, `${port} is no longer forwarded`);
@@ -86,9 +87,9 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
   "network.change"(tx, { networkId, size, fixed, dns }) {
     const before = tx.get("networks", networkId) ?? throwNotFound("network", networkId);
     if (size !== undefined && before.fixed !== undefined)
-      throw invalid("size", `network ${before.name} has a list of addresses`, "give the whole new list: --fixed");
+      throw invalid("size", `network ${before.name} has fixed addresses`, "pass the complete new list with `--fixed`");
     if (fixed !== undefined && before.fixed === undefined)
-      throw invalid("fixed", `network ${before.name} has a range of addresses`, "change its --size");
+      throw invalid("fixed", `network ${before.name} has an address range`, "change its size with `--size`");
     const { dns: oldServers = [], ...kept } = before;
     const servers = dns ?? oldServers;
     const range = { size: size ?? kept.size, ...(fixed && fixedRange(fixed)) };
@@ -96,7 +97,7 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     throwIfInvalid(validateNetwork(row));
     checkNetworkConflicts(row, tx.state, before);
     tx.put("networks", row.id, row);
-    const message = `${row.size} addresses in ${formatSubnet(row)}${servers.length === 0 ? "" : `, DNS ${servers.join(", ")}`}`;
+    const message = `${formatCount(row.size, "address", "addresses")} in ${formatSubnet(row)}${servers.length === 0 ? "" : `, DNS ${servers.join(", ")}`}`;
     return done(tx, "network.changed", row.id, row.name, message);
   },
   "network.delete"(tx, { networkId }) {
@@ -110,9 +111,9 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
   "policy.create"(tx, { policy }) {
     tx.requireCluster();
     if (tx.state.policies.has(policy.id)) throw new RoostError({ kind: "exists", what: "policy", name: policy.id });
-    if (tx.state.policies.size >= 1_000) throwExhausted("there are 1000 policies already", "delete some first");
+    if (tx.state.policies.size >= 1_000) throwExhausted("policy limit reached (1000)", "delete some first");
     writePolicy(tx, { ...policy, revision: tx.index });
-    return done(tx, "policy.created", policy.id, policy.name, policy.enabled ? "created, on" : "created, off");
+    return done(tx, "policy.created", policy.id, policy.name, policy.enabled ? "created and enabled" : "created, but disabled");
   },
   "policy.update"(tx, { policy }) {
     const { enabled } = tx.get("policies", policy.id) ?? throwNotFound("policy", policy.id);
@@ -140,18 +141,18 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
         "delete these VMs first",
       );
     forgetPoolVolumes(tx, pool);
-    return done(tx, "pool.deleted", pool.id, name, "deleted; its files stay");
+    return done(tx, "pool.deleted", pool.id, name, "deleted; its files were left in place");
   },
 
   "receiver.set"(tx, { receiver }) {
     throwIfInvalid(validateReceiver(receiver));
     if (receiver.secret !== undefined) requireSealedText(tx, receiver.secret);
-    if (!tx.state.receivers.has(receiver.name) && tx.state.receivers.size >= 20) throwExhausted("there are 20 receivers: no more are kept");
+    if (!tx.state.receivers.has(receiver.name) && tx.state.receivers.size >= 20) throwExhausted("receiver limit reached (20)");
     tx.put("receivers", receiver.name, { ...receiver, revision: tx.index });
-    return done(tx, "receiver.changed", receiver.name, receiver.name, `gets alerts by ${receiver.by.kind}`);
+    return done(tx, "receiver.changed", receiver.name, receiver.name, `notified by ${receiver.by.kind === "mail" ? "email" : "webhook"}`);
   },
   "receiver.delete"(tx, { name }) {
-    forgetReceiver(tx, take(tx, "receivers", "receiver", name, "roost alert receivers shows them"));
+    forgetReceiver(tx, take(tx, "receivers", "receiver", name, "list receivers with `roost receiver list`"));
     return done(tx, "receiver.changed", name, name, "deleted");
   },
 
@@ -159,42 +160,42 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     const key = `${owner}/${name}`;
     if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
     if (tx.state.subscriptions.has(key))
-      throw new RoostError({ kind: "exists", what: "subscription", name }, `roost events --subscription ${name} reads it`);
+      throw new RoostError({ kind: "exists", what: "subscription", name }, `read it with \`roost events --subscription ${name}\``);
     if (tx.rows("subscriptions", (row) => row.owner === owner).length >= 32)
-      throwExhausted(`${owner} has 32 subscriptions`, "roost subscription delete removes one");
+      throwExhausted(`${owner} has reached the limit of 32 subscriptions`, "delete one with `roost subscription delete NAME`");
     tx.put("subscriptions", key, { owner, name, acknowledged: tx.index, acknowledgedAtMs: tx.atMs, revision: tx.index });
     return done(tx, "subscription.changed", key, name, "created");
   },
   "subscription.delete"(tx, { key }) {
-    const hint = "roost subscription list shows yours; roost subscription create makes one";
+    const hint = "list yours with `roost subscription list`, or create one with `roost subscription create`";
     return done(tx, "subscription.changed", key, take(tx, "subscriptions", "subscription", key, hint).name, "deleted");
   },
 
   "vdc.create"(tx, command) {
     const { name } = command;
     if (name === DEFAULT_VDC || tx.state.vdcs.has(name))
-      throw new RoostError({ kind: "exists", what: "vdc", name }, `roost vdc quota ${name} changes its limits`);
+      throw new RoostError({ kind: "exists", what: "vdc", name }, `change its quota with \`roost vdc set ${name}\``);
     putVdc(tx, undefined, command);
     return done(tx, "vdc.created", name, name, "created");
   },
   "vdc.change"(tx, command) {
     const { name } = command;
-    const before = tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "roost vdc list shows them"));
+    const before = tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "list vdcs with `roost vdc list`"));
     putVdc(tx, before, command);
     return done(tx, "vdc.changed", name, name, "changed");
   },
   "vdc.delete"(tx, { name }) {
-    if (name === DEFAULT_VDC) throwPrecondition(`vdc ${name} is always there`, `roost vdc quota ${name} changes its limits`);
-    const vdc = take(tx, "vdcs", "vdc", name, "roost vdc list shows them");
+    if (name === DEFAULT_VDC) throwPrecondition(`vdc ${name} is built in and cannot be deleted`, `change its quota with \`roost vdc set ${name}\``);
+    const vdc = take(tx, "vdcs", "vdc", name, "list vdcs with `roost vdc list`");
     const contents = VDC.usedBy?.(vdc, tx.state).map((user) => user.replace(/^VM/, "vm")) ?? [];
-    if (contents.length > 0) throwPrecondition(`vdc ${name} has ${formatList(contents)}`, "delete what is in it first");
+    if (contents.length > 0) throwPrecondition(`vdc ${name} still contains ${formatList(contents)}`, "delete its contents first");
     revokeVdcRoles(tx, vdc);
     return done(tx, "vdc.deleted", name, name, "deleted");
   },
 };
 
 function putVdc(tx: Transaction, before: Vdc | undefined, { name, quota, ...command }: Omit<Command<"vdc.change">, "type">): void {
-  if (before === undefined && tx.state.vdcs.size >= 1_000) throwExhausted("there are 1000 vdcs already", "delete some first");
+  if (before === undefined && tx.state.vdcs.size >= 1_000) throwExhausted("vdc limit reached (1000)", "delete some first");
   const description = command.description ?? before?.description ?? "";
   const row = {
     name,

@@ -7,6 +7,6 @@ export function onVmRenamed(tx: Transaction, before: string, after: string): voi
   for (const firewall of tx.rows("firewalls", ({ vms }) => vms.includes(before))) {
     const vms = [...new Set(firewall.vms.map((name) => (name === before ? after : name)))].toSorted();
     tx.put("firewalls", firewall.name, { ...firewall, vms, ...(tx.hasLevel(LEVEL_5) && { revision: tx.index }) });
-    tx.emit("firewall.changed", firewall.name, firewall.name, `vm ${before} is called ${after} now`);
+    tx.emit("firewall.changed", firewall.name, firewall.name, `VM ${before} was renamed to ${after}`);
   }
 }

@@ -52,7 +52,7 @@ export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefiniti
     tx.put("leases", ip, null);
     for (const { name } of tx.rows("portForwards", (forward) => forward.ip === ip)) {
       tx.put("portForwards", name, null);
-      tx.emit("port-forward.deleted", name, name, `deleted, because VM ${vm.definition.name} released ${ip}`);
+      tx.emit("port-forward.deleted", name, name, `deleted because VM ${vm.definition.name} released ${ip}`);
     }
   }
 }
@@ -66,17 +66,17 @@ export function moveForwardsOutOfLeases(tx: Transaction): void {
 function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {
   if (nic.network === undefined) return nic;
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
-  if (network === undefined) throw invalid(`${field}.network`, `no network is named ${nic.network}`, "`roost network list` shows them");
+  if (network === undefined) throw invalid(`${field}.network`, `network ${JSON.stringify(nic.network)} not found`, "list networks with `roost network list`");
   const requested = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
   const ip =
     requested === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, requested, { field: `${field}.ip`, vdc });
   const mac = nic.mac === "" ? (listedMac(network, ip) ?? ipToMac(ip)) : nic.mac;
   const why = checkMac(network, ip, mac);
-  if (why !== null) throw invalid(`${field}.mac`, why, "leave mac out to get the right one");
+  if (why !== null) throw invalid(`${field}.mac`, why, "omit `mac` to have the matching address assigned");
   const same =
     tx.state.leases.findByMac(network.id, mac) ?? tx.writtenRows("leases").find((row) => row.networkId === network.id && row.mac === mac);
   if (same !== undefined)
-    throw invalid(`${field}.mac`, `${mac} is the address of ${describeHolder(tx, same.vmId, vdc)} already`, "leave mac out to get another");
+    throw invalid(`${field}.mac`, `${mac} is already used by ${describeHolder(tx, same.vmId, vdc)}`, "omit `mac` to have one assigned");
   tx.put("leases", ip, { ip, mac, networkId: network.id, vmId });
   return { ...nic, ip, mac, bridge: networkBridgeName(network) };
 }
@@ -88,13 +88,13 @@ function listedMac(network: Network | undefined, ip: string): string | undefined
 /** Null: a NIC with this address may have this MAC address. */
 function checkMac(network: Network, ip: string, mac: string): string | null {
   const pair = network.fixed?.find((address) => address.mac !== undefined && (address.ip === ip) !== (address.mac === mac));
-  if (pair !== undefined) return `in network ${network.name}, ${pair.ip} and ${pair.mac} belong together`;
+  if (pair !== undefined) return `network ${network.name} pairs ${pair.ip} with ${pair.mac}`;
   // With the MAC address of the gateway or of a node, a VM would get the packets that others send there.
   const owner = macToIp(mac) ?? "";
   const number = parseIp(owner) ?? -1;
   const { first, last } = subnetRange(network);
-  const isKept = network.lan === undefined && number >= first && number <= last && checkLeasable(network, owner) !== null;
-  return isKept ? `${mac} is kept for the nodes of network ${network.name}` : null;
+  const isReserved = network.lan === undefined && number >= first && number <= last && checkLeasable(network, owner) !== null;
+  return isReserved ? `${mac} is reserved for the nodes in network ${network.name}` : null;
 }
 
 /** @param mac the NIC's own; empty: it takes any */
@@ -112,8 +112,8 @@ function findFreeIp(tx: Transaction, network: Network, mac: string): string {
     if (found !== undefined) return found.ip;
   }
   throw new RoostError(
-    { kind: "exhausted", reason: `network ${network.name} has no address left: all ${network.size} are leased` },
-    `roost network set ${network.name} ${network.fixed === undefined ? "--size" : "--fixed"} gives it more; or delete VMs that are not needed`,
+    { kind: "exhausted", reason: `network ${network.name} has no free addresses (${network.size} of ${network.size} leased)` },
+    `add addresses with \`roost network set ${network.name} ${network.fixed === undefined ? "--size" : "--fixed"}\`, or delete VMs that you no longer need`,
   );
 }
 
@@ -122,12 +122,12 @@ function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc
   if (why !== null) throw invalid(field, why);
   const holder = tx.get("leases", ip);
   if (holder !== undefined)
-    throw invalid(field, `${ip} is the address of ${describeHolder(tx, holder.vmId, vdc)} already`, "leave ip out to get a free one");
+    throw invalid(field, `${ip} is already used by ${describeHolder(tx, holder.vmId, vdc)}`, "omit `ip` to have a free address assigned");
   return ip;
 }
 
 /** @param vdc of the VM that asks for the address: its people may not know the VMs of other vdcs */
 function describeHolder(tx: Transaction, vmId: string, vdc: string): string {
   const definition = tx.get("vms", vmId)?.definition;
-  return definition === undefined || getVdcName(definition) === vdc ? `vm ${definition?.name ?? vmId}` : "another vdc's VM";
+  return definition === undefined || getVdcName(definition) === vdc ? `VM ${definition?.name ?? vmId}` : "a VM in another vdc";
 }

@@ -8,7 +8,7 @@ import { transitionNode, getNotReadyReason, requireOwnNode, reachableState } fro
 import { consumeToken } from "../cluster/join-tokens.ts";
 import type { Command } from "../commands.ts";
 
-const LAPSED_REASON = "its certificate ended while it was away: `roost join` there, with a new token, takes it back";
+const LAPSED_REASON = "its certificate expired while it was offline; run `roost join` on it with a new token";
 
 /**
  * Returns the row, and whether the node has lapsed: it was silent from before the end of its certificate until after it. A node that was heard at the
@@ -35,7 +35,7 @@ export function markReachable(tx: Transaction, before: Node, row: Node, why: str
 export function recordRenewal(tx: Transaction, before: Node, row: Node): void {
   const [wasMs, endsMs] = [before.info?.certificateEndsMs, row.info?.certificateEndsMs];
   if (wasMs === undefined || endsMs === undefined || endsMs <= wasMs) return;
-  tx.emit("node.certificate", row.id, row.name, `certificate renewed, good for ${formatDuration(endsMs - tx.atMs)}`, row.id);
+  tx.emit("node.certificate", row.id, row.name, `certificate renewed, valid for ${formatDuration(endsMs - tx.atMs)}`, row.id);
 }
 
 /** A lapsed node shows a token and gets its former state back. Its agent then renews the certificate. */
@@ -43,14 +43,14 @@ export function readmit(tx: Transaction, command: Command<"node.readmit">): Comm
   const node = markIfLapsed(tx, requireOwnNode(tx, command.nodeId));
   if (node.lapsed === undefined) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} needs no token: its certificate did not end while it was away` },
-      "it renews it by itself",
+      { kind: "precondition", reason: `node ${node.name} does not need a token, because its certificate did not expire while it was offline` },
+      "wait for it to renew its certificate automatically",
     );
   }
   consumeToken(tx, command);
   // Removes its silence, too. Otherwise the next report would count as one after a long silence.
   const { lapsed: _, silence: __, ...row } = node;
-  tx.emit("node.certificate", node.id, node.name, "let in again with a token", node.id);
-  tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), `let in again by ${tx.envelope.actor}`) : row);
+  tx.emit("node.certificate", node.id, node.name, "readmitted with a join token", node.id);
+  tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), `readmitted by ${tx.envelope.actor}`) : row);
   return { ids: [node.id] };
 }

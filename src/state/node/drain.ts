@@ -1,5 +1,6 @@
 /** A node that is to be emptied. The wish is in its row, and the leader's service (placing/drain.ts) carries it out. */
 import { invalid, RoostError } from "../../base/errors.ts";
+import { formatDuration } from "../../base/units.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -14,21 +15,21 @@ export function drain(tx: Transaction, command: Command<"node.drain">): CommandR
   const node = tx.requireNode(command.nodeId);
   const { limitMs, allowRestart, parallel } = command;
   if (!(limitMs >= 0 && limitMs <= MAX_TIMEOUT_MS))
-    throw invalid("limit_ms", `expected at most ${MAX_TIMEOUT_MS} ms (seven days); 0 for none`);
+    throw invalid("limit_ms", `expected at most ${formatDuration(MAX_TIMEOUT_MS)}, or 0 for no limit`);
   if (!Number.isInteger(parallel) || parallel < 1 || parallel > MAX_PARALLEL) throw invalid("parallel", `expected 1 to ${MAX_PARALLEL}`);
   if (!isResponsive(node) || node.removing !== undefined)
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} is ${node.removing === undefined ? node.state : "being removed"}` },
-      node.removing === undefined ? "only a node that answers can be emptied; `roost ha show` says what becomes of its VMs" : undefined,
+      node.removing === undefined ? "only a reachable node can be drained; check on its VMs with `roost ha show`" : undefined,
     );
   const others = tx.rows("nodes", (other) => other.id !== node.id && other.state === "ready" && other.witness !== true);
   if (others.length === 0 && tx.listNodeVms(node.id).length > 0)
-    throw new RoostError({ kind: "precondition", reason: `no other node is ready to take what runs on ${node.name}` });
+    throw new RoostError({ kind: "precondition", reason: `no other node is ready to take over the VMs on ${node.name}` });
   const { actor } = tx.envelope;
   const wishes = { limitMs, allowRestart, parallel };
   const fresh = { actor, beganMs: tx.atMs, done: false, blocked: [], restarting: [] };
   const row: Node = { ...node, drain: { ...(node.drain ?? fresh), ...wishes } };
-  tx.putNode(transitionNode(tx, row, reachableState(row), `drained by ${actor}`));
+  tx.putNode(transitionNode(tx, row, reachableState(row), `drain requested by ${actor}`));
   return { ids: [node.id] };
 }
 
@@ -43,7 +44,7 @@ export function undrain(tx: Transaction, command: Command<"node.undrain">): Comm
   const restarting = [...(node.restarting ?? []), ...ended.restarting];
   const row: Node = { ...rest, ...(restarting.length === 0 ? {} : { restarting }) };
   tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), command.why) : row);
-  tx.emit("node.drain", node.id, node.name, `ended: ${command.why}`, node.id);
+  tx.emit("node.drain", node.id, node.name, `drain stopped: ${command.why}`, node.id);
   return { ids: [node.id] };
 }
 
@@ -56,10 +57,10 @@ export function report(tx: Transaction, command: Command<"node.drain-report">): 
     return { ids: [node.id] };
   }
   const row: Node = { ...node, drain: { ...node.drain, done, blocked, restarting } };
-  if (done && !node.drain.done) tx.emit("node.drain", node.id, node.name, "nothing runs there any more", node.id);
+  if (done && !node.drain.done) tx.emit("node.drain", node.id, node.name, "drain finished; no VMs are left on the node", node.id);
   const known = new Set(node.drain.blocked.map((one) => one.vmId));
   for (const { vmId, name, reasons } of blocked)
-    if (!known.has(vmId)) tx.emit("node.drain", node.id, node.name, `vm ${name} cannot leave: ${reasons.join("; ")}`, node.id);
+    if (!known.has(vmId)) tx.emit("node.drain", node.id, node.name, `VM ${name} cannot be migrated: ${reasons.join("; ")}`, node.id);
   tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), done ? "drained" : node.stateWhy) : row);
   return { ids: [node.id] };
 }

@@ -22,10 +22,10 @@ export function set(tx: Transaction, command: Command<"fencing.set">): CommandRe
   const before = tx.get("fencing", node.id);
   const others = (before?.devices ?? []).filter(({ name }) => name !== device.name);
   if (others.length >= FENCING_LIMITS.devices)
-    throw new RoostError({ kind: "exhausted", reason: `node ${node.name} has ${FENCING_LIMITS.devices} fence devices already` });
+    throw new RoostError({ kind: "exhausted", reason: `node ${node.name} has reached the limit of ${FENCING_LIMITS.devices} fence devices` });
   const devices = [...others, device].toSorted((a, b) => a.level - b.level || (a.name < b.name ? -1 : 1));
   put(tx, { nodeId: node.id, devices, attempt: before?.attempt ?? null, revision: 0 });
-  tx.emit("fencing.changed", node.id, node.name, `${device.name}: ${device.agent}, level ${device.level}`, node.id);
+  tx.emit("fencing.changed", node.id, node.name, `fence device ${device.name} configured (${device.agent}, level ${device.level})`, node.id);
   return { ids: [device.name] };
 }
 
@@ -36,18 +36,18 @@ export function unset(tx: Transaction, command: Command<"fencing.unset">): Comma
   if (before === undefined || before.devices.length === 0) {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} has no fence device` },
-      "roost node fencing list shows those of all nodes",
+      "list fence devices with `roost node fencing list`",
     );
   }
   if (devices.length === before.devices.length) {
     throw new RoostError(
       { kind: "not-found", what: `fence device of ${node.name}`, name: command.device ?? "" },
-      "roost node fencing list shows them",
+      "list fence devices with `roost node fencing list`",
     );
   }
   if (devices.length === 0) tx.put("fencing", node.id, null);
   else put(tx, { ...before, devices });
-  tx.emit("fencing.changed", node.id, node.name, `${command.device ?? "all devices"} unset`, node.id);
+  tx.emit("fencing.changed", node.id, node.name, command.device === null ? "all fence devices removed" : `fence device ${command.device} removed`, node.id);
   return { ids: [node.id] };
 }
 
@@ -59,14 +59,14 @@ export function begin(tx: Transaction, command: Command<"fence.begin">): Command
   // A disabled node answers like a ready one, and its VMs run.
   if (node.state !== "unreachable" && node.state !== "fenced") {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} is alive` },
-      "fencing is for nodes that do not answer; use `roost node disable` to keep VMs away",
+      { kind: "precondition", reason: `node ${node.name} is still responding` },
+      "only unreachable nodes can be fenced; use `roost node disable` to keep new VMs off it",
     );
   }
   if (fencing === undefined) {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} has no fence device` },
-      "`roost node fencing set` configures one; or make sure that the machine is off and say so with --confirmed",
+      "add one with `roost node fencing set`, or make sure that the host is powered off and pass `--confirmed`",
     );
   }
   const attempt: FenceAttempt = {
@@ -91,7 +91,7 @@ export function startAttempt(tx: Transaction, command: Command<"fence.try">): Co
   checkTerm(tx, tx.envelope.term);
   const { node, fencing, attempt } = requireOpenAttempt(tx, command);
   const executor = tx.requireNode(command.executorId);
-  if (executor.id === node.id) throw new RoostError({ kind: "conflict", reason: `node ${node.name} cannot switch itself off` });
+  if (executor.id === node.id) throw new RoostError({ kind: "conflict", reason: `node ${node.name} cannot fence itself` });
   const number = attempt.tries + 1;
   const before = attempt.current;
   const steps = before === null || command.gaveUp === null ? attempt.steps : appendStep(tx, attempt, before.executorId, command.gaveUp);
@@ -107,18 +107,18 @@ export function startAttempt(tx: Transaction, command: Command<"fence.try">): Co
     },
   });
   const after = command.gaveUp === null ? "" : ` (${command.gaveUp})`;
-  tx.emit("fence.try", node.id, node.name, `try ${number} by ${executor.name}${after}`, executor.id);
+  tx.emit("fence.try", node.id, node.name, `${executor.name} is trying to power it off, attempt ${number}${after}`, executor.id);
   return { ids: [String(number)] };
 }
 
 export function report(tx: Transaction, command: Command<"fence.report">): CommandResult {
   if (tx.envelope.origin !== command.executorId) {
-    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report for node ${command.executorId}` });
+    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report on behalf of node ${command.executorId}` });
   }
   const { node, fencing, attempt } = requireOpenAttempt(tx, command);
   const { current } = attempt;
   if (current === null || current.number !== command.try || current.executorId !== command.executorId) {
-    throw new RoostError({ kind: "conflict", reason: `try ${command.try} of fencing ${node.name} is over` });
+    throw new RoostError({ kind: "conflict", reason: `try ${command.try} to fence ${node.name} is no longer current` });
   }
   checkTerm(tx, current.term);
   const executor = tx.requireNode(command.executorId);
@@ -128,9 +128,9 @@ export function report(tx: Transaction, command: Command<"fence.report">): Comma
     tx.emit("fence.failed", node.id, node.name, `${executor.name}: ${outcome.reason.slice(0, FENCING_LIMITS.stepLength)}`, executor.id);
     return { ids: [node.id] };
   }
-  const steps = appendStep(tx, attempt, executor.id, `seen off: ${outcome.device}`);
+  const steps = appendStep(tx, attempt, executor.id, `${outcome.device} reported power off`);
   put(tx, { ...fencing, attempt: { ...attempt, state: "done", current: null, steps } });
-  tx.emit("fence.off", node.id, node.name, `seen off at ${outcome.device} by ${executor.name}`, executor.id);
+  tx.emit("fence.off", node.id, node.name, `${executor.name} confirmed the power-off through ${outcome.device}`, executor.id);
   endClaims(
     tx,
     node,
@@ -149,7 +149,7 @@ export function end(tx: Transaction, command: Command<"fence.end">): CommandResu
 }
 
 /** The node was heard, so what was seen of its power before proves nothing any more. */
-export function cancelFenceAttempt(tx: Transaction, nodeId: string, why = "it answers again"): void {
+export function cancelFenceAttempt(tx: Transaction, nodeId: string, why = "the node is responding again"): void {
   const fencing = tx.get("fencing", nodeId);
   if (fencing?.attempt?.state !== "open") return;
   finish(tx, tx.requireNode(nodeId), fencing, fencing.attempt, "cancelled", why);
@@ -168,13 +168,13 @@ function requireOpenAttempt(
   const fencing = tx.get("fencing", node.id);
   const attempt = fencing?.attempt;
   if (fencing === undefined || attempt?.state !== "open" || attempt.id !== command.attempt) {
-    throw new RoostError({ kind: "conflict", reason: `attempt ${command.attempt} to fence ${node.name} is over` });
+    throw new RoostError({ kind: "conflict", reason: `attempt ${command.attempt} to fence ${node.name} is no longer in progress` });
   }
   return { node, fencing, attempt };
 }
 
 function checkTerm(tx: Transaction, term: number): void {
-  if (term !== tx.term) throw new RoostError({ kind: "conflict", reason: `decided in term ${term}, not in ${tx.term}` });
+  if (term !== tx.term) throw new RoostError({ kind: "conflict", reason: `the leader changed (decided in term ${term}, now term ${tx.term})` });
 }
 
 function appendStep(tx: Transaction, attempt: FenceAttempt, nodeId: string | null, text: string): FenceStep[] {

@@ -3,10 +3,11 @@ import { canKeeperKill } from "../../model/ha/claim.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { formatDuration, formatDurationExact } from "../../base/units.ts";
 import { isValidName, validateLabels, NAME_RULE } from "../../model/vm/validate.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { eligibleVoters, type Membership, minimumVoters } from "../../model/cluster/membership.ts";
-import { isResponsive, type Node, type NodeInfo, MAX_PARK_MS } from "../../model/node/node.ts";
+import { formatNodeState, isResponsive, type Node, type NodeInfo, MAX_PARK_MS } from "../../model/node/node.ts";
 import type { AfterRun, JoiningNode } from "./commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { LEVEL_5 } from "../feature-levels.ts";
@@ -28,7 +29,7 @@ const MAX_HOLD_MS = 1_200_000;
 function describeReset(tx: Transaction, before: Node, { bootId, resetFor = [] }: NodeInfo): string {
   if (resetFor.length === 0 || before.info?.bootId === bootId) return "";
   const names = resetFor.map((id) => tx.get("vms", id)?.definition.name ?? id);
-  return `; its guardian had reset the host, because VMs or their last writes could not be ended in time: ${formatList(names, MAX_LISTED)}`;
+  return `; the guardian reset the host because these VMs or their pending writes could not be stopped in time: ${formatList(names, MAX_LISTED)}`;
 }
 
 export function newNode(tx: Transaction, joining: JoiningNode, peerId: number, tokenId: string | null): Node {
@@ -61,17 +62,17 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
   const token = consumeToken(tx, command);
   if ((command.node.level ?? 1) < level) {
     throw new RoostError(
-      { kind: "precondition", reason: `the cluster is at level ${level}, this roost can apply level ${command.node.level ?? 1} only` },
-      "install the version that the cluster's nodes run, then join",
+      { kind: "precondition", reason: `the cluster is at feature level ${level}, but this version of roost only supports level ${command.node.level ?? 1}` },
+      "install the same version as on the cluster's nodes, then join again",
     );
   }
   if (tx.state.nodes.has(command.node.id)) throw new RoostError({ kind: "exists", what: "node", name: command.node.id });
   const namesake = tx.get("nodes", tx.state.nodeIdByName.get(command.node.name) ?? "");
   if (namesake !== undefined && namesake.state !== "removed") {
-    throw new RoostError({ kind: "exists", what: "node", name: command.node.name }, "choose another name with --name");
+    throw new RoostError({ kind: "exists", what: "node", name: command.node.name }, "choose another name with `--name`");
   }
   requireAddresses(tx, command.node);
-  requireUniqueAddresses(tx, command.node, "choose another with --listen or --advertise");
+  requireUniqueAddresses(tx, command.node, "choose another address with `--listen` or `--advertise`");
   tx.put("cluster", "self", { ...cluster, nextPeerId: cluster.nextPeerId + 1 });
   tx.putNode(applyTokenScope(tx, token, newNode(tx, command.node, cluster.nextPeerId, token.id)));
   tx.emit("node.state", command.node.id, command.node.name, "joining");
@@ -88,7 +89,7 @@ function applyTokenScope(tx: Transaction, token: JoinToken, node: Node): Node {
         kind: "denied",
         reason: `this join token is for ${zone === "" ? "a node without a zone" : `zone ${zone}`}, not for zone ${node.zone}`,
       },
-      `join without --zone, or create a token with \`roost token create --zone ${node.zone}\``,
+      `join without \`--zone\`, or create a token with \`roost token create --zone ${node.zone}\``,
     );
   if (grantsVote(tx, token)) return { ...node, zone };
   if (node.witness === true)
@@ -111,7 +112,7 @@ function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Nod
 function requireUniqueAddresses(tx: Transaction, { id, peerAddress }: Pick<Node, "id" | "peerAddress">, hint?: string): void {
   const [other] = tx.rows("nodes", (node) => node.id !== id && node.state !== "removed" && node.peerAddress === peerAddress);
   if (other !== undefined)
-    throw new RoostError({ kind: "precondition", reason: `${peerAddress} is the address of node ${other.name} already` }, hint);
+    throw new RoostError({ kind: "precondition", reason: `${peerAddress} is already used by node ${other.name}` }, hint);
 }
 
 export function confirmJoin(tx: Transaction, command: Command<"node.join-confirm">): CommandResult {
@@ -127,13 +128,13 @@ export function abortJoin(tx: Transaction, command: Command<"node.join-abort">):
   const node = tx.get("nodes", command.nodeId);
   if (node === undefined) return { ids: [] };
   if (node.state !== "joining" || node.role !== "none")
-    throw new RoostError({ kind: "precondition", reason: `node ${node.name} has joined` });
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} has already joined` });
   tx.put("nodes", node.id, null);
   if (tx.get("fencing", node.id) !== undefined) tx.put("fencing", node.id, null);
   forgetNode(tx, node.id);
   const token = node.tokenId === null ? undefined : tx.token(node.tokenId);
   if (token !== undefined) tx.put("tokens", token.id, { ...token, usesLeft: token.usesLeft + 1 });
-  tx.emit("node.state", node.id, node.name, "join not confirmed in time: undone");
+  tx.emit("node.state", node.id, node.name, "the join was not confirmed in time and was rolled back");
   return { ids: [node.id] };
 }
 
@@ -148,9 +149,9 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `the cluster is at level ${level}, roost ${command.info.version} on node ${node.name} can apply level ${command.info.level ?? 1} only`,
+        reason: `the cluster is at feature level ${level}, but roost ${command.info.version} on node ${node.name} only supports level ${command.info.level ?? 1}`,
       },
-      "install the version that the other nodes run",
+      "install the same version as on the other nodes",
     );
   }
   // The node has destroyed everything without a claim, so it is known again what runs there.
@@ -175,7 +176,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
 }
 
 function emitAddressChange(tx: Transaction, { id, name, apiAddress }: Node, to: string, by = ""): void {
-  if (apiAddress !== to) tx.emit("node.edited", id, name, `address ${apiAddress} → ${to}${by}`, id);
+  if (apiAddress !== to) tx.emit("node.edited", id, name, `address changed from ${apiAddress} to ${to}${by}`, id);
 }
 
 /** How many earlier runs are remembered, so that their late reports are recognised. */
@@ -190,9 +191,9 @@ const MAX_PREVIOUS_RUNS = 8;
 export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; afterRun?: AfterRun }): Node {
   if (run === undefined || node.run === run) return node;
   if (node.formerRuns?.includes(run) === true)
-    throw new RoostError({ kind: "precondition", reason: `run ${run} of the agent on node ${node.name} is over` });
+    throw new RoostError({ kind: "precondition", reason: `run ${run} of the agent on node ${node.name} has already exited` });
   if (afterRun !== undefined && afterRun !== (node.run ?? null))
-    throw new RoostError({ kind: "conflict", reason: `another run of the agent on node ${node.name} has spoken before run ${run}` });
+    throw new RoostError({ kind: "conflict", reason: `another run of the agent on node ${node.name} reported before run ${run}` });
   const former = node.run === undefined ? [] : [node.run];
   return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-MAX_PREVIOUS_RUNS) };
 }
@@ -209,7 +210,7 @@ export function report(tx: Transaction, command: Command<"node.info">): CommandR
   const row = markIfLapsed(tx, { ...clearGiveUp(node, command.info), info: withUniqueKey(tx, node, command.info) });
   recordRenewal(tx, node, row);
   const isOther = row.lapsed !== node.lapsed || getNotReadyReason(row)?.why !== getNotReadyReason(node)?.why;
-  const why = row.lapsed === node.lapsed ? "VMs can be started again" : "its certificate is good";
+  const why = row.lapsed === node.lapsed ? "VMs can be started again" : "its certificate is valid again";
   tx.putNode(isOther && isResponsive(node) ? markReachable(tx, node, row, why) : row);
   markVmsUnknown(tx, row);
   confirmShared(tx, node.id);
@@ -230,7 +231,7 @@ export function suspect(tx: Transaction, command: Command<"node.suspect">): Comm
   // Another leader reports a silence that is known already.
   if (node.state === "unreachable") tx.putNode({ ...node, silence: { ...silence, sinceMs: node.silence?.sinceMs ?? silence.sinceMs } });
   if (!isResponsive(node)) return { ids: [] };
-  tx.putNode({ ...transitionNode(tx, node, "unreachable", `no heartbeat for ${silentMs} ms`), silence });
+  tx.putNode({ ...transitionNode(tx, node, "unreachable", `no heartbeat for ${formatDurationExact(Math.round(silentMs))}`), silence });
   for (const vm of tx.listNodeVms(node.id))
     if (vm.claim?.nodeId === node.id) tx.putVm(markVmUnknown(tx, vm, `node ${node.name} is unreachable`));
   reassignCleanup(tx);
@@ -240,7 +241,7 @@ export function suspect(tx: Transaction, command: Command<"node.suspect">): Comm
 export function alive(tx: Transaction, command: Command<"node.alive">): CommandResult {
   const node = tx.requireNode(command.nodeId);
   if (node.state === "unreachable") {
-    tx.putNode(markReachable(tx, node, markIfLapsed(tx, node), "heartbeats again"));
+    tx.putNode(markReachable(tx, node, markIfLapsed(tx, node), "heartbeats resumed"));
     reassignCleanup(tx);
   }
   cancelFenceAttempt(tx, node.id);
@@ -249,32 +250,32 @@ export function alive(tx: Transaction, command: Command<"node.alive">): CommandR
 
 export function expire(tx: Transaction, command: Command<"node.expire">): CommandResult {
   const node = tx.requireNode(command.nodeId);
-  if (command.proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is of node ${command.proof.nodeId}` });
+  if (command.proof.nodeId !== node.id) throw new RoostError({ kind: "conflict", reason: `the proof is for node ${command.proof.nodeId}` });
   if (tx.envelope.term !== tx.term || command.proof.term !== tx.term) {
     throw new RoostError({
       kind: "conflict",
-      reason: `expiry of ${node.name} was decided in term ${command.proof.term}, not in ${tx.term}`,
+      reason: `the leader changed (the expiry of ${node.name} was decided in term ${command.proof.term}, now term ${tx.term})`,
     });
   }
   if (node.leftOut !== undefined) {
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `node ${node.name} was left out in generation ${node.leftOut}: those of before may still acknowledge it, so time proves nothing`,
+        reason: `node ${node.name} was left out of generation ${node.leftOut} and the old voters may still acknowledge it, so expiry proves nothing`,
       },
-      "confirm that it is off with `roost node fence`",
+      "confirm that it is powered off with `roost node fence`",
     );
   }
   if (node.info !== null && node.info.guardian === null) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} has no guardian: expiry proves nothing` },
-      "confirm that it is off with `roost node fence`",
+      { kind: "precondition", reason: `node ${node.name} has no guardian, so expiry proves nothing` },
+      "confirm that it is powered off with `roost node fence`",
     );
   }
   if (!canKeeperKill(tx.state, node.id)) {
     throw new RoostError(
-      { kind: "precondition", reason: `the keeper of node ${node.name} cannot kill its VMs: expiry proves nothing` },
-      "confirm that its VMs are off with `roost node fence`",
+      { kind: "precondition", reason: `the keeper of node ${node.name} cannot kill its VMs, so expiry proves nothing` },
+      "confirm that its VMs are stopped with `roost node fence`",
     );
   }
   if (node.parkedMs > 0 && command.parkRevision !== undefined && command.parkRevision !== node.parkRevision)
@@ -289,14 +290,14 @@ export function fence(tx: Transaction, command: Command<"node.fence">): CommandR
   // The node is not off, so its claims do not end by a person's word. It ends its VMs itself, and reports each.
   if (isResponsive(node) && getNotReadyReason(node)?.blind === true) {
     tx.putNode({ ...node, givesUp: true });
-    tx.emit("node.state", node.id, node.name, `its VMs are ended there and start elsewhere, by ${tx.envelope.actor}`);
+    tx.emit("node.state", node.id, node.name, `${tx.envelope.actor} requested that its VMs be killed and restarted on other nodes`);
     return { ids: [node.id] };
   }
   // A disabled node answers like a ready one, and its VMs run.
   if (node.state !== "unreachable" && node.state !== "fenced") {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} is alive` },
-      "fencing is for nodes that do not answer; use `roost node disable` to keep VMs away",
+      { kind: "precondition", reason: `node ${node.name} is still responding` },
+      "only unreachable nodes can be fenced; use `roost node disable` to keep new VMs off it",
     );
   }
   endClaims(
@@ -312,10 +313,10 @@ export function fence(tx: Transaction, command: Command<"node.fence">): CommandR
 export function park(tx: Transaction, command: Command<"node.park">): CommandResult {
   const node = requireOwnNode(tx, command.nodeId);
   if (!(command.durationMs > 0 && command.durationMs <= MAX_PARK_MS)) {
-    throw invalid("park_ms", `expected more than 0 and at most ${MAX_PARK_MS} ms (one hour), not ${command.durationMs}`);
+    throw invalid("park_ms", `expected a positive duration of at most ${formatDuration(MAX_PARK_MS)}`);
   }
   tx.putNode({ ...node, parkedMs: command.durationMs, parkedUntilMs: tx.atMs + command.durationMs, parkRevision: tx.index });
-  tx.emit("node.state", node.id, node.name, `parked for ${Math.round(command.durationMs / 1000)} s: a planned restart`);
+  tx.emit("node.state", node.id, node.name, `parked for ${formatDuration(command.durationMs)} for a planned restart`);
   return { ids: [node.id] };
 }
 
@@ -327,18 +328,19 @@ export function enable(tx: Transaction, command: Command<"node.enable">): Comman
   const isInUse = node.state === "ready" || node.state === "not-ready";
   if (command.enabled ? isInUse : isDisabled) return { ids: [node.id] };
   if (command.enabled && node.lapsed !== undefined)
-    throw new RoostError({ kind: "precondition", reason: `node ${node.name}: ${node.stateWhy}` });
+    throw new RoostError({ kind: "precondition", reason: `cannot enable node ${node.name}: ${node.stateWhy}` });
   if (!isDisabled && !isInUse) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} is ${node.state}`, legal: [] },
+      { kind: "precondition", reason: `node ${node.name} is ${formatNodeState(node)}`, legal: [] },
       node.drain === undefined
-        ? `only a ${command.enabled ? "disabled" : "ready"} node can become ${command.enabled ? "ready" : "disabled"}`
-        : `roost node undrain ${node.name} takes it back into use`,
+        ? `only a ${command.enabled ? "disabled" : "ready"} node can be ${command.enabled ? "enabled" : "disabled"}`
+        : `return it to service with \`roost node undrain ${node.name}\``,
     );
   }
   const row = { ...node, disabled: !command.enabled };
+  const why = `${command.enabled ? "enabled" : "disabled"} by ${tx.envelope.actor}`;
   tx.putNode(
-    transitionNode(tx, row, reachableState(row), (command.enabled ? getNotReadyReason(row)?.why : undefined) ?? tx.envelope.actor),
+    transitionNode(tx, row, reachableState(row), (command.enabled ? getNotReadyReason(row)?.why : undefined) ?? why),
   );
   return { ids: [node.id] };
 }
@@ -365,8 +367,8 @@ export function edit(tx: Transaction, command: Command<"node.edit">): CommandRes
     .map((definition) => definition.name);
   if (partition !== (node.partition ?? "") && strangers.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} has VMs of another partition: ${strangers.slice(0, 5).join(", ")}` },
-      "a VM of one partition never runs in another: move or stop them first",
+      { kind: "precondition", reason: `node ${node.name} is running VMs from another partition: ${strangers.slice(0, 5).join(", ")}` },
+      "migrate or stop them first; a VM can only run in its own partition",
     );
   }
   const voter = tx.hasLevel(LEVEL_5) ? command.voter : undefined;
@@ -377,10 +379,10 @@ export function edit(tx: Transaction, command: Command<"node.edit">): CommandRes
     partition,
   });
   const parts = [
-    ...Object.entries(command.labels).map(([key, value]) => (value === null ? `${key} removed` : `${key}=${value}`)),
-    ...(command.zone === null ? [] : [`zone ${command.zone === "" ? "none" : command.zone}`]),
-    ...(command.partition === null ? [] : [`partition ${command.partition === "" ? "none" : command.partition}`]),
-    ...(voter === undefined ? [] : [voter ? "may vote" : "may not vote"]),
+    ...Object.entries(command.labels).map(([key, value]) => (value === null ? `label ${key} removed` : `${key}=${value}`)),
+    ...(command.zone === null ? [] : [command.zone === "" ? "zone cleared" : `zone set to ${command.zone}`]),
+    ...(command.partition === null ? [] : [command.partition === "" ? "partition cleared" : `partition set to ${command.partition}`]),
+    ...(voter === undefined ? [] : [voter ? "eligible to vote" : "not eligible to vote"]),
   ];
   tx.emit("node.edited", node.id, node.name, parts.join(", "), node.id);
   return { ids: [node.id] };
@@ -392,7 +394,7 @@ function setVoterEligibility(tx: Transaction, node: Node, mayVote: boolean): Nod
   const others = eligibleVoters(tx.state).filter(({ id }) => id !== node.id);
   if (node.role === "voter" && others.length < minimumVoters(tx.state))
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} is a voter, and too few other nodes may vote to replace it` },
+      { kind: "precondition", reason: `node ${node.name} is a voter, and no other eligible node can replace it` },
       "first allow another node to vote with `roost node set NODE --voter`",
     );
   return { ...node, nonVoter: true };
@@ -404,7 +406,7 @@ export function readdress(tx: Transaction, { nodeId, apiAddress, peerAddress, by
   requireUniqueAddresses(tx, { id: nodeId, peerAddress });
   if (node.apiAddress === apiAddress && node.peerAddress === peerAddress) return { ids: [nodeId] };
   tx.putNode({ ...node, apiAddress, peerAddress });
-  emitAddressChange(tx, node, apiAddress, `, by ${by}`);
+  emitAddressChange(tx, node, apiAddress, ` by ${by}`);
   return { ids: [nodeId] };
 }
 

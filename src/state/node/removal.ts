@@ -25,19 +25,19 @@ export function remove(tx: Transaction, command: Command<"node.remove">): Comman
   if (node.role === "none" && node.state === "joining") {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} has not joined yet` },
-      "a join that is not confirmed is undone by itself within a minute; `roost token revoke` ends its token",
+      "an unconfirmed join is rolled back automatically within a minute; revoke its token with `roost token revoke`",
     );
   }
   const rest = tx.rows("nodes", (other) => other.id !== node.id && other.role !== "none" && other.removing === undefined);
   if (!rest.some((other) => other.state !== "removed")) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} is the last one of the cluster` },
-      "a cluster ends when its data folders are deleted",
+      { kind: "precondition", reason: `node ${node.name} is the last node in the cluster` },
+      "to delete the cluster, stop the agent and delete its data directory",
     );
   }
   if (!rest.some((other) => other.state !== "removed" && other.nonVoter !== true)) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} is the last node that may vote` },
+      { kind: "precondition", reason: `node ${node.name} is the last node that is eligible to vote` },
       "first allow another node to vote with `roost node set NODE --voter`",
     );
   }
@@ -49,7 +49,7 @@ export function remove(tx: Transaction, command: Command<"node.remove">): Comman
   }
   const { actor } = tx.envelope;
   const row = tx.requireNode(node.id);
-  const why = `being removed by ${actor}`;
+  const why = `removal requested by ${actor}`;
   const state = isResponsive(row) ? "disabled" : row.state;
   tx.putNode({ ...row, state, stateWhy: why, disabled: true, removing: { atMs: tx.atMs, actor } });
   tx.emit("node.state", node.id, node.name, why);
@@ -60,8 +60,8 @@ export function remove(tx: Transaction, command: Command<"node.remove">): Comman
 function checkLiveRemoval(tx: Transaction, node: Node): void {
   if (node.state === "unreachable" || node.state === "fenced") {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} does not answer` },
-      "wait for it, or remove it as dead with --dead",
+      { kind: "precondition", reason: `node ${node.name} is not responding` },
+      "wait for it to come back, or pass `--dead` if it has failed permanently",
     );
   }
   const running = tx.listNodeVms(node.id);
@@ -70,41 +70,41 @@ function checkLiveRemoval(tx: Transaction, node: Node): void {
     return requireNoOnlyCopies(
       tx,
       node,
-      "another node gets an image by itself if it has room (roost image list); delete what is not needed",
+      "delete what you no longer need, or wait until images have been copied to a node with free space (check `roost image list`)",
     );
   }
   const parts = [
-    ...(running.length > 0 ? [`holds ${formatVmNames(running)}`] : []),
-    ...(bound.length > 0 ? [`has the only disks of ${formatVmNames(bound)}`] : []),
+    ...(running.length > 0 ? [`is running ${formatVmNames(running)}`] : []),
+    ...(bound.length > 0 ? [`stores the local disks of ${formatVmNames(bound)}`] : []),
   ];
   throw new RoostError(
     { kind: "precondition", reason: `node ${node.name} ${parts.join(" and ")}` },
-    `\`roost node drain ${node.name} --wait\` moves away what can run elsewhere; shut down what cannot, and move its disks to a shared pool (roost vm move-disks) or delete it`,
+    `migrate its VMs with \`roost node drain ${node.name} --wait\`; shut down any that remain, then delete them or move their disks to a shared pool with \`roost vm move-disks\``,
   );
 }
 
 /** It must be certain that nothing runs there: its claims are over, or an operator vouches for it (never-twice.md). */
 function checkFailedRemoval(tx: Transaction, node: Node, command: Command<"node.remove">): void {
   if (node.state !== "unreachable" && node.state !== "fenced") {
-    throw new RoostError({ kind: "precondition", reason: `node ${node.name} is alive` }, "remove it without --dead");
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} is still responding` }, "remove it without `--dead`");
   }
   if (command.proof !== null) return;
   requireAccountedFor(node);
   const claimed = tx.listNodeVms(node.id);
   if (claimed.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} may still run ${formatVmNames(claimed)}` },
-      "wait until their claims have expired (`roost ha show`), or make sure that the machine is off and say so with --confirmed",
+      { kind: "precondition", reason: `node ${node.name} may still be running ${formatVmNames(claimed)}` },
+      "wait for their claims to expire (check `roost ha show`), or make sure that the host is powered off and pass `--confirmed`",
     );
   }
   const lost = listNodeBoundVms(tx, node);
   if (lost.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} has the only disks of ${formatVmNames(lost)}` },
-      "--confirmed gives them up with the node; the VMs can only be deleted then",
+      { kind: "precondition", reason: `node ${node.name} stores the local disks of ${formatVmNames(lost)}` },
+      "pass `--confirmed` to accept the loss of these disks; the VMs can then only be deleted",
     );
   }
-  requireNoOnlyCopies(tx, node, "--confirmed gives that up with the node");
+  requireNoOnlyCopies(tx, node, "pass `--confirmed` to accept the loss of this data");
 }
 
 function requireNoOnlyCopies(tx: Transaction, node: Node, hint: string): void {
@@ -119,9 +119,9 @@ function requireAccountedFor(node: Node): void {
   throw new RoostError(
     {
       kind: "precondition",
-      reason: `node ${node.name} was left out in generation ${node.leftOut}: it may run what this state does not know`,
+      reason: `node ${node.name} was left out of generation ${node.leftOut} and may be running VMs that the cluster does not know about`,
     },
-    "let it rejoin (roost cluster rejoin), or make sure that the machine is off and say so: --dead --confirmed",
+    "bring it back with `roost cluster rejoin`, or make sure that the host is powered off and pass `--dead --confirmed`",
   );
 }
 
@@ -141,10 +141,10 @@ function formatVmNames(vms: readonly Vm[]): string {
 export function finishRemoval(tx: Transaction, command: Command<"node.removed">): CommandResult {
   const node = tx.requireNode(command.nodeId);
   if (node.state === "removed") return { ids: [node.id] };
-  if (node.removing === undefined) throw new RoostError({ kind: "precondition", reason: `nobody has asked to remove node ${node.name}` });
+  if (node.removing === undefined) throw new RoostError({ kind: "precondition", reason: `node ${node.name} is not being removed` });
   if (node.role === "voter" || node.role === "learner")
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} is still a Raft peer` });
-  if (tx.listNodeVms(node.id).length > 0) throw new RoostError({ kind: "precondition", reason: `node ${node.name} holds claims` });
+  if (tx.listNodeVms(node.id).length > 0) throw new RoostError({ kind: "precondition", reason: `node ${node.name} still holds claims` });
   // A recover may have come after the removal was asked for.
   requireAccountedFor(node);
   const why = `removed by ${node.removing.actor}`;

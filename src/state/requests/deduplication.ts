@@ -7,6 +7,8 @@
  * - `TEXT@MS` or a UUIDv7 (RFC 9562), for callers: made at a wall-clock time, ms since 1970.
  */
 import { RoostError } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatDuration } from "../../base/units.ts";
 import { MAX_CALLER_RESULTS, evictionMarkKey } from "./response-cache.ts";
 import type { Envelope } from "../commands.ts";
 import type { Outcome } from "../outcome.ts";
@@ -68,8 +70,8 @@ export function findCachedOutcome(state: State, { requestId, asked }: RequestKey
 
 const ID_CONFLICT: Outcome = {
   ok: false,
-  fault: { kind: "precondition", reason: "this request id was used for another request, or by somebody else" },
-  hint: "make a new id for each request; only a repeat of the same request has the same id",
+  fault: { kind: "precondition", reason: "this request ID was already used for a different request or by a different user" },
+  hint: "use a new ID for each request; reuse an ID only to retry the same request",
 };
 
 /** Why a request without a kept answer must not be executed; null if it is new. */
@@ -82,32 +84,32 @@ export function checkRequestAge(
     return new RoostError(
       {
         kind: "expired",
-        what: `request ${JSON.stringify(requestId)}: its id does not say when it was made, so it cannot be told from a repeat;`,
+        what: `request ${JSON.stringify(requestId)} (its ID has no timestamp, so retries cannot be detected)`,
       },
-      "use a UUIDv7 or TEXT@UNIX_MS, or leave the request id empty",
+      "use a UUIDv7 or TEXT@UNIX_MS, or leave the request ID empty",
     );
   }
   if (time.kind === "own") {
     return time.revision > state.index - NODE_RESULT_REVISIONS
       ? null
       : new RoostError(
-          { kind: "expired", what: `request ${requestId}, made ${state.index - time.revision} revisions ago,` },
-          "propose it anew",
+          { kind: "expired", what: `request ${requestId} (it is ${state.index - time.revision} revisions old)` },
+          "propose it again",
         );
   }
   if (time.madeMs > atMs + MAX_CLOCK_AHEAD_MS) {
     return new RoostError(
       {
         kind: "expired",
-        what: `request ${requestId}: the time in its id is ${Math.round((time.madeMs - atMs) / 1000)} s ahead of the node's clock; it`,
+        what: `request ${requestId} (the timestamp in its ID is ${formatDuration(time.madeMs - atMs)} ahead of the node's clock)`,
       },
-      "set the clocks, or leave the request id empty",
+      "synchronize the clocks, or leave the request ID empty",
     );
   }
   if (!state.callers.mayBeEvicted(actor, time.madeMs)) return null;
   return new RoostError(
-    { kind: "expired", what: `request ${requestId}: the last ${MAX_CALLER_RESULTS} requests' answers are kept, and this one is older; it` },
-    "look whether it took effect, then ask again with a new request id",
+    { kind: "expired", what: `request ${requestId} (only the results of the last ${formatCount(MAX_CALLER_RESULTS, "request")} are retained)` },
+    "check whether it took effect, then retry with a new request ID",
   );
 }
 

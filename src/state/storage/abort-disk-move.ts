@@ -17,9 +17,9 @@ export function abortStuckDiskMoves(tx: Transaction): void {
     for (const copy of task.jobs.some(({ attempt }) => attempt > 0) ? listMoveCopies(tx, task) : []) {
       const volume: Volume = { ...copy, state: "deleting", revision: tx.index };
       tx.put("volumes", volume.id, volume);
-      enqueue(tx, { action: "delete-volume", volume, cause: `left by ${task.id}`, targetNodeId: node.id });
+      enqueue(tx, { action: "delete-volume", volume, cause: `cleanup after ${task.id}`, targetNodeId: node.id });
     }
-    const error = { code: "lost", message: `node ${node.name} is ${node.state}`, hint: "the VM has its old disks" };
+    const error = { code: "lost", message: `node ${node.name} is ${node.state}`, hint: "the VM still uses its original disks" };
     updateTask(tx, task, { kind: "claim-ended", again: false, error });
   }
 }

@@ -29,11 +29,11 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   const pool = getVolumePool(tx, command);
   const { definition } = vm;
   const { name } = definition;
-  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `VM ${name} is being deleted` });
   if (!definition.disks.some(isOwnDisk))
     throw new RoostError(
-      { kind: "precondition", reason: `vm ${name} has no disk of its own: it uses its files in place` },
-      `copy them into pool ${pool.name}, and name the copies: roost vm edit ${name}`,
+      { kind: "precondition", reason: `VM ${name} has no disks of its own; it uses existing files in place` },
+      `copy the files to pool ${pool.name}, then point the VM at the copies with \`roost vm edit ${name}\``,
     );
   // If the move is under way or done, this is no error, because scripts repeat requests.
   const same = findDiskMoveTask(tx.listOpenTasks(vm.id));
@@ -43,15 +43,15 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   if (disks.length === 0) return { ids: [vm.id] };
   if (vm.claim !== null || vm.migration !== undefined || vm.desired.power === "on")
     throw new RoostError(
-      { kind: "precondition", reason: `vm ${name} is ${vm.state}: its disks move only while it is off` },
-      formatDiskMoveCommand(name, pool.name, true),
+      { kind: "precondition", reason: `VM ${name} is ${vm.state}; disks can only be moved while it is stopped` },
+      `run \`${formatDiskMoveCommand(name, pool.name, true)}\``,
     );
   // No node has had the VM, so it has no files yet.
   if (vm.homeNodeId === null) {
     if (listAttachedVolumes(tx.state, vm).some(({ standalone }) => standalone === true))
       throw new RoostError(
-        { kind: "precondition", reason: `VM ${name} has no node yet that could copy its volumes` },
-        `choose one: roost vm migrate ${name} --node NODE`,
+        { kind: "precondition", reason: `VM ${name} has not been placed yet, so no node can copy its volumes` },
+        `choose a node with \`roost vm migrate ${name} --node NODE\``,
       );
     switchToCopies(tx, vm, { pool, nodeId: null, copied: [] });
     return { ids: [vm.id] };
@@ -89,9 +89,9 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
 export function requireNoDiskMove(tx: Transaction, { id, definition }: Vm): void {
   const task = findDiskMoveTask(tx.listOpenTasks(id));
   if (task === undefined) return;
-  const reason = `the disks of vm ${definition.name} are being moved to pool ${task.targetPool ?? ""} (${task.id})`;
-  const ends = task.state === "rolling-back" ? "" : `; or keep the old disks: roost task cancel ${task.id} --wait`;
-  throw new RoostError({ kind: "precondition", reason }, `wait for that: roost task watch ${task.id}${ends}`);
+  const reason = `the disks of VM ${definition.name} are being moved to pool ${task.targetPool ?? ""} (${task.id})`;
+  const ends = task.state === "rolling-back" ? "" : `, or keep the original disks with \`roost task cancel ${task.id} --wait\``;
+  throw new RoostError({ kind: "precondition", reason }, `wait for the move with \`roost task watch ${task.id}\`${ends}`);
 }
 
 /**
@@ -111,7 +111,7 @@ export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }
   if (twice !== undefined && !isLegacy)
     throw new RoostError(
       { kind: "precondition", reason: `two disks of VM ${definition.name} would be stored as ${twice.reference}` },
-      `detach one of them first: roost vm set ${definition.name} --remove-disk DISK`,
+      `first detach one of them with \`roost vm set ${definition.name} --remove-disk DISK\``,
     );
   const taken = needed
     .flatMap(({ reference, volumeId }) =>
@@ -123,8 +123,8 @@ export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }
   if (taken.length === 0) return;
   const names = taken.map(volumeReference);
   throw new RoostError(
-    { kind: "precondition", reason: `earlier files of vm ${definition.name} still have the names that it needs: ${formatList(names)}` },
-    `if nobody needs their data: roost volume delete ${names.join(" ")} --wait`,
+    { kind: "precondition", reason: `old files of VM ${definition.name} are still using the names that it needs: ${formatList(names)}` },
+    `if you no longer need their data, run \`roost volume delete ${names.join(" ")} --wait\``,
   );
 }
 
@@ -136,7 +136,7 @@ function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly D
   const whyNot = (node: Node): string | null => {
     if (!isResponsive(node)) return `node ${node.name} is ${node.state}`;
     const missing = pools.find((pool) => statusOf(node, pool) === undefined);
-    return missing === undefined ? null : `node ${node.name} cannot reach pool ${missing.name} now`;
+    return missing === undefined ? null : `node ${node.name} cannot reach pool ${missing.name}`;
   };
   const home = tx.requireNode(vm.homeNodeId ?? "");
   const others = pools.every(({ shared }) => shared) ? tx.rows("nodes").toSorted((a, b) => a.peerId - b.peerId) : [];
@@ -144,17 +144,17 @@ function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly D
   const { name } = vm.definition;
   if (node === undefined) {
     const elsewhere =
-      !target.shared && sources.every(({ shared }) => shared) ? `; roost vm migrate ${name} --node NODE chooses another node` : "";
+      !target.shared && sources.every(({ shared }) => shared) ? `, or choose another node with \`roost vm migrate ${name} --node NODE\`` : "";
     throw new RoostError(
-      { kind: "precondition", reason: `no node can copy the disks of vm ${name}: ${whyNot(home) ?? ""}` },
-      `roost pool list shows which nodes reach each pool${elsewhere}`,
+      { kind: "precondition", reason: `no node can copy the disks of VM ${name}: ${whyNot(home) ?? ""}` },
+      `check which nodes can reach each pool with \`roost pool list\`${elsewhere}`,
     );
   }
   const space = statusOf(node, target);
   if (space !== undefined && getSpaceLevel(space) === "full")
     throw new RoostError(
       { kind: "exhausted", reason: `pool ${target.name} is ${formatPoolSpace(space)}` },
-      "free space there, or use another pool",
+      "free up space in the pool, or use another one",
     );
   return node;
 }
@@ -203,5 +203,5 @@ function switchToCopies(
   // The rows of its volumes are right already. What is left to do is to say whether HA protects it now.
   tx.putVm(redefineVm(tx, { ...vm, definition, definitionRevision: tx.index }, { definition }));
   const trash = copied.length === 0 ? "" : "; the old files are in the trash";
-  tx.emit("vm.disk", vm.id, name, `its disks are in pool ${pool.name} now${trash}`);
+  tx.emit("vm.disk", vm.id, name, `disks moved to pool ${pool.name}${trash}`);
 }

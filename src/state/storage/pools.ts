@@ -24,14 +24,14 @@ export function forgetPoolVolumes(tx: Transaction, { name }: Pool): void {
     const trashed = tx.get("trash", volume.vmId ?? "")?.vm.definition.name;
     if (trashed !== undefined)
       throw new RoostError(
-        { kind: "precondition", reason: `the disks of vm ${trashed} are in the trash there` },
-        `roost trash empty ${trashed} deletes them now`,
+        { kind: "precondition", reason: `the pool holds the disks of VM ${trashed}, which is in the trash` },
+        `delete them permanently with \`roost trash empty ${trashed}\``,
       );
     const [task] = tx.listOpenTasks(volumeTaskObject(volume));
     if (task !== undefined)
       throw new RoostError(
-        { kind: "precondition", reason: `${task.id} (${task.action} of ${task.object.name}) is not finished` },
-        `roost task cancel ${task.id}, or wait for it`,
+        { kind: "precondition", reason: `task ${task.id} (${task.action} ${task.object.name}) has not finished` },
+        `wait for it, or cancel it with \`roost task cancel ${task.id}\``,
       );
     tx.put("volumes", volume.id, null);
   }
@@ -43,8 +43,8 @@ export function takeOver(tx: Transaction, { name, nodeId }: Command<"pool.take-o
   if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name });
   const node = tx.requireNode(nodeId);
   if (node.info?.pools.some((status) => status.poolId === pool.id && status.available) === true)
-    throw new RoostError({ kind: "precondition", reason: `node ${node.name} has pool ${name}: there is nothing to take over` });
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} is already using pool ${name}` });
   tx.put("pools", pool.id, { ...pool, takeOver: { nodeId, index: tx.index } });
-  tx.emit("pool.taken-over", pool.id, name, `${node.name} is to use ${poolLocation(pool)} as it is`, nodeId);
+  tx.emit("pool.taken-over", pool.id, name, `${node.name} will use ${poolLocation(pool)} with its current contents`, nodeId);
   return { ids: [pool.id] };
 }

@@ -38,7 +38,7 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     if (disk.volumeId === undefined) return isOwnDisk(disk) ? { ...disk, volumeId: newVolumeId(tx, `${vm.id}/${disk.target}`) } : disk;
     const volume = tx.get("volumes", disk.volumeId);
     if (volume?.vdc !== getVdcName(wanted))
-      throw invalid(field, `vdc ${getVdcName(wanted)} has no volume ${disk.volumeId}`, "see roost volume list");
+      throw invalid(field, `volume ${disk.volumeId} not found in vdc ${getVdcName(wanted)}`, "list volumes with `roost volume list`");
     const current = present.find(({ target }) => target === disk.target);
     if (current !== undefined && current.volumeId !== volume.id)
       throw invalid(field, `${disk.target} already has another volume`, "choose another target, or remove that disk first");
@@ -78,26 +78,26 @@ function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; h
   if (trashed !== undefined)
     return {
       why: `it is in the trash with VM ${trashed}`,
-      hint: `roost vm undelete ${trashed}, then roost vm delete ${trashed} --keep-volumes`,
+      hint: `run \`roost vm undelete ${trashed}\`, then \`roost vm delete ${trashed} --keep-volumes\``,
     };
   if (volume.vmId !== null) {
     const { name } = (tx.get("vms", volume.vmId) ?? vm).definition;
     return {
       why: `it is attached to VM ${name}`,
-      hint: `detach it first, and wait until the guest has released it: roost vm set ${name} --remove-disk DISK`,
+      hint: `detach it with \`roost vm set ${name} --remove-disk DISK\` and wait for the guest to release it`,
     };
   }
   if (volume.image !== undefined || volume.inPlace === true)
     return { why: "it is an image, or a file that roost does not manage", hint: "use it as the disk's source instead" };
   const [task] = tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true);
   if (volume.state !== "ready" || task !== undefined)
-    return { why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`, hint: "see roost task list --open" };
+    return { why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`, hint: "list unfinished tasks with `roost task list --open`" };
   const users = listVolumeUsers(tx.state, volume).map(({ definition }) => definition.name);
-  if (users.length > 0) return { why: `it is the source of a disk of ${formatList(users)}`, hint: "remove these disks first" };
+  if (users.length > 0) return { why: `it is used as a disk source by ${formatList(users)}`, hint: "remove these disks first" };
   const vmNodeId = vm.claim?.nodeId ?? vm.homeNodeId ?? vm.desired.nodeId;
   if (volume.nodeId === null || ((vmNodeId ?? volume.nodeId) === volume.nodeId && vm.migration === undefined)) return null;
   const node = tx.requireNode(volume.nodeId).name;
-  return { why: `it is local to node ${node}`, hint: `the VM must be on that node: roost vm migrate ${vm.definition.name} --node ${node}` };
+  return { why: `it is local to node ${node}`, hint: `first migrate the VM there with \`roost vm migrate ${vm.definition.name} --node ${node}\`` };
 }
 
 /** Lets the VM's volumes outlive it. They stay attached until no node can run the VM any more. */

@@ -31,8 +31,8 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   const node = tx.requireNode(nodeId);
   if (!listNodesWithPool(tx.rows("nodes"), pool).includes(nodeId))
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} cannot reach pool ${pool.name} now` },
-      "roost pool list or roost node list says why",
+      { kind: "precondition", reason: `node ${node.name} cannot reach pool ${pool.name}` },
+      "check `roost pool list` and `roost node list` for the cause",
     );
   if (volume.image !== undefined) requireImageNameFree(tx.state, volume.image);
   if (volume.image !== undefined && volume.vdc !== DEFAULT_VDC) requireUnreferenced(tx, reference, volume.vdc);
@@ -41,7 +41,7 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   const place = pool.shared ? null : nodeId;
   const rivals = tx.state.volumes.findByReference(reference).filter((other) => other.nodeId === place);
   if (rivals.length > 0 || tx.get("volumes", volume.id) !== undefined)
-    throw new RoostError({ kind: "exists", what: "volume", name: reference }, "roost volume delete removes it; or choose another name");
+    throw new RoostError({ kind: "exists", what: "volume", name: reference }, "choose another name, or delete the existing volume with `roost volume delete`");
   return startVolumeTask(
     tx,
     "import-volume",
@@ -57,7 +57,7 @@ function requireUnreferenced(tx: Transaction, reference: string, vdc: string): v
   const names = ({ boot, disks }: VmDefinition): boolean =>
     [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].includes(reference);
   if (listVmsWithTrashed(tx.state).some((vm) => getVdcName(vm.definition) !== vdc && listDefinitions(vm).some(names)))
-    throw new RoostError({ kind: "precondition", reason: `VMs of another vdc name ${reference} as a source` }, "choose another name");
+    throw new RoostError({ kind: "precondition", reason: `VMs in another vdc use ${reference} as a source` }, "choose another name");
 }
 
 /**
@@ -68,21 +68,21 @@ function prepareCapture(tx: Transaction, reference: string, nodeId: string): { s
   const source = tx.state.volumes.findByReference(reference).find((one) => [null, nodeId].includes(volumeNodeId(tx.state, one)));
   if (source === undefined) throw new RoostError({ kind: "not-found", what: `volume on ${tx.requireNode(nodeId).name}`, name: reference });
   if (!listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, source)).includes(nodeId))
-    throw new RoostError({ kind: "precondition", reason: `node ${tx.requireNode(nodeId).name} cannot reach pool ${source.pool} now` });
+    throw new RoostError({ kind: "precondition", reason: `node ${tx.requireNode(nodeId).name} cannot reach pool ${source.pool}` });
   if (source.state !== "ready" || source.removed !== undefined || tx.state.trash.has(source.vmId ?? ""))
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `volume ${reference} is ${source.state === "ready" ? "in the trash" : `not there yet (${source.state})`}`,
+        reason: `volume ${reference} is ${source.state === "ready" ? "in the trash" : `not ready (${source.state})`}`,
       },
-      source.state === "planned" ? "a VM's disk is made when the VM starts for the first time" : "roost volume list shows it",
+      source.state === "planned" ? "start the VM once; its disks are created at the first start" : "check its state with `roost volume list`",
     );
   const writers = listVolumeUsers(tx.state, source).filter((vm) => writesTo(vm, source));
   const running = writers.filter(({ claim, desired }) => claim !== null || desired.power === "on").map((vm) => vm.definition.name);
   if (running.length > 0)
     throw new RoostError(
-      { kind: "precondition", reason: `${formatList(running)} can write to volume ${reference} while it is copied` },
-      `roost vm shutdown ${running.join(" ")} --wait`,
+      { kind: "precondition", reason: `${formatList(running)} could write to volume ${reference} during the copy` },
+      `first run \`roost vm shutdown ${running.join(" ")} --wait\``,
     );
   return {
     sizeBytes: source.sizeBytes,
@@ -100,7 +100,7 @@ function writesTo({ id, definition }: Vm, volume: Volume): boolean {
 export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"image.copy">): CommandResult {
   const copies = groupImageCopies(tx.state).get(name) ?? [];
   const from = copies.find(({ state, nodeId: place }) => state === "ready" && place !== null);
-  if (from === undefined) throw new RoostError({ kind: "precondition", reason: `no node has image ${name} in a pool of its own` });
+  if (from === undefined) throw new RoostError({ kind: "precondition", reason: `no node has image ${name} in a local pool` });
   const there = copies.find((volume) => volume.nodeId === nodeId);
   if (there !== undefined) return { ids: [there.id] };
   return startVolumeTask(
@@ -145,7 +145,7 @@ export function remove(tx: Transaction, { volumeId, expired = false }: Command<"
 
 export function removeImage(tx: Transaction, { name }: Command<"image.delete">): CommandResult {
   const copies = groupImageCopies(tx.state).get(name) ?? [];
-  if (copies.length === 0) throw new RoostError({ kind: "not-found", what: "image", name }, "roost image list shows them");
+  if (copies.length === 0) throw new RoostError({ kind: "not-found", what: "image", name }, "list images with `roost image list`");
   const results = copies.map((volume) => removeVolume(tx, volume));
   return { ids: results.flatMap(({ ids = [] }) => ids), taskIds: results.flatMap(({ taskIds = [] }) => taskIds) };
 }
@@ -156,21 +156,21 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
     const trashed = tx.get("trash", volume.vmId)?.vm.definition.name;
     if (trashed !== undefined)
       throw new RoostError(
-        { kind: "precondition", reason: `${what} is in the trash with vm ${trashed}` },
-        `roost trash empty ${trashed} deletes it now`,
+        { kind: "precondition", reason: `${what} is in the trash with VM ${trashed}` },
+        `delete it permanently with \`roost trash empty ${trashed}\``,
       );
     const name = tx.get("vms", volume.vmId)?.definition.name ?? volume.vmId;
     const hint =
-      volume.standalone === true ? `detach it first: roost vm set ${name} --remove-disk DISK` : `roost vm delete ${name} deletes both`;
-    throw new RoostError({ kind: "precondition", reason: `${what} is a disk of vm ${name}` }, hint);
+      volume.standalone === true ? `first detach it with \`roost vm set ${name} --remove-disk DISK\`` : `delete it together with the VM using \`roost vm delete ${name}\``;
+    throw new RoostError({ kind: "precondition", reason: `${what} is a disk of VM ${name}` }, hint);
   }
   // The deletion is under way already. This is no error, because scripts repeat requests.
   if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.listOpenTasks(volume.id).map(({ id }) => id) };
   if (volume.state === "making") {
     const [task] = tx.listOpenTasks(volumeTaskObject(volume));
     throw new RoostError(
-      { kind: "precondition", reason: `${what} is still being made` },
-      `roost task cancel ${task?.id ?? ""} ends that, and deletes what is there`,
+      { kind: "precondition", reason: `${what} is still being created` },
+      `cancel that and discard the partial data with \`roost task cancel ${task?.id ?? ""}\``,
     );
   }
   // A file that VMs use in place belongs to whoever put it there. roost forgets it together with the last VM that uses it.
@@ -178,11 +178,11 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   if (users.length > 0)
     throw new RoostError(
       { kind: "precondition", reason: `${what} is in use by ${formatList(users)}` },
-      "delete these VMs first, or take it out of them: roost vm set VM --cdrom none",
+      "first delete these VMs, or eject it with `roost vm set VM --cdrom none`",
     );
   const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0];
   if (targetNodeId === undefined)
-    throw new RoostError({ kind: "precondition", reason: `no node reaches pool ${volume.pool} now` }, "roost pool list says why");
+    throw new RoostError({ kind: "precondition", reason: `no node can reach pool ${volume.pool}` }, "check `roost pool list` for the cause");
   const row: Volume = { ...volume, state: "deleting", revision: tx.index };
   tx.put("volumes", row.id, row);
   const task = enqueue(tx, { action: "delete-volume", volume: row, cause: "asked", targetNodeId });
@@ -195,8 +195,8 @@ export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null 
   if (lent === undefined) return null;
   const names = formatList(lent.users.map(({ definition }) => definition.name));
   return new RoostError(
-    { kind: "precondition", reason: `${volumeReference(lent.volume)}, a disk of vm ${vm.definition.name}, is in use by ${names}` },
-    "take it out of these VMs first: roost vm set VM --remove-disk DISK",
+    { kind: "precondition", reason: `${volumeReference(lent.volume)}, a disk of VM ${vm.definition.name}, is in use by ${names}` },
+    "first detach it from these VMs with `roost vm set VM --remove-disk DISK`",
   );
 }
 
@@ -224,7 +224,7 @@ export function volumeTaskObject(volume: Volume): string {
 
 export function getVolumePool(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {
   const pool = tx.get("pools", tx.state.poolIdByName.get(name) ?? "");
-  if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name }, "roost pool list shows them");
+  if (pool === undefined) throw new RoostError({ kind: "not-found", what: "pool", name }, "list pools with `roost pool list`");
   return pool;
 }
 

@@ -19,7 +19,7 @@ export function onJobDispatched(tx: Transaction, task: Task, job: Job, undo: boo
   if (job.name === "reconfigure") onHotplugDispatched(tx, vm);
   if (job.name === "power-on" && vm.state === "prolog") tx.putVm(markVmStarted(tx, tx.transitionVm(vm, "boot", "disks are ready")));
   if ((job.name === "shutdown" || job.name === "power-off") && vm.claim !== null)
-    tx.putVm(tx.transitionVm(vm, "shutdown", `${task.action} by ${task.actor}`));
+    tx.putVm(tx.transitionVm(vm, "shutdown", `${task.action} requested by ${task.actor}`));
 }
 
 /**
@@ -78,7 +78,7 @@ function onJobUndone(tx: Transaction, job: Job, vm: Vm): void {
 function setPaused(tx: Transaction, vm: Vm, paused: boolean): Vm {
   const from = paused ? "running" : "paused";
   if (vm.state !== from && vm.state !== "unknown") return vm;
-  return paused ? tx.transitionVm(vm, "paused", "its CPUs are stopped") : tx.transitionVm(vm, "running", "its CPUs go on");
+  return paused ? tx.transitionVm(vm, "paused", "vCPUs paused") : tx.transitionVm(vm, "running", "vCPUs resumed");
 }
 
 /** No task turns the VM off any more, because the last one failed or was cancelled. */
@@ -104,7 +104,7 @@ export function releaseIfDue(tx: Transaction, task: Task): void {
   const what = error?.message ?? "";
   if (error?.code === "disk-held") release(tx, claim, markDiskLocked(tx, vm, what));
   else if (isPermanentError(error)) release(tx, claim, releaseVm(tx, vm, { to: "fail", why: `${what}; ${error.hint}` }));
-  else release(tx, claim, scheduleRetry(tx, vm, vm.failures + 1, what === "" ? "could not start" : `could not start: ${what}`));
+  else release(tx, claim, scheduleRetry(tx, vm, vm.failures + 1, what === "" ? "failed to start" : `failed to start: ${what}`));
 }
 
 function release(tx: Transaction, { nodeId }: Claim, vm: Vm): void {
@@ -119,7 +119,7 @@ function release(tx: Transaction, { nodeId }: Claim, vm: Vm): void {
 export function removeVm(tx: Transaction, vm: Vm, by = tx.listOpenTasks(vm.id).find(({ action }) => action === "delete")): void {
   for (const task of tx.listOpenTasks(vm.id)) tryUpdateTask(tx, task, { kind: "already-off", cleaned: true });
   if (by !== undefined) {
-    const why = `${by.action} by ${by.actor}`;
+    const why = `${by.action} requested by ${by.actor}`;
     const end = { state: "deleted" as const, atMs: tx.atMs, nodeId: vm.homeNodeId, generation: vm.generation, why };
     tx.put("tasks", by.id, { ...(tx.get("tasks", by.id) ?? by), vmHistory: [...vm.history, end] });
   }

@@ -1,5 +1,5 @@
 /** The queue. Tasks are made here, and every change of a task's row goes through here. So each change passes the reducer and is reported. */
-import { RoostError } from "../../base/errors.ts";
+import { formatNoun, RoostError } from "../../base/errors.ts";
 import { volumeReference, type Volume } from "../../model/storage/volume.ts";
 import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/definitions.ts";
 import { queueKey } from "../../model/task/conflicts.ts";
@@ -25,7 +25,7 @@ type TaskSubject = { vm: Vm } | { volume: Volume };
 
 export type NewTask = TaskSubject & {
   action: TaskAction;
-  /** Why, for people. */
+  /** Why the task was created. `asked` stands for a plain user request; clients match on it. */
   cause: string;
   /** As in the task. */
   restarts?: true;
@@ -72,10 +72,10 @@ export function enqueue(
   const before = tx.listOpenTasks(queueKey({ object, jobs })).filter((task) => task.cancel === null).length;
   if (before >= TASK_LIMITS.queuedPerObject) {
     throw new RoostError(
-      { kind: "exhausted", reason: `${before} tasks of ${kind} ${name} are unfinished: no more are taken` },
+      { kind: "exhausted", reason: `${formatNoun(kind)} ${name} has too many unfinished tasks (${before})` },
       kind === "vm"
-        ? "`roost vm tasks` shows them, `roost task cancel` ends one"
-        : "`roost task list --open` shows them, `roost task cancel` ends one",
+        ? "list them with `roost vm tasks`, and cancel some with `roost task cancel`"
+        : "list them with `roost task list --open`, and cancel some with `roost task cancel`",
     );
   }
   const needs = "vm" in about && (action === "deploy" || action === "recover") ? listSourceUses(tx, about.vm) : uses;
@@ -105,7 +105,7 @@ export function enqueue(
     error: null,
   };
   tx.put("tasks", task.id, task);
-  emitTaskEvent(tx, "task.created", task, `${action} of ${name}: ${cause}`);
+  emitTaskEvent(tx, "task.created", task, cause === "asked" ? `${action} ${name}` : `${action} ${name} (${cause})`);
   return task;
 }
 
@@ -136,7 +136,7 @@ export function requireTask(tx: Transaction, id: string): Task {
 
 function emitTaskChanges(tx: Transaction, before: Task, after: Task): void {
   if (before.state === "waiting" && after.state !== "waiting" && after.startedAtMs !== null)
-    emitTaskEvent(tx, "task.started", after, `${after.action} of ${after.object.name}`);
+    emitTaskEvent(tx, "task.started", after, `${after.action} ${after.object.name}`);
   const earlier = new Map(before.jobs.map((job) => [job.path, job]));
   for (const job of after.jobs) {
     const was = earlier.get(job.path);
@@ -146,7 +146,7 @@ function emitTaskChanges(tx: Transaction, before: Task, after: Task): void {
   }
   if (before.state === after.state) return;
   const why = after.error === null ? "" : `: ${after.error.message}`;
-  const text = `${after.action} of ${after.object.name}${why}`;
+  const text = `${after.action} ${after.object.name}${why}`;
   if (after.state === "rolling-back") emitTaskEvent(tx, "task.rolling-back", after, text);
   else if (FINISHED_STATES.has(after.state)) emitTaskEvent(tx, `task.${after.state}` as EventKind, after, text);
 }
@@ -158,7 +158,7 @@ function describeJobChange(tx: Transaction, job: Job, before: JobState): [EventK
   const undo = JOBS[job.name].undo ?? "";
   switch (job.state) {
     case "waiting":
-      return ["job.waiting", `${job.name} waits again${why}`];
+      return ["job.waiting", `${job.name} will be retried${why}`];
     case "sent":
       return ["job.sent", `${job.name}${on}, attempt ${job.attempt}`];
     case "done":
@@ -166,15 +166,15 @@ function describeJobChange(tx: Transaction, job: Job, before: JobState): [EventK
     case "failed":
       return ["job.failed", `${job.name}${on}${why}`];
     case "unknown":
-      return ["job.unknown", `${job.name}${on}: nobody knows whether it happened${why}`];
+      return ["job.unknown", `the outcome of ${job.name}${on} is unknown${why}`];
     case "skipped":
       return ["job.skipped", `${job.name} is not needed`];
     case "undo-waiting":
-      return [before === "done" ? "job.waiting" : "job.failed", `${job.name}${on} is to be undone (${undo})${why}`];
+      return [before === "done" ? "job.waiting" : "job.failed", `${job.name}${on} will be rolled back (${undo})${why}`];
     case "undo-sent":
-      return ["job.undo-sent", `${job.name}${on}: ${undo}, attempt ${job.attempt}`];
+      return ["job.undo-sent", `rolling back ${job.name}${on} (${undo}), attempt ${job.attempt}`];
     case "undone":
-      return ["job.undone", `${job.name}${on}: ${undo}`];
+      return ["job.undone", `rolled back ${job.name}${on} (${undo})`];
   }
 }
 

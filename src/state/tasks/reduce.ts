@@ -53,7 +53,7 @@ const RETRY_MAX_MS = 60_000;
 const UNREPORTED_RUN_MS = 30_000;
 
 export function reduce(task: Task, event: TaskEvent, at: EventTime): ReduceResult {
-  if (FINISHED_STATES.has(task.state)) return reject(`task ${task.id} is ${task.state} already`);
+  if (FINISHED_STATES.has(task.state)) return reject(`task ${task.id} has already finished (${task.state})`);
   switch (event.kind) {
     case "placed":
       return onPlaced(task, event, at);
@@ -84,7 +84,7 @@ export function reduce(task: Task, event: TaskEvent, at: EventTime): ReduceResul
 
 function onPlaced(task: Task, { nodeId, generation, prepared }: TaskEvent & { kind: "placed" }, at: EventTime): ReduceResult {
   const place = findPlaceJob(task);
-  if (place === undefined || !canStartJob(task, place)) return reject(`task ${task.id} does not wait for a place`);
+  if (place === undefined || !canStartJob(task, place)) return reject(`task ${task.id} is not waiting for placement`);
   const done = (job: Job): Job => ({
     ...job,
     state: "done",
@@ -109,8 +109,8 @@ function onSent(task: Task, event: TaskEvent & { kind: "sent" }, at: EventTime):
   const job = findJob(task, path);
   if (job === undefined || job.name === "place") return reject(`task ${task.id} has no job ${path} that can be sent`);
   if (!(undo ? canUndoJob(task, job) : canStartJob(task, job)))
-    return reject(`${jobLabel(task, job)} is ${job.state}: not to be ${undo ? "undone" : "sent"} now`);
-  if (attempt !== job.attempt + 1) return reject(`attempt ${attempt} of ${jobLabel(task, job)}: ${job.attempt + 1} is next`);
+    return reject(`${jobLabel(task, job)} is ${job.state} and cannot be ${undo ? "undone" : "sent"} now`);
+  if (attempt !== job.attempt + 1) return reject(`expected attempt ${job.attempt + 1} of ${jobLabel(task, job)}, not ${attempt}`);
   const row: Job = {
     ...job,
     state: undo ? "undo-sent" : "sent",
@@ -136,7 +136,7 @@ function onBegun(task: Task, { path, attempt, run }: TaskEvent & { kind: "begun"
   if (job.state !== "sent") return reject(`${jobLabel(task, job)} is being undone`);
   if (task.cancel !== null) return reject(`${jobLabel(task, job)} was cancelled by ${task.cancel.by}`);
   if (job.begunBy === run) return { ok: true, task };
-  if (job.begunBy !== null) return reject(`${jobLabel(task, job)} was begun already, by run ${job.begunBy}`);
+  if (job.begunBy !== null) return reject(`${jobLabel(task, job)} was already started by run ${job.begunBy}`);
   return { ok: true, task: replaceJob(task, { ...job, begunBy: run, begunAtMs: at.atMs }) };
 }
 
@@ -188,7 +188,7 @@ function keepDisks(task: Task): Task {
 function onCancelled(task: Task, by: string, at: EventTime): ReduceResult {
   if (task.cancel !== null) return { ok: true, task };
   const committed = task.jobs.find((job) => JOBS[job.name].onFailure === "retry" && (job.attempt > 0 || job.state === "done"));
-  if (committed !== undefined) return reject(`task ${task.id} has no way back: ${committed.name} is under way or done`);
+  if (committed !== undefined) return reject(`task ${task.id} can no longer be cancelled, because ${committed.name} has already started`);
   const error: TaskError = { code: "cancelled", message: `cancelled by ${by}`, hint: "" };
   const jobs = task.jobs.map((job): Job => {
     if (job.state !== "sent") return job;
@@ -212,13 +212,13 @@ function onRecalled(task: Task, path: string, at: EventTime): ReduceResult {
 
 function onHandover(task: Task, { nodeId, generation, step }: TaskEvent & { kind: "handed-over" }): ReduceResult {
   const job = findMigrationJob(task);
-  if (job?.state !== "sent") return reject(`task ${task.id} has nothing that migrates`);
+  if (job?.state !== "sent") return reject(`task ${task.id} has no migration in progress`);
   return { ok: true, task: replaceJob(task, { ...job, nodeId, generation, progress: null, steps: mergeSteps(job, [step]) }) };
 }
 
 function onClaimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-ended" }, at: EventTime): ReduceResult {
   if (isStartTask(task)) {
-    if (findPlaceJob(task)?.state === "waiting") return again ? { ok: true, task } : reject(`task ${task.id} has no claim that could end`);
+    if (findPlaceJob(task)?.state === "waiting") return again ? { ok: true, task } : reject(`task ${task.id} holds no claim`);
     if (again && task.state !== "rolling-back") {
       // What was done under this claim needs no cleaning up that others cannot do.
       const jobs = task.jobs.map((job): Job => ({
@@ -260,7 +260,7 @@ function onAbandoned(task: Task, error: TaskError, at: EventTime): ReduceResult 
 }
 
 function onAlreadyOff(task: Task, cleaned: boolean, at: EventTime): ReduceResult {
-  if (!isStopTask(task)) return reject(`task ${task.id} does not turn anything off`);
+  if (!isStopTask(task)) return reject(`task ${task.id} does not stop a VM`);
   const jobs = task.jobs.map((job): Job => {
     if ((job.name === "unconfigure" && !cleaned) || (job.state !== "waiting" && job.state !== "sent")) return job;
     return {
@@ -316,8 +316,8 @@ function markStarted(task: Task, at: EventTime): Task {
 function findDispatchedJob(task: Task, path: string, attempt: number): Job | string {
   const job = findJob(task, path);
   if (job === undefined) return `task ${task.id} has no job ${path}`;
-  if (!isDispatched(job)) return `${jobLabel(task, job)} is ${job.state}: nobody is asked for it`;
-  return job.attempt === attempt ? job : `attempt ${attempt} of ${jobLabel(task, job)} is over: it is at ${job.attempt}`;
+  if (!isDispatched(job)) return `${jobLabel(task, job)} is ${job.state}, so no result is expected`;
+  return job.attempt === attempt ? job : `attempt ${attempt} of ${jobLabel(task, job)} was superseded by attempt ${job.attempt}`;
 }
 
 /** A step that is reported twice, because the first report may have been lost, is kept once. */

@@ -29,21 +29,21 @@ const MAX_TEXT_LENGTH = 512;
 export function start(tx: Transaction, { vmId, job, params }: Command<"task.start">): CommandResult {
   const vm = tx.requireVm(vmId);
   const { name } = vm.definition;
-  if (!isVmJob(job)) throw invalid("job", `there is no job ${JSON.stringify(job)}`, "roost task start --help lists the jobs");
+  if (!isVmJob(job)) throw invalid("job", `unknown job ${JSON.stringify(job)}`, "list the jobs with `roost task start --help`");
   const problem = validateJobData(job, "params", params);
-  if (problem !== null) throw invalid("", problem, "roost task start --help lists the parameters");
-  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (problem !== null) throw invalid("", problem, "list the parameters with `roost task start --help`");
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `VM ${name} is being deleted` });
   if (vm.homeNodeId === null)
     throw new RoostError(
-      { kind: "precondition", reason: `vm ${name} has never been started, so no node can run the job` },
-      `start it first: roost vm start ${name}`,
+      { kind: "precondition", reason: `VM ${name} has never been started, so no node can run the job` },
+      `start it first with \`roost vm start ${name}\``,
     );
   return { ids: [vm.id], taskIds: [enqueue(tx, { action: job, vm, cause: "asked", params }).id] };
 }
 
 export function dispatch(tx: Transaction, command: Command<"task.dispatch">): CommandResult {
   if (tx.envelope.term !== tx.term) {
-    throw new RoostError({ kind: "conflict", reason: `decided in term ${tx.envelope.term}, not in ${tx.term}` });
+    throw new RoostError({ kind: "conflict", reason: `the leader changed (decided in term ${tx.envelope.term}, now term ${tx.term})` });
   }
   const unsent: NonNullable<CommandResult["unsent"]> = [];
   const taken = new Map<string, number>();
@@ -65,19 +65,19 @@ export function dispatch(tx: Transaction, command: Command<"task.dispatch">): Co
 /** Each job is checked again, because the view on which the orchestrator decided may be older. */
 function checkDispatch(tx: Transaction, send: Command<"task.dispatch">["sends"][number], used: (key: string) => number): string | null {
   const task = tx.get("tasks", send.taskId);
-  if (task === undefined) return "the task is gone";
+  if (task === undefined) return "the task no longer exists";
   const job = findJob(task, send.path);
   const vm = tx.get("vms", task.object.id);
   const node = tx.get("nodes", send.nodeId);
   if (job === undefined || (vm === undefined && task.object.kind === "vm") || node === undefined)
-    return "the job, its VM or the node is gone";
+    return "the job, its VM or the node no longer exists";
   const [head] = tx.listOpenTasks(queueKey(task));
   const before = head?.id === task.id ? findBlockingTask(tx.state, task) : head;
-  if (before !== undefined || head === undefined) return `task ${before?.id ?? ""} comes first`;
+  if (before !== undefined || head === undefined) return `task ${before?.id ?? ""} must finish first`;
   const target = getJobTarget(vm, task, job);
-  if (target?.nodeId !== send.nodeId || target.generation !== send.generation) return "the VM's claim is another one";
+  if (target?.nodeId !== send.nodeId || target.generation !== send.generation) return "the VM's claim has changed";
   if (canRunGuest(job, send.undo) && listExcludedNodes(tx.state).length > 0)
-    return "nothing starts before it is known what runs on nodes that were left out";
+    return "VMs cannot start until the nodes left out of the recovery are accounted for";
   const admitted = admitJob(tx.cluster() ?? null, task, job, node, used);
   if (!admitted.ok) return admitted.why;
   if ((admitted.slot?.key ?? null) !== send.slot) return "the limits have changed";
@@ -97,8 +97,8 @@ export function begin(tx: Transaction, command: Command<"task.begin">): CommandR
   // The job was sent before the recover. The other nodes may have ended this claim, and given the VM to another one since.
   if (job !== undefined && canRunGuest(job, false) && unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `nothing starts before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
-      "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
+      { kind: "precondition", reason: `VMs cannot start until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}` },
+      "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
     );
   }
   updateTask(tx, task, { kind: "begun", path, attempt, run });
@@ -155,7 +155,7 @@ function requireWorkerTask(tx: Transaction, key: JobKey & { nodeId: string }): T
   const task = requireDispatchedTask(tx, key);
   const job = findJob(task, key.path);
   if (job === undefined || WORKERLESS_JOBS.has(job.name))
-    throw new RoostError({ kind: "precondition", reason: `job ${key.path} of task ${task.id} is nobody's to answer` });
+    throw new RoostError({ kind: "precondition", reason: `job ${key.path} of task ${task.id} is not run by a node` });
   return task;
 }
 
@@ -176,11 +176,11 @@ function truncateSteps(steps: readonly Step[]): Step[] {
 
 export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): CommandResult {
   const task = requireTask(tx, taskId);
-  if (FINISHED_STATES.has(task.state)) throw new RoostError({ kind: "precondition", reason: `task ${task.id} is ${task.state} already` });
+  if (FINISHED_STATES.has(task.state)) throw new RoostError({ kind: "precondition", reason: `task ${task.id} has already finished (${task.state})` });
   const vm = tx.get("vms", task.object.id);
   if (vm !== undefined && task.action === "migrate") {
     if (vm.migration?.phase !== "incoming")
-      throw new RoostError({ kind: "precondition", reason: `task ${task.id} has no way back: the VM is handed over` }, "migrate it back");
+      throw new RoostError({ kind: "precondition", reason: `task ${task.id} can no longer be cancelled, because the VM was already handed over to the target node` }, "migrate the VM back instead");
     cancelMigration(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
     return { taskIds: [task.id] };
   }

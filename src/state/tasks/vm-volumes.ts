@@ -62,7 +62,7 @@ function detach(tx: Transaction, vm: Vm, volumeId: string): void {
   const row: Volume = { ...volume, vmId: null, nodeId, ...(tx.hasLevel(LEVEL_5) ? { lastVmId: vm.id } : {}), revision: tx.index };
   if (volume.standalone !== true) {
     tx.put("volumes", volumeId, { ...row, removed: { vm: name, atMs: tx.atMs } });
-    return tx.emit("vm.disk", vm.id, name, `its disk ${volumeReference(volume)} was removed and is in the trash`);
+    return tx.emit("vm.disk", vm.id, name, `disk ${volumeReference(volume)} was removed and moved to the trash`);
   }
   const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
   tx.put("volumes", volumeId, isLost ? null : row);

@@ -38,14 +38,14 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   const own = disks.filter(isOwnDisk).map(({ target }) => target);
   for (const target of targets) {
     if (!own.includes(target))
-      throw invalid("disks", `vm ${name} has no disk ${target} of its own`, `it has: ${own.length === 0 ? "none" : own.join(", ")}`);
+      throw invalid("disks", `VM ${name} does not own a disk ${target}`, own.length === 0 ? "it has no disks of its own" : `choose from ${own.join(", ")}`);
   }
   if (vm.claim !== null || vm.desired.deleted) {
-    const why = vm.desired.deleted ? "is being deleted" : `is ${vm.state}: its disks are in use`;
-    throw new RoostError({ kind: "precondition", reason: `vm ${name} ${why}` }, `first: roost vm force-shutdown ${name}`);
+    const why = vm.desired.deleted ? "is being deleted" : `is ${vm.state}, so its disks are in use`;
+    throw new RoostError({ kind: "precondition", reason: `VM ${name} ${why}` }, `stop it first with \`roost vm force-shutdown ${name}\``);
   }
   requireNoDiskMove(tx, vm);
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
-  tx.emit("vm.disk", vm.id, name, `data of ${targets.join(", ")} given up: the next start makes what is missing anew`);
+  tx.emit("vm.disk", vm.id, name, `data on ${targets.join(", ")} written off; missing disks will be recreated at the next start`);
   return { ids: [vm.id] };
 }

@@ -12,38 +12,38 @@ export function recordAddresses(tx: Transaction, command: Command<"guest.address
   const vm = requireReportedVm(tx, command);
   const kept = filterGuestAddresses(vm.definition.nics, command.addresses);
   const summary = kept.length === 0 ? "no address" : formatList(kept.map(({ ip }) => ip));
-  return put(tx, { ...vm, guest: { ...vm.guest, addresses: kept } }, `its guest agent says that it has ${summary}`);
+  return put(tx, { ...vm, guest: { ...vm.guest, addresses: kept } }, `the guest agent reports ${summary}`);
 }
 
 export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce">): CommandResult {
   const vm = tx.requireVm(vmId);
   const { name } = vm.definition;
   if (forMs < QUIESCE_MS.least || forMs > QUIESCE_MS.most)
-    throw invalid("for", `expected a time from ${formatDuration(QUIESCE_MS.least)} to ${formatDuration(QUIESCE_MS.most)}`);
-  if (vm.state !== "running") throw new RoostError({ kind: "precondition", reason: `${name} is ${vm.state}` });
+    throw invalid("for", `expected a duration from ${formatDuration(QUIESCE_MS.least)} to ${formatDuration(QUIESCE_MS.most)}`);
+  if (vm.state !== "running") throw new RoostError({ kind: "precondition", reason: `VM ${name} is ${vm.state}` });
   if (vm.guest?.quiesced !== undefined)
     throw new RoostError(
-      { kind: "precondition", reason: `${name} is quiesced already, by ${vm.guest.quiesced.owner}` },
-      `roost vm show ${name} says until when`,
+      { kind: "precondition", reason: `VM ${name} is already quiesced by ${vm.guest.quiesced.owner}` },
+      `check when it will be thawed with \`roost vm show ${name}\``,
     );
   const quiesced = { owner: tx.envelope.actor, sinceMs: tx.atMs, forMs, index: tx.index };
-  return put(tx, { ...vm, guest: { ...vm.guest, quiesced } }, `its file systems are being quiesced, for ${formatDuration(forMs)} at most`);
+  return put(tx, { ...vm, guest: { ...vm.guest, quiesced } }, `freezing its file systems for up to ${formatDuration(forMs)}`);
 }
 
-const THAW_REASONS = { asked: "as was asked", expired: "because the time is over", failed: "because they could not be quiesced" };
+const THAW_REASONS = { asked: "on request", expired: "because the time limit was reached", failed: "because freezing them failed" };
 
 export function recordThaw(tx: Transaction, command: Command<"guest.unquiesced">): CommandResult {
   const vm = requireReportedVm(tx, command);
   const { quiesced, ...guest } = vm.guest ?? {};
   if (quiesced?.index !== command.index) return { ids: [] };
-  return put(tx, { ...vm, guest }, `its file systems go on, ${THAW_REASONS[command.why]}`);
+  return put(tx, { ...vm, guest }, `file systems thawed ${THAW_REASONS[command.why]}`);
 }
 
 /** A node speaks only of the guests that it runs. */
 export function requireReportedVm(tx: Transaction, { vmId, generation }: { vmId: string; generation: number }): Vm {
   const vm = tx.requireVm(vmId);
   if (vm.claim?.nodeId === tx.envelope.origin && vm.claim.generation === generation) return vm;
-  throw new RoostError({ kind: "precondition", reason: `node ${tx.envelope.origin} does not have the claim of vm ${vm.definition.name}` });
+  throw new RoostError({ kind: "precondition", reason: `node ${tx.envelope.origin} does not hold the claim on VM ${vm.definition.name}` });
 }
 
 function put(tx: Transaction, vm: Vm, message: string): CommandResult {

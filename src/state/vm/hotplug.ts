@@ -115,7 +115,7 @@ export function recordDevices(tx: Transaction, command: Command<"vm.devices">): 
   tx.putVm(row);
   const wanted = listDevices(vm.nextDefinition ?? vm.definition);
   for (const name of lost) {
-    const next = wanted.includes(name) ? "reattaching it, because the VM's definition has it" : "completing its removal";
+    const next = wanted.includes(name) ? "reattaching it, because it is still in the VM's definition" : "completing its removal";
     tx.emit("vm.device-released", vm.id, vm.definition.name, `the guest released ${name}; ${next}`, tx.envelope.origin);
   }
   return { ids: [vm.id], taskIds: requestHotplug(tx, row) };

@@ -34,17 +34,17 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
   const unknown = listExcludedNodes(tx.state);
   if (unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `nothing moves before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
-      "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
+      { kind: "precondition", reason: `VMs cannot migrate until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}` },
+      "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
     );
   }
   const blocker = findSourceBlocker(tx.state, vm);
   if (blocker !== null || vm.claim === null) throw new RoostError({ kind: "precondition", reason: blocker?.detail ?? "" });
   if (vm.claim.generation !== command.generation)
-    throw new RoostError({ kind: "conflict", reason: `vm ${vm.definition.name} was placed anew since this was decided` });
+    throw new RoostError({ kind: "conflict", reason: `VM ${vm.definition.name} was rescheduled after this migration was planned` });
   // The state in which the migration begins decides whether the guest runs afterwards.
   if (vm.state === "paused" && tx.listOpenTasks(vm.id).some(({ action }) => action === "pause" || action === "unpause"))
-    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being paused or unpaused` }, "try again in a moment");
+    throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is being paused or unpaused` }, "try again in a moment");
   const { cpus } = command;
   const force = command.force === true && tx.hasLevel(LEVEL_5) ? { force: true as const } : {};
   const free: Vm = { ...vm, desired: { ...vm.desired, nodeId: null } };
@@ -60,12 +60,12 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
     ...(cpus === undefined ? {} : { cpus }),
   };
   const from = tx.get("nodes", vm.claim.nodeId)?.name ?? vm.claim.nodeId;
-  const why = command.why === "" ? `by ${tx.envelope.actor}` : command.why;
+  const why = command.why === "" ? `requested by ${tx.envelope.actor}` : command.why;
   tx.emit(
     "vm.migration",
     vm.id,
     vm.definition.name,
-    `from ${from} to ${target.name}, generation ${formatGeneration(generation)}`,
+    `migrating from ${from} to ${target.name} (generation ${formatGeneration(generation)})`,
     target.id,
   );
   tx.putVm(
@@ -76,7 +76,7 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
         migration: { phase: "incoming", claim, why: null, ...force, decided: { index: tx.index, atMs: tx.atMs, for: why } },
       },
       "migrating",
-      `live to ${target.name}, ${why}`,
+      `live migration to ${target.name} (${why})`,
     ),
   );
   tx.touchClaims(target.id);
@@ -109,17 +109,17 @@ export function cancelMigration(tx: Transaction, vm: Vm, why: string): void {
 export function onHandover(tx: Transaction, vm: Vm, claim: Claim, generation: number): Vm {
   const { migration } = vm;
   if (migration?.phase !== "incoming" || migration.claim.generation !== generation) {
-    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name}: this migration was given up before` });
+    throw new RoostError({ kind: "precondition", reason: `this migration of VM ${vm.definition.name} was already aborted` });
   }
   const target = migration.claim.nodeId;
   const name = tx.get("nodes", target)?.name ?? target;
-  tx.emit("vm.migration", vm.id, vm.definition.name, `handed over, goes on on ${name}`, target);
+  tx.emit("vm.migration", vm.id, vm.definition.name, `handed over to ${name}`, target);
   tx.touchClaims(claim.nodeId);
   tx.touchClaims(target);
   recordHandover(tx, vm.id, claim, migration.claim);
   // The target now does the jobs that were sent to the source. A job that cannot be repeated ends here. The source may die before it answers, and
   // then the later tasks of the VM would wait for ever.
-  const error: TaskError = { code: "lost", message: "the VM moved to another node before it was done", hint: "ask again" };
+  const error: TaskError = { code: "lost", message: "the VM migrated to another node before the task finished", hint: "try again" };
   for (const task of tx.listOpenTasks(vm.id)) {
     for (const job of task.jobs) {
       if (!isDispatched(job) || job.nodeId !== claim.nodeId) continue;
@@ -146,14 +146,14 @@ export function observeIncoming(tx: Transaction, vm: Vm, migration: Migration, o
     default:
       throw new RoostError({
         kind: "precondition",
-        reason: `vm ${vm.definition.name}: ${observed.kind} of what is still arriving, generation ${formatGeneration(migration.claim.generation)}`,
+        reason: `unexpected report "${observed.kind}" for the incoming migration of VM ${vm.definition.name} (generation ${formatGeneration(migration.claim.generation)})`,
       });
   }
 }
 
 /** Nothing of what was arriving runs, or ever will. If the VM has lost its source too, it may be placed again, by both proofs. */
 export function endIncoming(tx: Transaction, vm: Vm, proof: Proof): Vm {
-  const ended = withoutMigration(abandonMigration(tx, vm, `${proof.kind} of its target`));
+  const ended = withoutMigration(abandonMigration(tx, vm, proof.kind === "release" ? "the target node released the VM" : "the target node was fenced"));
   if (ended.state !== "recovering" || ended.failover === null) return ended;
   return { ...ended, reason: null, failover: { ...ended.failover, incomingProof: proof } };
 }

@@ -15,7 +15,7 @@ export function enable(tx: Transaction, command: Command<"policy.enable">): Comm
   // It must always be possible to switch a policy off, even if what it names does not exist any more.
   if (command.enabled) writePolicy(tx, policy);
   else tx.put("policies", policy.id, policy);
-  tx.emit("policy.changed", policy.id, policy.name, command.enabled ? "on" : "off");
+  tx.emit("policy.changed", policy.id, policy.name, command.enabled ? "enabled" : "disabled");
   return { ids: [policy.id] };
 }
 

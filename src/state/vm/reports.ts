@@ -1,5 +1,6 @@
 /** What a report of an agent changes in a VM's row. */
-import { formatDuration } from "../../base/units.ts";
+import { formatDuration, formatDurationExact } from "../../base/units.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import { hasDeadline, releaseProof } from "../../model/ha/claim.ts";
 import { shouldStayPaused, STOPPED_BY_SIGNAL } from "../../model/vm/lifecycle.ts";
 import { isDispatched } from "../../model/task/task.ts";
@@ -33,10 +34,10 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
     case "paused":
       completeMigrationTask(tx, vm);
       if (vm.state === "migrating" && vm.migration?.phase !== "incoming" && shouldStayPaused(vm) && tx.hasLevel(LEVEL_5))
-        return tx.transitionVm(vm, "paused", vm.reason ?? "still paused after its migration", vm.reason);
+        return tx.transitionVm(vm, "paused", vm.reason ?? "still paused after migrating", vm.reason);
       if (vm.state !== "running" && vm.state !== "unknown") return vm;
       if (observed.signal === true) return tx.transitionVm(vm, "paused", STOPPED_BY_SIGNAL, STOPPED_BY_SIGNAL);
-      return onDiskIoError(tx, vm, claim, observed.trouble) ?? tx.transitionVm(vm, "paused", "its CPUs are stopped");
+      return onDiskIoError(tx, vm, claim, observed.trouble) ?? tx.transitionVm(vm, "paused", "vCPUs paused");
     case "deadline-armed":
       if (claim.deadline || !hasDeadline(tx.state, vm, claim.nodeId) || !tx.hasLevel(LEVEL_5)) return vm;
       tx.emit("vm.changed", vm.id, vm.definition.name, "HA is active again", claim.nodeId);
@@ -55,7 +56,7 @@ function recordFreeze(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { 
   if (pause === undefined) return vm;
   if (vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs) return vm;
   const node = tx.get("nodes", nodeId)?.name ?? nodeId;
-  const why = `stood still for ${formatDuration(pause.lastedMs)}, as ${node} had no quorum; its clock is late by that until it is set`;
+  const why = `frozen for ${formatDuration(pause.lastedMs)} while ${node} had no quorum; the guest's clock is behind until it resyncs`;
   tx.emit("vm.frozen", vm.id, vm.definition.name, why, nodeId);
   const entry = { state: vm.state, atMs: tx.atMs, nodeId, generation, why };
   const history = [...vm.history, entry].slice(-VM_LIMITS.historyEntries);
@@ -65,24 +66,24 @@ function recordFreeze(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { 
 /** The node was unreachable, or somebody has unpaused the VM. Starts and stops that are under way are reported by their jobs' answers. */
 function onSeenRunning(tx: Transaction, vm: Vm): Vm {
   if (vm.state === "paused")
-    return tx.transitionVm(vm, "running", vm.diskTrouble === undefined ? "its CPUs go on" : "its disk can be used again");
+    return tx.transitionVm(vm, "running", vm.diskTrouble === undefined ? "vCPUs resumed" : "its disk is available again");
   // The node where the VM stays, or where it has arrived.
   if (vm.state === "migrating" && vm.migration?.phase !== "incoming") return onMigrationArrived(tx, vm);
   if (vm.state !== "unknown") return vm;
   const sent = tx.listOpenTasks(vm.id)[0]?.jobs.find((job) => isDispatched(job) || (job.state === "waiting" && job.attempt > 0))?.name;
   if (sent === "power-on") return vm;
   const ending = sent === "shutdown" || sent === "wait-for-power-off" || sent === "power-off";
-  return tx.transitionVm(vm, ending ? "shutdown" : "running", "seen again");
+  return tx.transitionVm(vm, ending ? "shutdown" : "running", "its node is reporting it again");
 }
 
 function onMigrationArrived(tx: Transaction, vm: Vm): Vm {
   // The VM is back from a migration that was given up. It is not known yet why it is paused.
-  return tx.transitionVm(vm, "running", vm.reason ?? "runs", vm.reason);
+  return tx.transitionVm(vm, "running", vm.reason ?? "migration finished", vm.reason);
 }
 
 export function markVmStarted(tx: Transaction, vm: Vm): Vm {
   if (vm.failover === null || vm.failover.plannedMs === null || vm.failover.startedMs !== null) return vm;
-  tx.emit("failover.started", vm.id, vm.definition.name, "its domain is being started", vm.claim?.nodeId ?? "");
+  tx.emit("failover.started", vm.id, vm.definition.name, "starting on its new node", vm.claim?.nodeId ?? "");
   return { ...vm, failover: { ...vm.failover, startedMs: tx.atMs } };
 }
 
@@ -90,10 +91,10 @@ export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
   const { heldTries: _, definedOn: _before, ...rest } = vm;
   // The VM runs on the node that was asked for. From now on it may be recovered elsewhere.
   const row = rest.desired.nodeId === null ? rest : { ...rest, desired: { ...rest.desired, nodeId: null } };
-  const moved = tx.transitionVm(markVmStarted(tx, row), "running", vm.state === "unknown" ? "seen again" : "runs");
+  const moved = tx.transitionVm(markVmStarted(tx, row), "running", vm.state === "unknown" ? "its node is reporting it again" : "started");
   const { failover } = moved;
   if (failover === null || failover.toNodeId !== claim.nodeId || failover.runningMs !== null) return moved;
-  tx.emit("failover.running", vm.id, vm.definition.name, `${tx.atMs - failover.lastHeartbeatMs} ms after the last heartbeat`, claim.nodeId);
+  tx.emit("failover.running", vm.id, vm.definition.name, `running again ${formatDurationExact(Math.round(tx.atMs - failover.lastHeartbeatMs))} after the last heartbeat`, claim.nodeId);
   return { ...moved, failover: { ...failover, runningMs: tx.atMs } };
 }
 
@@ -113,13 +114,13 @@ function onVmGone(tx: Transaction, vm: Vm, claim: Claim, observed: VmObservation
   switch (observed.cause) {
     case "shutdown": {
       const why = "the guest shut down";
-      if (vm.mayStillObey === true) return releaseVm(tx, vm, { to: "stop", why: `${why}, as it had been asked to` });
+      if (vm.mayStillObey === true) return releaseVm(tx, vm, { to: "stop", why: `${why} as requested` });
       if (vm.definition.restart !== "always") return releaseVm(tx, vm, { to: "stop", why });
       const { row, retryAtMs, times } = applyCrashBackoff(tx, vm, ranWell);
       return releaseVm(tx, row, { to: "restart", why: `${why}${times}`, retryAtMs, failures: 0 });
     }
     case "host": {
-      const why = `ended by its host${detail}`;
+      const why = `terminated by its host${detail}`;
       if (vm.mayStillObey === true || (!vm.underHa && vm.definition.restart === "never")) return releaseVm(tx, vm, { to: "stop", why });
       const { row, retryAtMs, times } = applyCrashBackoff(tx, vm, ranWell);
       if (vm.underHa) return releaseVm(tx, row, { ...recover, why: `${why}${times}`, retryAtMs });
@@ -135,8 +136,8 @@ function onVmGone(tx: Transaction, vm: Vm, claim: Claim, observed: VmObservation
     case "never-started":
       // This is no failure of the VM. It starts elsewhere at once. A recovery stays a recovery.
       if (getNotReadyReason(tx.requireNode(claim.nodeId)) !== null)
-        return releaseVm(tx, vm, { to: "wait", why: `could not start${detail}`, retryAtMs: 0 });
-      return scheduleRetry(tx, vm, failed, `could not start${detail}`);
+        return releaseVm(tx, vm, { to: "wait", why: `failed to start${detail}`, retryAtMs: 0 });
+      return scheduleRetry(tx, vm, failed, `failed to start${detail}`);
   }
 }
 
@@ -147,7 +148,7 @@ function applyCrashBackoff(tx: Transaction, vm: Vm, ranWell: boolean): { row: Vm
   return {
     row: { ...vm, endedSoon: times },
     retryAtMs: tx.atMs + waitMs,
-    times: times < 2 ? "" : `, ${times} times in a row soon after its start`,
+    times: times < 2 ? "" : ` shortly after starting (${times} times in a row)`,
   };
 }
 
@@ -159,7 +160,7 @@ function backoffMs(times: number, maxMs: number): number {
 /** Back to `pending` after a pause, or failed for good. The first retry after a good run is at once. */
 export function scheduleRetry(tx: Transaction, vm: Vm, failures: number, why: string): Vm {
   if (failures >= tx.settings["ha.maxFailures"]) {
-    const row = releaseVm(tx, vm, { to: "fail", why: `${why}; given up after ${failures} failures` });
+    const row = releaseVm(tx, vm, { to: "fail", why: `${why}; gave up after ${formatCount(failures, "failure")}` });
     return row.state === "failed" ? { ...row, failures } : row;
   }
   return releaseVm(tx, vm, { to: "restart", why, retryAtMs: tx.atMs + backoffMs(failures, BACKOFF_MAX_MS), failures });

@@ -32,9 +32,9 @@ export function markVmUnknown(tx: Transaction, vm: Vm, why: string): Vm {
 export function abandonMigration(tx: Transaction, vm: Vm, why: string): Vm {
   const { migration } = vm;
   if (migration?.phase !== "incoming") return vm;
-  tx.emit("vm.migration", vm.id, vm.definition.name, `given up${why === "" ? "" : `: ${why}`}`, migration.claim.nodeId);
+  tx.emit("vm.migration", vm.id, vm.definition.name, `migration aborted${why === "" ? "" : `: ${why}`}`, migration.claim.nodeId);
   const to = tx.get("nodes", migration.claim.nodeId)?.name ?? migration.claim.nodeId;
-  const reason = `not migrated to ${to}${why === "" ? "" : `: ${why}`}`;
+  const reason = `migration to ${to} aborted${why === "" ? "" : `: ${why}`}`;
   failMigrationTask(tx, vm.id, reason);
   return { ...vm, reason, migration: { ...migration, phase: "aborting", why } };
 }
@@ -59,15 +59,28 @@ export type ReleaseOutcome =
 export function releaseVm(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
   const after = applyRelease(tx, vm, afterwards);
   const max = tx.settings["ha.maxFailures"];
-  const proof = after.failover?.proof;
   if (afterwards.to === "recover") {
-    const cause = `proof: ${proof?.kind ?? ""} of ${tx.get("nodes", afterwards.proof.nodeId)?.name ?? afterwards.proof.nodeId}`;
-    onClaimEnded(tx, after, afterwards.why ?? "its claim ended: its node is gone", cause);
+    const cause = describeClaimEnd(tx, afterwards.proof);
+    onClaimEnded(tx, after, afterwards.why ?? "its node was lost", cause);
   } else {
-    const attempt = after.failures > 0 ? `attempt ${after.failures + 1} of ${max} after: ` : "";
+    const attempt = after.failures > 0 ? `attempt ${after.failures + 1} of ${max}; last error: ` : "";
     onClaimEnded(tx, after, afterwards.why, `${attempt}${afterwards.why}`);
   }
   return after;
+}
+
+function describeClaimEnd(tx: Transaction, proof: Proof): string {
+  const node = tx.get("nodes", proof.nodeId)?.name ?? proof.nodeId;
+  switch (proof.kind) {
+    case "release":
+      return `${node} released the VM`;
+    case "expiry":
+      return `${node} stopped responding`;
+    case "fence":
+      return `${node} was powered off`;
+    case "operator":
+      return `${proof.user} confirmed that ${node} is powered off`;
+  }
 }
 
 function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
@@ -76,20 +89,20 @@ function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
   // A node that is gone may have made disks without telling.
   if (afterwards.to === "recover") setVolumesPrepared(tx, vm, true);
   const unclaimed = endClaim(
-    abandonMigration(tx, ended, "the VM ended at its source"),
+    abandonMigration(tx, ended, "the VM stopped on the source node"),
     afterwards.to === "recover" ? afterwards.proof : releaseProof(vm.claim),
   );
   const released =
     vm.definitionRevision === undefined && (vm.plugging === undefined || !tx.hasLevel(LEVEL_5))
       ? unclaimed
       : redefineVm(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
-  if (vm.desired.deleted) return tx.transitionVm(released, "epilog", "to be deleted");
+  if (vm.desired.deleted) return tx.transitionVm(released, "epilog", "being deleted");
   if (vm.desired.power === "off") {
-    const reason = afterwards.to === "recover" ? "its node is gone" : "shut down";
+    const reason = afterwards.to === "recover" ? "its node was lost" : "shut down";
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "stopped", reason);
   }
   if (renews === true && afterwards.to !== "recover")
-    return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", "restarts with its changed definition");
+    return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "pending", "restarting to apply changes");
   switch (afterwards.to) {
     case "recover": {
       const { proof, lastHeartbeatMs, leaderChanged, suspectMs } = afterwards;
@@ -105,17 +118,16 @@ function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
         startedMs: null,
         runningMs: null,
       };
-      const from = tx.get("nodes", proof.nodeId)?.name ?? proof.nodeId;
       tx.emit(
         "failover.proof",
         vm.id,
         vm.definition.name,
-        `${proof.kind} of ${from}, generation ${formatGeneration(vm.generation)}`,
+        `${describeClaimEnd(tx, proof)} (generation ${formatGeneration(vm.generation)})`,
         proof.nodeId,
       );
       const arriving = tx.get("nodes", released.migration?.claim.nodeId ?? "")?.name;
-      const waits = arriving === undefined ? null : `waits for ${arriving} to show that nothing is left of what was arriving there`;
-      const { why = `proof: ${proof.kind} of ${from}`, retryAtMs = 0 } = afterwards;
+      const waits = arriving === undefined ? null : `waiting for ${arriving} to confirm that it has discarded the incoming migration`;
+      const { why = describeClaimEnd(tx, proof), retryAtMs = 0 } = afterwards;
       return tx.transitionVm({ ...released, failover, retryAtMs }, "recovering", why, waits ?? afterwards.why ?? null);
     }
     case "restart":
@@ -182,7 +194,7 @@ export function startCleanup(tx: Transaction, vm: UnclaimedVm): Vm | null {
   // Its disks are gone together with their node.
   if (home?.state === "removed" && findCleanupNode(tx, vm) === vm.homeNodeId) return null;
   const homeNodeId = home !== undefined && !isUnavailable(home) ? vm.homeNodeId : findCleanupNode(tx, vm);
-  return tx.transitionVm({ ...vm, homeNodeId }, "epilog", "to be deleted", homeNodeId === vm.homeNodeId ? null : vm.reason);
+  return tx.transitionVm({ ...vm, homeNodeId }, "epilog", "being deleted", homeNodeId === vm.homeNodeId ? null : vm.reason);
 }
 
 function isUnavailable(node: Node): boolean {
@@ -208,7 +220,7 @@ export function reassignCleanup(tx: Transaction): void {
 
 /** A ready node that reaches all of the VM's pools. For local volumes this is the node that has them. */
 function findCleanupNode(tx: Transaction, vm: Vm): string {
-  if (vm.homeNodeId === null) throw new RoostError({ kind: "internal", reason: `vm ${vm.id} has no home to clean` });
+  if (vm.homeNodeId === null) throw new RoostError({ kind: "internal", reason: `VM ${vm.id} has no home node to clean up` });
   if (!isRecoverable(tx, vm)) return vm.homeNodeId;
   const pools = listRequiredPools(vm.definition).map((name) => tx.state.poolIdByName.get(name));
   const reaches = (node: Node): boolean =>

@@ -32,7 +32,7 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
   for (const one of tx.listOpenTasks(vm.id)) tryUpdateTask(tx, one, { kind: "already-off", cleaned: true });
   const by = task?.actor ?? tx.envelope.actor;
   if (task !== undefined) {
-    const end = { state: "deleted" as const, atMs: tx.atMs, nodeId: vm.homeNodeId, generation: vm.generation, why: `delete by ${by}` };
+    const end = { state: "deleted" as const, atMs: tx.atMs, nodeId: vm.homeNodeId, generation: vm.generation, why: `delete requested by ${by}` };
     tx.put("tasks", task.id, { ...(tx.get("tasks", task.id) ?? task), vmHistory: [...vm.history, end] });
   }
   const policyIds = tx.rows("policies", ({ members }) => members.includes(vm.id)).map(({ id }) => id);
@@ -47,7 +47,7 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
 function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
   const row = tx.get("trash", vmId);
   if (row === undefined)
-    throw new RoostError({ kind: "not-found", what: "deleted vm", name: vmId }, "roost trash list shows those that can be brought back");
+    throw new RoostError({ kind: "not-found", what: "deleted vm", name: vmId }, "list the VMs that can be restored with `roost trash list`");
   tx.put("trash", vmId, null);
   const { vm } = row;
   const entry = { state: "stopped" as const, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };
@@ -57,12 +57,12 @@ function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
 
 /** Brings the VM back, off, with its definition, disks, addresses and policies. */
 export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">): CommandResult {
-  const { vm, policyIds } = takeFromTrash(tx, vmId, `brought back by ${tx.envelope.actor}`);
+  const { vm, policyIds } = takeFromTrash(tx, vmId, `restored by ${tx.envelope.actor}`);
   const definition = reallocateLeases(tx, vmId, { ...vm.definition, name: name ?? vm.definition.name });
   if (tx.state.vmIdByName.has(definition.name))
     throw new RoostError(
       { kind: "exists", what: "vm", name: definition.name },
-      `bring it back under another name: roost vm undelete ${vmId} --name NAME`,
+      `restore it under another name with \`roost vm undelete ${vmId} --name NAME\``,
     );
   const present = [...tx.state.vms.values()].map((other) => other.definition);
   const nicsByMac = groupNicsByMac([...present, definition]);
@@ -71,7 +71,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
     .filter((other) => other !== definition.name);
   if (rivals.length > 0)
     throw new RoostError(
-      { kind: "precondition", reason: `${formatList(rivals)} has its MAC address by now` },
+      { kind: "precondition", reason: `its MAC address is now used by ${formatList(rivals)}` },
       "delete that VM first, or leave this one in the trash",
     );
   // It may have been deleted at a level with other rules for HA.
@@ -82,7 +82,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
     const policy = tx.get("policies", id);
     if (policy !== undefined) tx.put("policies", id, { ...policy, members: [...policy.members, vmId], revision: tx.index });
   }
-  tx.emit("vm.created", vmId, definition.name, "brought back from the trash, stopped");
+  tx.emit("vm.created", vmId, definition.name, "restored from the trash; it is stopped");
   return { ids: [vmId] };
 }
 
@@ -95,7 +95,7 @@ export function purge(tx: Transaction, { vmIds, expired }: Command<"trash.purge"
     const refusal = row === undefined ? null : checkDisksDeletable(tx, row.vm);
     if (refusal !== null && expired) continue;
     if (refusal !== null) throw refusal;
-    taskIds.push(enqueuePurge(tx, takeFromTrash(tx, vmId, "out of the trash").vm).id);
+    taskIds.push(enqueuePurge(tx, takeFromTrash(tx, vmId, "purged from the trash").vm).id);
   }
   return { ids: [...vmIds], taskIds };
 }
@@ -105,7 +105,7 @@ function enqueuePurge(tx: Transaction, vm: Vm): ReturnType<typeof enqueue> {
   const definition = { ...vm.definition, name: `${vm.definition.name}-deleted-${vm.id.slice(0, 8)}` };
   const row: Vm = { ...vm, definition, desired: { ...vm.desired, power: "off", how: "force", deleted: true } };
   tx.putVm(row);
-  const task = enqueue(tx, { action: "delete", vm: row, cause: "out of the trash" });
+  const task = enqueue(tx, { action: "delete", vm: row, cause: "purged from the trash" });
   const cleaning = isUnclaimed(row) ? startCleanup(tx, row) : null;
   if (cleaning === null) {
     removeVm(tx, row, task);

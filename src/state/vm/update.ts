@@ -25,17 +25,17 @@ import { bindDisks } from "../storage/volume-attachments.ts";
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.change">): CommandResult {
   const vm = tx.requireVm(vmId);
   const { name } = vm.definition;
-  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `VM ${name} is being deleted` });
   if (revision !== undefined && revision < (vm.definitionRevision ?? 0)) {
-    const reason = `somebody else has changed vm ${name} since you looked at it (revision ${revision}, now ${vm.definitionRevision})`;
-    throw new RoostError({ kind: "conflict", reason }, "look at it again, and repeat your change");
+    const reason = `VM ${name} was changed by someone else since you loaded it (revision ${revision}, now ${vm.definitionRevision})`;
+    throw new RoostError({ kind: "conflict", reason }, "reload it and make your change again");
   }
   if (requested.name !== name && tx.state.vmIdByName.has(requested.name))
     throw new RoostError({ kind: "exists", what: "vm", name: requested.name });
   if (getVdcName(requested) !== getVdcName(vm.definition))
-    throw invalid("vdc", `expected ${getVdcName(vm.definition)}: a VM stays in its vdc`);
+    throw invalid("vdc", `a VM cannot be moved to another vdc; this one is in ${getVdcName(vm.definition)}`);
   const missing = listRequiredPools(requested).find((pool) => !tx.state.poolIdByName.has(pool));
-  if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
+  if (missing !== undefined) throw invalid("disks", `pool ${JSON.stringify(missing)} not found`, "list pools with `roost pool list`");
   requireDisksKept(tx, vm, requested);
   requireProtectionKept(vm, requested);
   requireNvramKept(vm, requested);
@@ -63,15 +63,15 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   if (wanted.name !== name) onVmRenamed(tx, name, wanted.name);
   const taskIds = requestHotplug(tx, row);
   const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || (field !== "disks" && field !== "nics"));
-  const waits = later.length === 0 ? "" : `; waits for a restart: ${later.join(", ")}`;
-  tx.emit("vm.changed", vm.id, wanted.name, `changed: ${changed.join(", ")}${waits}`, vm.claim?.nodeId ?? "");
+  const waits = later.length === 0 ? "" : `; restart pending for ${later.join(", ")}`;
+  tx.emit("vm.changed", vm.id, wanted.name, `changed ${changed.join(", ")}${waits}`, vm.claim?.nodeId ?? "");
   return { ids: [vm.id], taskIds };
 }
 
 export function protect(tx: Transaction, command: Command<"vm.protect">): CommandResult {
   const vm = tx.requireVm(command.vmId);
   const { name, protected: before = false } = vm.definition;
-  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${name} is being deleted` });
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `VM ${name} is being deleted` });
   if (before === command.protected) return { ids: [vm.id] };
   const set = (whole: VmDefinition): VmDefinition => {
     const { protected: _, ...definition } = whole;
@@ -84,7 +84,7 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
     // Whoever edits the definition meanwhile must not take this back without knowing.
     definitionRevision: tx.index,
   });
-  tx.emit("vm.changed", vm.id, name, command.protected ? "protected: it cannot be deleted" : "not protected any more");
+  tx.emit("vm.changed", vm.id, name, command.protected ? "deletion protection enabled" : "deletion protection disabled");
   return { ids: [vm.id] };
 }
 
@@ -101,15 +101,15 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
       // At level 4 the row and the file of an own disk are named after its target. The row of a file that only this VM uses goes at once if the VM is off.
       if (volume === undefined || volume.vmId === vm.id || !isOwnDisk(after) || isFreedImmediately(tx, vm, wanted, volume)) return [];
       const whose = volume.removed === undefined ? "which is in use" : "which was removed and is in the trash";
-      return [{ field: `${field}.target`, message: `${target} is kept for ${volumeReference(volume)}, ${whose}: choose another target` }];
+      return [{ field: `${field}.target`, message: `${target} is reserved for ${volumeReference(volume)}, ${whose}; choose another target` }];
     }
     if (vm.claim === null && volume?.state === "planned") return [];
     if (after.pool !== before.pool && data({ ...after, pool: before.pool }) === data(before)) {
       const move = formatDiskMoveCommand(vm.definition.name, after.pool, vm.desired.power === "on");
-      return [{ field, message: `${target} exists already in pool ${before.pool}: name that pool, or move the VM's disks first: ${move}` }];
+      return [{ field, message: `${target} already exists in pool ${before.pool}; keep that pool, or first move the VM's disks with \`${move}\`` }];
     }
     if (data(after) !== data(before))
-      return [{ field, message: `${target} exists already: its pool, source, format and clone cannot be changed` }];
+      return [{ field, message: `${target} already exists, so its pool, source, format and clone cannot be changed` }];
     if (after.sizeBytes === before.sizeBytes) return [];
     const minBytes = before.sizeBytes ?? volume?.sizeBytes ?? 0;
     if (after.sizeBytes !== null && after.sizeBytes >= minBytes) return [];
@@ -129,8 +129,8 @@ function requireProtectionKept(vm: Vm, wanted: VmDefinition): void {
   const lost = listRemovedDisks(disks, wanted.disks).map(({ target }) => target);
   if (isProtected !== true || lost.length === 0) return;
   throw new RoostError(
-    { kind: "precondition", reason: `vm ${name} is protected, and would lose its disk ${lost.join(", ")}` },
-    `nothing was changed; roost vm unprotect ${name} allows it`,
+    { kind: "precondition", reason: `VM ${name} has deletion protection, and this change would remove ${lost.join(", ")}` },
+    `nothing was changed; turn off deletion protection with \`roost vm unprotect ${name}\``,
   );
 }
 
@@ -144,8 +144,8 @@ function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
   if (moved === undefined) return;
   throw invalid(
     "disks",
-    `the files of its firmware or TPM lie in pool ${moved.pool}, so the first of its own disks has to be there, and not in ${wish[0]?.pool ?? ""}`,
-    "nothing was changed; name the disks in another order",
+    `the VM's firmware or TPM state is stored in pool ${moved.pool}, so the first disk that it owns must be in that pool, not in ${wish[0]?.pool ?? ""}`,
+    "nothing was changed; list the disks in a different order",
   );
 }
 
@@ -159,7 +159,7 @@ function requirePlaceable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const reasons = refusals(wanted);
   if (reasons.length < nodes.length || refusals(vm.definition).length === nodes.length) return;
   throw new RoostError(
-    { kind: "precondition", reason: `no node could start vm ${vm.definition.name} after this change: ${formatList(reasons)}` },
-    "nothing was changed; make room first, or ask for less",
+    { kind: "precondition", reason: `no node could start VM ${vm.definition.name} after this change: ${formatList(reasons)}` },
+    "nothing was changed; free up capacity first, or request less",
   );
 }

@@ -3,6 +3,7 @@ import { grantClaim, hasDeadline, isUnclaimed } from "../../model/ha/claim.ts";
 import { formatGeneration } from "../../base/units.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import { allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { newVm } from "../../model/vm/new-vm.ts";
@@ -45,7 +46,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     // An adopted VM brings its id along. When the one in the trash is deleted for good, it would take the new one's row and disks.
     const trashed = tx.get("trash", id)?.vm.definition.name;
     if (trashed !== undefined)
-      throw new RoostError({ kind: "precondition", reason: `vm ${trashed} is in the trash` }, `roost vm undelete ${id} brings it back`);
+      throw new RoostError({ kind: "precondition", reason: `VM ${trashed} is in the trash` }, `restore it with \`roost vm undelete ${id}\``);
     if (tx.state.vmIdByName.has(requested.name) || names.has(requested.name))
       throw new RoostError({ kind: "exists", what: "vm", name: requested.name });
     if (nodeId !== null) tx.requireNode(nodeId);
@@ -53,7 +54,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     const definition = allocateLeases(tx, id, requested);
     const local = listLocalPools(tx, { definition });
     const missing = listRequiredPools(definition).find((name) => !tx.state.poolIdByName.has(name));
-    if (missing !== undefined) throw invalid("disks", `no pool is named ${JSON.stringify(missing)}`, "`roost pool list` shows the pools");
+    if (missing !== undefined) throw invalid("disks", `pool ${JSON.stringify(missing)} not found`, "list pools with `roost pool list`");
     const by = { cluster, atMs: tx.atMs, index: tx.index, actor: tx.envelope.actor };
     const wish = { id, number: number++, definition, hold, nodeId, power, ...(hardware === undefined ? {} : { hardware }) };
     const created = newVm(wish, local, by);
@@ -62,7 +63,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     tx.putVm(row);
     // A local volume gives the VM a home node before its other disks exist.
     addVolumes(tx, { ...row, homeNodeId: created.homeNodeId });
-    tx.emit("vm.created", id, definition.name, `created, ${row.state}`);
+    tx.emit("vm.created", id, definition.name, `created (${row.state})`);
     if (power === "on") taskIds.push(enqueue(tx, { action: "deploy", vm: row, cause: "asked" }).id);
   }
   tx.put("cluster", "self", { ...tx.requireCluster(), nextVmNumber: number });
@@ -83,17 +84,17 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
     }
     throw new RoostError({
       kind: "precondition",
-      reason: `vm ${vm.definition.name} is ${vm.state}: cannot ${command.action}`,
+      reason: `cannot ${command.action} VM ${vm.definition.name} in state ${vm.state}`,
       legal: [...legal],
     });
   }
   requireNoDiskMove(tx, vm);
   if (vm.desired.deleted && command.action === "delete") return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
-  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being deleted`, legal: [] });
+  if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is being deleted`, legal: [] });
   if (vm.desired.power === "off" && vm.claim !== null && !STOP_ACTIONS.has(command.action))
-    throw new RoostError({ kind: "precondition", reason: `vm ${vm.definition.name} is being shut down`, legal: [...STOP_ACTIONS] });
+    throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is shutting down`, legal: [...STOP_ACTIONS] });
   if (command.nodeId !== null) tx.requireNode(command.nodeId);
-  tx.emit("vm.desired", vm.id, vm.definition.name, command.action, vm.claim?.nodeId ?? "");
+  tx.emit("vm.desired", vm.id, vm.definition.name, `${command.action} requested`, vm.claim?.nodeId ?? "");
   const task = enqueueAction(tx, vm, command);
   return { ids: [vm.id], taskIds: [task.id] };
 }
@@ -102,11 +103,11 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
 function checkPreconditions({ definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
   const { name } = definition;
   if (command.revision !== undefined && command.revision !== revision) {
-    const reason = `vm ${name} has changed since it was looked at (revision ${command.revision}, now ${revision})`;
-    throw new RoostError({ kind: "conflict", reason }, "look at it again");
+    const reason = `VM ${name} has changed since you loaded it (revision ${command.revision}, now ${revision})`;
+    throw new RoostError({ kind: "conflict", reason }, "reload it and try again");
   }
   if (command.action === "delete" && definition.protected === true && !desired.deleted)
-    throw new RoostError({ kind: "precondition", reason: `vm ${name} is protected` }, `roost vm unprotect ${name} lets it be deleted`);
+    throw new RoostError({ kind: "precondition", reason: `VM ${name} has deletion protection` }, `turn it off with \`roost vm unprotect ${name}\``);
 }
 
 /** The node that was named for a VM that was created stopped or held, if this is its first start. */
@@ -125,9 +126,9 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       if (nodeId !== null) requireImportNode(tx, vm, nodeId);
       const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId ?? initialNodeId(tx, vm) };
       const { endedSoon: _, ...before } = vm;
-      const row = tx.transitionVm({ ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] }, "pending", `${action} by ${who}`);
+      const row = tx.transitionVm({ ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] }, "pending", `${action} requested by ${who}`);
       tx.putVm(row);
-      return findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: `${action} asked` });
+      return findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: `${action} requested` });
     }
     case "shutdown":
     case "force-shutdown": {
@@ -142,7 +143,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       if (action === "shutdown" && vm.claim !== null) return task;
       cancelVmTasks(tx, vm.id, `${task.id} (${action} by ${who})`, task);
       if (vm.claim !== null) return task;
-      tx.putVm(tx.transitionVm({ ...row, pendingReasons: [] }, "stopped", `${action} by ${who}`));
+      tx.putVm(tx.transitionVm({ ...row, pendingReasons: [] }, "stopped", `${action} requested by ${who}`));
       return updateTask(tx, task, { kind: "already-off", cleaned: false });
     }
     case "delete": {
@@ -177,7 +178,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       return enqueue(tx, {
         action: action === "restart" ? "shutdown" : "force-shutdown",
         vm,
-        cause: `${action} with changes`,
+        cause: `${action} to apply changes`,
         restarts: true,
       });
   }
@@ -186,8 +187,8 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
 function requireTrashSpace(tx: Transaction): void {
   if (tx.state.trash.size < MAX_TRASHED_VMS) return;
   throw new RoostError(
-    { kind: "exhausted", reason: `the trash has ${tx.state.trash.size} VMs: no more are kept` },
-    "roost trash empty makes room; roost vm delete --now keeps nothing",
+    { kind: "exhausted", reason: `the trash is full (${formatCount(tx.state.trash.size, "VM")})` },
+    "empty it with `roost trash empty`, or bypass it with `roost vm delete --now`",
   );
 }
 
@@ -206,8 +207,8 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   const unknown = listExcludedNodes(tx.state);
   if (command.placements.length > 0 && unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `nothing is placed before it is known what runs on ${formatList(unknown.map(({ name }) => name))}` },
-      "let each rejoin (roost cluster rejoin), or confirm that it is off (roost node fence)",
+      { kind: "precondition", reason: `VMs cannot be placed until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}` },
+      "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
     );
   }
   const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
@@ -221,11 +222,11 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
       vm.migration === undefined &&
       vm.desired.power === "on";
     if (!waits || vm.generation !== generation || !isUnclaimed(vm)) {
-      refused.push({ vmId, code: "not-waiting", detail: "the VM changed since the plan was made" });
+      refused.push({ vmId, code: "not-waiting", detail: "the VM changed after the placement was planned" });
       continue;
     }
     if (node === undefined) {
-      refused.push({ vmId, code: "node-unknown", detail: "the node is gone" });
+      refused.push({ vmId, code: "node-unknown", detail: "the node no longer exists" });
       continue;
     }
     const refusal = verifyPlacement(tx.state, vm, node, { cpus, unpinned }, { usage: tx.state.usage, inFlight });
@@ -255,8 +256,8 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
       vm.state === "recovering" && vm.failover !== null ? { ...vm.failover, toNodeId: nodeId, plannedMs: tx.atMs } : vm.failover;
     const row = grantClaim({ ...vm, ...decided(vm), homeNodeId: nodeId, pendingReasons: [], failover }, claim);
     if (vm.state === "recovering")
-      tx.emit("failover.planned", vm.id, vm.definition.name, `to ${node.name}, generation ${formatGeneration(next)}`, nodeId);
-    tx.emit("vm.placed", vm.id, vm.definition.name, `on ${node.name}, generation ${formatGeneration(next)}`, nodeId);
+      tx.emit("failover.planned", vm.id, vm.definition.name, `failing over to ${node.name} (generation ${formatGeneration(next)})`, nodeId);
+    tx.emit("vm.placed", vm.id, vm.definition.name, `placed on ${node.name} (generation ${formatGeneration(next)})`, nodeId);
     tx.putVm(tx.transitionVm(row, "prolog", `placed on ${node.name}`));
     // Every waiting VM has a start task. A cluster that was written as a file has no tasks.
     const start = findStartTask(tx, vmId) ?? enqueue(tx, { action: "deploy", vm: row, cause: "placed" });
@@ -280,7 +281,7 @@ function hasRun({ history, generation }: Vm): boolean {
 export function report(tx: Transaction, command: Command<"vm.report">): CommandResult {
   const vm = tx.get("vms", command.vmId);
   if (tx.envelope.origin !== command.nodeId) {
-    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report for node ${command.nodeId}` });
+    throw new RoostError({ kind: "denied", reason: `node ${tx.envelope.origin} cannot report on behalf of node ${command.nodeId}` });
   }
   // If the row is gone, the late report changes nothing.
   if (vm === undefined) return { ids: [] };
@@ -301,7 +302,7 @@ export function report(tx: Transaction, command: Command<"vm.report">): CommandR
   ) {
     throw new RoostError({
       kind: "precondition",
-      reason: `vm ${vm.definition.name}: generation ${formatGeneration(command.generation)} on this node is not its claim (generation ${formatGeneration(vm.generation)})`,
+      reason: `this node does not hold the claim on VM ${vm.definition.name} (reported generation ${formatGeneration(command.generation)}, current ${formatGeneration(vm.generation)})`,
     });
   }
   tx.putVm(applyObservation(tx, vm, vm.claim, observed));
@@ -324,7 +325,7 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `vm ${name} is ${vm.state}: only a stopped VM moves by cold migration`,
+        reason: `VM ${name} is ${vm.state}; cold migration requires a stopped VM`,
         legal: [...allowedActions(vm.state)],
       },
       "shut it down first",
@@ -336,7 +337,7 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
   const refusal = checkPlacement(tx.state, { ...vm, desired: { ...vm.desired, nodeId: null } }, node, { usage: tx.state.usage });
   if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail }, rejectionHint(tx, vm, refusal));
   tx.putVm({ ...vm, homeNodeId: node.id });
-  tx.emit("vm.rehomed", vm.id, name, `at home on ${node.name}`, node.id);
+  tx.emit("vm.rehomed", vm.id, name, `cold-migrated to ${node.name}`, node.id);
   return { ids: [vm.id] };
 }
 
@@ -349,8 +350,8 @@ function requireImportNode(tx: Transaction, { definedOn, definition }: Vm, nodeI
   if (definedOn === undefined || definedOn === nodeId) return;
   const name = tx.get("nodes", definedOn)?.name ?? definedOn;
   throw new RoostError(
-    { kind: "precondition", reason: `vm ${definition.name} was adopted on ${name}, and must run there once before it can be elsewhere` },
-    `roost vm start ${definition.name} starts it there`,
+    { kind: "precondition", reason: `VM ${definition.name} was imported on ${name} and must run there once before it can run elsewhere` },
+    `start it there with \`roost vm start ${definition.name}\``,
   );
 }
 

@@ -87,7 +87,7 @@ t.test("a digest tells a change in any of them", async (t) => {
     const changed = after.filter(({ hash }, i) => hash !== before[i]?.hash);
     t.same(
       changed.map((one) => one.table),
-      [table],
+      TABLES[table].mayDiffer === true ? [] : [table],
     );
     before = after;
   }
