@@ -143,7 +143,7 @@ t.test("a start that fails leaves nothing and says why", limits, async (t) => {
   await agent.ready;
   await create(ID);
   await reaches(ID, "pending");
-  t.match(store.view().vms.get(ID)?.reason, /could not start: no memory for it/);
+  t.match(store.view().vms.get(ID)?.reason, /failed to start: no memory for it/);
   t.strictSame(await domains(), []);
   t.equal(keeper.state.vms.size, 0);
 });

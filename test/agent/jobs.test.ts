@@ -47,10 +47,10 @@ t.test("what happened is told step by step", limits, async (t) => {
     "domain defined",
     "domain started paused",
     "claim confirmed",
-    "CPUs resumed",
+    "vCPUs resumed",
   ]);
   const off = await task((await desire(ID, "force-shutdown")).id, ended);
-  t.strictSame(steps(off, "power-off"), ["domain ended", "unregistered at the keeper"]);
+  t.strictSame(steps(off, "power-off"), ["domain stopped", "unregistered from the keeper"]);
 });
 
 t.test("a job that takes long tells while it runs", limits, async (t) => {

@@ -106,11 +106,11 @@ function memory(): void {
   const steps = [
     "disk copy started",
     "disk copy finished",
-    "disk made",
+    "disk created",
     "registered with the keeper",
     "domain defined",
     "claim confirmed",
-    "CPUs resumed",
+    "vCPUs resumed",
   ];
   const text = JSON.stringify({
     ...row,

@@ -40,7 +40,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     device.set("off", null);
     const error = asRoostError(await powerOff([{ fence, timeoutMs: 1_500 }], anyway).catch((thrown: unknown) => thrown));
     t.equal(error.fault.kind, "unavailable");
-    t.match(error.message, /did not report off/);
+    t.match(error.message, /did not report power off/);
     t.notMatch(error.message, /wrong-password/);
   });
 
@@ -49,7 +49,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     device.set("on", "lies");
     const fence = await device.open(PASSWORD);
     await fence.off(never);
-    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /did not report off within 1500 ms: says on/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /did not report power off within 1\.5s: it still reports power on/);
   });
 
   t.test("it breaks off in the middle: what it says afterwards counts", async (t) => {
@@ -70,7 +70,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const off = fence.off(controller.signal);
     controller.abort(new Error("told to stop"));
     await t.rejects(off, /told to stop/);
-    await t.rejects(powerOff([{ fence, timeoutMs: 1_000 }], anyway), /did not report off/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_000 }], anyway), /did not report power off/);
     t.equal(device.power(), "on");
   });
 
@@ -93,7 +93,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const steps = [one, two].map(async (device) => ({ fence: await device.open(PASSWORD), timeoutMs: 1_500 }));
     const both = await Promise.all(steps);
     two.set("on", "lies");
-    await t.rejects(powerOff(both, anyway), /says on/);
+    await t.rejects(powerOff(both, anyway), /still reports power on/);
     // The first comes on again while the second is being switched off.
     one.set("on", null);
     two.set("on", null);
@@ -103,7 +103,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
       if (orders === 2) one.set("on", null);
       return Promise.resolve();
     };
-    await t.rejects(powerOff(both, { ...anyway, confirm }), /was off, but is on again/);
+    await t.rejects(powerOff(both, { ...anyway, confirm }), /reported power off, but then power on again/);
     t.same((await powerOff(both, anyway)).devices.length, 2);
   });
 }

@@ -118,7 +118,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
     await refused(`5: a pool at ${path}`, "invalid", ann.call("ResourceService", "CreatePool", { name: "etc", path }, LIMITS));
   t.match(
     (await n1.roost("node", "fencing", "set", "n2", "--agent", "fence_ipmilan", "--option", "sudo_path=/bin/id", "--unchecked")).err,
-    /sudo_path.*not one of the options/,
+    /sudo_path.*not an allowed option/,
   );
   t.match((await n1.roost("image", "import", "a", "/etc/passwd", "--node", "n1", "--wait")).err, /outside the directories/);
   const overlay = join(hosts.root, "overlay.qcow2");

@@ -138,7 +138,7 @@ t.test("placement, live", async (t) => {
     t.equal(await placed("gpu", "requirements: probe.GPUS > 1\n"), "n2");
     t.equal(await placed("ranked", 'rank: 0 - (1 + cpus) / 1 * 1 + memoryMib * 0\nrequirements: name = "n3" | zone = "west"\n'), "n3");
     const bad = await run(["vm", "create", "-f", "-"], "name: bad\ncpus: 1\nmemory: 64MiB\nrequirements: probe.GPU > 1\n");
-    t.match(bad, { code: 2, err: /stdin:4:1: requirements: .*no node's probes print GPU \(did you mean "GPUS"\?\)/ });
+    t.match(bad, { code: 2, err: /stdin:4:1: requirements: .*no probe reports GPU \(did you mean "GPUS"\?\)/ });
   });
 
   await t.test("a must policy steers, and says why a VM waits until a label changes", async (t) => {

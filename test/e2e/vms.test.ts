@@ -117,7 +117,7 @@ t.test("VMs", { skip: await labSkipReason() }, async (t) => {
     );
 
     await refused("name: giant\ncpus: 1\nmemory: 8TiB\n", 2, [
-      /stdin:3:1: memory: 8388608 MiB can never fit: the largest node, n\d, has \d+ MiB/,
+      /stdin:3:1: memory: 8 TiB does not fit on any node: the largest node, n\d, has [\d.]+ [MG]iB/,
     ]);
     t.same(
       (await cluster.vms()).map((vm) => vm.name),

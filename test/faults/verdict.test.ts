@@ -114,7 +114,7 @@ t.test("if the keeper cannot kill a driver's VMs, failover waits for a fence, an
   t.match(world.vm(V), { state: "running", underHa: true, claim: { deadline: false } });
   const { nodeId } = world.vm(V)!.claim!;
   const node = () => world.state.nodes.get(nodeId)!;
-  const why = /simulated driver, whose VMs the keeper cannot kill: failover waits for a power fence or an operator/;
+  const why = /simulated driver, whose VMs the keeper cannot kill, so failover requires power fencing or an operator/;
   t.match(createHaEvaluator(world.state)(world.vm(V)!), { code: "no-proof", reason: why });
   t.same(listVmsAwaitingFence(node(), { view: world.state, settings: getSettings(world.state) }), [V], "a power device would be used");
 
@@ -143,7 +143,7 @@ t.test("a dry run names the VMs that would lose HA", async (t) => {
   };
   t.same(losses({ cpus: 2 }), []);
   t.same(losses({ disks: [disk("images", "vda"), disk("local", "vdb")] }), [`${V}: it uses pool local, which is local to its node`]);
-  t.match(losses({ memoryMib: 40_000 }), [/0: no other node can take it/]);
+  t.match(losses({ memoryMib: 40_000 }), [/0: no other node can run it/]);
 });
 
 t.test("after random changes, every HA-protected VM survives the failure of its node", async (t) => {

@@ -38,19 +38,19 @@ t.test("the agent's own description refuses what it does not know", async (t) =>
   t.ok(metadata.actions.includes("off"));
   t.strictSame(validateAgentOptions(metadata, ["plug", "username", "password"]), []);
   t.strictSame(validateAgentOptions(metadata, ["plugg", "username"]), [
-    { field: "options.plugg", message: "is not known to the agent; did you mean plug?" },
-    { field: "options.plug", message: "is needed by the agent" },
+    { field: "options.plugg", message: "not an option of this fence agent; did you mean plug?" },
+    { field: "options.plug", message: "required by this fence agent" },
   ]);
   const program = join(agent.folder, "fence_odd");
   writeFileSync(program, "#!/bin/sh\necho '<resource-agent/>'\n");
   chmodSync(program, 0o755);
-  await t.rejects(readMetadata({ name: "fence_odd", path: program }, new AbortController().signal), /cannot switch off/);
+  await t.rejects(readMetadata({ name: "fence_odd", path: program }, new AbortController().signal), /without an off action/);
 });
 
 t.test("a program that others may write is not run, one that is not there is named", async (t) => {
   const agent = fakeAgent();
   t.teardown(() => agent.remove());
   chmodSync(join(agent.folder, "fence_fake"), 0o777);
-  await t.rejects(findAgent("fence_fake", [agent.folder]), /can be written by other users/);
-  await t.rejects(findAgent("fence_none", ["/nowhere"]), /fence_none is not installed here \(looked in \/nowhere\)/);
+  await t.rejects(findAgent("fence_fake", [agent.folder]), /is writable by users other than its owner/);
+  await t.rejects(findAgent("fence_none", ["/nowhere"]), /fence_none is not installed on this node \(searched \/nowhere\)/);
 });

@@ -29,7 +29,7 @@ t.test("certificates: pinned, or signed by whom was named, or nothing is said", 
   t.equal(await status({ ca: bmc.ca }), "on");
   bmc.asked.length = 0;
   await t.rejects(status({}), /certificate of redfish .* is not trusted/, "nobody signed it that the system knows");
-  await t.rejects(status({ fingerprint: "0".repeat(64) }), /has another certificate than the pinned one/);
+  await t.rejects(status({ fingerprint: "0".repeat(64) }), /does not match the pinned fingerprint/);
   const stranger = await fakeBmc();
   t.teardown(() => stranger.close());
   await t.rejects(status({ ca: stranger.ca }), /is not trusted/);

@@ -112,7 +112,7 @@ t.test("rounds: the next after a back-off that doubles; an order has one", (t) =
   t.strictSame(plan(299_999), []);
   t.equal(plan(300_000).length, 1);
   attempt({ tried: ["n1", "n2"], tries: 2, auto: false, steps: [{ atMs: 0, nodeId: "n2", text: "says on" }] });
-  t.match(plan(), [{ kind: "end", state: "failed", why: "all 2 nodes that can have tried; last: says on" }]);
+  t.match(plan(), [{ kind: "end", state: "failed", why: "tried from 2 nodes without success; last error: says on" }]);
   t.end();
 });
 
@@ -123,7 +123,7 @@ t.test("a new leader goes on with the attempt under its own term; one that nothi
   now.term = 2;
   t.match(plan(), [{ kind: "try", executorId: "n2", newRound: false, gaveUp: "the leader changed" }]);
   log.ok({ type: "vm.desire", vmId: "kept", action: "force-shutdown", nodeId: null });
-  t.match(plan(), [{ kind: "end", state: "cancelled", why: /nothing waits/ }]);
+  t.match(plan(), [{ kind: "end", state: "cancelled", why: /no VMs are waiting/ }]);
   attempt({ auto: false });
   t.match(plan(), [{ kind: "try" }], "an order goes on");
   t.end();

@@ -48,7 +48,7 @@ t.test("two VMs on two hosts", async (t) => {
       const nodeId = `n${i + 1}`;
       const info = { ...log.state.nodes.get(nodeId)!.info!, networks: [{ networkId: "inner", mode: "bridged" as const, problem: "" }] };
       log.ok({ type: "node.info", nodeId, info }, { origin: nodeId });
-      t.match(log.refused(encryption("wireguard")), { reason: `there is no WireGuard on ${nodeId}` });
+      t.match(log.refused(encryption("wireguard")), { reason: `WireGuard is not installed on ${nodeId}` });
       log.ok({ type: "node.info", nodeId, info: { ...info, wireguardKey } }, { origin: nodeId });
     }
   });

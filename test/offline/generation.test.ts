@@ -69,7 +69,7 @@ t.test("a worker continues with the recovery key, and can then prove it", async 
 t.test("a worker continues without the recovery key only if somebody accepts the loss", async (t) => {
   const { dataDir } = await workerAlone(t);
   const how = { dataDir, off: [], yes: true, recoveryKeyFile: null };
-  await t.rejects(recover({ ...how, acceptLoss: false }), /cannot prove to the voters of before/);
+  await t.rejects(recover({ ...how, acceptLoss: false }), /cannot prove to the old voters/);
   t.match(await recover({ ...how, acceptLoss: true }), { done: true, hasSecrets: false });
 });
 

@@ -95,7 +95,7 @@ t.test(
 
     await t.test("while there is a quorum it is refused", async (t) => {
       await n3.kill();
-      t.match((await n3.roost("cluster", "recover", "--yes")).err, /sees a leader: the quorum is not lost/);
+      t.match((await n3.roost("cluster", "recover", "--yes")).err, /has not lost quorum: n\d has a leader/);
       await n3.up();
       // Reads wait until n3 has all that was committed without it. Else what n1 and n2 committed meanwhile dies with them.
       await n3.must("node", "list");
@@ -193,7 +193,7 @@ t.test(
       await other.until("serving", async () => (await other.roost("token", "create", "--timeout", "3s")).code === 0);
       t.same(await names(other), ["a"]);
       t.match(JSON.parse(await other.must("cluster", "show", "-o", "json")), { generation: 7, alarms: [/not known what runs on n3/] });
-      t.match((await other.roost("state", "restore", backup, ...other.place, "--yes")).err, /there is already a node in/);
+      t.match((await other.roost("state", "restore", backup, ...other.place, "--yes")).err, /already contains a node/);
     });
   },
 );
@@ -218,11 +218,11 @@ t.test("five nodes, two survive: the one with more goes on, the other follows it
   let said = await n4.roost("cluster", "recover", "--yes");
   // For an election time-out n5 still believes in the leader that it heard last.
   await n4.until("sure that there is no leader", async () => {
-    if (!said.err.includes("sees a leader")) return true;
+    if (!said.err.includes("has not lost quorum")) return true;
     said = await n4.roost("cluster", "recover", "--yes");
     return false;
   });
-  t.match(said.err, /n5 has more: its log ends at \d+ of term \d+, this one at \d+/);
+  t.match(said.err, /n5 has a newer log \(index \d+ in term \d+; this node has index \d+/);
   t.match(said.err, /run it on n5/);
   await n5.kill();
 
@@ -232,7 +232,7 @@ t.test("five nodes, two survive: the one with more goes on, the other follows it
     const server = createServer({ ...ended, ALPNProtocols: ["h2"] });
     server.on("tlsClientError", () => {});
     await new Promise<void>((resolve) => server.listen(Number(n5.api.split(":")[1]), "127.0.0.1", resolve));
-    t.match((await n4.roost("cluster", "recover", "--yes")).err, /n5 answers, but does not say what it has/);
+    t.match((await n4.roost("cluster", "recover", "--yes")).err, /n5 is reachable but did not report the state of its log/);
     await new Promise((resolve) => server.close(resolve));
   });
 

@@ -58,7 +58,7 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
 
   await upgrade(n2);
   const refused = await n1.roost("token", "create", "--no-voter");
-  t.match(refused.err, `needs level ${PROGRAM_LEVEL}, the cluster is at level ${MIN_LEVEL}: n3 cannot do more`);
+  t.match(refused.err, `requires feature level ${PROGRAM_LEVEL}, but the cluster is at level ${MIN_LEVEL} because of n3`);
 
   await upgrade(n3);
   await n3.until("at the new level", async () => new RegExp(`Feature level: +${PROGRAM_LEVEL}\n`).test(await n3.must("cluster", "show")));
@@ -73,5 +73,5 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   n3.log = "";
   t.equal(await n3.runUntilExit(), 1);
   t.match(n3.log, /was written by a newer roost/);
-  t.match(n3.log, /nothing is damaged/);
+  t.match(n3.log, /the data is intact/);
 });

@@ -27,7 +27,7 @@ t.test("a VM that takes the room of a failure waits, with the numbers, and is pl
   t.equal(placed.length, 4);
   const [waits] = [...store.view().vms.values()].filter((one) => one.claim === null);
   t.equal(waits?.state, "pending");
-  t.match(waits?.pendingReasons, [{ code: "ha-reserve", nodes: 3, detail: /room is kept: if n\d died, .* would need \d+ MiB/ }]);
+  t.match(waits?.pendingReasons, [{ code: "ha-reserve", nodes: 3, detail: /capacity is reserved for failover: if n\d failed, .* would need [\d.]+ GiB/ }]);
   t.equal(checkTolerance(store.view(), { nodes: 1, zones: false }).verdict, "protected");
   await addNode("n4");
   await run();
@@ -50,7 +50,7 @@ t.test("another node is taken where one would break it", async (t) => {
   t.equal(vm("b").claim?.nodeId, "n1");
   t.match(replay(store.state, { from: 0, to: Infinity }).at(-1), {
     same: true,
-    certificate: { reserve: [[[0], ["n2"], /^room is kept: if n1 died/]] },
+    certificate: { reserve: [[[0], ["n2"], /^capacity is reserved for failover: if n1 failed/]] },
   });
   await create("c", { memoryMib: 2_048, ha });
   await run();
@@ -62,7 +62,7 @@ t.test("another node is taken where one would break it", async (t) => {
     {
       code: "ha-reserve",
       nodes: 1,
-      detail: "n2: room is kept: if n1 died, a would need 3072 MiB, and no node left has more than 2048 free",
+      detail: "n2: capacity is reserved for failover: if n1 failed, a would need 3 GiB, but no remaining node has more than 2 GiB free",
     },
   ]);
 });
@@ -74,7 +74,7 @@ t.test("the reason why a tenant's VM waits names no VM of another vdc", async (t
   await run();
   await create("web", { memoryMib: 2_048, vdc: "shop", ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
   await run();
-  t.match(vm("web").pendingReasons.at(-1), { detail: /room is kept: if n\d died, another vdc's VM would need 3072 MiB/ });
+  t.match(vm("web").pendingReasons.at(-1), { detail: /capacity is reserved for failover: if n\d failed, a VM in another vdc would need 3 GiB/ });
 });
 
 t.test("recovery and restarts are never held back", async (t) => {
@@ -93,7 +93,7 @@ t.test("recovery and restarts are never held back", async (t) => {
   t.ok(vm("a").claim !== null && vm("a").claim?.nodeId !== from, "recovered");
   await create("c", { memoryMib: 256 });
   await run();
-  t.match(vm("c").pendingReasons.find(({ code }) => code === "ha-reserve")?.detail, /room is kept: if n\d died, no node left may run/);
+  t.match(vm("c").pendingReasons.find(({ code }) => code === "ha-reserve")?.detail, /capacity is reserved for failover: if n\d failed, no remaining node would be allowed to run/);
   await as("n1", { type: "setting.update", key: "ha.tolerate", value: 0 });
   await run();
   t.ok(vm("c").claim !== null, "as soon as nothing is to be tolerated");

@@ -99,7 +99,7 @@ t.test("what did not work is tried again after a pause, and said", async (t) => 
   await fails("v0");
   await service.run(1);
   t.same(moving(), []);
-  t.match(node().drain?.blocked, [{ name: "v0", reasons: [/not migrated to n[23]: cut/] }]);
+  t.match(node().drain?.blocked, [{ name: "v0", reasons: [/migration to n[23] aborted: cut/] }]);
   time.ms = 2_001;
   await service.run(1);
   t.same(moving(), ["v0"]);
@@ -118,7 +118,7 @@ t.test("blockers are named; what may be is restarted elsewhere, and noted before
   t.same(moving(), []);
   t.match(node().drain?.blocked, [
     { name: "stuck", reasons: [/pool local, which is local to its node/, /roost vm move-disks stuck --pool/] },
-    { name: "v0", reasons: [/cannot migrate running VMs/] },
+    { name: "v0", reasons: [/does not support live migration/] },
   ]);
   await drain({ allowRestart: true });
   await leader().run(1);
@@ -145,7 +145,7 @@ t.test("its time is over: the node is as it was, and what is left is named", asy
   t.ok(node().drain);
   time.ms = 10_000;
   await service.run(1);
-  t.match(node(), { state: "ready", drain: undefined, stateWhy: /time of 10 s is over; still there: stuck/ });
+  t.match(node(), { state: "ready", drain: undefined, stateWhy: /timed out after 10s; still on the node: stuck/ });
   t.ok(store.eventsSince(0).some((event) => event.kind === "node.drain"));
 });
 

@@ -66,8 +66,8 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
   state.write({ table: "nodes", key: "n2", row: { ...state.nodes.get("n2")!, role: "voter" } });
   t.same(why(), [
     "a waits: no room",
-    "b stays-down: HA is turned off for it",
-    "c waits: on-quorum-loss is keep: only a release, a fence or an operator frees it",
+    "b stays-down: HA is disabled for it",
+    "c waits: on-quorum-loss is set to keep, so failover requires power fencing or an operator's confirmation",
   ]);
   t.match(forecastFailure(state, ["n1"], about), {
     leader: true,
@@ -96,5 +96,5 @@ t.test("a dead node's locks on an NFS server are waited for, or are there until 
   // The lease of 90 s, and 10 s until the next try has started it.
   t.match(fate(), { fate: "recovers", lockedMs: 100_000, why: "its disk in pool nfs may stay locked for 1m40s" });
   await mounted({ ...nfs, type: "nfs", options: "rw,vers=3" });
-  t.match(fate(), { fate: "waits", why: `its disk in pool nfs stays locked until ${of} is back: NFS version 3` });
+  t.match(fate(), { fate: "waits", why: `NFSv3 keeps its disk in pool nfs locked until ${of} returns` });
 });

@@ -54,7 +54,7 @@ t.test("each VM waits for the node on which it ran, and the first nodes do not g
   await lost("n3");
   await later(5_000);
   t.same(where(), ["n1", undefined, undefined]);
-  t.match(vm(awaited).pendingReasons[0], { nodes: 2, detail: "n1: all hosts were off, and the VM waits for n3, where it ran" });
+  t.match(vm(awaited).pendingReasons[0], { nodes: 2, detail: "n1: after the power outage, the VM is waiting for n3, where it last ran" });
   await back("n2");
   await back("n3");
   await later(1_000);

@@ -45,7 +45,7 @@ t.test("what the statements do, one after the other", async (t) => {
       ["drain n2", ["web-1 n2>n3"]],
     ],
   );
-  t.match(json.steps[2]?.notes, [/^big stays: .*n3: needs 3072 MiB/, "n2: 1 of 2 VMs cannot leave"]);
+  t.match(json.steps[2]?.notes, [/^big cannot be migrated: .*n3: not enough memory \(needs 3 GiB/, "n2: 1 of 2 VMs cannot be migrated"]);
   t.match(json.stranded, [{ vmName: "lone", state: "unknown", underHa: false, from: "n1" }]);
   t.same(json.ha, { failed: 2, recovered: 2 });
   t.match(
@@ -154,11 +154,11 @@ t.test("errors say where", async (t) => {
   t.same(
     faults(() => parseWhatIf("fail n1; ad 20 web; add x web\nresize v; set a")),
     [
-      'column 10: "ad" is no statement (did you mean "add"?); expected one of fail, drain, disable, enable, add, remove, stop, start, resize, set',
-      'column 21: "add x web": expected add COUNT VM: so many more like this VM, or like a definition of the file, COUNT from 1 to 10000',
+      'column 10: unknown statement "ad" (did you mean "add"?); expected one of fail, drain, disable, enable, add, remove, stop, start, resize, set',
+      'column 21: "add x web": expected add COUNT VM (copies of an existing VM, or of a definition in the file), with COUNT from 1 to 10000',
       'column 31: "resize v": expected resize VM cpus=N memory=SIZE',
       'column 41: "set a": expected set KEY VALUE',
-      "a question is such as 'fail n1; add 20 web; drain n2'",
+      "write a scenario such as 'fail n1; add 20 web; drain n2'",
     ],
   );
   t.same(
@@ -171,6 +171,6 @@ t.test("errors say where", async (t) => {
   );
   t.match(
     faults(() => runWhatIf(CLUSTER, "fail zone x")),
-    [/^column 1: "fail zone x": there is no zone x/],
+    [/^column 1: "fail zone x": zone "x" not found/],
   );
 });

@@ -32,7 +32,7 @@ t.test("by example", async (t) => {
   ]);
   t.same(why("x cpus=1 memory=512", "n2"), [["n2", true, true, []]]);
   t.same(why("x cpus=1 memory=4096 bridges=br9 requestedNode=n1", "n2"), [
-    ["n2", false, true, ["ask for n2 or for no node", "give n2 the bridge br9", "stop c (3584 MiB, 1 vCPUs) on n2"]],
+    ["n2", false, true, ["request n2, or no specific node", "set up bridge br9 on n2", "stop c (3.5 GiB, 1 vCPU) on n2"]],
   ]);
   t.same(why("x cpus=1 memory=64 requirements=\"label.disk = 'ssd' & cpus > 2\"", "n1"), [["n1", false, true, ["label n1 disk=ssd"]]]);
   t.same(why('x cpus=1 memory=64 requirements="cpus > 8"', "n1"), [
@@ -82,7 +82,7 @@ t.test("two at once where one is not enough, and what else would do", async (t) 
     "node n1 cpus=8 memory=1000\nnode n2 cpus=8 memory=650\nvm a cpus=1 memory=300 node=n1\nvm b cpus=1 memory=300 node=n1\nvm c cpus=1 memory=300 node=n1\n";
   const [one] = runSchedulerExplain(cluster, "vm x cpus=1 memory=700\n", "x", "n1").json.whyNot;
   // 100 MiB are free. Shrinking by 600 is one change; else two of three VMs have to go to n2, which takes two.
-  t.same(one?.changes, [{ kind: "shrink", text: "give the VM at most 100 MiB, 600 MiB less" }]);
+  t.same(one?.changes, [{ kind: "shrink", text: "reduce the VM's memory by 600 MiB, to 100 MiB" }]);
   const [whole] = runSchedulerExplain(cluster, "vm x cpus=1 memory=1000\n", "x", "n1").json.whyNot;
   t.equal(whole?.changes.length, 1);
   const full = cluster.replace("memory=1000", "memory=900");

@@ -53,7 +53,7 @@ t.test("a user's VM waits, HA's goes without and says so", async (t) => {
   const [rejected] = started.rejections;
   t.same(
     rejected?.reasons.map(({ code, detail }) => [code, detail]),
-    [["pinning", "n1: needs 2 CPUs of its own, 2 free of 4; one is left to the host"]],
+    [["pinning", "n1: not enough CPUs to pin (needs 2, 2 free of 4; one is reserved for the host)"]],
     "counted with the node that has not said what CPUs it has",
   );
   t.equal(rejected?.reasons[0]?.nodes, 2);

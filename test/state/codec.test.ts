@@ -13,7 +13,7 @@ function envelope(lists: number): Envelope {
 
 t.test("a command more than 100 lists and objects deep is neither made nor taken", (t) => {
   t.same(decodeEnvelope(encodeEnvelope(envelope(98))), envelope(98));
-  t.throws(() => encodeEnvelope(envelope(99)), /is more than 100 lists and objects deep/);
+  t.throws(() => encodeEnvelope(envelope(99)), /nested more than 100 levels deep/);
   t.throws(() => decodeEnvelope(encodeValue(envelope(99))), /a command in the log/);
   const text = JSON.stringify(envelope(1)).replace("[]", "[".repeat(1_000_000) + "]".repeat(1_000_000));
   t.throws(() => decodeEnvelope(Buffer.from(text)), /a command in the log/, "which no stack would hold");
@@ -26,6 +26,6 @@ t.test("a command that would not fit between peers is not made: nothing could be
     return { requestId: "#1.a", origin: "n1", atMs: 1, actor: "admin", term: 1, command };
   };
   t.ok(encodeEnvelope(long(MAX_COMMAND_BYTES - 1_000)).length > MAX_COMMAND_BYTES - 1_000, "a quote takes two bytes");
-  t.throws(() => encodeEnvelope(long(MAX_COMMAND_BYTES)), /takes 6291\d\d\d bytes in the log, more than 6291456/);
+  t.throws(() => encodeEnvelope(long(MAX_COMMAND_BYTES)), /too large \(6\.0 MiB; the limit is 6 MiB\)/);
   t.end();
 });

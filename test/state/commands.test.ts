@@ -62,7 +62,7 @@ t.test("setting.update", (t) => {
   t.match(log.refused(update("ha.claimMs", 999)), { kind: "invalid" }, "the minimum is 1000");
   t.match(log.refused(update("no.such", 1)), { kind: "invalid", violations: [{ message: /one of ha\./ }] });
   // 4 × 500 = 2000 > 1999.
-  t.match(log.refused(update("ha.claimMs", 1_999)), { kind: "invalid", violations: [{ message: /at least 4 × ha\.heartbeatMs/ }] });
+  t.match(log.refused(update("ha.claimMs", 1_999)), { kind: "invalid", violations: [{ message: /at least 4 times ha\.heartbeatMs/ }] });
   t.end();
 });
 
@@ -125,14 +125,14 @@ t.test("node.join, its confirmation, its undoing", (t) => {
   t.match(log.refused(join("t", { ...joining("n2"), id: "other" })), { kind: "exists", what: "node", name: "n2" });
   t.match(log.refused(join("t", { ...joining("n3"), peerAddress: "n2:2" })), {
     kind: "precondition",
-    reason: "n2:2 is the address of node n2 already",
+    reason: "n2:2 is already used by node n2",
   });
   const unknown = log.refused(join("none", joining("n3")));
   t.same(unknown, log.refused(join("t", joining("n3"), "wrong")), "unknown and wrong look the same from outside");
   t.match(unknown, { kind: "denied", reason: /not known/ });
 
   log.ok(join("t", joining("n3")));
-  t.match(log.refused(join("t", joining("n4"))), { kind: "denied", reason: /has been used/ });
+  t.match(log.refused(join("t", joining("n4"))), { kind: "denied", reason: /has already been used/ });
 
   t.same(log.ok({ type: "node.join-confirm", nodeId: "n2" }), { ids: ["n2"], peerId: 2 });
   t.equal(log.state.nodes.get("n2")?.role, "follower");
@@ -281,9 +281,9 @@ t.test("node.fence: everything the node held, but never a node that answers", (t
   const log = CommandLog.withNodes(2);
   log.running("ha", "n2");
   log.running("plain", "n2", { ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
-  t.match(log.refused(fencing("n2")), { kind: "precondition", reason: /is alive/ });
+  t.match(log.refused(fencing("n2")), { kind: "precondition", reason: /is still responding/ });
   log.ok({ type: "node.enable", nodeId: "n2", enabled: false });
-  t.match(log.refused(fencing("n2")), { kind: "precondition", reason: /is alive/ }, "a disabled node answers, and its VMs run");
+  t.match(log.refused(fencing("n2")), { kind: "precondition", reason: /is still responding/ }, "a disabled node answers, and its VMs run");
   log.suspect("n2");
   log.ok(fencing("n2"));
   t.equal(log.state.nodes.get("n2")?.state, "fenced");
@@ -312,7 +312,7 @@ t.test("pools", (t) => {
   t.match(log.refused(pool("shared", true)), { kind: "exists", what: "pool" });
   t.match(log.refused({ type: "pool.create", pool: { ...pool("b", true).pool, path: "/shared" } }), {
     kind: "precondition",
-    reason: /is the folder of pool/,
+    reason: /is already used by pool/,
   });
   t.match(log.refused({ type: "pool.delete", name: "none" }), { kind: "not-found" });
   log.create("v", { disks: [diskIn("shared")] });
@@ -363,7 +363,7 @@ t.test("node.hello: says once for whom the guardian had reset the host", (t) => 
   const why = (): string | undefined => log.state.nodes.get("n1")?.stateWhy;
   const back = { bootId: "boot-2", resetFor: ["gone"] };
   log.hello("n1", back);
-  t.match(why(), /its guardian had reset the host, because VMs or their last writes could not be ended in time: gone$/);
+  t.match(why(), /the guardian reset the host because these VMs or their pending writes could not be stopped in time: gone$/);
   log.hello("n1", back);
   t.notMatch(why(), /reset/, "an agent that starts again in the same boot");
   t.end();
@@ -403,7 +403,7 @@ t.test("node.readdress: by the node itself, to where no other is", (t) => {
     by: "user:ann",
   });
   t.match(log.refused(to("n2", "m2"), { origin: "n1" }), { kind: "denied" });
-  t.match(log.refused(to("n2", "n1"), { origin: "n2" }), { kind: "precondition", reason: "n1:2 is the address of node n1 already" });
+  t.match(log.refused(to("n2", "n1"), { origin: "n2" }), { kind: "precondition", reason: "n1:2 is already used by node n1" });
   log.ok(to("n2", "m2"), { origin: "n2" });
   t.match(log.state.nodes.get("n2"), { apiAddress: "m2:1", peerAddress: "m2:2" });
   t.match(log.events.at(-1), { kind: "node.edited", message: "address n2:1 → m2:1, by user:ann" });

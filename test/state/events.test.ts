@@ -20,7 +20,7 @@ t.test("every event is kept in the order of the log, and what is dropped is refu
     faultOf(() => events.since(events.from - 1, Infinity)),
     {
       kind: "precondition",
-      reason: new RegExp(`revision ${events.from - 1} is compacted: events are kept from revision ${events.from} on`),
+      reason: new RegExp(`revision ${events.from - 1} has been compacted; the oldest retained event is at revision ${events.from}`),
     },
   );
   t.same(events.since(log.state.index + 1, Infinity), []);

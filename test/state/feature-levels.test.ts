@@ -17,8 +17,8 @@ t.test("the level is raised when every node can apply it, and not before", (t) =
   t.same(listNodesBelowLevel(log.state, 5), [{ name: "n3", level: 0 }], "a node that has not said what it can holds it back");
   log.hello("n3");
   t.same(listNodesBelowLevel(log.state, 5), [{ name: "n3", level: 4 }]);
-  t.match(log.refused({ type: "level.raise", level: 5 }), { kind: "precondition", reason: "n3 cannot apply level 5" });
-  t.match(log.refused(ask), { kind: "precondition", reason: "session.end needs level 5, the cluster is at level 4: n3 cannot do more" });
+  t.match(log.refused({ type: "level.raise", level: 5 }), { kind: "precondition", reason: "feature level 5 is not supported by n3" });
+  t.match(log.refused(ask), { kind: "precondition", reason: "session.end requires feature level 5, but the cluster is at level 4 because of n3" });
   t.match(checkCommandLevel(log.state, "session.end")?.hint, /upgrade roost on n3/);
   log.hello("n3", { level: 5 });
   log.ok({ type: "level.raise", level: 5 });
@@ -45,10 +45,10 @@ t.test("a program that is too old is refused, new or known", (t) => {
   log.ok({ type: "token.create", id: "t", secretHash: "hash", ttlMs: 60_000, uses: 1 });
   t.match(log.refused({ type: "node.join", tokenId: "t", secretHash: "hash", node: joining("n2") }), {
     kind: "precondition",
-    reason: "the cluster is at level 5, this roost can apply level 4 only",
+    reason: "the cluster is at feature level 5, but this version of roost only supports level 4",
   });
   log.ok({ type: "node.join", tokenId: "t", secretHash: "hash", node: { ...joining("n2"), level: 5 } });
-  t.throws(() => log.hello("n1", { level: 1 }), /can apply level 1 only/);
+  t.throws(() => log.hello("n1", { level: 1 }), /only supports level 1/);
   t.end();
 });
 
@@ -56,10 +56,10 @@ t.test("a log, a state or a node below the oldest supported level is refused", (
   const founding = { type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") };
   for (const command of [founding, { ...founding, level: 3 }]) {
     const envelope = { requestId: "#0.x", origin: "n1", atMs: 1, actor: "", term: 0, command: command as Command };
-    t.throws(() => apply(new State(), envelope, { index: 1, term: 1 }), /the log is at feature level [13], and this roost needs level 4/);
+    t.throws(() => apply(new State(), envelope, { index: 1, term: 1 }), /the log at feature level [13] is not supported \(this version of roost requires level 4/);
   }
   t.throws(() => requireSupportedLevel({ level: 3 }, "a checkpoint"), /a checkpoint is at feature level 3/);
-  t.throws(() => CommandLog.withNodes(1, { level: 3 }), /can apply level 3 only/);
+  t.throws(() => CommandLog.withNodes(1, { level: 3 }), /only supports level 3/);
   t.end();
 });
 
@@ -69,7 +69,7 @@ t.test("an unknown command stops the replica with what to do, and leaves the sta
   for (const type of ["vm.fly", "constructor"]) {
     t.match(
       faultOf(() => apply(log.state, { ...envelope, command: { type } as unknown as Command }, { index: log.state.index + 1, term: 1 })),
-      { kind: "unsupported", what: new RegExp(`${type}.*this roost \\(level ${PROGRAM_LEVEL}\\) is too old for the cluster`) },
+      { kind: "unsupported", what: new RegExp(`${type}.*this roost has feature level ${PROGRAM_LEVEL} and is too old for the cluster`) },
     );
   }
   t.notOk(log.state.requests.has(envelope.requestId));

@@ -118,7 +118,7 @@ t.test("a command without the fields that it needs: not proposed; in the log ref
   for (const type of ["vm.create", "policy.create", "pool.create"] as const) {
     const log = cluster();
     t.throws(() => log.ok({ type } as never), new RegExp(`is no ${type}: .*: expected`));
-    const outcome = { ok: false, fault: { kind: "internal", reason: `no ${type} looks like this command` } };
+    const outcome = { ok: false, fault: { kind: "internal", reason: `malformed ${type} command` } };
     const before = tables(log.state);
     t.match(applyRaw(log, { type }), { outcome, events: [{ kind: "command.failed", subjectName: "n1" }] });
     t.equal(tables(log.state), before);
@@ -130,7 +130,7 @@ t.test("a proof of another node stopped every replica, again at each start", (t)
   const command = { type: "node.fence", nodeId: "n2", proof: { kind: "operator", nodeId: "n3", user: "root" } } as const;
   const log = cluster();
   log.suspect("n2");
-  t.same(log.refused(command), { kind: "conflict", reason: "the proof is of node n3" });
+  t.same(log.refused(command), { kind: "conflict", reason: "the proof is for node n3" });
   t.end();
 });
 

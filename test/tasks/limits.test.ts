@@ -227,7 +227,7 @@ t.test("devices have a pool of their own, but for a cloud that does both", async
   one.factory.do({ type: "setting.reset", key: "vcd.device.openSession", vdc: "" });
   t.same(ignoredLimits(state.cluster, state.nodes.values()), []);
   const plain = new Factory({ nodes: { n1: KVM }, settings: { "kvm.openSession.byvdc": "true" } }).store.state;
-  t.match(ignoredLimits(plain.cluster, plain.nodes.values()), [{ key: "kvm.openSession.byvdc", why: /does not know vdcs/ }]);
+  t.match(ignoredLimits(plain.cluster, plain.nodes.values()), [{ key: "kvm.openSession.byvdc", why: /does not support vdcs/ }]);
 });
 
 t.test("under a flood by one vdc none waits longer than one operation of each other waiting vdc", async (t) => {
@@ -320,14 +320,14 @@ t.test("who holds, who waits at which place, and for about how long", async (t) 
     ]),
     [
       ["compute/n1", "n1", "", 1, "kvm.openSession", ["red-0"], ["blue-0", "red-1", "blue-1", "red-2"]],
-      ["compute/n2/vdc/blue", "n2", "blue", 2, "openSession, for each vdc", ["there-0", "there-1"], ["there-2"]],
+      ["compute/n2/vdc/blue", "n2", "blue", 2, "openSession, per vdc", ["there-0", "there-1"], ["there-2"]],
     ],
   );
   const task = [...state.tasks.values()].find(({ object }) => object.name === "blue-1");
   if (task === undefined) return t.fail("no task");
   const jobs = explainLimits(state, task, nowMs);
-  t.match(jobs[0], { job: "place", pool: null, why: "it takes no slot" });
+  t.match(jobs[0], { job: "place", pool: null, why: "it does not need a slot" });
   // Third in the queue for one slot, and such a job took 100 ms here.
-  t.match(jobs[1], { job: "configure", place: 3, expectedMs: 300, why: "1 of 1 slots are taken" });
-  t.match(jobs[2], { job: "power-on", place: 0, why: "its turn in the task has not come" });
+  t.match(jobs[1], { job: "configure", place: 3, expectedMs: 300, why: "1 of 1 slot in use" });
+  t.match(jobs[2], { job: "power-on", place: 0, why: "it is waiting for earlier jobs in the task" });
 });

@@ -45,18 +45,18 @@ t.test("a dry run has the call's answer and events, or its refusal", async (t) =
 t.test("a dry run says what follows for which VMs", async (t) => {
   const { name: node } = nodeOf("web1");
   t.equal(await effects("POST", "/vdcs", { name: "lab" }), "", "a VM that waits anyway is not named");
-  t.equal(await effects("DELETE", "/vms/web1"), "web1 would be turned off at once, and be deleted");
+  t.equal(await effects("DELETE", "/vms/web1"), "web1 would be powered off immediately and deleted");
   t.equal(await effects("POST", "/vms/web1/shutdown", {}), "web1 would stop");
-  t.match(await effects("POST", "/vms/web1/migrate", {}), /^web1 would move to n\d, and go on running meanwhile$/);
+  t.match(await effects("POST", "/vms/web1/migrate", {}), /^web1 would be live-migrated to n\d$/);
   const sized = (name: string, memoryMib: number) => effects("PUT", `/vms/${name}`, { definition: { name, cpus: 1, memoryMib } });
   t.match(await sized("large", 1024), /^large would start on n\d$/);
   t.match(await sized("large", 8_000), /^large would still wait: /);
   const policy = { name: "away", rule: "must-not", members: ["web1"], nodes: [node] };
   t.match(await effects("POST", "/policies", policy), /^web1 would .* another node .*\nweb1 would be placed by policy away$/);
   const firewall = { name: "web", vms: ["web1", "shop1"], allow: ["tcp/80"] };
-  t.equal(await effects("POST", "/firewalls", firewall), "shop1,web1 would let in only tcp/80");
+  t.equal(await effects("POST", "/firewalls", firewall), "shop1,web1 would accept only tcp/80");
   await call("POST", "/v1/firewalls", { cookie }, firewall);
-  t.equal(await effects("DELETE", "/firewalls/web"), "shop1,web1 would be open to all");
+  t.equal(await effects("DELETE", "/firewalls/web"), "shop1,web1 would accept all inbound connections");
   await store.propose({ type: "node.suspect", nodeId: nodeOf("web1").id, silentMs: 2_000 }, { actor: "test", term: store.term });
   t.match(await effects("POST", `/nodes/${node}/fence`, { confirmed: true }), /web1 would start on n\d/);
   t.match(await effects("DELETE", `/nodes/${node}?dead=true&confirmed=true`), /web1 would start on n\d/);
@@ -103,7 +103,7 @@ t.test("the dry run of a move of disks says how the VM is afterwards", async (t)
   const { body } = await door.call("POST", "/v1/dry-run/vms/shop1/move-disks", { cookie: await door.login() }, { pool: "local" });
   t.match(body, {
     effects: [
-      { action: /^stay off while n\d copies the disks to pool local/ },
+      { action: /^stay stopped while n\d copies the disks to pool local/ },
       { action: /^no longer be HA-protected: it uses pool local/ },
     ],
   });
@@ -121,5 +121,5 @@ t.test("a dry run needs the rights of its call, and tells nothing of other vdcs"
   ];
   await store.propose({ type: "vm.create", vms }, { actor: "test" });
   t.match(await effects("DELETE", "/vms/shop1"), "other would start");
-  t.equal(await effects("DELETE", "/vms/shop1", undefined, sam), "shop1 would be turned off at once, and be deleted");
+  t.equal(await effects("DELETE", "/vms/shop1", undefined, sam), "shop1 would be powered off immediately and deleted");
 });

@@ -247,7 +247,7 @@ const CASES: Record<string, Case> = {
     at: "/storage",
     press: ["Take over"],
     row: "n2",
-    would: /n2 is to use/,
+    would: /n2 will use/,
   },
   "deleteResource pool": { at: "/storage", press: ["Delete pool fast"], would: /fast: deleted/, shows: "1 pool" },
   importVolume: {
@@ -335,7 +335,7 @@ const CASES: Record<string, Case> = {
     at: "/policies",
     press: ["Edit policy away"],
     fill: { nodes: "n1" },
-    would: /guest would go on running, but need another node/,
+    would: /guest would keep running, but need another node/,
   },
   "setPolicyEnabled false": { at: "/policies", press: ["Disable"], would: /guest would no longer be placed by policy away/ },
   "setPolicyEnabled true": { at: "/policies", press: ["Enable"], would: /guest would be placed by policy away/ },

@@ -126,7 +126,7 @@ t.test("a quiesced guest goes on when its time is over, after a restart of the n
   const world = new World();
   await t.rejects(world.guest.quiesce(), /not quiesced/, "never without a deadline in the state");
   await world.quiesce();
-  t.match(world.log.refused({ type: "guest.quiesce", vmId: "web", forMs: 1_000 }), { reason: /quiesced already/ });
+  t.match(world.log.refused({ type: "guest.quiesce", vmId: "web", forMs: 1_000 }), { reason: /already quiesced/ });
   world.guests.stop();
   world.guests = world.start();
   world.hasQuorum = false;

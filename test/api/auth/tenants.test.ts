@@ -63,7 +63,7 @@ tap.test("no refusal tells him the name of another vdc's VM", async (t) => {
           olga.call("VmService", "UpdateVm", { vm: "web1", definition: { ...vm("web1", "web"), nics: [nic] }, dryRun }, LIMITS),
         ),
       ];
-      for (const fault of faults) t.match(fault, { violations: [{ message: /is the address of another vdc's VM already/ }] });
+      for (const fault of faults) t.match(fault, { violations: [{ message: /is already used by a VM in another vdc/ }] });
     }
   t.match(await catchError(stopped(root, { ...vm("hidden2", "hidden"), nics: [{ mac }] })), { violations: [{ message: /VM hidden1/ }] });
 });

@@ -307,7 +307,7 @@ t.test("join: token to identity, confirmed by the node itself, one use", async (
     me.peers.map((peer) => peer.nodeId),
     cluster.nodeIds,
   );
-  t.match(await faultOf(joinCluster(dialled, { ...options, name: "n3" })), { kind: "denied", reason: /has been used/ }, "one use");
+  t.match(await faultOf(joinCluster(dialled, { ...options, name: "n3" })), { kind: "denied", reason: /has already been used/ }, "one use");
   await confirmJoin(me, LIMITS);
   t.not(cluster.store.view().nodes.get(me.nodeId)?.state, "removed");
   const asNode = createClient({ endpoints: [address], tls: me.tls });

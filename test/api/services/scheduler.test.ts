@@ -72,7 +72,7 @@ t.test("a decision is regenerated at the view it was made on, whatever happened 
     "as things are now: a is gone at once, as nothing of it had begun, and n2 is disabled",
   );
   await t.rejects(explain("nobody"), RoostError);
-  t.match(await explain("b", 3), { decision: null, verdicts: [], problem: /has not decided/ });
+  t.match(await explain("b", 3), { decision: null, verdicts: [], problem: /has not considered/ });
 });
 
 t.test("past retention, what is kept with the VM is shown, and why there is no more", async (t) => {

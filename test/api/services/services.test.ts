@@ -187,7 +187,7 @@ t.test("memory: what no node could ever hold is refused, what is only taken now 
   const fault = await faultOf(asking(3841));
   t.match(fault, {
     kind: "invalid",
-    violations: [{ field: "memory", message: /3841 MiB can never fit: the largest node, n2, has 3840 MiB/ }],
+    violations: [{ field: "memory", message: /3\.8 GiB does not fit on any node: the largest node, n2, has 3\.8 GiB/ }],
   });
   t.match(
     await faultOf(asking(1793, "n1")),
@@ -446,13 +446,13 @@ t.test("claims stay long enough for the elections and the watchdogs of the nodes
   // 1800 − 400 − 250 = 1150 ms; 20 ticks of 50 ms fit in.
   t.match(await faultOf(profile("aggressive")), {
     kind: "precondition",
-    reason: /may last 2000 ms on n2, and claims of 1800 ms leave 1150 ms/,
+    reason: /can take 2s on n2, but a claim of 1\.8s allows only 1\.15s/,
   });
   t.match(await profile("aggressive").catch((thrown: unknown) => (thrown as RoostError).hint), /--raft-tick-ms 50/);
   const claim = { key: "ha.claimMs", value: "2900", requestId: "", vdc: "", reset: false };
   t.match(await faultOf(clusterService.UpdateSetting(claim, cluster.as())), { reason: /leave 1900 ms/ }, "nor one by one");
   await tell(1, 1_000, 3_000);
-  t.match(await faultOf(profile("aggressive")), { reason: /watchdog takes 3000 ms on n2, and claims of 1800 ms leave 1150 ms/ });
+  t.match(await faultOf(profile("aggressive")), { reason: /watchdog timeout is 3s on n2, but a claim of 1\.8s allows only 1\.15s/ });
   await tell(1, 1_000);
   await profile("aggressive");
   t.same(await alarms(), []);
@@ -498,7 +498,7 @@ t.test("nodes: fencing wants a device or a word, pools want a plain path, agents
   const cluster = await testCluster();
   t.match(await faultOf(nodeService.FenceNode({ node: "n1", confirmed: false, requestId: "" }, cluster.as())), {
     kind: "precondition",
-    reason: /is alive/,
+    reason: /is still responding/,
   });
   t.match(
     await faultOf(nodeService.FenceNode({ node: "n1", confirmed: true, requestId: "" }, cluster.as())),

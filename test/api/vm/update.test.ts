@@ -77,7 +77,7 @@ t.test("all faults at once, those of the whole cluster too, and nothing is chang
   const disks = [{ pool: "none", sizeBytes: 512 }];
   t.match(await faultOf(change(cluster, { cpus: 0, memoryMib: 1_000_000, disks })), {
     kind: "invalid",
-    violations: [{ field: "cpus" }, { field: "disks[0].pool" }, { field: "memory", message: /can never fit/ }],
+    violations: [{ field: "cpus" }, { field: "disks[0].pool" }, { field: "memory", message: /does not fit on any node/ }],
   });
   t.match(await faultOf(change(cluster, {}, { vm: "w" })), { kind: "not-found" });
   t.equal(cluster.store.view().index, index);

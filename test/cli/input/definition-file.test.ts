@@ -90,7 +90,7 @@ t.test("a node's config file: its texts, and both spellings of its keys", (t) =>
   };
   t.match(read("name: 007\nsimulated-cpus: 8\nlogLevel: debug\n"), { name: "007", simulatedCpus: "8", logLevel: "debug" });
   t.match(read(""), { name: "" });
-  t.match(read("simulated-cpus: 8\nsimulatedCpus: 4\n"), [{ field: "config file: simulatedCpus", message: /given twice/ }]);
+  t.match(read("simulated-cpus: 8\nsimulatedCpus: 4\n"), [{ field: "config file: simulatedCpus", message: /specified twice/ }]);
   t.match(read("simulated-cpu: 8\n"), [{ message: /did you mean "simulated-cpus"/ }]);
   t.match(read("name: a\n  b: c\n"), [{ field: "c.yaml:1:7", message: /Nested mappings/ }, {}]);
   t.match(read("- a\n"), [{ field: "c.yaml", message: "expected key: value pairs" }]);

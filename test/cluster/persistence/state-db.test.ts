@@ -251,7 +251,7 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
   const path = folder();
   const { state } = CommandLog.withNodes(1);
   const rows = (level: number): RowChange[] => [{ table: "cluster", key: "self", row: { ...state.cluster!, level } }];
-  const expected = (what: RegExp): object => ({ fault: { kind: "unsupported", what }, hint: /nothing is damaged: use the version/ });
+  const expected = (what: RegExp): object => ({ fault: { kind: "unsupported", what }, hint: /the data is intact; install the version/ });
   let db = await StateDb.open(path);
   db.write(rows(9), at(1));
   await db.close();
@@ -284,7 +284,7 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
   const newer = new RowsWriter();
   newer.add("quotas" as never, "x", encodeValue({}));
   const read = async (): Promise<unknown> => decodeCheckpointRows(newer.take());
-  t.match(await read().catch((error: unknown) => error), expected(/a checkpoint, with a table quotas/));
+  t.match(await read().catch((error: unknown) => error), expected(/a checkpoint with table quotas/));
 });
 
 t.test("etcd 3.5's post-mortem: the applied index is never written apart from the rows that it stands for", async (t) => {

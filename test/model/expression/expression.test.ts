@@ -64,23 +64,23 @@ t.test("rank", async (t) => {
 
 t.test("mistakes are told with their place", async (t) => {
   const rows: [check: typeof checkRank, text: string, fault: string][] = [
-    [checkRequirements, "cpus >", '"cpus >" at 7: a value is missing before the end'],
-    [checkRequirements, "cpus 8", '"cpus 8" at 6: 8 is not expected here; & or | between conditions?'],
-    [checkRequirements, "(cpus > 8", '"(cpus > 8" at 10: a ) is missing here'],
-    [checkRequirements, "cpus > 8 # many", '"cpus > 8 # many" at 10: # means nothing here'],
-    [checkRequirements, 'zone = "a', '"zone = \\"a" at 8: the text in quotes has no end'],
-    [checkRequirements, "cpu > 8", '"cpu > 8" at 1: nothing is named cpu (did you mean "cpus"?); there are name, zone, partition,'],
-    [checkRequirements, "constructor = 1", '"constructor = 1" at 1: nothing is named constructor'],
-    [checkRequirements, 'cpus = "many"', '"cpus = \\"many\\"" at 6: = compares a number with a text'],
-    [checkRequirements, "label.gpu = true", '"label.gpu = true" at 11: = compares a text with a truth'],
-    [checkRequirements, "cpus & true", '"cpus & true" at 1: and goes with conditions, this is a number'],
-    [checkRequirements, "true < false", '"true < false" at 6: < needs numbers or texts'],
-    [checkRequirements, "!cpus", '"!cpus" at 2: ! goes with a condition, this is a number'],
-    [checkRequirements, "cpus + 1", '"cpus + 1" at 1: requirements must be a condition'],
-    [checkRequirements, "freeMemoryMib > 1", '"freeMemoryMib > 1" at 1: freeMemoryMib changes with every placement and is for rank only'],
-    [checkRank, "cpus > 1", '"cpus > 1" at 1: rank must be a number'],
-    [checkRank, "zone * 2", '"zone * 2" at 1: * goes with numbers, this is a text'],
-    [checkRank, "", '"" at 1: a value is missing before the end'],
+    [checkRequirements, "cpus >", '"cpus >" at column 7: expected a value before the end'],
+    [checkRequirements, "cpus 8", '"cpus 8" at column 6: unexpected 8; join conditions with & or |'],
+    [checkRequirements, "(cpus > 8", '"(cpus > 8" at column 10: missing closing parenthesis'],
+    [checkRequirements, "cpus > 8 # many", '"cpus > 8 # many" at column 10: unexpected character #'],
+    [checkRequirements, 'zone = "a', '"zone = \\"a" at column 8: unterminated string'],
+    [checkRequirements, "cpu > 8", '"cpu > 8" at column 1: unknown name cpu (did you mean "cpus"?); valid names: name, zone, partition,'],
+    [checkRequirements, "constructor = 1", '"constructor = 1" at column 1: unknown name constructor'],
+    [checkRequirements, 'cpus = "many"', '"cpus = \\"many\\"" at column 6: = compares a number with a text'],
+    [checkRequirements, "label.gpu = true", '"label.gpu = true" at column 11: = compares a text with a truth'],
+    [checkRequirements, "cpus & true", '"cpus & true" at column 1: and requires conditions, not a number'],
+    [checkRequirements, "true < false", '"true < false" at column 6: < requires numbers or strings'],
+    [checkRequirements, "!cpus", '"!cpus" at column 2: ! requires a condition, not a number'],
+    [checkRequirements, "cpus + 1", '"cpus + 1" at column 1: requirements must be a condition'],
+    [checkRequirements, "freeMemoryMib > 1", '"freeMemoryMib > 1" at column 1: freeMemoryMib changes with every placement, so it can only be used in rank'],
+    [checkRank, "cpus > 1", '"cpus > 1" at column 1: rank must be a number'],
+    [checkRank, "zone * 2", '"zone * 2" at column 1: * requires numbers, not a string'],
+    [checkRank, "", '"" at column 1: expected a value before the end'],
   ];
   for (const [check, text, fault] of rows) {
     const checked = check(text);
@@ -89,9 +89,9 @@ t.test("mistakes are told with their place", async (t) => {
 });
 
 t.test("limits", async (t) => {
-  t.match(parseExpression("(".repeat(500)), { ok: false, fault: { message: "nests deeper than 64" } });
-  t.match(parseExpression("!".repeat(500)), { ok: false, fault: { message: "nests deeper than 64" } });
-  t.match(parseExpression("-".repeat(500)), { ok: false, fault: { message: "nests deeper than 64" } });
+  t.match(parseExpression("(".repeat(500)), { ok: false, fault: { message: "nested more than 64 levels deep" } });
+  t.match(parseExpression("!".repeat(500)), { ok: false, fault: { message: "nested more than 64 levels deep" } });
+  t.match(parseExpression("-".repeat(500)), { ok: false, fault: { message: "nested more than 64 levels deep" } });
   t.match(parseExpression(" ".repeat(2000)), { ok: false, fault: { message: "is longer than 1024 characters" } });
   t.ok(parseExpression(`${"(cpus > 1) & ".repeat(70)}true`.slice(0, 1024)).ok, "wide is not deep");
 });

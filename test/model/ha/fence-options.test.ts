@@ -35,6 +35,6 @@ t.test("programs, files and further arguments do not", (t) => {
       t.match(filterFenceOptions(one), { options: {}, secrets: {} });
     }
   }
-  t.match(validateFenceOptions(device("fence_apc", { lanplus: "1" })), [{ message: /is not one of the options that fence_apc may get/ }]);
+  t.match(validateFenceOptions(device("fence_apc", { lanplus: "1" })), [{ message: /not an allowed option for fence_apc/ }]);
   t.end();
 });

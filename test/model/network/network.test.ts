@@ -74,5 +74,5 @@ t.test("everything that is wrong with a network is told at once", async (t) => {
     validateNetwork(wrong).map(({ field }) => field),
     ["name", "base", "size", "prefix", "mtu"],
   );
-  t.match(validateNetwork({ ...lan, prefix: 24, size: 253 }), [{ field: "size", message: /has room for 252/ }]);
+  t.match(validateNetwork({ ...lan, prefix: 24, size: 253 }), [{ field: "size", message: /only has 252 addresses/ }]);
 });

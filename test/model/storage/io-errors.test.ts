@@ -47,7 +47,7 @@ t.test("what an operator reads", (t) => {
     ],
   });
   t.equal(formatDiskIoError(vm, { cause: "no-space", disks: ["vdb"] }, "n1"), "pool hdd is full on n1: disk vdb cannot be written");
-  t.equal(formatDiskIoError(vm, { cause: "io-error", disks: [] }, "n1"), "I/O error of a disk in pool ssd, hdd on n1");
+  t.equal(formatDiskIoError(vm, { cause: "io-error", disks: [] }, "n1"), "I/O error on a disk in pool ssd, hdd on n1");
   t.end();
 });
 

@@ -131,7 +131,7 @@ await t.test("an image is another name for a source", (t) => {
   t.match(disksOf({ image: "debian", device: "cdrom" }, "shared"), { definition: { disks: [{ pool: "local" }] } }, "a CD is not copied");
   const wrong = disksOf({ image: "debain" });
   t.match(wrong, {
-    violations: [{ field: "disks[0].image", message: 'no image is named "debain" (did you mean "debian"?); there are debian' }],
+    violations: [{ field: "disks[0].image", message: 'image "debain" not found (did you mean "debian"?); available: debian' }],
   });
   t.match(disksOf({ image: "debian", source: "local/other" }), { violations: [{ field: "disks[0].image" }] });
   t.end();
@@ -145,9 +145,9 @@ await t.test("a disk that several write to is a raw source as it is", async (t) 
   const written = writeDefinition(readDefinition({ ...MINIMAL, disks: [shared] }).input);
   t.same(checked(written).definition, definition, "it survives the way to YAML and back");
   for (const [more, fault] of [
-    [{ clone: true }, /^disks\[0\]\.shareable: expected a source with clone: false/],
-    [{ format: "qcow2" }, /^disks\[0\]\.shareable: expected format: raw/],
-    [{ readonly: true }, /^disks\[0\]\.shareable: is only for disks that are written/],
+    [{ clone: true }, /^disks\[0\]\.shareable: requires a source with `clone: false`/],
+    [{ format: "qcow2" }, /^disks\[0\]\.shareable: requires `format: raw`/],
+    [{ readonly: true }, /^disks\[0\]\.shareable: only applies to writable disks/],
   ] as const) {
     const { faults } = checked({ ...MINIMAL, disks: [{ ...shared, ...more }] });
     t.equal(faults.length, 1);
@@ -183,7 +183,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   ["a novel", { description: "x".repeat(1_001) }, [/^description: expected at most 1000 characters, not 1001/]],
   ["an unknown key", { colour: "red" }, [/^colour: unknown key; valid keys: name, cpus/]],
   ["another machine", { arch: "z80" }, [/^arch: expected one of x86_64/]],
-  ["boot without a kernel", { boot: { cmdline: "quiet" } }, [/^boot\.kernel: expected POOL\/FILE of a kernel/]],
+  ["boot without a kernel", { boot: { cmdline: "quiet" } }, [/^boot\.kernel: expected a kernel as POOL\/FILE/]],
   ["a path that leaves its pool", { boot: { kernel: "images/../../etc/shadow" } }, [/^boot\.kernel: expected POOL\/FILE/]],
   ["an absolute path", { boot: { kernel: "/boot/vmlinuz" } }, [/^boot\.kernel:/]],
   ["a hidden file", { boot: { kernel: "images/.marker" } }, [/^boot\.kernel:/]],
@@ -191,7 +191,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   ["two lines of kernel options", { boot: { kernel: "i/k", cmdline: "a\nb" } }, [/^boot\.cmdline: expected one line/]],
   ["a disk without pool", { disks: [{ size: "1GiB" }] }, [/^disks\[0\]\.pool: expected the name of a pool/]],
   ["an empty disk without size", { disks: [{ pool: "p" }] }, [/^disks\[0\]\.size: expected a size, because/]],
-  ["a size for a source used as it is", { disks: [{ source: "p/x", clone: false, size: "1GiB" }] }, [/^disks\[0\]\.size: cannot be given/]],
+  ["a size for a source used as it is", { disks: [{ source: "p/x", clone: false, size: "1GiB" }] }, [/^disks\[0\]\.size: cannot be set/]],
   ["an empty cdrom", { disks: [{ pool: "p", device: "cdrom" }] }, [/^disks\[0\]\.source: .*cdrom/]],
   ["a cdrom on virtio", { disks: [{ source: "p/x.iso", device: "cdrom", bus: "virtio" }] }, [/^disks\[0\]\.bus: expected sata/]],
   [
@@ -202,7 +202,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
         { pool: "p", size: "1GiB", target: "vda" },
       ],
     },
-    [/^disks\[1\]\.target: "vda" is the target of disks\[0\] already/],
+    [/^disks\[1\]\.target: "vda" is already used by disks\[0\]/],
   ],
   [
     "two disks at one place of a bus",
@@ -212,7 +212,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
         { pool: "p", size: "1GiB", target: "vda" },
       ],
     },
-    [/^disks\[1\]\.target: expected another letter: disks\[0\] has this place on bus virtio/],
+    [/^disks\[1\]\.target: disks\[0\] already has this position on the virtio bus/],
   ],
   [
     "27 disks on a bus",
@@ -224,7 +224,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
     { disks: Array.from({ length: 33 }, (_, i) => ({ pool: "p", size: "1GiB", bus: i % 2 === 0 ? "virtio" : "sata" })) },
     [/^disks: expected at most 32 disks, not 33/],
   ],
-  ["a boot from a disk that it does not have", { "boot-order": ["cdrom", "vdx"] }, [/^boot-order: expected some of .*cdrom, not "vdx"/]],
+  ["a boot from a disk that it does not have", { "boot-order": ["cdrom", "vdx"] }, [/^boot-order: expected one or more of .*cdrom, not "vdx"/]],
   ["a clock on the moon", { clock: "lunar" }, [/^clock: expected one of utc, local/]],
   ["a slip in a choice", { restart: "on-failur" }, [/^restart: .*\(did you mean "on-failure"\?\)/]],
   ["no bridge", { nics: [{}] }, [/^nics\[0\]\.bridge: expected the name of a bridge/]],
@@ -246,7 +246,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   [
     "labels that fill the state",
     { labels: Object.fromEntries(Array.from({ length: 64 }, (_, i) => [`k${i}`, "v".repeat(255)])) },
-    [/expected a definition of at most 16384 bytes, not 1\d{4}: shorten its labels/],
+    [/the definition is too large \(1[\d.]+ KiB; the limit is 16 KiB\); shorten its labels/],
   ],
   ["65 labels", { labels: Object.fromEntries(Array.from({ length: 65 }, (_, i) => [`k${i}`, "v"])) }, [/^labels: expected at most 64/]],
   ["a negative priority", { ha: { priority: -1 } }, [/^ha\.priority: expected a whole number from 0/]],
@@ -295,7 +295,7 @@ t.test("a VM is on the network default unless it says otherwise; an empty list i
         { network: "lan", ip: "10.0.0" },
       ],
     }).faults,
-    [/^nics\[0\]\.ip: expected a network too/, /^nics\[1\]\.ip: expected an IPv4 address/],
+    [/^nics\[0\]\.ip: requires `network`/, /^nics\[1\]\.ip: expected an IPv4 address/],
   );
 });
 
@@ -311,12 +311,12 @@ t.test("UEFI needs a disk of the VM's own for its settings, and another machine 
   t.equal(definition?.firmware, "uefi-secure");
   t.match(checked(writeDefinition(asReceived(definition!))).definition, { firmware: "uefi-secure" });
   t.match(faultsOf({ firmware: "efi" }), [/^firmware: expected one of bios, uefi, uefi-secure/]);
-  t.match(faultsOf({ disks: [{ source: "iso/x.iso", device: "cdrom" }] }), [/^firmware: needs a disk that is the VM's own/]);
+  t.match(faultsOf({ disks: [{ source: "iso/x.iso", device: "cdrom" }] }), [/^firmware: requires a disk owned by the VM/]);
   t.match(faultsOf({ disks: [{ ...disks[0], bus: "ide" }] }), [/^disks\[0\]\.bus: expected sata/]);
   t.match(faultsOf({ boot: { kernel: "p/vmlinuz" } }), [/^firmware: expected either/]);
   t.same(faultsOf({ firmware: "", tpm: true, boot: { kernel: "p/vmlinuz" } }), [], "a TPM goes with any firmware");
-  t.match(checked({ ...MINIMAL, tpm: true }).faults, [/^tpm: needs a disk that is the VM's own/]);
-  t.match(faultsOf({ arch: "aarch64" }), [/^firmware: cannot be given to a VM for aarch64/]);
+  t.match(checked({ ...MINIMAL, tpm: true }).faults, [/^tpm: requires a disk owned by the VM/]);
+  t.match(faultsOf({ arch: "aarch64" }), [/^firmware: only supported on x86_64, not on aarch64/]);
 });
 
 t.test("a disk keeps its target, and with that its data, when its bus changes", async (t) => {
@@ -337,7 +337,7 @@ t.test("a disk size must be a whole number of sectors, and within the limit", as
   const faults = (size: string): string => JSON.stringify(checked({ ...MINIMAL, disks: [{ pool: "p", size }] }).faults);
   t.match(faults("10000001B"), /disks\[0\]\.size.*multiple of 512 bytes, not 10000001B.*10MiB/);
   t.match(faults("100MB"), /multiple of 512/);
-  t.match(faults("1025TiB"), /up to 1024TiB/);
+  t.match(faults("1025TiB"), /at most 1024 TiB/);
   t.equal(faults("1GB"), "[]");
 });
 

@@ -80,12 +80,12 @@ t.test("a request is asked of its cluster", async (t) => {
       return asRoostError(problem).message;
     }
   };
-  t.match(said("vm a\nvm a\n"), /vms\[1\]: a is there twice/);
-  t.match(said("vm b cpus=1 memory=1\nvm b cpus=1 memory=1\n"), /vms\[1\].name: b is there twice/);
-  t.match(said("vm a cpus=1 memory=1\n"), /already a VM named a/);
-  t.match(said("vm c\n"), /no VM of the cluster is named c/);
-  t.match(said("vm b cpus=1 memory=1 requestedNode=n9\n"), /vms\[0\].requestedNode: no node is named n9/);
-  t.match(said("vm b cpus=1 memory=1 node=n9\n"), /vms\[0\].node: no node is named n9/);
+  t.match(said("vm a\nvm a\n"), /vms\[1\]: a is listed twice/);
+  t.match(said("vm b cpus=1 memory=1\nvm b cpus=1 memory=1\n"), /vms\[1\].name: b is listed twice/);
+  t.match(said("vm a cpus=1 memory=1\n"), /VM "a" already exists/);
+  t.match(said("vm c\n"), /VM "c" not found in the cluster/);
+  t.match(said("vm b cpus=1 memory=1 requestedNode=n9\n"), /vms\[0\].requestedNode: node "n9" not found/);
+  t.match(said("vm b cpus=1 memory=1 node=n9\n"), /vms\[0\].node: node "n9" not found/);
   t.match(said('{"vms":[],"modus":1}'), /^1:11 modus: is not known/, "once");
   t.match(said('[{"vms":[]}]'), /must be an object/);
   t.match(said('{"vms":[{"name":"b","cpus":1,"memoryMib":1e300}]}'), /memoryMib: must be a whole number from 1 to 1099511627776/);
@@ -122,19 +122,19 @@ t.test("all faults at once, each with its place", async (t) => {
       }),
     ).map((line) => line.replace(/(expected one of|there are) .*/, "$1 …")),
     [
-      "extra: is not known; expected one of …",
-      "nodes[0].name: must be a name without blanks, commas, = and #",
+      "extra: unknown key; expected one of …",
+      "nodes[0].name: must be a name without spaces, commas, = or #",
       "nodes[0].cpus: must be a whole number from 1",
       "nodes[0].memoryMib: must be a whole number from 1",
-      "nodes[1].ram: is not known; expected one of …",
+      "nodes[1].ram: unknown key; expected one of …",
       "nodes[2].memoryMib: must be a whole number from 1",
-      'vms[1].requirements: "cpu > 1" at 1: nothing is named cpu (did you mean "cpus"?); there are …',
+      'vms[1].requirements: "cpu > 1" at column 1: unknown name cpu (did you mean "cpus"?); valid names: …',
       "settings.cpuRatio: must be a number from 0",
-      "nodes[2].name: n2 is there twice",
-      "vms[0].node: no node is named n9",
-      "vms[1].state: means something only with a node",
+      "nodes[2].name: n2 is listed twice",
+      "vms[0].node: node \"n9\" not found",
+      "vms[1].state: requires a node",
       "policies[0]: must have exactly one of nodes (or nodeLabels), zones and place",
-      "policies[1].rule: must-not and prefer-not are only for nodes; with zones and place use must or prefer",
+      "policies[1].rule: must-not and prefer-not only apply to nodes; use must or prefer with zones and place",
     ],
   );
   t.same(
@@ -250,5 +250,5 @@ t.test("replayed against an answer of before", async (t) => {
   const { same, differences } = runSchedulerReplay(cluster, `scoring consolidate\n${request}`, answer).json;
   t.equal(same, false);
   t.equal(differences.length, 1, "packed: both on one node");
-  t.throws(() => runSchedulerReplay(cluster, request, "[]"), { message: /not what/ });
+  t.throws(() => runSchedulerReplay(cluster, request, "[]"), { message: /expected the output of/ });
 });

@@ -40,7 +40,7 @@ t.test("explanations agree with the plan's certificate", async (t) => {
 });
 
 t.test("names that are not there", async (t) => {
-  t.throws(() => runSchedulerExplain(CLUSTER, "vm x cpus=1 memory=1\n", "q", null), { message: /no VM named q/ });
-  t.throws(() => runSchedulerExplain(CLUSTER, "vm x cpus=1 memory=1\n", "x", "n9"), { message: /no node is named n9/ });
-  t.throws(() => runSchedulerPlan(CLUSTER, "vm q\n"), { message: /no VM of the cluster is named q/ });
+  t.throws(() => runSchedulerExplain(CLUSTER, "vm x cpus=1 memory=1\n", "q", null), { message: /VM "q" not found in the request/ });
+  t.throws(() => runSchedulerExplain(CLUSTER, "vm x cpus=1 memory=1\n", "x", "n9"), { message: /node "n9" not found/ });
+  t.throws(() => runSchedulerPlan(CLUSTER, "vm q\n"), { message: /VM "q" not found in the cluster/ });
 });

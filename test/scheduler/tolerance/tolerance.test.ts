@@ -212,7 +212,7 @@ t.test("arithmetic that is one MiB short is no evidence", async (t) => {
   t.same(checkTolerance(world(4), goal).evidence, [room]);
   t.same(validateToleranceProof(world(4), { viewIndex: 7, goal, evidence: [room] }), []);
   t.same(validateToleranceProof(world(5), { viewIndex: 7, goal, evidence: [room] }), [
-    "room after the loss of 1 of 3 nodes: not enough for VMs such as v-n1",
+    "capacity after the failure of 1 of 3 nodes: not enough for VMs such as v-n1",
   ]);
   t.same(
     checkTolerance(world(5), goal).evidence.map(({ kind }) => kind),
@@ -257,7 +257,7 @@ t.test("a loss that is impossible by slots: enough in all, and not in any place"
   t.match(impossible, [{ lost: ["n1"], kind: "slots", resource: "memory", needed: 4, available: 3, size: 3 }]);
   t.equal(
     describeShortfall(testView(nodes, vms), impossible[0]!),
-    "if n1 died, 4 VMs (v0, v1, v2, …) would need 3 MiB or more each, with room for 3 of them",
+    "if n1 failed, 4 VMs (v0, v1, v2, …) would each need at least 3 MiB, and only 3 of them would fit",
   );
 });
 

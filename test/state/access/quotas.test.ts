@@ -29,7 +29,7 @@ t.test("a request that would exceed a limit is refused with what is used, asked 
   t.match(log.refused(inShop("b", { memoryMib: 4_096, disks: [disk({ sizeBytes: 20 * GIB })] })), {
     kind: "exhausted",
     reason:
-      "vdc shop has no room for this (memory: 1GiB used, 4GiB more asked, 3GiB allowed; disk: 10GiB used, 20GiB more asked, 25GiB allowed)",
+      "quota exceeded in vdc shop (memory: 4 GiB requested, 1 GiB of 3 GiB used; disk: 20 GiB requested, 10 GiB of 25 GiB used)",
   });
   // Of two that race for the last place, the second is refused, and one request with both as a whole.
   const both = [inShop("b"), inShop("c")].flatMap(({ vms }) => vms);
@@ -76,7 +76,7 @@ t.test("a vdc is there before its VMs, and as long as they are", (t) => {
   const log = withVdc({});
   t.match(log.refused(inShop("a", { vdc: "shpo" })), {
     kind: "invalid",
-    violations: [{ field: "vdc", message: /no vdc is named "shpo"/ }],
+    violations: [{ field: "vdc", message: /vdc "shpo" not found/ }],
   });
   t.match(log.refused({ type: "vdc.create", name: "shop", quota: {} }), { kind: "exists" });
   t.match(log.refused({ type: "vdc.change", name: "shpo", quota: {} }), { kind: "not-found" });
@@ -90,7 +90,7 @@ t.test("a vdc is there before its VMs, and as long as they are", (t) => {
   log.ok({ type: "vdc.change", name: "default", quota: { vms: 1 } });
   log.create("b");
   t.match(log.refused({ type: "vm.create", vms: [{ id: "c", definition: definition("c"), hold: false, nodeId: null, power: "on" }] }), {
-    reason: /^vdc default has no room/,
+    reason: /^quota exceeded in vdc default/,
   });
   t.end();
 });
@@ -107,7 +107,7 @@ t.test("addresses in virtual networks have a limit", (t) => {
 t.test("no pool lies in another: its disks would have a second name there", (t) => {
   const log = withVdc({});
   const at = (name: string, path: string) => ({ type: "pool.create", pool: { ...pool(name, true).pool, path } }) as const;
-  for (const path of ["/shared/inner", "/"]) t.match(log.refused(at("x", path)), { reason: /lie in each other/ }, path);
+  for (const path of ["/shared/inner", "/"]) t.match(log.refused(at("x", path)), { reason: /overlaps the directory of pool/ }, path);
   log.ok(at("x", "/shared-too"));
   t.end();
 });

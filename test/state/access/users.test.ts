@@ -24,16 +24,16 @@ const create = (name: string, role: "viewer" | "admin", id = name) =>
 
 t.test("there is always an admin", async (t) => {
   const log = cluster();
-  t.match(log.refused(create("bob", "viewer")), { reason: /first user has to be an admin/ });
+  t.match(log.refused(create("bob", "viewer")), { reason: /first user must be an admin/ });
   log.ok(create("ann", "admin"));
   log.ok(create("bob", "viewer"));
-  t.match(log.refused({ type: "user.delete", userId: "ann" }), { reason: /ann is the last admin/ });
-  t.match(log.refused({ type: "user.update", userId: "ann", grants: { role: "operator" } }), { reason: /ann is the last admin/ });
+  t.match(log.refused({ type: "user.delete", userId: "ann" }), { reason: /ann is the cluster's last admin/ });
+  t.match(log.refused({ type: "user.update", userId: "ann", grants: { role: "operator" } }), { reason: /ann is the cluster's last admin/ });
   log.ok({ type: "user.update", userId: "ann", description: "from Graz" });
   log.ok({ type: "user.revoke", userId: "ann" });
   log.ok({ type: "user.update", userId: "bob", grants: { role: "admin" } });
   log.ok({ type: "user.delete", userId: "ann" });
-  t.match(log.refused({ type: "user.update", userId: "bob", grants: { role: "none" } }), { reason: /bob is the last admin/ });
+  t.match(log.refused({ type: "user.update", userId: "bob", grants: { role: "none" } }), { reason: /bob is the cluster's last admin/ });
 });
 
 t.test("what a deleted user had is not good for the next one of that name", async (t) => {

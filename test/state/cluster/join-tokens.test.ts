@@ -40,7 +40,7 @@ t.test("a plain token gives a vote to the first three nodes only", async (t) => 
   log.hello("n4", { level: LEVEL_5 });
   t.match(log.refused(setVoter("n4", true), { origin: "n4" }), { reason: /does not vote/ });
   t.same(nonVoters(log), ["n4"], "the node cannot change it");
-  t.match(log.refused(setVoter("n1", false)), { reason: /too few other nodes/ });
+  t.match(log.refused(setVoter("n1", false)), { reason: /no other eligible node/ });
   log.ok(setVoter("n4", true));
   log.ok(setVoter("n1", false));
   t.same(nonVoters(log), ["n1"]);
@@ -56,7 +56,7 @@ t.test("a plain token for a complete cluster never yields a vote", async (t) => 
   log.ok({ type: "node.join-confirm", nodeId: "x" });
   t.same(nonVoters(log), ["x"]);
   log.ok({ type: "node.remove", nodeId: "n2", dead: false, proof: null });
-  t.match(log.refused({ type: "node.remove", nodeId: "n1", dead: false, proof: null }), { reason: /last node that may vote/ });
+  t.match(log.refused({ type: "node.remove", nodeId: "n1", dead: false, proof: null }), { reason: /last node that is eligible to vote/ });
 });
 
 t.test("the zone is the token's", async (t) => {

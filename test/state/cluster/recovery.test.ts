@@ -55,8 +55,8 @@ t.test("the rest is left out: VMs stay, nothing is placed, and time proves nothi
     placements: [{ vmId: "waits", nodeId: "n1", generation: log.vm("waits").generation }],
     rejections: [],
   };
-  t.match(log.refused(placing), { kind: "precondition", reason: "nothing is placed before it is known what runs on n2, n3" });
-  t.match(log.refused(expiry("n2", log.term), { term: log.term }), { kind: "precondition", reason: /time proves nothing/ });
+  t.match(log.refused(placing), { kind: "precondition", reason: "VMs cannot be placed until the cluster knows what is running on n2, n3" });
+  t.match(log.refused(expiry("n2", log.term), { term: log.term }), { kind: "precondition", reason: /old voters may still acknowledge it/ });
   t.match(checkExpirable(log.state.nodes.get("n2")!), /left out/);
 
   log.suspect("n2");
@@ -89,13 +89,13 @@ t.test("what has a place is not started either: those of before may have given i
     );
     log.term = position.term;
     const begin = { type: "task.begin" as const, taskId: log.head("placed").id, path: "2", attempt: 1, nodeId: "n1", run: "r" };
-    if (sent) t.match(log.refused(begin, { origin: "n1" }), { reason: "nothing starts before it is known what runs on n2" });
+    if (sent) t.match(log.refused(begin, { origin: "n1" }), { reason: "VMs cannot start until the cluster knows what is running on n2" });
     else {
       t.throws(() => log.send("placed"), /nothing of placed can be sent/);
       const { generation } = log.vm("placed");
       const send = { taskId: begin.taskId, path: "2", attempt: 1, undo: false, nodeId: "n1", generation, slot: null };
       const dispatched = log.ok({ type: "task.dispatch", sends: [send] }, { term: log.term });
-      t.match(dispatched.unsent, [{ detail: /nothing starts/ }]);
+      t.match(dispatched.unsent, [{ detail: /VMs cannot start/ }]);
     }
     log.hello("n2");
     if (!sent) log.send("placed");

@@ -32,7 +32,7 @@ t.test("250 addresses give 250 leases, and the next VM is refused", async (t) =>
   const one = { id: "more", definition: definition("more", { nics: [onLan] }), hold: true, nodeId: null, power: "off" } as const;
   t.match(log.refused({ type: "vm.create", vms: [one] }), {
     kind: "exhausted",
-    reason: "network lan has no address left: all 250 are leased",
+    reason: "network lan has no free addresses (250 of 250 leased)",
   });
   remove(log, "v7");
   log.ok({ type: "vm.create", vms: [one] });
@@ -51,9 +51,9 @@ t.test("an address that is asked for is kept, or refused by name", async (t) => 
       vms: [{ id: "b", definition: definition("b", { nics: [{ ...onLan, ...nic }] }), hold: false, nodeId: null, power: "off" }],
     });
   t.match(asked({ ip: "10.0.0.9" }), { violations: [{ field: "nics[0].ip", message: "10.0.0.9 is the address of vm a already" }] });
-  t.match(asked({ ip: "10.0.1.9" }), { violations: [{ message: /not among the addresses of network lan, 10.0.0.1 to 10.0.0.250/ }] });
+  t.match(asked({ ip: "10.0.1.9" }), { violations: [{ message: /outside the range of network lan \(10.0.0.1 to 10.0.0.250/ }] });
   t.match(asked({ mac: "52:54:00:00:00:01" }), { violations: [{ field: "nics[0].mac" }] });
-  t.match(asked({ network: "wan" }), { violations: [{ field: "nics[0].network", message: "no network is named wan" }] });
+  t.match(asked({ network: "wan" }), { violations: [{ field: "nics[0].network", message: 'network "wan" not found' }] });
   t.equal(log.state.leases.size, 1);
 });
 
@@ -63,7 +63,7 @@ t.test("a network goes when nobody has an address in it, and no two overlap", as
   t.match(log.refused({ type: "network.delete", networkId: "lan-id" }), { reason: "network lan is used by a" });
   const other = { ...lan, id: "x", name: "x" };
   t.match(log.refused({ type: "network.create", network: { ...other, base: "10.0.1.0", prefix: 24 } }), {
-    reason: /which is network lan$/,
+    reason: /overlaps network lan \(/,
   });
   t.match(log.refused({ type: "network.create", network: { ...lan, id: "x" } }), { kind: "exists" });
   log.ok({ type: "network.create", network: { ...other, base: "10.1.0.0" } });
@@ -106,7 +106,7 @@ t.test("a fixed network gives the addresses of its list, each with its MAC addre
   const nics = (nic: object) => ({ nics: [{ ...onLan, network: "f", ...nic }] });
   const refused = (nic: object) =>
     log.refused({ type: "vm.create", vms: [{ id: "x", definition: definition("x", nics(nic)), hold: true, nodeId: null, power: "off" }] });
-  t.match(refused({ ip: "10.5.0.6" }), { violations: [{ message: /not among the addresses of network f: 10.5.0.5/ }] });
+  t.match(refused({ ip: "10.5.0.6" }), { violations: [{ message: /not one of the addresses of network f \(10.5.0.5/ }] });
   for (const nic of [
     { ip: "10.5.0.9", mac },
     { ip: "10.5.0.5", mac: "52:54:00:00:00:06" },
@@ -125,7 +125,7 @@ t.test("no VM gets the address of a node", async (t) => {
   const node = { ...joining("n1"), peerAddress: "10.0.0.7:7711" };
   log.ok({ type: "cluster.init", clusterId: "c", name: "lab", caCertificate: "", caKey: "", node, level: PROGRAM_LEVEL });
   t.match(log.refused({ type: "network.create", network: { ...lan, lan: { bridge: "br0" } } }), {
-    reason: /10.0.0.7, which is the address of node n1/,
+    reason: /10.0.0.7, which belongs to node n1/,
   });
 });
 

@@ -38,7 +38,7 @@ t.test("a renewal is an event, and nothing else is", (t) => {
   t.same(told(), []);
   log.nowMs += 30 * 60_000;
   shows(endsMs + HOUR_MS);
-  t.same(told(), ["certificate renewed, good for 1h30m"]);
+  t.same(told(), ["certificate renewed, valid for 1h30m"]);
   t.end();
 });
 
@@ -49,7 +49,7 @@ t.test("away past its end: as disabled, with its VMs, until it shows a token", (
   away();
   log.nowMs += 2 * HOUR_MS;
   log.ok({ type: "node.alive", nodeId: "n2" });
-  const lapsed = { state: "disabled", lapsed: endsMs, stateWhy: /certificate ended while it was away: `roost join` there/ };
+  const lapsed = { state: "disabled", lapsed: endsMs, stateWhy: /certificate expired while it was offline; run `roost join`/ };
   t.match(row(log), lapsed);
   t.match(log.state.vms.get("v")?.claim, { nodeId: "n2" });
   hello(endsMs);
@@ -91,7 +91,7 @@ t.test("the token may come before the leader has heard of the node, and a fenced
 });
 
 t.test("who needs no token", (t) => {
-  const refusal = { kind: "precondition", reason: /needs no token/ };
+  const refusal = { kind: "precondition", reason: /does not need a token/ };
   {
     const { log, away } = cluster();
     token(log);

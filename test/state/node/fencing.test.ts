@@ -66,7 +66,7 @@ t.test("what was seen counts only for the try that is on, by whose turn it is, i
   const attempt = begin(log);
   t.match(log.refused(seenOff(attempt)), { kind: "conflict", reason: /try 1 .* is over/ }, "nobody was told to");
   t.match(log.refused(trying(attempt), { term: 0 }), { kind: "conflict", reason: /decided in term 0/ });
-  t.match(log.refused(trying(attempt, "n3"), { term: 1 }), { kind: "conflict", reason: /cannot switch itself off/ });
+  t.match(log.refused(trying(attempt, "n3"), { term: 1 }), { kind: "conflict", reason: /cannot fence itself/ });
   log.ok(trying(attempt), { term: 1 });
   t.match(log.refused(seenOff(attempt), { origin: "n2" }), { kind: "denied" });
   t.match(log.refused(seenOff(attempt + 1)), { kind: "conflict" });
@@ -101,7 +101,7 @@ t.test("a sign of life between intent and proof: what was seen before proves not
 
 t.test("refused: a node that answers, one without a device, a leader of before", (t) => {
   const log = CommandLog.withNodes(3);
-  t.match(log.refused(order), { kind: "precondition", reason: /is alive/ });
+  t.match(log.refused(order), { kind: "precondition", reason: /is still responding/ });
   log.suspect("n3");
   t.match(log.refused(order), { kind: "precondition", reason: /no fence device/ });
   log.ok({ type: "fencing.set", nodeId: "n3", device: device("bmc") });

@@ -63,7 +63,7 @@ t.test("a start that such a node gives back is no failure of the VM's", (t) => {
   log.place("v", "n2");
   says("n2", BLIND);
   log.report("v", { kind: "gone", cause: "never-started", detail: BLIND.why });
-  t.match(log.vm("v"), { state: "pending", claim: null, failures: 0, retryAtMs: 0, reason: "could not start: libvirtd does not answer" });
+  t.match(log.vm("v"), { state: "pending", claim: null, failures: 0, retryAtMs: 0, reason: "failed to start: libvirtd does not answer" });
   const [task] = log.state.tasks.values();
   t.match(task, { state: "running", jobs: [{ name: "place", state: "waiting" }, {}, {}] }, "the same start goes on");
   t.end();

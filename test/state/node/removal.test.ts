@@ -15,17 +15,17 @@ t.test("alive", (t) => {
   log.create("v");
   log.place("v", "n2");
   t.match(log.refused(remove), { kind: "precondition", reason: "node n2 holds v" });
-  t.match(log.refused({ ...remove, dead: true }), { kind: "precondition", reason: /is alive/ });
+  t.match(log.refused({ ...remove, dead: true }), { kind: "precondition", reason: /is still responding/ });
   t.equal(log.state.nodes.get("n2")?.state, "ready", "a refusal changes nothing");
 
   const free = { type: "node.remove", nodeId: "n3", dead: false, proof: null } as const;
   applyMembership(log.state, { voters: [1, 2, 3], ...NOBODY }, { index: log.state.index + 1, term: 1 });
   log.ok(free);
-  t.match(log.state.nodes.get("n3"), { state: "disabled", disabled: true, stateWhy: /being removed by/, removing: { actor: String } });
+  t.match(log.state.nodes.get("n3"), { state: "disabled", disabled: true, stateWhy: /removal requested by/, removing: { actor: String } });
   t.match(log.refused({ type: "node.enable", nodeId: "n3", enabled: true }), { kind: "precondition", reason: /is being removed/ });
   log.ok(free);
   t.match(log.refused({ type: "node.removed", nodeId: "n3" }), { reason: /still a Raft peer/ });
-  t.match(log.refused({ type: "node.removed", nodeId: "n2" }), { reason: /nobody has asked/ });
+  t.match(log.refused({ type: "node.removed", nodeId: "n2" }), { reason: /is not being removed/ });
   applyMembership(log.state, { voters: [1], ...NOBODY }, { index: log.state.index + 1, term: 1 });
   log.ok({ type: "node.removed", nodeId: "n3" });
   t.match(log.state.nodes.get("n3"), { state: "removed", role: "none", peerId: 3, stateWhy: /removed by/ });
@@ -57,7 +57,7 @@ t.test("dead: only what is certain frees its VMs", (t) => {
   log.place("v", "n2");
   log.ok({ type: "node.suspect", nodeId: "n2", silentMs: 2_000 });
   t.match(log.refused({ ...dead, dead: false }), { kind: "precondition", reason: /does not answer/ });
-  t.match(log.refused(dead), { kind: "precondition", reason: "node n2 may still run v" });
+  t.match(log.refused(dead), { kind: "precondition", reason: "node n2 may still be running v" });
   const { generation } = log.state.vms.get("v")!;
   log.ok({ ...dead, proof: word });
   t.match(log.state.vms.get("v"), { claim: null, state: "recovering", failover: { proof: word }, generation });
@@ -73,9 +73,9 @@ t.test("the only disks of a VM are given up by word only, and then the VM can be
   log.create("v", { disks: [diskIn("local")] });
   const vm = log.state.vms.get("v")!;
   log.state.write({ table: "vms", key: "v", row: { ...vm, homeNodeId: "n2" } });
-  t.match(log.refused({ type: "node.remove", nodeId: "n2", dead: false, proof: null }), { reason: "node n2 has the only disks of v" });
+  t.match(log.refused({ type: "node.remove", nodeId: "n2", dead: false, proof: null }), { reason: "node n2 stores the local disks of v" });
   log.ok({ type: "node.suspect", nodeId: "n2", silentMs: 2_000 });
-  t.match(log.refused({ type: "node.remove", nodeId: "n2", dead: true, proof: null }), { reason: "node n2 has the only disks of v" });
+  t.match(log.refused({ type: "node.remove", nodeId: "n2", dead: true, proof: null }), { reason: "node n2 stores the local disks of v" });
   log.ok({ type: "node.remove", nodeId: "n2", dead: true, proof: word });
   log.ok({ type: "node.removed", nodeId: "n2" });
   log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null });
@@ -91,8 +91,8 @@ t.test("left out by a recover: what it runs is not known, so only a word lets it
   log.term = rebuild(log.state, command, { lastTerm: 7, nowMs: log.nowMs, actor: "user:root" }).position.term;
   const dead = { type: "node.remove", nodeId: "n2", dead: true, proof: null } as const;
   t.match(log.refused({ ...dead, dead: false }), { kind: "precondition", reason: /does not answer/ });
-  t.match(log.refused(dead), { kind: "precondition", reason: /left out in generation 2: it may run/ });
-  t.match(log.refused({ type: "node.removed", nodeId: "n3" }), { kind: "precondition", reason: /left out in generation 2/ });
+  t.match(log.refused(dead), { kind: "precondition", reason: /left out of generation 2 and may be running/ });
+  t.match(log.refused({ type: "node.removed", nodeId: "n3" }), { kind: "precondition", reason: /left out of generation 2/ });
   t.same(
     listExcludedNodes(log.state).map(({ id }) => id),
     ["n2", "n3"],
@@ -108,6 +108,6 @@ t.test("left out by a recover: what it runs is not known, so only a word lets it
 
 t.test("the last node stays", (t) => {
   const log = CommandLog.withNodes(1);
-  t.match(log.refused({ type: "node.remove", nodeId: "n1", dead: false, proof: null }), { reason: /the last one/ });
+  t.match(log.refused({ type: "node.remove", nodeId: "n1", dead: false, proof: null }), { reason: /the last node in the cluster/ });
   t.end();
 });

@@ -93,9 +93,9 @@ t.test("what is refused at once", async (t) => {
   log.hello("n2", { level: PROGRAM_LEVEL, pools: POOLS });
   log.create("guest", { disks: [{ ...diskIn("local"), source: volumeReference(log.volume("v")), clone: false }] }, "off");
   t.match(log.refused(to("shared")), { reason: /is in use by guest/ });
-  t.match(log.refused({ type: "vm.move-disks", vmId: "guest", pool: "shared" }), { reason: /no disk of its own/ });
+  t.match(log.refused({ type: "vm.move-disks", vmId: "guest", pool: "shared" }), { reason: /no disks of its own/ });
   log.ok(desire("start"));
-  t.match(log.refused(to("shared")), { reason: /is pending: its disks move only while it is off/ });
+  t.match(log.refused(to("shared")), { reason: /is pending; disks can only be moved while it is stopped/ });
 });
 
 t.test("the copy counts for the quota from the beginning, and the old file as long as it is in the trash", async (t) => {
@@ -119,8 +119,8 @@ t.test("meanwhile nothing starts, changes or deletes the VM, its copy or their p
     { type: "vm.replace-disks", vmId: "v", targets: ["vda"] },
   ];
   for (const command of others) t.match(log.refused(command), { reason: /are being moved to pool other/ }, command.type);
-  t.match(log.refused({ type: "pool.delete", name: "other" }), { reason: /move-disks of v\) is not finished/ });
-  t.match(log.refused({ type: "volume.delete", volumeId: log.head("v").uses![0]!.id }), { reason: /still being made/ });
+  t.match(log.refused({ type: "pool.delete", name: "other" }), { reason: /move-disks v\) has not finished/ });
+  t.match(log.refused({ type: "volume.delete", volumeId: log.head("v").uses![0]!.id }), { reason: /still being created/ });
 });
 
 t.test("after a failure or a cancel the VM is as before, even if its copies were whole", async (t) => {
@@ -155,7 +155,7 @@ t.test("the VM waits neither for a node that is gone nor for a pool that is brok
     log.send("v");
     end(log);
     t.same(volumes(log), ["other/vol-ID.raw deleting -", "shared/vol-ID.raw ready v"], how);
-    t.match(log.refused(to("other")), { reason: /still have the names/ });
+    t.match(log.refused(to("other")), { reason: /still using the names/ });
     log.ok(desire("start"));
     log.done(left, "remove-volume");
     t.same(volumes(log), ["shared/vol-ID.raw ready v"]);
@@ -168,7 +168,7 @@ t.test("no file of the VM gets the name of an old one, which the trash would del
   const { file } = log.volume("v");
   log.ok(to("shared"));
   copy(log, ["vda", "nvram"]);
-  t.match(log.refused(to("local")), { reason: `still have the names that it needs: local/${file}` });
+  t.match(log.refused(to("local")), { reason: `still using the names that it needs: local/${file}` });
   const deleteFile = (reference: string): void => {
     const volumeId = log.state.volumes.findByReference(reference)[0]!.id;
     log.ok({ type: "volume.delete", volumeId });
@@ -177,7 +177,7 @@ t.test("no file of the VM gets the name of an old one, which the trash would del
   const { definition } = log.vm("v");
   log.ok({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [] } });
   const again: Command = { type: "vm.change", vmId: "v", definition: { ...definition, disks: [diskIn("local")] } };
-  t.match(log.refused(again), { reason: /still have the names/ });
+  t.match(log.refused(again), { reason: /still using the names/ });
   deleteFile("local/vm-v-nvram.raw");
   log.ok(again);
 });

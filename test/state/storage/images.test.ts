@@ -125,7 +125,7 @@ t.test("a VM's disk becomes an image while the VM is off; the VM's next start an
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   log.place("v", "n1");
   log.done("v", "power-on");
-  t.match(log.refused(capture), { reason: /^v can write to volume shared\/vol-\S+ while it is copied/ });
+  t.match(log.refused(capture), { reason: /^v could write to volume shared\/vol-\S+ during the copy/ });
   log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
   log.done("v", "power-off");
 

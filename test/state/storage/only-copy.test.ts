@@ -73,7 +73,7 @@ t.test("a VM's disk is not deleted with it while another VM uses it as it is", a
   used(log, "v", { disks: [vda] });
   const reference = `shared/${log.volume("v").file}`;
   log.create("w", { disks: [inPlace(reference)] }, "off");
-  const refusal = { reason: `${reference}, a disk of vm v, is in use by w` };
+  const refusal = { reason: `${reference}, a disk of VM v, is in use by w` };
   t.match(log.refused({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null }), refusal);
   log.ok(toTrash("v"));
   t.match(log.refused({ type: "trash.purge", vmIds: ["v"], expired: false }), refusal);
@@ -121,7 +121,7 @@ t.test("a tenant's image does not get a name that VMs of other vdcs copy from", 
   log.create("v", { vdc: "thief", disks: [{ ...vda, source: "shared/image-gold" }] }, "off");
   log.ok({ type: "task.cancel", taskId: log.head("i1").id });
   const again = (vdc: string): Command => ({ type: "volume.import", volume: { ...IMAGE, id: "i2", vdc }, nodeId: "n1" });
-  t.match(log.refused(again("shop")), { reason: /VMs of another vdc name shared\/image-gold/ });
+  t.match(log.refused(again("shop")), { reason: /VMs in another vdc use shared\/image-gold/ });
   log.ok(again("default"));
 });
 

@@ -162,7 +162,7 @@ t.test("raising the level to 5 binds existing disks, and renames no file", async
   log.ok(setDisks(log, "on", [vda, vdb]));
   log.sent("on");
   const removed = log.state.volumes.get("off-vdb")!;
-  t.match(log.refused(create({ w: { disks: [diskOn(removed)] } })), { reason: /needs level 5/ });
+  t.match(log.refused(create({ w: { disks: [diskOn(removed)] } })), { reason: /requires feature level 5/ });
   t.notMatch(JSON.stringify([...log.state.rows()].filter(({ table }) => /vms|trash|volumes/.test(table))), /volumeId|lastVmId/);
   const files = (): string[] => [...log.state.volumes.values()].map(({ id, file }) => `${id} ${file}`).toSorted();
   const before = files();

@@ -41,7 +41,7 @@ t.test("an import makes a row, whose facts the node tells; its failure takes the
   t.match(log.state.volumes.get("vol"), { state: "making", sizeBytes: null, nodeId: null });
   t.match(log.state.tasks.get(taskIds[0] ?? ""), { object: { kind: "volume", name: "shared/base.raw" }, targetNodeId: "n2" });
   t.match(log.refused({ type: "volume.import", volume: { ...VOLUME, id: "other" }, nodeId: "n1" }), { kind: "exists" });
-  t.match(log.refused({ type: "volume.delete", volumeId: "vol" }), { reason: "volume shared/base.raw is still being made" });
+  t.match(log.refused({ type: "volume.delete", volumeId: "vol" }), { reason: "volume shared/base.raw is still being created" });
   made(log);
   t.match(log.state.volumes.get("vol"), { state: "ready", ...FACTS });
 
@@ -130,7 +130,7 @@ t.test("each disk of a VM has a row, from its creation to its deletion", async (
   t.match(rows(), [/planned/, /ready/], "taken back");
   log.create("w", { disks: [cdrom] }, "off");
   t.equal(rows().length, 2, "a file has one row, however many use it");
-  t.match(log.refused({ type: "volume.delete", volumeId: log.volume("v").id }), { reason: /^volume shared\/vol-\S+ is a disk of vm v/ });
+  t.match(log.refused({ type: "volume.delete", volumeId: log.volume("v").id }), { reason: /^volume shared\/vol-\S+ is a disk of VM v/ });
   log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null });
   if (log.state.vms.has("v")) log.done("v", "unconfigure");
   t.same(rows(), ["tools.iso null ready"], "w still has it");

@@ -91,8 +91,8 @@ t.test("steps that are told twice are there once", (t) => {
 t.test("a start, job by job", (t) => {
   let row = after(task("deploy"), PLACED);
   t.equal(states(row), "running: done, waiting, waiting");
-  t.match(refusalOf(row, sent("2")), /not to be sent now/, "power-on waits for configure");
-  t.match(refusalOf(row, sent("1", 2)), /1 is next/);
+  t.match(refusalOf(row, sent("2")), /cannot be sent now/, "power-on waits for configure");
+  t.match(refusalOf(row, sent("1", 2)), /expected attempt 1 /);
   row = after(row, sent("1"), ok("1"), sent("2"), ok("2"));
   t.equal(states(row), "done: done, done, done");
   t.match(refusalOf(row, ok("2")), /done already/);
@@ -113,7 +113,7 @@ t.test("a start whose disks are there goes on with power-on, and goes back as an
 t.test("a failure is undone in reverse, the failed job first", (t) => {
   let row = after(task("deploy"), PLACED, sent("1"), ok("1"), sent("2"), fails("2"));
   t.equal(states(row), "rolling-back: undo-waiting, undo-waiting, undo-waiting");
-  t.match(refusalOf(row, sent("1", 2, true)), /not to be undone now/, "configure is undone after power-on");
+  t.match(refusalOf(row, sent("1", 2, true)), /cannot be undone now/, "configure is undone after power-on");
   t.match(refusalOf(row, { kind: "released" }), /no claim to release now/);
   row = after(row, sent("2", 2, true), fails("2", 2));
   t.match(findJob(row, "2"), { state: "undo-waiting", error: BROKEN, retryAtMs: nowMs + 2_000 }, "an undo that fails is tried again");
@@ -129,7 +129,7 @@ t.test("what has no way back is tried again", (t) => {
   const row = after(task("force-shutdown"), sent("0"), fails("0"));
   t.equal(states(row), "running: waiting");
   t.equal(findJob(row, "0")?.retryAtMs, nowMs + 1_000);
-  t.match(refusalOf(row, CANCEL), /no way back/);
+  t.match(refusalOf(row, CANCEL), /can no longer be cancelled/);
   t.equal(states(after(row, sent("0", 2))), "running: sent");
   t.end();
 });
@@ -159,7 +159,7 @@ t.test("cancel", (t) => {
 
 t.test("what cannot be repeated", (t) => {
   const begun = after(task("restart"), sent("0"), { kind: "begun", path: "0", attempt: 1, run: "r1" });
-  t.match(refusalOf(begun, { kind: "begun", path: "0", attempt: 1, run: "r2" }), /begun already, by run r1/);
+  t.match(refusalOf(begun, { kind: "begun", path: "0", attempt: 1, run: "r2" }), /already started by run r1/);
   t.equal(states(after(begun, fails("0", 1, { ...BROKEN, code: "unknown" }))), "unknown: unknown");
   t.equal(states(after(begun, { kind: "claim-ended", again: true, error: BROKEN })), "unknown: unknown");
   t.equal(

@@ -41,8 +41,8 @@ t.test("a disk that the host caches would take too long", async (t) => {
   log.ok(pool("local", false));
   t.equal(why("shared", { cache: "default" }), null);
   t.equal(why("shared", { cache: "none" }), null);
-  t.match(why("shared", { cache: "writeback" }), /the host caches its disk vda/);
-  t.match(why("local", { cache: "default" }), /the host caches its disk vda/);
+  t.match(why("shared", { cache: "writeback" }), /its disk vda uses the host's cache/);
+  t.match(why("local", { cache: "default" }), /its disk vda uses the host's cache/);
   t.equal(why("local", { cache: "none" }), null);
 });
 
@@ -54,9 +54,9 @@ t.test("a pause stands in the VM's history, once", async (t) => {
   log.report("v", { kind: "running", pause });
   log.report("v", { kind: "running", pause });
   const told = log.events.filter(({ kind }) => kind === "vm.frozen");
-  t.match(told, [{ subjectId: "v", message: /stood still for 21s, as n1 had no quorum; its clock/ }]);
+  t.match(told, [{ subjectId: "v", message: /frozen for 21s while n1 had no quorum; the guest's clock/ }]);
   t.equal(told.length, 1);
-  t.match(log.vm("v").history.at(-1), { state: "running", why: /stood still for 21s/ });
+  t.match(log.vm("v").history.at(-1), { state: "running", why: /frozen for 21s/ });
   t.equal(log.vm("v").state, "running");
 
   log.report("v", { kind: "paused", signal: true });

@@ -69,8 +69,8 @@ t.test("given up first: a late hand-over is void, and the source goes on", (t) =
     log.ok(migrate("n2"));
     log.ok(word, { origin: word.type === "vm.report" ? word.nodeId : "n1" });
     t.match(log.vm("v"), { state: "migrating", claim: { nodeId: "n1" }, migration: { phase: "aborting" } });
-    t.match(log.refused(...handedOver), { reason: /given up before/ });
-    t.match(log.refused(migrate("n3")), { reason: /not gone yet/ });
+    t.match(log.refused(...handedOver), { reason: /already aborted/ });
+    t.match(log.refused(migrate("n3")), { reason: /to clean up an aborted migration/ });
     log.report("v", { kind: "running" });
     t.match(log.vm("v"), { state: "running", claim: { nodeId: "n1", generation: FIRST } });
     t.same(claims(log), { n1: ["v"], n2: ["v"] }, "the target has not said that nothing is left");
@@ -79,7 +79,7 @@ t.test("given up first: a late hand-over is void, and the source goes on", (t) =
     t.same(claims(log), { n1: ["v"] });
     log.ok(migrate("n2"));
     t.equal(log.vm("v").migration?.claim.generation, FIRST + 2, "a generation is never given twice");
-    t.match(log.refused(...handedOver), { reason: /given up before/ }, "nor does the old word count for the new one");
+    t.match(log.refused(...handedOver), { reason: /already aborted/ }, "nor does the old word count for the new one");
   }
   t.end();
 });
@@ -224,7 +224,7 @@ t.test("what the user wants comes first, and the guest's own end, too", (t) => {
 t.test("what stands in the way is named before anything begins", (t) => {
   const log = cluster();
   t.match(log.refused(migrate("n9")), { kind: "not-found" });
-  t.match(log.refused(migrate("n2", FIRST + 5)), { reason: /placed anew/ });
+  t.match(log.refused(migrate("n2", FIRST + 5)), { reason: /was rescheduled/ });
   log.ok({ type: "node.enable", nodeId: "n2", enabled: false });
   t.match(log.refused(migrate("n2")), { reason: /n2: is disabled/ });
   log.create("idle", {}, "off");
@@ -237,7 +237,7 @@ t.test("what stands in the way is named before anything begins", (t) => {
   other.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
   other.running("v", "n1");
   other.hello("n2", { actions: ["migrate"], level: PROGRAM_LEVEL, hardwareAccelerated: false });
-  t.match(other.refused(migrate("n2")), { reason: /n2 emulates them, n1 runs guests on the processor/ });
+  t.match(other.refused(migrate("n2")), { reason: /n2 uses emulation, but n1 uses hardware virtualization/ });
   t.end();
 });
 
@@ -268,7 +268,7 @@ t.test("its task: sent with the row, handed over, done when the target is heard 
     t.same(listDispatchedJobs(log.state, "n1").size, 0, "no agent is sent it");
     const { id, jobs } = task(log) as Task;
     const answer = { taskId: id, path: "0", attempt: 1, nodeId: "n1", generation: jobs[0]?.generation ?? 0, steps: [] };
-    t.match(log.refused({ type: "task.answer", ...answer, outcome: { ok: true } }, { origin: "n1" }), { reason: /nobody's to answer/ });
+    t.match(log.refused({ type: "task.answer", ...answer, outcome: { ok: true } }, { origin: "n1" }), { reason: /not run by a node/ });
     log.report("v", { kind: "running" });
     t.match(task(log), { state: "running" }, "the source runs it all the time");
     log.ok(...handedOver);
@@ -276,7 +276,7 @@ t.test("its task: sent with the row, handed over, done when the target is heard 
       state: "running",
       jobs: [{ nodeId: "n2", generation: FIRST + 1, steps: [{ name: "handed over", detail: /by n1 to n2/ }] }],
     });
-    t.match(log.refused({ type: "task.cancel", taskId: id }), { reason: /no way back/ });
+    t.match(log.refused({ type: "task.cancel", taskId: id }), { reason: /can no longer be cancelled/ });
     log.ok({ type: "vm.migrate-abort", vmId: "v", why: "" });
     if (seen === "paused") log.suspect("n2");
     log.report("v", { kind: seen });
@@ -307,7 +307,7 @@ t.test("its task fails with the reason, or is cancelled: at once, whatever the t
     log.ok(migrate("n2"));
     end(log);
     t.match(task(log), { ...expected, jobs: [{ state: "failed", slot: null }] }, name);
-    if (/word|gone/.test(name)) t.match(task(log)?.error, { code: "not-migrated", message: "not migrated to n2: cut" }, name);
+    if (/word|gone/.test(name)) t.match(task(log)?.error, { code: "not-migrated", message: "migration to n2 aborted: cut" }, name);
     if (/migrate|cancel|word/.test(name)) t.equal(log.vm("v").migration?.phase, "aborting", name);
     if (name === "delete" || name === "force-shutdown") t.equal(log.sent("v"), "power-off", name);
     t.notOk(log.state.tasksByNode.get("n1")?.has(task(log)?.id ?? ""), name);

@@ -166,7 +166,7 @@ t.test("failures: back-off doubles up to a minute, then the VM is given up", (t)
   }
   // At once, then 1 s × 2^(n−2), at most 60 s; the tenth failure is the last.
   t.same(waits.slice(0, 9), [-waits[0]! === 0 ? 0 : waits[0], 1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000]);
-  t.match(log.vm("v"), { state: "failed", claim: null, desired: { power: "off" }, failures: 10, reason: /given up after 10 failures/ });
+  t.match(log.vm("v"), { state: "failed", claim: null, desired: { power: "off" }, failures: 10, reason: /gave up after 10 failures/ });
 
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   t.match(log.vm("v"), { state: "pending", failures: 0, retryAtMs: 0 }, "a start forgets them");

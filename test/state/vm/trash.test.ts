@@ -36,7 +36,7 @@ t.test("a deleted VM is ended, and its disks stay; it comes back as it was", asy
   t.notOk(log.state.tasksByObject.has("v"), "nobody deletes its disks");
   t.match([...log.state.tasks.values()].at(-1), { action: "delete", state: "done", vmHistory: Array });
   t.match(log.volume("v"), { vmId: "v" });
-  t.match(log.refused({ type: "pool.delete", name: "shared" }), { reason: "the disks of vm v are in the trash there" });
+  t.match(log.refused({ type: "pool.delete", name: "shared" }), { reason: "the pool holds the disks of VM v, which is in the trash" });
   log.ok(back);
   t.match(log.vm("v"), {
     state: "stopped",
@@ -142,5 +142,5 @@ t.test("name or address taken meanwhile: it says what to do", async (t) => {
 
   const rival = trashed();
   rival.create("w", { nics: [{ bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" }] });
-  t.match(rival.refused(back), { reason: "w has its MAC address by now" });
+  t.match(rival.refused(back), { reason: "its MAC address is now used by w" });
 });

@@ -38,7 +38,7 @@ t.test("restart: always: a guest that powers off soon after each start waits lon
 
   log.nowMs += 5_000;
   log.report("v", { kind: "gone", cause: "shutdown", detail: "" });
-  t.match(log.vm("v"), { state: "pending", reason: "the guest shut down, 3 times in a row soon after its start" });
+  t.match(log.vm("v"), { state: "pending", reason: "the guest shut down shortly after starting (3 times in a row)" });
   log.ok({ type: "vm.desire", vmId: "v", action: "shutdown", nodeId: null });
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   t.match(log.vm("v"), { state: "pending", retryAtMs: 0, endedSoon: undefined }, "a start by hand waits for nothing");

@@ -33,7 +33,7 @@ t.test("a VM that is off is changed at once", async (t) => {
   const log = cluster();
   log.create("v", {}, "off");
   log.ok(to(log, "v", { memoryMib: 2_048, name: "web", disks: [{ ...diskIn("local"), sizeBytes: GIB }] }));
-  t.match(log.vm("v"), { definition: { memoryMib: 2_048, name: "web" }, underHa: false, warnings: [/local to a node/] });
+  t.match(log.vm("v"), { definition: { memoryMib: 2_048, name: "web" }, underHa: false, warnings: [/local to one node/] });
   t.notOk("nextDefinition" in log.vm("v"));
   t.equal(log.state.vmIdByName.get("web"), "v");
   t.match(log.volume("v"), { state: "planned", pool: "local", vmId: "v" });
@@ -119,7 +119,7 @@ t.test("of two who change a VM, the second is told", async (t) => {
   const { revision } = log.vm("v");
   const second = to(log, "v", { cpus: 3 }, revision);
   log.ok(to(log, "v", { memoryMib: 2_048 }, revision));
-  t.match(log.refused(second), { kind: "conflict", reason: /^somebody else has changed vm v since you looked at it/ });
+  t.match(log.refused(second), { kind: "conflict", reason: /^VM v was changed by someone else since you loaded it/ });
   const seen = log.vm("v").revision;
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   log.ok(to(log, "v", { cpus: 3 }, seen));
@@ -157,7 +157,7 @@ t.test("a running VM gets and loses disks, and what was removed is kept in the t
   const log = cluster();
   log.running("v", "n1", { disks: [disk, iso] });
   t.match(log.refused(to(log, "v", { disks: [{ ...disk, source: "shared/x.raw" }] })), {
-    violations: [{ field: "disks[0]", message: /^vda exists already/ }],
+    violations: [{ field: "disks[0]", message: /^vda already exists/ }],
   });
   const more = { ...disk, target: "vdb" };
   const other = { ...iso, source: "shared/b.iso" };
@@ -200,7 +200,7 @@ t.test("the settings of a VM's firmware stay where they are", (t) => {
   log.running("v", "n1", { disks: [disk], firmware: "uefi" });
   const more = { ...diskIn("local"), target: "vdb" };
   for (const disks of [[more, disk], [more]])
-    t.match(log.refused(to(log, "v", { disks })), { violations: [{ field: "disks", message: /firmware or TPM lie in pool shared/ }] });
+    t.match(log.refused(to(log, "v", { disks })), { violations: [{ field: "disks", message: /firmware or TPM state is stored in pool shared/ }] });
   log.ok(to(log, "v", { disks: [disk, more] }));
   t.end();
 });
@@ -210,7 +210,7 @@ t.test("a running VM that gets a disk of its node says so, and waits for this no
   log.running("v", "n1", { disks: [disk] });
   log.ok(to(log, "v", { disks: [disk, { ...diskIn("local"), target: "vdb" }] }));
   plug(log, "v");
-  t.match(log.vm("v"), { underHa: true, warnings: [/pool local is local to a node/] });
+  t.match(log.vm("v"), { underHa: true, warnings: [/pool local is local to one node/] });
   log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
   log.done("v", "power-off");
   t.match(log.vm("v"), { underHa: false, homeNodeId: "n1" });
@@ -283,11 +283,11 @@ t.test("a change is refused where the VM could not start again, where a name is 
   log.create("w", {}, "off");
   t.match(log.refused(to(log, "v", { memoryMib: 10_000_000 })), {
     kind: "precondition",
-    reason: /^no node could start vm v after this change: n1: needs 10000000 MiB/,
+    reason: /^no node could start VM v after this change: n1: not enough memory \(needs 9\.5 TiB/,
   });
   t.match(log.refused(to(log, "v", { name: "w" })), { kind: "exists", name: "w" });
   t.match(log.refused(to(log, "v", { vdc: "shop" })), {
-    violations: [{ field: "vdc", message: "expected default: a VM stays in its vdc" }],
+    violations: [{ field: "vdc", message: "a VM cannot be moved to another vdc; this one is in default" }],
   });
   log.ok({ type: "vdc.create", name: "shop", quota: { cpus: 3 } });
   log.running("x", "n1", { vdc: "shop", cpus: 1 });

@@ -370,7 +370,7 @@ t.test("deleting: by the home's agent, or by another that reaches the pools when
   const waiting = CommandLog.withNodes(1);
   waiting.create("w");
   waiting.ok({ ...remove, vmId: "w" } as Command);
-  t.match(waiting.state.tasks.get("t2")?.vmHistory, [{ state: "pending" }, { state: "deleted", why: /^delete by / }], "on the spot");
+  t.match(waiting.state.tasks.get("t2")?.vmHistory, [{ state: "pending" }, { state: "deleted", why: /^delete requested by / }], "on the spot");
 
   const local = start("local");
   local.ok(remove);
@@ -393,7 +393,7 @@ t.test("a protected VM cannot be deleted, nor one that has changed since it was 
   log.ok({ ...remove, action: "force-shutdown" });
   log.ok(protect(false));
   t.notOk("protected" in log.vm("v").definition, "the row is what it was before");
-  t.match(log.refused({ ...remove, revision }), { kind: "conflict", reason: /^vm v has changed since it was looked at/ });
+  t.match(log.refused({ ...remove, revision }), { kind: "conflict", reason: /^VM v has changed since you loaded it/ });
   log.ok({ ...remove, revision: log.vm("v").revision });
   t.match(log.refused(protect(true)), { reason: "vm v is being deleted" });
   t.same(log.replayed(), log.state);
@@ -481,7 +481,7 @@ t.test("all definitions together have a limit, which a deleted VM gives back", (
   });
   t.match(refused, {
     kind: "exhausted",
-    reason: /^the definitions of all VMs take 30.00MiB, and these 5.00MiB more; at most 32MiB are kept$/,
+    reason: /^VM definitions would exceed the cluster's limit of 32 MiB \(5\.0 MiB requested, 30\.0 MiB used\)$/,
   });
   log.state.write({ table: "vms", key: "v1", row: null });
   log.create("v7", { labels }, "off");

@@ -284,6 +284,6 @@ export function startFakeAgents(
 }
 
 function stepsOf({ name }: Job, atMs: number): { atMs: number; name: string; detail: string }[] {
-  if (name === "configure") return [{ atMs, name: "disk made", detail: "images" }];
-  return name === "power-on" ? [{ atMs, name: "CPUs resumed", detail: "" }] : [];
+  if (name === "configure") return [{ atMs, name: "disk created", detail: "images" }];
+  return name === "power-on" ? [{ atMs, name: "vCPUs resumed", detail: "" }] : [];
 }
