@@ -54,6 +54,12 @@ export function formatMib(mib: number): string {
   return formatBytes(mib * 2 ** 20);
 }
 
+/** Formats two sizes that a message compares. They are exact if rounding would make them look equal. */
+export function formatMibPair(a: number, b: number): [string, string] {
+  const looksEqual = formatMib(a).replace(".0", "") === formatMib(b).replace(".0", "");
+  return looksEqual && a !== b ? [`${a} MiB`, `${b} MiB`] : [formatMib(a), formatMib(b)];
+}
+
 /** A VM's generation for people: the cluster's generation, a dot, and the count of its placements. */
 export function formatGeneration(generation: number): string {
   const per = 2 ** 32;

@@ -268,7 +268,7 @@ class Simulation {
     const blocked = steps.map(({ vm, reasons }) => ({ vmId: vm.id, name: vm.definition.name, reasons }));
     this.#apply({ type: "node.drain-report", nodeId: node.id, done: blocked.length === 0, blocked, restarting: [] });
     for (const { name, reasons } of blocked) this.#notes.push(`${name} cannot be migrated: ${reasons.join("; ")}`);
-    if (blocked.length > 0) this.#notes.push(`${node.name}: ${blocked.length} of ${formatCount(size, "VM")} cannot be migrated`);
+    if (blocked.length > 0) this.#notes.push(`${node.name}: ${formatCount(blocked.length, "VM")} out of ${size} cannot be migrated`);
   }
 
   /** The whole of a live migration: the leader's command, then the word of each of the two agents. @returns false if it was refused. */

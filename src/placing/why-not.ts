@@ -392,7 +392,7 @@ function capacityChanges(state: State, vm: Vm, node: Node, refusal: Rejection, p
   if (refusal.code === "memory" && freeMib >= 1)
     found.push({
       kind: "shrink",
-      text: `reduce the VM's memory by ${formatMib(short.memoryMib)}, to ${formatMib(freeMib)}`,
+      text: `reduce the VM's memory by ${formatMib(short.memoryMib)}, to ${freeMib} MiB`,
       remedy: remedy("vm set", [definition.name], { memory: `${freeMib}MiB` }),
       edit: vmEdit(vm.id, (row) => ({ ...row, definition: { ...row.definition, memoryMib: freeMib } })),
       memoryMib: short.memoryMib,

@@ -1,5 +1,4 @@
 /** Shows the pools of slots to people: which jobs hold slots, which ones wait and in what order, and for about how long. Pure. */
-import { formatCount } from "../base/text/plural.ts";
 import { parseLimitKey } from "../model/task/limit-settings.ts";
 import { computeConnection, findJobConnection, isSlotFree, getSlotPool, getJobSlot, type Connection } from "../model/task/limits.ts";
 import { JOBS } from "../model/task/definitions.ts";
@@ -125,7 +124,7 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
       pool,
       place,
       expectedMs,
-      why: free ? "a slot is free, so it is about to start" : `${pool.holders.length} of ${formatCount(pool.limit, "slot")} in use`,
+      why: free ? "a slot is free, so it is about to start" : `no slot is free (${pool.holders.length} of ${pool.limit} in use)`,
     };
   });
 }

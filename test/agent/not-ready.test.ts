@@ -161,5 +161,5 @@ t.test("a host that shuts down is given nothing to start, and its VMs were not t
   await driver.end({ vmId: ID, generation }, "host", "its hypervisor process was told to end");
   t.match(await node("not-ready"), { stateWhy: "the host is shutting down" });
   await reaches(ID, "recovering");
-  t.match(store.view().vms.get(ID), { desired: { power: "on" }, reason: "ended by its host: its hypervisor process was told to end" });
+  t.match(store.view().vms.get(ID), { desired: { power: "on" }, reason: "terminated by its host: its hypervisor process was told to end" });
 });

@@ -84,7 +84,7 @@ t.test("followers take VMs and the place of a dead voter", async (t) => {
   );
   // Root on a node that does not vote is nobody's proof of an administrator; who has a context is, from there too.
   const refused = await n6.roost("settings", "set", "bench.enabled", "true");
-  t.match(refused, { code: 4, err: /n6 does not vote.*\n.*n1 \(/s });
+  t.match(refused, { code: 4, err: /n6 is not a voter.*\n.*n1 \(/s });
   const context = join(hosts.root, "ann.yaml");
   await n1.must("context", "issue", "--user", "ann", "--out", context);
   await n6.must("--context", context, "settings", "set", "bench.enabled", "true");

@@ -57,7 +57,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const fence = await device.open(PASSWORD);
     device.set("on", "dies-early");
     await t.rejects(fence.off(never), RoostError);
-    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /says on; the order:/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /still reports power on; the power-off command failed:/);
     device.set("on", "dies-late");
     t.ok((await powerOff([{ fence, timeoutMs: 5_000 }], anyway)).off);
   });

@@ -46,8 +46,8 @@ t.test("only Off is off, and only of the system that is meant", async (t) => {
     t.equal(await open().status(never), "on", power);
   }
   bmc.state.systems = ["left", "right"];
-  await t.rejects(open().status(never), /has left, right/);
-  await t.rejects(open("middle").status(never), /has left, right/);
+  await t.rejects(open().status(never), /has these systems: left, right/);
+  await t.rejects(open("middle").status(never), /has these systems: left, right/);
   await open("right").off(never);
   t.equal(bmc.asked.at(-1), "POST /redfish/v1/Systems/right/Actions/ComputerSystem.Reset");
 });

@@ -46,9 +46,9 @@ function setUp(options: { guardian?: string | null; silentMs?: number; mode?: "n
 
 t.test("needed: only for what time does not free", (t) => {
   t.strictSame(setUp().plan(), [], "a guardian: expiry does it");
-  t.match(setUp({ kept: true }).plan(), [{ kind: "begin", nodeId: "n3", why: /^silent for 5000 ms, kept wait/ }]);
-  t.match(setUp({ guardian: null }).plan(), [{ kind: "begin", why: /, ha wait/ }]);
-  t.match(setUp({ mode: "first" }).plan(), [{ kind: "begin", why: /, ha wait/ }]);
+  t.match(setUp({ kept: true }).plan(), [{ kind: "begin", nodeId: "n3", why: /^no heartbeat for 5s, .* before kept can fail over/ }]);
+  t.match(setUp({ guardian: null }).plan(), [{ kind: "begin", why: /before ha can fail over/ }]);
+  t.match(setUp({ mode: "first" }).plan(), [{ kind: "begin", why: /before ha can fail over/ }]);
   t.strictSame(setUp({ mode: "never", kept: true, guardian: null }).plan(), []);
   const plain = CommandLog.withNodes(3, { guardian: null });
   plain.running("plain", "n3", { ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
@@ -94,9 +94,9 @@ t.test("who: the leader first, then the others, never the node itself; each once
   // One device of 10 s: 2 × 10 s + 15 s.
   attempt({ tried: ["n2", "n1"], tries: 2, current: { number: 2, executorId: "n1", term: 1 } });
   t.strictSame(plan(35_000), []);
-  t.match(plan(35_001), [{ kind: "try", executorId: "n2", newRound: true, gaveUp: /within 35000 ms/ }]);
+  t.match(plan(35_001), [{ kind: "try", executorId: "n2", newRound: true, gaveUp: /within 35s/ }]);
   log.suspect("n1");
-  t.match(plan(0), [{ kind: "try", executorId: "n2", newRound: true, gaveUp: "does not answer" }]);
+  t.match(plan(0), [{ kind: "try", executorId: "n2", newRound: true, gaveUp: /stopped responding/ }]);
   t.end();
 });
 

@@ -223,7 +223,7 @@ t.test("five nodes, two survive: the one with more goes on, the other follows it
     return false;
   });
   t.match(said.err, /n5 has a newer log \(index \d+ in term \d+; this node has index \d+/);
-  t.match(said.err, /run it on n5/);
+  t.match(said.err, /run the recovery on n5/);
   await n5.kill();
 
   await t.test("who lives and cannot be asked is not taken for dead", async (t) => {

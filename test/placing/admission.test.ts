@@ -58,7 +58,7 @@ t.test("another node is taken where one would break it", async (t) => {
   await create("d", { memoryMib: 2_048, ha });
   await run();
   t.match(vm("d").pendingReasons, [
-    { code: "memory", nodes: 1, detail: "n1: needs 2048 MiB, 1024 MiB free of 8192" },
+    { code: "memory", nodes: 1, detail: "n1: not enough memory (needs 2 GiB, 1 GiB free of 8 GiB)" },
     {
       code: "ha-reserve",
       nodes: 1,

@@ -73,7 +73,7 @@ t.test("a VM whose hypervisor does not answer is blocked, with the way out", asy
   });
   await drain();
   await leader().run(1);
-  t.match(node().drain?.blocked, [{ name: "v0", reasons: [/^libvirtd does not answer: .*roost node fence n1 --confirmed/] }]);
+  t.match(node().drain?.blocked, [{ name: "v0", reasons: [/^libvirtd does not answer, so .*roost node fence n1 --confirmed/] }]);
 });
 
 t.test("so many at once, whoever leads, until nothing is left", async (t) => {

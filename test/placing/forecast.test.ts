@@ -65,14 +65,14 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
   await hello("n2", { memoryMib: 512 });
   state.write({ table: "nodes", key: "n2", row: { ...state.nodes.get("n2")!, role: "voter" } });
   t.same(why(), [
-    "a waits: no room",
+    "a waits: not enough capacity",
     "b stays-down: HA is disabled for it",
     "c waits: on-quorum-loss is set to keep, so failover requires power fencing or an operator's confirmation",
   ]);
   t.match(forecastFailure(state, ["n1"], about), {
     leader: true,
     quorum: true,
-    fates: [{ reasons: [{ detail: /n2: needs 1024 MiB, 512 MiB free of 512/ }] }],
+    fates: [{ reasons: [{ detail: /n2: not enough memory \(needs 1 GiB, 512 MiB free of 512 MiB/ }] }],
   });
   await hello("n1", { guardian: null });
   t.match(why()[0], /^a waits: its node has no guardian/);

@@ -24,7 +24,7 @@ t.test("a VM that fits nowhere: its reasons are written once, it blocks nobody, 
   await create("small");
   await run();
   t.equal(vm("small").claim?.nodeId, "n1", "behind one that does not fit");
-  t.match(vm("big"), { state: "pending", pendingReasons: [{ code: "memory", nodes: 1, detail: /^n1: needs 8192 MiB/ }] });
+  t.match(vm("big"), { state: "pending", pendingReasons: [{ code: "memory", nodes: 1, detail: /^n1: not enough memory \(needs 8 GiB/ }] });
   // small's claim changed what is free, which the reasons say; after that they say the same.
   await run();
   const written = plans.length;

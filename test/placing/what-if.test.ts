@@ -45,7 +45,7 @@ t.test("what the statements do, one after the other", async (t) => {
       ["drain n2", ["web-1 n2>n3"]],
     ],
   );
-  t.match(json.steps[2]?.notes, [/^big cannot be migrated: .*n3: not enough memory \(needs 3 GiB/, "n2: 1 of 2 VMs cannot be migrated"]);
+  t.match(json.steps[2]?.notes, [/^big cannot be migrated: .*n3: not enough memory \(needs 3 GiB/, "n2: 1 VM out of 2 cannot be migrated"]);
   t.match(json.stranded, [{ vmName: "lone", state: "unknown", underHa: false, from: "n1" }]);
   t.same(json.ha, { failed: 2, recovered: 2 });
   t.match(
@@ -108,7 +108,7 @@ t.test("each statement", async (t) => {
   t.same(moves("disable n3; add 1 db; enable n3"), ["db-1 ->n3"]);
   t.same(moves("set scheduler.memoryRatio 2; disable n3; add 1 db"), ["db-1 ->n2"], "by balance");
   // big cannot join db on n1 while both must be apart.
-  t.match(moves("set scheduler.memoryRatio 4; disable n3; drain n2"), [/^big stays/, /1 of 1/]);
+  t.match(moves("set scheduler.memoryRatio 4; disable n3; drain n2"), [/^big cannot be migrated/, /1 VM out of 1/]);
   t.same(moves("set scheduler.memoryRatio 4; disable policy apart; disable n3; drain n2"), ["big n2>n1"]);
 });
 
@@ -124,10 +124,10 @@ node n3 cpus=8 memory=1024
       ...notes,
     ]);
   t.same(drain("vm small cpus=1 memory=512 node=n1"), ["small n1>n3"], "n2 has more room, but it emulates guests");
-  t.match(drain("vm large cpus=1 memory=2048 node=n1"), [/^large stays: .*n2 emulates them, n1 runs/, /1 of 1/]);
-  t.match(drain("vm own cpus=1 memory=512 node=n1 localPools=default"), [/^own stays: .*local to its node/, /1 of 1/]);
+  t.match(drain("vm large cpus=1 memory=2048 node=n1"), [/^large cannot be migrated: .*n2 uses emulation, but n1 uses hardware/, /1 VM out of 1/]);
+  t.match(drain("vm own cpus=1 memory=512 node=n1 localPools=default"), [/^own cannot be migrated: .*local to its node/, /1 VM out of 1/]);
   const full = "vm big cpus=1 memory=3072 node=n1\nvm grown cpus=1 memory=512 node=n1";
-  t.match(drain(full, "resize grown memory=2GiB"), [/^grown stays: .*n2 emulates them/], "it does not fit on n1 any more");
+  t.match(drain(full, "resize grown memory=2GiB"), [/^grown cannot be migrated: .*n2 uses emulation/], "it does not fit on n1 any more");
   const arriving = drain("vm one cpus=1 memory=512 node=n3", "disable n1; disable n2; add 1 one; enable n1; drain n3");
   t.same(arriving, ["one-1 ->n3", "one n3>n1", "one-1 n3>n1"], "a VM that has just been placed is waited for");
 });
@@ -163,7 +163,7 @@ t.test("errors say where", async (t) => {
   );
   t.same(
     faults(() => runWhatIf(CLUSTER, "drain n2; fail n9")),
-    ['column 11: "fail n9": there is no node n9', "did you mean n1?"],
+    ['column 11: "fail n9": node "n9" not found', "did you mean n1?"],
   );
   t.match(
     faults(() => runWhatIf(CLUSTER, " set scheduler.cpuRato 1")),

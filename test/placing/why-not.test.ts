@@ -25,18 +25,18 @@ t.test("by example", async (t) => {
     ]);
   // 1024 MiB: n1 has 512 free and b (512) could go to n2 (512 free); n2 has 512 free and c cannot go anywhere.
   t.same(why("x cpus=1 memory=1024", "all"), [
-    ["n3", false, true, ["end the maintenance of n3"]],
-    ["n1", false, true, ["move b (512 MiB, 1 vCPUs) from n1 to n2"]],
-    ["n2", false, true, ["stop c (3584 MiB, 1 vCPUs) on n2"]],
+    ["n3", false, true, ["take n3 out of maintenance"]],
+    ["n1", false, true, ["migrate b (512 MiB, 1 vCPU) from n1 to n2"]],
+    ["n2", false, true, ["stop c (3.5 GiB, 1 vCPU) on n2"]],
     ["n4", false, false, []],
   ]);
   t.same(why("x cpus=1 memory=512", "n2"), [["n2", true, true, []]]);
   t.same(why("x cpus=1 memory=4096 bridges=br9 requestedNode=n1", "n2"), [
     ["n2", false, true, ["request n2, or no specific node", "set up bridge br9 on n2", "stop c (3.5 GiB, 1 vCPU) on n2"]],
   ]);
-  t.same(why("x cpus=1 memory=64 requirements=\"label.disk = 'ssd' & cpus > 2\"", "n1"), [["n1", false, true, ["label n1 disk=ssd"]]]);
+  t.same(why("x cpus=1 memory=64 requirements=\"label.disk = 'ssd' & cpus > 2\"", "n1"), [["n1", false, true, ["add the label disk=ssd to n1"]]]);
   t.same(why('x cpus=1 memory=64 requirements="cpus > 8"', "n1"), [
-    ["n1", false, true, ["change the VM's requirements: cpus > 8 does not hold"]],
+    ["n1", false, true, ["change the VM's requirements (requirement cpus > 8 is not met)"]],
   ]);
   t.same(why("x", "n1", `${CLUSTER}vm x cpus=1 memory=64\npolicy apart vms=x,a rule=must place=different-nodes\n`), [
     ["n1", false, true, ["disable policy apart: must be on different nodes"]],
@@ -89,7 +89,7 @@ t.test("two at once where one is not enough, and what else would do", async (t) 
   const [two] = runSchedulerExplain(full, "vm x cpus=1 memory=600\n", "x", "n1").json.whyNot;
   t.same(
     two?.changes.map(({ text }) => text),
-    ["move a (300 MiB, 1 vCPUs) from n1 to n2", "move b (300 MiB, 1 vCPUs) from n1 to n2"],
+    ["migrate a (300 MiB, 1 vCPU) from n1 to n2", "migrate b (300 MiB, 1 vCPU) from n1 to n2"],
   );
   t.same(
     two?.alternatives.map((set) => set.map(({ kind }) => kind)),

@@ -79,7 +79,7 @@ t.test("what is given away is not shared", async (t) => {
   const view = testView([node], [owner, ...others], [], { "scheduler.cpuRatio": 2 });
   const found = planPlacements(view, { vms: ["a", "b", "c", "d", "e"], mode: "one-by-one", kind: "start", scoring: null }, "s");
   t.equal(found.placements.length, 4);
-  t.match(found.rejections[0]?.reasons[0], { code: "cpus", detail: "n1: needs 1 vCPUs, 0 free of 6" });
+  t.match(found.rejections[0]?.reasons[0], { code: "cpus", detail: "n1: not enough vCPUs (needs 1, 0 free of 6)" });
 });
 
 t.test("never two VMs on one CPU, whoever planned", async (t) => {

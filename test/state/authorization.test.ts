@@ -29,7 +29,7 @@ t.test("a node that does not vote acts for nobody, whoever it says has asked", (
     for (const actor of ["user:alice", "node:n2", "leader"])
       t.match(
         log.refused(command, { origin: "n2", actor }),
-        { kind: "precondition", reason: /node n2 does not vote/, elsewhere: true },
+        { kind: "precondition", reason: /node n2 is not a voter/, elsewhere: true },
         command.type,
       );
   log.ok(USERS[0]!, { origin: "n1", actor: "user:alice" });

@@ -129,7 +129,7 @@ t.test("node.join, its confirmation, its undoing", (t) => {
   });
   const unknown = log.refused(join("none", joining("n3")));
   t.same(unknown, log.refused(join("t", joining("n3"), "wrong")), "unknown and wrong look the same from outside");
-  t.match(unknown, { kind: "denied", reason: /not known/ });
+  t.match(unknown, { kind: "denied", reason: /not valid for this cluster/ });
 
   log.ok(join("t", joining("n3")));
   t.match(log.refused(join("t", joining("n4"))), { kind: "denied", reason: /has already been used/ });
@@ -138,7 +138,7 @@ t.test("node.join, its confirmation, its undoing", (t) => {
   t.equal(log.state.nodes.get("n2")?.role, "follower");
   t.same(log.ok({ type: "node.join-confirm", nodeId: "n2" }), { ids: ["n2"], peerId: 2 }, "again");
   t.match(log.refused({ type: "node.join-confirm", nodeId: "none" }), { kind: "not-found" });
-  t.match(log.refused({ type: "node.join-abort", nodeId: "n2" }), { kind: "precondition", reason: /has joined/ });
+  t.match(log.refused({ type: "node.join-abort", nodeId: "n2" }), { kind: "precondition", reason: /has already joined/ });
 
   log.ok({ type: "node.join-abort", nodeId: "n3" });
   t.notOk(log.state.nodes.has("n3"));
@@ -406,10 +406,10 @@ t.test("node.readdress: by the node itself, to where no other is", (t) => {
   t.match(log.refused(to("n2", "n1"), { origin: "n2" }), { kind: "precondition", reason: "n1:2 is already used by node n1" });
   log.ok(to("n2", "m2"), { origin: "n2" });
   t.match(log.state.nodes.get("n2"), { apiAddress: "m2:1", peerAddress: "m2:2" });
-  t.match(log.events.at(-1), { kind: "node.edited", message: "address n2:1 → m2:1, by user:ann" });
+  t.match(log.events.at(-1), { kind: "node.edited", message: "address changed from n2:1 to m2:1 by user:ann" });
   // One that was moved while it was stopped says so with its hello.
   const { info, parkRevision } = log.state.nodes.get("n2")!;
   log.ok({ type: "node.hello", nodeId: "n2", info: info!, parkRevision, apiAddress: "k2:1", peerAddress: "k2:2" }, { origin: "n2" });
-  t.match(log.events.at(-1), { kind: "node.edited", message: "address m2:1 → k2:1" });
+  t.match(log.events.at(-1), { kind: "node.edited", message: "address changed from m2:1 to k2:1" });
   t.end();
 });

@@ -58,7 +58,7 @@ t.test("a log, a state or a node below the oldest supported level is refused", (
     const envelope = { requestId: "#0.x", origin: "n1", atMs: 1, actor: "", term: 0, command: command as Command };
     t.throws(() => apply(new State(), envelope, { index: 1, term: 1 }), /the log at feature level [13] is not supported \(this version of roost requires level 4/);
   }
-  t.throws(() => requireSupportedLevel({ level: 3 }, "a checkpoint"), /a checkpoint is at feature level 3/);
+  t.throws(() => requireSupportedLevel({ level: 3 }, "a checkpoint"), /a checkpoint at feature level 3/);
   t.throws(() => CommandLog.withNodes(1, { level: 3 }), /only supports level 3/);
   t.end();
 });

@@ -328,6 +328,6 @@ t.test("who holds, who waits at which place, and for about how long", async (t) 
   const jobs = explainLimits(state, task, nowMs);
   t.match(jobs[0], { job: "place", pool: null, why: "it does not need a slot" });
   // Third in the queue for one slot, and such a job took 100 ms here.
-  t.match(jobs[1], { job: "configure", place: 3, expectedMs: 300, why: "1 of 1 slot in use" });
+  t.match(jobs[1], { job: "configure", place: 3, expectedMs: 300, why: "no slot is free (1 of 1 in use)" });
   t.match(jobs[2], { job: "power-on", place: 0, why: "it is waiting for earlier jobs in the task" });
 });

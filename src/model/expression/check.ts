@@ -70,9 +70,9 @@ function checkExpression(text: string, wanted: ValueType, names: Readonly<Record
   }
 }
 
-/** Labels and the values of probes are texts. Compared with a number, they count as numbers if they can be read as such. */
 const TYPE_NAMES: Readonly<Record<ValueType, string>> = { truth: "condition", number: "number", text: "string" };
 
+/** Labels and probe values are strings, but compare as numbers with a number if they parse as one. */
 function inferType(expression: Expression, names: Readonly<Record<string, ValueType>>): ValueType {
   switch (expression.kind) {
     case "number":

@@ -3,7 +3,7 @@
  * them, and the state runs the same checks again when a plan is applied.
  */
 import { formatCount } from "../../base/text/plural.ts";
-import { formatMib } from "../../base/units.ts";
+import { formatMib, formatMibPair } from "../../base/units.ts";
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import { parseImageName } from "../storage/image-catalog.ts";
 import { checkRequirements, formatExpressionError } from "../expression/check.ts";
@@ -277,7 +277,8 @@ function checkMemory(context: PlacementContext, vm: Vm, node: Node): Rejection<R
   const askedMib = getVmSize(vm).memoryMib;
   if (fits(usedMib, askedMib, limitMib)) return null;
   const freeMib = Math.max(0, limitMib - usedMib);
-  return rejection("memory", node, `not enough memory (needs ${formatMib(askedMib)}, ${formatMib(freeMib)} free of ${formatMib(limitMib)})`, { askedMib, usedMib, freeMib, limitMib });
+  const [asked, free] = formatMibPair(askedMib, freeMib);
+  return rejection("memory", node, `not enough memory (needs ${asked}, ${free} free of ${formatMib(limitMib)})`, { askedMib, usedMib, freeMib, limitMib });
 }
 
 function checkCpus(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
@@ -365,7 +366,7 @@ function checkRequirement(_context: PlacementContext, vm: Vm, node: Node): Rejec
   const checked = checkRequirements(text);
   if (!checked.ok) return rejection("requirements", node, `invalid requirements: ${formatExpressionError(text, checked.fault)}`);
   if (evaluateCondition(checked.expression, (name) => nodeValue(node, name))) return null;
-  return rejection("requirements", node, `requirement not met: ${text}`);
+  return rejection("requirements", node, `requirement ${text} is not met`);
 }
 
 function checkPolicies(

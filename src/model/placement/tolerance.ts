@@ -4,7 +4,7 @@
  * verifies it and trusts nothing (tolerance-check.ts). docs/design/013-admission.md.
  */
 import { formatCount } from "../../base/text/plural.ts";
-import { formatMib } from "../../base/units.ts";
+import { formatMib, formatMibPair } from "../../base/units.ts";
 import type { Node } from "../node/node.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
@@ -128,14 +128,15 @@ export function describeShortfall(view: Pick<View, "nodes" | "vms">, impossible:
   const { kind, vmIds, resource, needed, available, size } = impossible;
   const loss = `if ${describeFailure(view, impossible)} failed`;
   const format = (amount: number): string => (resource === "cpus" ? formatCount(amount, "vCPU") : formatMib(amount));
+  const [need, free] = resource === "cpus" ? [format(needed), format(available)] : formatMibPair(needed, available);
   const who = describeVms(view, vmIds, mayName);
   switch (kind) {
     case "node":
       return `${loss}, no remaining node would be allowed to run ${who}`;
     case "vm":
-      return `${loss}, ${who} would need ${format(needed)}, but no remaining node has more than ${format(available)} free`;
+      return `${loss}, ${who} would need ${need}, but no remaining node has more than ${free} free`;
     case "sum":
-      return `${loss}, ${who} would need ${format(needed)}, but only ${format(available)} would be free`;
+      return `${loss}, ${who} would need ${need}, but only ${free} would be free`;
     case "slots":
       return `${loss}, ${who} would each need at least ${format(size)}, and only ${available} of them would fit`;
     case "search":

@@ -1,7 +1,7 @@
 /** Compares what a definition asks for with what the cluster has. Faults that no waiting can cure are reported when the VM is created. */
 import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
-import { formatMib } from "../../base/units.ts";
+import { formatMib, formatMibPair } from "../../base/units.ts";
 import { fits, getNodeLimits } from "../placement/capacity.ts";
 import { splitReference } from "./validate.ts";
 import { listIdentifiers, formatExpressionError, parseDynamicName } from "../expression/check.ts";
@@ -141,7 +141,8 @@ function validateSize({ memoryMib, cpus }: VmDefinition, { nodes, settings, larg
       info === null
         ? ""
         : ` (${formatMib(info.memoryMib)} minus a ${formatMib(info.reserveMib)} reserve, times scheduler.memoryRatio ${settings["scheduler.memoryRatio"]})`;
-    const message = `${formatMib(memoryMib)} does not fit on any node: ${where(largest.node)} ${formatMib(largest.memoryMib)} for VMs${detail}`;
+    const [asked, most] = formatMibPair(memoryMib, largest.memoryMib);
+    const message = `${asked} does not fit on any node: ${where(largest.node)} ${most} for VMs${detail}`;
     violations.push({ field: "memory", message });
   }
   if (!fits(0, cpus, widest.cpus)) {

@@ -187,7 +187,7 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
   "vdc.delete"(tx, { name }) {
     if (name === DEFAULT_VDC) throwPrecondition(`vdc ${name} is built in and cannot be deleted`, `change its quota with \`roost vdc set ${name}\``);
     const vdc = take(tx, "vdcs", "vdc", name, "list vdcs with `roost vdc list`");
-    const contents = VDC.usedBy?.(vdc, tx.state).map((user) => user.replace(/^VM/, "vm")) ?? [];
+    const contents = VDC.usedBy?.(vdc, tx.state) ?? [];
     if (contents.length > 0) throwPrecondition(`vdc ${name} still contains ${formatList(contents)}`, "delete its contents first");
     revokeVdcRoles(tx, vdc);
     return done(tx, "vdc.deleted", name, name, "deleted");

@@ -338,7 +338,7 @@ export function enable(tx: Transaction, command: Command<"node.enable">): Comman
     );
   }
   const row = { ...node, disabled: !command.enabled };
-  const why = `${command.enabled ? "enabled" : "disabled"} by ${tx.envelope.actor}`;
+  const why = `requested by ${tx.envelope.actor}`;
   tx.putNode(
     transitionNode(tx, row, reachableState(row), (command.enabled ? getNotReadyReason(row)?.why : undefined) ?? why),
   );

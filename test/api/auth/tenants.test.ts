@@ -135,7 +135,7 @@ tap.test("a tenant attaches only volumes of their own vdc, and a detached volume
   add("shared", { vdc: "default" });
   add("used", { vdc: "default", lastVmId: "gone" });
   const use = (disk: object): Promise<unknown> => catchError(stopped(olga, { ...vm("web1", "web"), disks: [disk] }));
-  t.match(await use({ volumeId: "other" }), { violations: [{ message: /does not exist/ }] });
+  t.match(await use({ volumeId: "other" }), { violations: [{ message: /not found/ }] });
   t.match(await use({ volumeId: "shared" }), { kind: "denied" });
   t.match(await use({ source: "p/used.raw" }), { kind: "denied" });
   t.equal(await use({ volumeId: "p/own.raw" }), null);

@@ -187,7 +187,7 @@ t.test("memory: what no node could ever hold is refused, what is only taken now 
   const fault = await faultOf(asking(3841));
   t.match(fault, {
     kind: "invalid",
-    violations: [{ field: "memory", message: /3\.8 GiB does not fit on any node: the largest node, n2, has 3\.8 GiB/ }],
+    violations: [{ field: "memory", message: /3841 MiB does not fit on any node: the largest node, n2, has 3840 MiB/ }],
   });
   t.match(
     await faultOf(asking(1793, "n1")),

@@ -242,7 +242,7 @@ t.test("a node that does not vote shows no console of another node's VM", async 
   const { state } = cluster.store;
   const n1 = state.nodes.get(cluster.nodeIds[0]!)!;
   state.write({ table: "nodes", key: n1.id, row: { ...n1, role: "follower" } as typeof n1 });
-  t.match((await login(t, root, {}).ended())?.fault, { kind: "precondition", reason: /does not vote/ });
+  t.match((await login(t, root, {}).ended())?.fault, { kind: "precondition", reason: /is not a voter/ });
 });
 
 t.test("a port of the guest is reached from every node, with both directions open", async (t) => {

@@ -161,7 +161,7 @@ t.test("certificates of twenty seconds", async (t) => {
     await n1.until("over", () => Promise.resolve(Date.now() > certificateExpiresAtMs + 500));
     await n3.up();
     await n1.until("back, but not in", async () => (await nodeOf(n1, "n3"))?.state === "disabled");
-    t.match(await nodeOf(n1, "n3"), { id, stateReason: /certificate ended while it was away/ });
+    t.match(await nodeOf(n1, "n3"), { id, stateReason: /certificate expired while it was offline/ });
     t.match(await n1.must("cluster", "show"), /n3: its certificate ended .*roost join, with a token/);
     t.match((await n3.roost("join", ...(await n3.tokenFlags("roost1.x")), ...n3.place)).err, /token/);
     const token = (await n1.must("token", "create")).trim();

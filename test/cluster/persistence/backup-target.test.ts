@@ -44,7 +44,7 @@ t.test("one voter makes it, another one if that does not, and then somebody must
   t.strictSame(dueAt(25 * HOUR_MS), [first, second]);
   await store.propose({ ...report, made: null, problem: "no space" }, { actor: "test" });
   t.strictSame(stateBackupProblems(state, store.nowMs + 47 * HOUR_MS), [], "the last one is still good");
-  t.match(stateBackupProblems(state, store.nowMs + 48 * HOUR_MS), [{ code: "backup", what: "the newest is 2d old; n1: no space" }]);
+  t.match(stateBackupProblems(state, store.nowMs + 48 * HOUR_MS), [{ code: "backup", what: "the latest backup is 2d old; n1: no space" }]);
   await t.rejects(store.propose({ ...report, nodeId: second, made: null }, { actor: "test" }), /cannot report backups/);
 });
 

@@ -37,7 +37,7 @@ t.test("a node whose web port is taken says so, and takes the port when it is fr
   );
   await listenAt([`127.0.0.1:${port - 2}`]);
   const found = () => diagnose(testView([testNode("n1", { problems: [...troubles.values()] })], [], []), []);
-  t.match(found(), [{ code: "web", where: "n1", what: new RegExp(`neither the web page nor REST.*:${port}`), do: /ss -ltnp/ }]);
+  t.match(found(), [{ code: "web", where: "n1", what: new RegExp(`not serving the web UI or the REST API.*:${port}`), do: /ss -ltnp/ }]);
 
   await new Promise((done) => other.close(done));
   clock.advance(10_000);

@@ -35,12 +35,12 @@ t.test("one reason each, in the order of the chain", async (t) => {
       testVm("v", {}),
       { ...good, state: "draining", stateWhy: "ann: new disks" },
       "node-not-ready",
-      "n1: is draining (ann: new disks)",
+      "n1: node is draining (ann: new disks)",
     ],
     ["no facts yet", testVm("v", {}), { ...good, info: null }, "node-unknown"],
     ["asked for it", testVm("v", {}, { wanted: "n1" }), good, null],
     ["asked for another", testVm("v", {}, { wanted: "n2" }), good, "requested-node", "n1: the VM was requested on n2"],
-    ["architecture", testVm("v", { arch: "aarch64" }), good, "architecture", "n1: is x86_64, the VM needs aarch64"],
+    ["architecture", testVm("v", { arch: "aarch64" }), good, "architecture", "n1: node is x86_64, but the VM needs aarch64"],
     ["firmware", testVm("v", { firmware: "uefi" }), testNode("n1", { firmwares: ["uefi", "uefi-secure"] }), null],
     [
       "no such firmware",
@@ -51,9 +51,9 @@ t.test("one reason each, in the order of the chain", async (t) => {
     ],
     ["TPM", testVm("v", { tpm: true }), testNode("n1", { tpm: true }), null],
     ["no TPMs", testVm("v", { tpm: true }), good, "firmware", "n1: TPM emulation is not installed (on Debian, run `apt install swtpm swtpm-tools`)"],
-    ["second bridge", testVm("v", { nics: [nic("br0"), nic("br1")] }), good, "bridge", "n1: has no bridge br1"],
+    ["second bridge", testVm("v", { nics: [nic("br0"), nic("br1")] }), good, "bridge", "n1: bridge br1 does not exist"],
     ["pool nobody knows", testVm("v", { disks: [disk("lost")] }), good, "pool", 'n1: pool "lost" not found'],
-    ["pool not reported", testVm("v", { disks: [disk("shared")] }), testNode("n1", {}), "pool", "n1: has not reported pool shared"],
+    ["pool not reported", testVm("v", { disks: [disk("shared")] }), testNode("n1", {}), "pool", "n1: node has not reported pool shared yet"],
     [
       "pool not available",
       testVm("v", { disks: [disk("shared")] }),
@@ -81,7 +81,7 @@ t.test("one reason each, in the order of the chain", async (t) => {
     ["local volumes nowhere yet", testVm("v", { disks: [disk("local")] }), good, null],
     ["shared volumes, home elsewhere", testVm("v", { disks: [disk("shared")] }, { home: "n2" }), good, null],
     ["memory to the last MiB: 2048 − 48 = 2000", testVm("v", { memoryMib: 2000 }), good, null],
-    ["one more", testVm("v", { memoryMib: 2001 }), good, "memory", "n1: needs 2001 MiB, 2000 MiB free of 2000"],
+    ["one more", testVm("v", { memoryMib: 2001 }), good, "memory", "n1: not enough memory (needs 2001 MiB, 2000 MiB free of 2.0 GiB)"],
   ];
   for (const [what, vm, node, code, detail] of rows) {
     const view = testView([good, testNode("n2", info)], [], pools);
@@ -105,7 +105,7 @@ t.test("capacity: claims + in flight + asked, without the VM itself", async (t) 
       numbers: { askedMib: 401, usedMib: 600, freeMib: 400, limitMib: 1000 },
     });
     t.equal(checkPlacement(view, asked(1, 3), node, options), null, "3 + 3 = 4 × 1.5");
-    t.match(checkPlacement(view, asked(1, 4), node, options), { code: "cpus", detail: "n1: needs 4 vCPUs, 3 free of 6" });
+    t.match(checkPlacement(view, asked(1, 4), node, options), { code: "cpus", detail: "n1: not enough vCPUs (needs 4, 3 free of 6)" });
     t.equal(checkPlacement(view, running, node, options), null, "what it holds itself is not counted twice");
     const inFlight = new Map([["n1", { memoryMib: 100, cpus: 1 }]]);
     t.equal(checkPlacement(view, asked(300, 2), node, { ...options, inFlight }), null, "600 + 100 + 300");

@@ -46,7 +46,7 @@ t.test("what an operator reads", (t) => {
       { ...disk, pool: "hdd", target: "vdb" },
     ],
   });
-  t.equal(formatDiskIoError(vm, { cause: "no-space", disks: ["vdb"] }, "n1"), "pool hdd is full on n1: disk vdb cannot be written");
+  t.equal(formatDiskIoError(vm, { cause: "no-space", disks: ["vdb"] }, "n1"), "cannot write to disk vdb because pool hdd is full on n1");
   t.equal(formatDiskIoError(vm, { cause: "io-error", disks: [] }, "n1"), "I/O error on a disk in pool ssd, hdd on n1");
   t.end();
 });
@@ -54,6 +54,6 @@ t.test("what an operator reads", (t) => {
 t.test("room: low from 80 %, full from 95 %", (t) => {
   const rooms = [21, 20, 6, 5, 0].map((freeMib) => getSpaceLevel({ totalBytes: 100 * MIB, freeBytes: freeMib * MIB }));
   t.same(rooms, ["enough", "low", "low", "full", "full"]);
-  t.equal(formatPoolSpace({ totalBytes: 100 * MIB, freeBytes: 5 * MIB }), "95 % full, 5MiB free of 100MiB");
+  t.equal(formatPoolSpace({ totalBytes: 100 * MIB, freeBytes: 5 * MIB }), "95% full, 5 MiB free of 100 MiB");
   t.end();
 });

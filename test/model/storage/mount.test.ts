@@ -12,7 +12,7 @@ t.test("NFS version 4: the server's lease is how long a dead node's locks last",
   t.equal(lockTimeoutMs(NFS4), 20_000); // lease 10 s + 10 s until the next try has started the VM
   const slow = { ...NFS4, leaseMs: 90_000 };
   t.match(says(slow), [/^warning: holds a failed node's locks for 1m30s/]);
-  t.match(mountFindings(slow)[0]?.do, /^on san: .*lease-time=10.*systemctl restart nfs-server/);
+  t.match(mountFindings(slow)[0]?.do, /^on san, .*lease-time=10.*systemctl restart nfs-server/);
   t.equal(lockTimeoutMs(slow), 100_000);
 });
 
@@ -22,7 +22,7 @@ t.test("what HA cannot trust, and what hurts guests", async (t) => {
   const noLocks = { ...NFS3, options: "rw,vers=3,nolock,local_lock=all" };
   t.match(says(noLocks), [/^error: is mounted without locking between nodes/]);
   t.equal(lockTimeoutMs(noLocks), 0);
-  t.match(mountFindings(noLocks)[0]?.do, /san:\/vms \/mnt\/vms nfs4 vers=4.2,hard,_netdev 0 0$/, "a line for fstab");
+  t.match(mountFindings(noLocks)[0]?.do, /san:\/vms \/mnt\/vms nfs4 vers=4.2,hard,_netdev 0 0`$/, "a line for fstab");
   t.match(says({ ...NFS4, options: "rw,vers=4.2,softerr,timeo=10" }), [/^warning: is mounted with the soft option/]);
   t.match(says({ type: "ceph", source: "mon:/", at: "/mnt", options: "rw" }), [/^warning: is on CephFS, where locks .* are untested/]);
   t.same(says({ type: "xfs", source: "/dev/sda", at: "/", options: "rw" }), []);

@@ -189,11 +189,11 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   ["a hidden file", { boot: { kernel: "images/.marker" } }, [/^boot\.kernel:/]],
   ["a protocol for QEMU", { boot: { kernel: "images/nbd:host:1" } }, [/^boot\.kernel:/]],
   ["two lines of kernel options", { boot: { kernel: "i/k", cmdline: "a\nb" } }, [/^boot\.cmdline: expected one line/]],
-  ["a disk without pool", { disks: [{ size: "1GiB" }] }, [/^disks\[0\]\.pool: expected the name of a pool/]],
+  ["a disk without pool", { disks: [{ size: "1GiB" }] }, [/^disks\[0\]\.pool: expected a pool name/]],
   ["an empty disk without size", { disks: [{ pool: "p" }] }, [/^disks\[0\]\.size: expected a size, because/]],
   ["a size for a source used as it is", { disks: [{ source: "p/x", clone: false, size: "1GiB" }] }, [/^disks\[0\]\.size: cannot be set/]],
-  ["an empty cdrom", { disks: [{ pool: "p", device: "cdrom" }] }, [/^disks\[0\]\.source: .*cdrom/]],
-  ["a cdrom on virtio", { disks: [{ source: "p/x.iso", device: "cdrom", bus: "virtio" }] }, [/^disks\[0\]\.bus: expected sata/]],
+  ["an empty cdrom", { disks: [{ pool: "p", device: "cdrom" }] }, [/^disks\[0\]\.source: .*CD-ROM/]],
+  ["a cdrom on virtio", { disks: [{ source: "p/x.iso", device: "cdrom", bus: "virtio" }] }, [/^disks\[0\]\.bus: IDE is not available/]],
   [
     "one target twice",
     {
@@ -239,7 +239,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
         { bridge: "br0", mac: "52:54:00:00:00:01".toUpperCase() },
       ],
     },
-    [/^nics\[1\]\.mac: .*nics\[0\] already/],
+    [/^nics\[1\]\.mac: .*already used by nics\[0\]/],
   ],
   ["labels as a list", { labels: ["a"] }, [/^labels: expected key: value pairs, not a list/]],
   ["a label's key in capitals", { labels: { Tier: "x" } }, [/^labels\.Tier: expected a key/]],
@@ -312,8 +312,8 @@ t.test("UEFI needs a disk of the VM's own for its settings, and another machine 
   t.match(checked(writeDefinition(asReceived(definition!))).definition, { firmware: "uefi-secure" });
   t.match(faultsOf({ firmware: "efi" }), [/^firmware: expected one of bios, uefi, uefi-secure/]);
   t.match(faultsOf({ disks: [{ source: "iso/x.iso", device: "cdrom" }] }), [/^firmware: requires a disk owned by the VM/]);
-  t.match(faultsOf({ disks: [{ ...disks[0], bus: "ide" }] }), [/^disks\[0\]\.bus: expected sata/]);
-  t.match(faultsOf({ boot: { kernel: "p/vmlinuz" } }), [/^firmware: expected either/]);
+  t.match(faultsOf({ disks: [{ ...disks[0], bus: "ide" }] }), [/^disks\[0\]\.bus: IDE is not available/]);
+  t.match(faultsOf({ boot: { kernel: "p/vmlinuz" } }), [/^firmware: cannot be combined with `boot`/]);
   t.same(faultsOf({ firmware: "", tpm: true, boot: { kernel: "p/vmlinuz" } }), [], "a TPM goes with any firmware");
   t.match(checked({ ...MINIMAL, tpm: true }).faults, [/^tpm: requires a disk owned by the VM/]);
   t.match(faultsOf({ arch: "aarch64" }), [/^firmware: only supported on x86_64, not on aarch64/]);

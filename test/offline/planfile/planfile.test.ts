@@ -45,21 +45,21 @@ t.test("the smallest of both", async (t) => {
   );
   t.same(answer.json, {
     placements: [{ vm: "a", node: "n1" }],
-    rejections: [{ vm: "b", reasons: [{ code: "memory", nodes: 1, detail: "n1: needs 1 MiB, 0 MiB free of 2048" }] }],
+    rejections: [{ vm: "b", reasons: [{ code: "memory", nodes: 1, detail: "n1: not enough memory (needs 1 MiB, 0 B free of 2 GiB)" }] }],
     // Placing b alone is one VM too; both do not fit 2048.
     proven: true,
     method: "balanced",
   });
   t.same(answer.table.rows, [
     ["a", "n1", ""],
-    ["b", "-", "memory on 1: n1: needs 1 MiB, 0 MiB free of 2048"],
+    ["b", "-", "memory on 1 node: n1: not enough memory (needs 1 MiB, 0 B free of 2 GiB)"],
   ]);
 });
 
 t.test("null is as good as absent", async (t) => {
   const node = { name: "n1", cpus: 4, memoryMib: 2048 };
   t.same(parsePlanCluster({ nodes: [{ ...node, zone: null, labels: null }] }), parsePlanCluster({ nodes: [node] }));
-  t.throws(() => parsePlanCluster({ nodes: [{ ...node, cpus: null }] }), { message: "nodes[0].cpus: is missing" });
+  t.throws(() => parsePlanCluster({ nodes: [{ ...node, cpus: null }] }), { message: "nodes[0].cpus: required" });
 });
 
 t.test("as editors and programs write them: byte order mark, CRLF, null lists, names of any script", async (t) => {
@@ -86,7 +86,7 @@ t.test("a request is asked of its cluster", async (t) => {
   t.match(said("vm c\n"), /VM "c" not found in the cluster/);
   t.match(said("vm b cpus=1 memory=1 requestedNode=n9\n"), /vms\[0\].requestedNode: node "n9" not found/);
   t.match(said("vm b cpus=1 memory=1 node=n9\n"), /vms\[0\].node: node "n9" not found/);
-  t.match(said('{"vms":[],"modus":1}'), /^1:11 modus: is not known/, "once");
+  t.match(said('{"vms":[],"modus":1}'), /^1:11 modus: unknown key/, "once");
   t.match(said('[{"vms":[]}]'), /must be an object/);
   t.match(said('{"vms":[{"name":"b","cpus":1,"memoryMib":1e300}]}'), /memoryMib: must be a whole number from 1 to 1099511627776/);
 });
@@ -120,16 +120,16 @@ t.test("all faults at once, each with its place", async (t) => {
         settings: { cpuRatio: -1 },
         extra: 1,
       }),
-    ).map((line) => line.replace(/(expected one of|there are) .*/, "$1 …")),
+    ).map((line) => line.replace(/(expected one of|valid names:) .*/, "$1 …")),
     [
       "extra: unknown key; expected one of …",
       "nodes[0].name: must be a name without spaces, commas, = or #",
-      "nodes[0].cpus: must be a whole number from 1",
-      "nodes[0].memoryMib: must be a whole number from 1",
+      "nodes[0].cpus: must be a whole number of at least 1",
+      "nodes[0].memoryMib: must be a whole number of at least 1",
       "nodes[1].ram: unknown key; expected one of …",
-      "nodes[2].memoryMib: must be a whole number from 1",
+      "nodes[2].memoryMib: must be a whole number of at least 1",
       'vms[1].requirements: "cpu > 1" at column 1: unknown name cpu (did you mean "cpus"?); valid names: …',
-      "settings.cpuRatio: must be a number from 0",
+      "settings.cpuRatio: must be a number of at least 0",
       "nodes[2].name: n2 is listed twice",
       "vms[0].node: node \"n9\" not found",
       "vms[1].state: requires a node",
@@ -140,14 +140,14 @@ t.test("all faults at once, each with its place", async (t) => {
   t.same(
     faults(() => parseClusterText("nodes n1\nnode cpus=1\nvm v cpus\n")),
     [
-      "line 1: begins with nodes; expected one of node, vm, policy, zone, setting",
-      "line 2: needs a name first",
-      "line 3: cpus is not KEY=VALUE",
+      "line 1: unknown keyword nodes; expected one of node, vm, policy, zone, setting",
+      "line 2: expected a name first",
+      "line 3: expected KEY=VALUE, not cpus",
     ],
   );
   t.match(
     faults(() => parseClusterText("{ nope")),
-    [/^cluster: is not JSON/],
+    [/^cluster: not valid JSON/],
   );
   t.same(
     faults(() => parsePlanRequest({ vms: "all", mode: "some" })),
@@ -194,7 +194,7 @@ t.test("of a thousand faults the first hundred, and how many more", async (t) =>
     const { fault } = asRoostError(thrown);
     const violations = fault.kind === "invalid" ? fault.violations : [];
     t.equal(violations.length, 101);
-    t.match(violations[99], { field: "100:1 vms[99].memoryMib", message: "is missing" });
+    t.match(violations[99], { field: "100:1 vms[99].memoryMib", message: "required" });
     t.same(violations[100], { field: "", message: "and 900 more" });
   }
 });

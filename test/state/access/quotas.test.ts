@@ -33,9 +33,9 @@ t.test("a request that would exceed a limit is refused with what is used, asked 
   });
   // Of two that race for the last place, the second is refused, and one request with both as a whole.
   const both = [inShop("b"), inShop("c")].flatMap(({ vms }) => vms);
-  t.match(log.refused({ type: "vm.create", vms: both }), { reason: /VMs: 1 used, 2 more asked, 2 allowed/ });
+  t.match(log.refused({ type: "vm.create", vms: both }), { reason: /VMs: 2 requested, 1 of 2 used/ });
   log.ok(inShop("b"));
-  t.match(log.refused(inShop("c", { disks: [] })), { reason: /VMs: 2 used, 1 more asked, 2 allowed/ });
+  t.match(log.refused(inShop("c", { disks: [] })), { reason: /VMs: 1 requested, 2 of 2 used/ });
   log.create("elsewhere");
   t.same(log.replayed(3).vdcUsage("shop"), log.state.vdcUsage("shop"), "a restarted replica counts the same");
   t.end();
@@ -51,7 +51,7 @@ t.test("disks in the trash count, and bringing a VM back is checked; deleting al
   t.match(log.state.vdcUsage("shop"), { vms: 0, memoryMib: 0, diskBytes: 10 * GIB });
   t.match(log.refused({ type: "vm.undelete", vmId: "a", name: null }), {
     kind: "exhausted",
-    reason: /VMs: 0 used, 1 more asked, 0 allowed/,
+    reason: /VMs: 1 requested, 0 of 0 used/,
   });
   log.ok({ type: "vdc.change", name: "shop", quota: { vms: null } });
   log.ok({ type: "vm.undelete", vmId: "a", name: null });
@@ -81,7 +81,7 @@ t.test("a vdc is there before its VMs, and as long as they are", (t) => {
   t.match(log.refused({ type: "vdc.create", name: "shop", quota: {} }), { kind: "exists" });
   t.match(log.refused({ type: "vdc.change", name: "shpo", quota: {} }), { kind: "not-found" });
   log.ok(inShop("a"));
-  t.match(log.refused({ type: "vdc.delete", name: "shop" }), { kind: "precondition", reason: "vdc shop has vm a" });
+  t.match(log.refused({ type: "vdc.delete", name: "shop" }), { kind: "precondition", reason: "vdc shop still contains VM a" });
   log.ok({ type: "vm.desire", vmId: "a", action: "delete", nodeId: null });
   log.ok({ type: "user.create", id: "u", name: "ann", description: "", grants: { role: "admin", vdcs: { shop: "admin" } } });
   t.match(log.refused({ type: "user.update", userId: "u", grants: { vdcs: { shpo: "viewer" } } }), { kind: "not-found", name: "shpo" });
@@ -100,7 +100,7 @@ t.test("addresses in virtual networks have a limit", (t) => {
   log.ok({ type: "network.create", network: { id: "net", name: "lan", base: "10.9.0.0", size: 250, prefix: 23, mtu: 1_450 } });
   const nic = { bridge: "", mac: "", model: "virtio", network: "lan" } as const;
   log.ok(inShop("a", { nics: [nic] }));
-  t.match(log.refused(inShop("b", { nics: [nic] })), { reason: /IP addresses: 1 used, 1 more asked, 1 allowed/ });
+  t.match(log.refused(inShop("b", { nics: [nic] })), { reason: /IP addresses: 1 requested, 1 of 1 used/ });
   t.end();
 });
 

@@ -38,7 +38,7 @@ t.test("a plain token gives a vote to the first three nodes only", async (t) => 
   t.same(nonVoters(log), ["n4"]);
   log.ok({ type: "node.join-confirm", nodeId: "n4" });
   log.hello("n4", { level: LEVEL_5 });
-  t.match(log.refused(setVoter("n4", true), { origin: "n4" }), { reason: /does not vote/ });
+  t.match(log.refused(setVoter("n4", true), { origin: "n4" }), { reason: /is not a voter/ });
   t.same(nonVoters(log), ["n4"], "the node cannot change it");
   t.match(log.refused(setVoter("n1", false)), { reason: /no other eligible node/ });
   log.ok(setVoter("n4", true));

@@ -62,11 +62,11 @@ t.test("the rest is left out: VMs stay, nothing is placed, and time proves nothi
   log.suspect("n2");
   log.ok(fencing("n2"));
   t.match(log.vm("there"), { state: "recovering", claim: null }, "somebody's word ends its claims");
-  t.match(log.refused(placing), { reason: /runs on n3/ });
+  t.match(log.refused(placing), { reason: /running on n3/ });
   // n3 begins anew: it is confirmed again, and says hello when nothing runs there that no claim covers.
   log.ok({ type: "node.join-confirm", nodeId: "n3" });
   t.equal(log.state.nodes.get("n3")?.role, "follower");
-  t.match(log.refused(placing), { reason: /runs on n3/ }, "a confirmation accounts for nothing");
+  t.match(log.refused(placing), { reason: /running on n3/ }, "a confirmation accounts for nothing");
   log.hello("n3");
   t.same(listExcludedNodes(log.state), []);
   log.ok(placing);
@@ -188,7 +188,7 @@ t.test("a restore on a new node, or as one of before; never into a generation th
   const node = (id: string, name: string) => ({ id, name, zone: "", labels: {}, apiAddress: "x:1", peerAddress: "x:2" });
   const by = { lastTerm: 1, nowMs: 1, actor: "user:root" };
   const fresh = CommandLog.withNodes(2);
-  t.throws(() => rebuild(fresh.state, { generation: 1, keepNodeId: "n1", node: null, off: [], why: "" }, by), /generation 1 already/);
+  t.throws(() => rebuild(fresh.state, { generation: 1, keepNodeId: "n1", node: null, off: [], why: "" }, by), /already at generation 1/);
   t.throws(
     () => rebuild(fresh.state, { generation: 2, keepNodeId: "n9", node: node("n9", "n2"), off: [], why: "" }, by),
     /"n2" already exists/,

@@ -50,7 +50,7 @@ t.test("an address that is asked for is kept, or refused by name", async (t) => 
       type: "vm.create",
       vms: [{ id: "b", definition: definition("b", { nics: [{ ...onLan, ...nic }] }), hold: false, nodeId: null, power: "off" }],
     });
-  t.match(asked({ ip: "10.0.0.9" }), { violations: [{ field: "nics[0].ip", message: "10.0.0.9 is the address of vm a already" }] });
+  t.match(asked({ ip: "10.0.0.9" }), { violations: [{ field: "nics[0].ip", message: "10.0.0.9 is already used by VM a" }] });
   t.match(asked({ ip: "10.0.1.9" }), { violations: [{ message: /outside the range of network lan \(10.0.0.1 to 10.0.0.250/ }] });
   t.match(asked({ mac: "52:54:00:00:00:01" }), { violations: [{ field: "nics[0].mac" }] });
   t.match(asked({ network: "wan" }), { violations: [{ field: "nics[0].network", message: 'network "wan" not found' }] });
@@ -111,8 +111,8 @@ t.test("a fixed network gives the addresses of its list, each with its MAC addre
     { ip: "10.5.0.9", mac },
     { ip: "10.5.0.5", mac: "52:54:00:00:00:06" },
   ])
-    t.match(refused(nic), { violations: [{ message: /belong together/ }] });
-  t.match(refused({ mac: "02:00:0a:05:01:fe" }), { violations: [{ message: /kept for the nodes/ }] }, "the gateway's MAC address");
+    t.match(refused(nic), { violations: [{ message: /network f pairs/ }] });
+  t.match(refused({ mac: "02:00:0a:05:01:fe" }), { violations: [{ message: /reserved for the nodes/ }] }, "the gateway's MAC address");
   log.create("own", nics({ mac: "52:54:00:00:00:06" }), "off");
   log.create("any", nics({}), "off");
   t.equal(addressOf(log, "own"), "10.5.0.9");
@@ -170,7 +170,7 @@ t.test("a range grows and shrinks, but takes no address from a VM or a node", as
   const change = { type: "network.change", networkId: "lan-id" } as const;
   t.match(log.refused({ ...change, size: 1 }), { reason: "b (10.0.0.2) would lose an address in network lan" });
   // 10.0.1.254 is the gateway, .253 and .252 are the two nodes: 507 addresses are before them.
-  t.match(log.refused({ ...change, size: 508 }), { violations: [{ field: "size", message: "expected 1 fewer" }] });
+  t.match(log.refused({ ...change, size: 508 }), { violations: [{ field: "size", message: "leave 1 more address free" }] });
   t.match(log.refused({ ...change, fixed: [{ ip: "10.0.0.1" }] }), { violations: [{ field: "fixed" }] });
   t.match(log.refused({ ...change, dns: ["one"] }), { violations: [{ field: "dns" }] });
   log.ok({ ...change, dns: ["192.0.2.53"] });

@@ -56,7 +56,7 @@ t.test("away past its end: as disabled, with its VMs, until it shows a token", (
   away();
   log.ok({ type: "node.alive", nodeId: "n2" });
   t.match(row(log), lapsed, "it stays so");
-  t.match(log.refused({ type: "node.enable", nodeId: "n2", enabled: true }), { kind: "precondition", reason: /`roost join` there/ });
+  t.match(log.refused({ type: "node.enable", nodeId: "n2", enabled: true }), { kind: "precondition", reason: /run `roost join`/ });
 
   t.match(log.refused(back, { origin: "n2" }), { kind: "denied" }, "there is no such token");
   token(log);

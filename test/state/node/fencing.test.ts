@@ -64,7 +64,7 @@ t.test("intent, try, seen off: every claim of the node ends, with the proof in e
 t.test("what was seen counts only for the try that is on, by whose turn it is, in its term", (t) => {
   const log = silent();
   const attempt = begin(log);
-  t.match(log.refused(seenOff(attempt)), { kind: "conflict", reason: /try 1 .* is over/ }, "nobody was told to");
+  t.match(log.refused(seenOff(attempt)), { kind: "conflict", reason: /try 1 .* is no longer current/ }, "nobody was told to");
   t.match(log.refused(trying(attempt), { term: 0 }), { kind: "conflict", reason: /decided in term 0/ });
   t.match(log.refused(trying(attempt, "n3"), { term: 1 }), { kind: "conflict", reason: /cannot fence itself/ });
   log.ok(trying(attempt), { term: 1 });
@@ -73,7 +73,7 @@ t.test("what was seen counts only for the try that is on, by whose turn it is, i
   log.ok(trying(attempt, "n2"), { term: 1 });
   t.match(log.refused(seenOff(attempt)), { kind: "conflict" }, "n1 is late, n2 has taken over");
   log.term = 2;
-  t.match(log.refused(seenOff(attempt, 2, "n2"), { origin: "n2" }), { kind: "conflict", reason: /decided in term 1, not in 2/ });
+  t.match(log.refused(seenOff(attempt, 2, "n2"), { origin: "n2" }), { kind: "conflict", reason: /decided in term 1, now term 2/ });
   log.ok(trying(attempt, "n2"), { term: 2 });
   log.ok(seenOff(attempt, 3, "n2"), { origin: "n2" });
   t.equal(log.state.nodes.get("n3")?.state, "fenced", "the new leader's try of the same attempt");
@@ -93,7 +93,7 @@ t.test("a sign of life between intent and proof: what was seen before proves not
     log.ok(trying(attempt), { term: 1 });
     sign(log);
     t.match(log.state.fencing.get("n3")?.attempt, { state: "cancelled" }, name);
-    t.match(log.refused(seenOff(attempt)), { kind: "conflict", reason: /is over/ }, name);
+    t.match(log.refused(seenOff(attempt)), { kind: "conflict", reason: /is no longer in progress/ }, name);
     t.match(log.vm("plain").claim, { nodeId: "n3" }, name);
   }
   t.end();

@@ -35,7 +35,7 @@ t.test("a node is not ready for as long as it says so, and its VMs are unknown i
   says("n2", { why: "QEMU is missing", blind: false });
   t.equal(node("n2")?.state, "not-ready");
   log.create("w");
-  t.match(log.place("w", "n2").refused, [{ code: "node-not-ready", detail: "n2: is not ready (QEMU is missing)" }]);
+  t.match(log.place("w", "n2").refused, [{ code: "node-not-ready", detail: "n2: node is not ready (QEMU is missing)" }]);
   t.end();
 });
 
@@ -72,7 +72,7 @@ t.test("a start that such a node gives back is no failure of the VM's", (t) => {
 t.test("fencing a node that lives without its hypervisor has it give its VMs up, until the hypervisor is back", (t) => {
   const { log, says, node } = cluster();
   const fence = { type: "node.fence", nodeId: "n2", proof: { kind: "operator", nodeId: "n2", user: "alice" } } as const;
-  t.match(log.refused(fence), { reason: "node n2 is alive" });
+  t.match(log.refused(fence), { reason: "node n2 is still responding" });
   says("n2", BLIND);
   log.ok(fence);
   t.match(node("n2"), { state: "not-ready", givesUp: true });

@@ -14,7 +14,7 @@ t.test("alive", (t) => {
   const remove = { type: "node.remove", nodeId: "n2", dead: false, proof: null } as const;
   log.create("v");
   log.place("v", "n2");
-  t.match(log.refused(remove), { kind: "precondition", reason: "node n2 holds v" });
+  t.match(log.refused(remove), { kind: "precondition", reason: "node n2 is running v" });
   t.match(log.refused({ ...remove, dead: true }), { kind: "precondition", reason: /is still responding/ });
   t.equal(log.state.nodes.get("n2")?.state, "ready", "a refusal changes nothing");
 
@@ -56,7 +56,7 @@ t.test("dead: only what is certain frees its VMs", (t) => {
   log.create("v");
   log.place("v", "n2");
   log.ok({ type: "node.suspect", nodeId: "n2", silentMs: 2_000 });
-  t.match(log.refused({ ...dead, dead: false }), { kind: "precondition", reason: /does not answer/ });
+  t.match(log.refused({ ...dead, dead: false }), { kind: "precondition", reason: /is not responding/ });
   t.match(log.refused(dead), { kind: "precondition", reason: "node n2 may still be running v" });
   const { generation } = log.state.vms.get("v")!;
   log.ok({ ...dead, proof: word });
@@ -90,7 +90,7 @@ t.test("left out by a recover: what it runs is not known, so only a word lets it
   const command = { generation: 2, keepNodeId: "n1", node: null, off: [], why: "a test" };
   log.term = rebuild(log.state, command, { lastTerm: 7, nowMs: log.nowMs, actor: "user:root" }).position.term;
   const dead = { type: "node.remove", nodeId: "n2", dead: true, proof: null } as const;
-  t.match(log.refused({ ...dead, dead: false }), { kind: "precondition", reason: /does not answer/ });
+  t.match(log.refused({ ...dead, dead: false }), { kind: "precondition", reason: /is not responding/ });
   t.match(log.refused(dead), { kind: "precondition", reason: /left out of generation 2 and may be running/ });
   t.match(log.refused({ type: "node.removed", nodeId: "n3" }), { kind: "precondition", reason: /left out of generation 2/ });
   t.same(

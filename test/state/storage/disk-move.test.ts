@@ -72,7 +72,7 @@ t.test("into a local pool the disks go on the VM's home; between shared pools an
   log.ok(to("local"));
   t.equal(log.head("v").targetNodeId, "n3");
   copy(log);
-  t.match(log.vm("v"), { homeNodeId: "n3", underHa: false, warnings: [/not protected/] });
+  t.match(log.vm("v"), { homeNodeId: "n3", underHa: false, warnings: [/not HA-protected/] });
   t.same(volumes(log), ["local/vol-ID.raw ready v", "other/vol-ID.raw trash -", "shared/vol-ID.raw trash -"]);
 });
 
@@ -89,7 +89,7 @@ t.test("what is refused at once", async (t) => {
   t.match(log.refused(to("none")), { kind: "not-found", what: "pool" });
   log.hello("n2", { level: PROGRAM_LEVEL, pools: POOLS.slice(1).map((status) => ({ ...status, freeBytes: 0 })) });
   t.match(log.refused(to("shared")), { reason: /n2 cannot reach pool shared/ });
-  t.match(log.refused(to("other")), { kind: "exhausted", reason: /pool other is 100 % full/ });
+  t.match(log.refused(to("other")), { kind: "exhausted", reason: /pool other is 100% full/ });
   log.hello("n2", { level: PROGRAM_LEVEL, pools: POOLS });
   log.create("guest", { disks: [{ ...diskIn("local"), source: volumeReference(log.volume("v")), clone: false }] }, "off");
   t.match(log.refused(to("shared")), { reason: /is in use by guest/ });

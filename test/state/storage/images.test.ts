@@ -121,7 +121,7 @@ t.test("a VM's disk becomes an image while the VM is off; the VM's next start an
   t.match(log.refused(captureOf("none.raw")), { kind: "not-found", name: "shared/none.raw" });
   log.create("v", { disks: [{ ...diskIn("shared"), format: "raw", target: "vda" }] }, "off");
   const capture = captureOf(log.volume("v").file);
-  t.match(log.refused(capture), { reason: /is not there yet \(planned\)/ });
+  t.match(log.refused(capture), { reason: /is not ready \(planned\)/ });
   log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
   log.place("v", "n1");
   log.done("v", "power-on");

@@ -63,7 +63,7 @@ t.test("a protected VM loses no disk, also if the same change takes its protecti
   used(log, "v", { disks: [vda, vdb], protected: true });
   const { protected: _, ...old } = log.vm("v").definition;
   for (const definition of [log.vm("v").definition, old])
-    t.match(log.refused({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [vda] } }), { reason: /protected.*vdb/ });
+    t.match(log.refused({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [vda] } }), { reason: /deletion protection.*vdb/ });
   log.ok({ type: "vm.protect", vmId: "v", protected: false });
   log.ok(to(log, "v", { disks: [vda] }));
 });
@@ -155,5 +155,5 @@ t.test("a VM is not adopted again while it is in the trash: when its time there 
   log.ok(to(log, "v", { disks: [...vm.definition.disks, vdb] }));
   log.ok(toTrash("v"));
   t.ok(log.state.trash.has("v"));
-  t.match(log.refused(adoption), { reason: "vm old is in the trash" });
+  t.match(log.refused(adoption), { reason: "VM old is in the trash" });
 });

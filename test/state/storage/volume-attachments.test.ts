@@ -113,7 +113,7 @@ t.test("a volume stays in its vdc, pool, format and node", async (t) => {
   log.ok({ type: "vdc.create", name: "shop", quota: {} });
   const refusal = (disk: Partial<DiskDefinition>, vdc = "default") =>
     log.refused(create({ w: { vdc, disks: [{ ...diskOn(volume), ...disk }] } }));
-  t.match(refusal({}, "shop"), { violations: [{ message: /vdc shop has no volume/ }] });
+  t.match(refusal({}, "shop"), { violations: [{ message: /not found in vdc shop/ }] });
   t.match(refusal({ pool: "shared" }), { violations: [{ field: "disks[0].pool" }] });
   t.match(refusal({ format: "qcow2" }), { violations: [{ field: "disks[0].format" }] });
   log.running("far", "n2", { disks: [vda] });

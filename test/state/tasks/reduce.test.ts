@@ -95,7 +95,7 @@ t.test("a start, job by job", (t) => {
   t.match(refusalOf(row, sent("1", 2)), /expected attempt 1 /);
   row = after(row, sent("1"), ok("1"), sent("2"), ok("2"));
   t.equal(states(row), "done: done, done, done");
-  t.match(refusalOf(row, ok("2")), /done already/);
+  t.match(refusalOf(row, ok("2")), /already finished \(done\)/);
   t.end();
 });
 
@@ -152,7 +152,7 @@ t.test("cancel", (t) => {
   t.equal(states(after(task("force-restart"), sent("0"), CANCEL)), "cancelled: failed");
   t.match(
     refusalOf(after(task("force-restart"), sent("0"), CANCEL), { kind: "begun", path: "0", attempt: 1, run: "r1" }),
-    /cancelled already/,
+    /already finished \(cancelled\)/,
   );
   t.end();
 });

@@ -56,7 +56,7 @@ t.test("a lost disk ends the tries at once; who gives its data up gets a new one
   log.place("v", "n1");
   begin(log);
   log.answer("v");
-  t.match(log.refused(replace), { kind: "precondition", reason: "vm v is running: its disks are in use" });
+  t.match(log.refused(replace), { kind: "precondition", reason: "VM v is running, so its disks are in use" });
   log.ok(expiry("n1", log.term), { term: log.term });
   log.place("v", "n2");
   log.sent("v");
@@ -66,7 +66,7 @@ t.test("a lost disk ends the tries at once; who gives its data up gets a new one
 
   t.match(log.refused({ ...replace, targets: ["vda", "vdb"] }), {
     kind: "invalid",
-    violations: [{ message: "vm v has no disk vdb of its own" }],
+    violations: [{ message: "VM v does not own a disk vdb" }],
   });
   log.ok(replace);
   t.match(log.vm("v"), { givenUp: ["vda"], written: {} });

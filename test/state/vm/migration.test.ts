@@ -46,7 +46,7 @@ t.test("begun, handed over, running: the claim moves once, and room is kept on b
   t.same(claims(log), { n1: ["v"], n2: ["v"] });
   t.same([used("n1"), used("n2")], [memoryMib, memoryMib]);
   t.same(log.ok(migrate("n2")), { ids: ["v"], taskIds: ["t2"] }, "asked again for what is under way");
-  t.match(log.refused(migrate("n3")), { reason: /migrates to n2 already/ });
+  t.match(log.refused(migrate("n3")), { reason: /already migrating to n2/ });
   const revision = log.state.nodes.get("n1")?.claimRevision ?? 0;
   log.ok(...handedOver);
   t.match(log.vm("v"), { state: "migrating", claim: { nodeId: "n2", generation: FIRST + 1 }, homeNodeId: "n2", migration: undefined });
@@ -97,9 +97,9 @@ t.test("explained is the placement in force: a move that was handed over, with t
   log.report("v", { kind: "running" });
   // What changes afterwards had no say.
   log.ok({ type: "node.enable", nodeId: "n2", enabled: false });
-  t.same(explained(), { node: "n3", moved: "by user:test", verdicts: ["n3 true 0", "n2 false 0", "n1 false 1"], problem: null });
+  t.same(explained(), { node: "n3", moved: "requested by user:test", verdicts: ["n3 true 0", "n2 false 0", "n1 false 1"], problem: null });
   log.state.history.clear();
-  t.match(explained(), { node: "n3", problem: /is no longer kept/ });
+  t.match(explained(), { node: "n3", problem: /is older than the history/ });
   t.end();
 });
 
@@ -174,7 +174,7 @@ t.test("the source dies first: recovery waits for the proof of the target, too",
     const log = cluster();
     log.ok(migrate("n2"));
     expire(log, "n1");
-    t.match(log.vm("v"), { state: "recovering", claim: null, reason: /waits for n2/, migration: { phase: "aborting" } }, name);
+    t.match(log.vm("v"), { state: "recovering", claim: null, reason: /waiting for n2/, migration: { phase: "aborting" } }, name);
     t.match(log.place("v", "n3").refused, [{ code: "not-waiting" }]);
     log.refused(...handedOver);
     end(log);
@@ -226,13 +226,13 @@ t.test("what stands in the way is named before anything begins", (t) => {
   t.match(log.refused(migrate("n9")), { kind: "not-found" });
   t.match(log.refused(migrate("n2", FIRST + 5)), { reason: /was rescheduled/ });
   log.ok({ type: "node.enable", nodeId: "n2", enabled: false });
-  t.match(log.refused(migrate("n2")), { reason: /n2: is disabled/ });
+  t.match(log.refused(migrate("n2")), { reason: /n2: node is disabled/ });
   log.create("idle", {}, "off");
   t.match(log.refused({ type: "vm.migrate", vmId: "idle", nodeId: "n3", generation: 0, why: "" }), { reason: /is stopped/ });
   const without = CommandLog.withNodes(2, { level: PROGRAM_LEVEL });
   without.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
   without.running("v", "n1");
-  t.match(without.refused(migrate("n2")), { reason: /driver \(simulated\) cannot migrate/ });
+  t.match(without.refused(migrate("n2")), { reason: /simulated driver on n1 does not support live migration/ });
   const other = CommandLog.withNodes(2, { actions: ["migrate"], level: PROGRAM_LEVEL });
   other.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
   other.running("v", "n1");
@@ -274,7 +274,7 @@ t.test("its task: sent with the row, handed over, done when the target is heard 
     log.ok(...handedOver);
     t.match(task(log), {
       state: "running",
-      jobs: [{ nodeId: "n2", generation: FIRST + 1, steps: [{ name: "handed over", detail: /by n1 to n2/ }] }],
+      jobs: [{ nodeId: "n2", generation: FIRST + 1, steps: [{ name: "handed over", detail: /from n1 to n2/ }] }],
     });
     t.match(log.refused({ type: "task.cancel", taskId: id }), { reason: /can no longer be cancelled/ });
     log.ok({ type: "vm.migrate-abort", vmId: "v", why: "" });

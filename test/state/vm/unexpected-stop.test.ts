@@ -55,7 +55,7 @@ t.test("what the host ended was not to be off", (t) => {
     { state: "recovering", claim: null, desired: { power: "on" }, retryAtMs: log.nowMs },
     "under HA: at once, whatever its policy",
   );
-  t.match(log.vm("v").reason, /^ended by its host: its hypervisor process was told to end$/);
+  t.match(log.vm("v").reason, /^terminated by its host: its hypervisor process was told to end$/);
   t.match(log.vm("v").failover, { fromNodeId: "n1", proof: { kind: "release", nodeId: "n1" } });
 
   for (const [restart, state] of [

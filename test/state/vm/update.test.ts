@@ -52,7 +52,7 @@ t.test("a running VM takes at once what it can, and the rest when it starts agai
     definition: { memoryMib, labels: { env: "prod" } },
     nextDefinition: { memoryMib: memoryMib + 512 },
   });
-  t.match(log.events.at(-1), { kind: "vm.changed", message: "changed: memory, labels; waits for a restart: memory" });
+  t.match(log.events.at(-1), { kind: "vm.changed", message: "changed memory, labels; restart pending for memory" });
   // Both definitions change with what holds at once.
   log.ok({ type: "vm.protect", vmId: "v", protected: true });
   log.ok(to(log, "v", { labels: {} }));
@@ -291,11 +291,11 @@ t.test("a change is refused where the VM could not start again, where a name is 
   });
   log.ok({ type: "vdc.create", name: "shop", quota: { cpus: 3 } });
   log.running("x", "n1", { vdc: "shop", cpus: 1 });
-  t.match(log.refused(to(log, "x", { cpus: 4 })), { kind: "exhausted", reason: /CPUs: 1 used, 3 more asked, 3 allowed/ });
+  t.match(log.refused(to(log, "x", { cpus: 4 })), { kind: "exhausted", reason: /CPUs: 3 requested, 1 of 3 used/ });
   log.ok(to(log, "x", { cpus: 3 }));
   t.equal(log.state.vdcUsage("shop").cpus, 3, "what it starts with next is kept for it");
   log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null });
-  t.match(log.refused(to(log, "v", { cpus: 2 })), { reason: "vm v is being deleted" });
+  t.match(log.refused(to(log, "v", { cpus: 2 })), { reason: "VM v is being deleted" });
 });
 
 t.test("while a change waits for a restart, the larger size counts in all sums of the scheduler and of HA", (t) => {

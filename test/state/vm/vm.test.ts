@@ -29,7 +29,7 @@ t.test("vm.create: all or none", (t) => {
     homeNodeId: null,
   });
   t.match(log.vm("id1"), { number: 2, state: "stopped", desired: { power: "off" } });
-  t.match(log.vm("id2"), { number: 3, state: "pending", desired: { hold: true }, reason: /^held/ });
+  t.match(log.vm("id2"), { number: 3, state: "pending", desired: { hold: true }, reason: /^on hold/ });
   t.equal(log.state.cluster?.nextVmNumber, 4);
   t.match(
     log.refused(
@@ -202,7 +202,7 @@ t.test("what an earlier run of the agent saw end is not what the present one sta
   t.equal(log.sent("v"), "power-on");
   // The second run begins the start; what the first one still has on its way may be as late as it likes.
   log.ok(beginBy("second"), said);
-  t.match(log.refused(gone("first"), said), { kind: "precondition", reason: /run first of the agent on node n2 is over/ });
+  t.match(log.refused(gone("first"), said), { kind: "precondition", reason: /run first of the agent on node n2 has already exited/ });
   t.match(log.refused(hello("first"), said), { kind: "precondition" });
   t.match(log.refused(beginBy("first"), said), { kind: "precondition" });
   t.equal(log.state.nodes.get("n2")?.run, "second");
@@ -389,13 +389,13 @@ t.test("a protected VM cannot be deleted, nor one that has changed since it was 
   const { revision } = log.vm("v");
   log.ok(protect(true));
   t.match(log.vm("v"), { state: "running", definition: { protected: true } });
-  t.match(log.refused(remove), { kind: "precondition", reason: "vm v is protected" });
+  t.match(log.refused(remove), { kind: "precondition", reason: "VM v has deletion protection" });
   log.ok({ ...remove, action: "force-shutdown" });
   log.ok(protect(false));
   t.notOk("protected" in log.vm("v").definition, "the row is what it was before");
   t.match(log.refused({ ...remove, revision }), { kind: "conflict", reason: /^VM v has changed since you loaded it/ });
   log.ok({ ...remove, revision: log.vm("v").revision });
-  t.match(log.refused(protect(true)), { reason: "vm v is being deleted" });
+  t.match(log.refused(protect(true)), { reason: "VM v is being deleted" });
   t.same(log.replayed(), log.state);
   t.end();
 });

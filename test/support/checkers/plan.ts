@@ -2,6 +2,7 @@
  * A checker of plan answers that shares no code with the scheduler: it knows plan files in their JSON form and the rules of
  * docs/reference/planfile.md and docs/how-to/policies.md, and nothing else.
  */
+import { formatMib, formatMibPair } from "../../../src/base/units.ts";
 export interface CheckNode {
   name: string;
   cpus: number;
@@ -134,8 +135,9 @@ export class PlanChecker {
       if (named === undefined || !really.includes(named)) faults.push(`${vm.name}: ${code} is not true of the node in "${detail}"`);
       else if (code === "memory" || code === "cpus") {
         const { limit, used, asked } = this.capacity(where, vm, named, code);
-        const numbers = /needs (\d+) \w+, (\d+) (?:\w+ )?free of (\d+)/.exec(detail)?.slice(1).map(Number);
-        const right = [asked, Math.max(0, limit - used), limit];
+        const numbers = /needs (.+), (.+) free of (.+)\)/.exec(detail)?.slice(1);
+        const free = Math.max(0, limit - used);
+        const right = code === "memory" ? [...formatMibPair(asked, free), formatMib(limit)] : [asked, free, limit].map(String);
         if (JSON.stringify(numbers) !== JSON.stringify(right)) faults.push(`${vm.name}: "${detail}", it is ${right.join()}`);
       }
     }
