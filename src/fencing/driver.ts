@@ -54,7 +54,8 @@ export async function powerOff(
   if (steps.length > 1) {
     for (const { fence, timeoutMs } of steps) {
       const state = await withAbortTimeout(clock, Math.min(timeoutMs, STATUS_MAX_MS), fence.name, signal, (inner) => fence.status(inner));
-      if (state !== "off") throw new RoostError({ kind: "unavailable", reason: `${fence.name} reported power off, but then power on again` });
+      if (state !== "off")
+        throw new RoostError({ kind: "unavailable", reason: `${fence.name} reported power off, but then power on again` });
     }
   }
   return { off: true, devices: steps.map(({ fence }) => fence.name) };
@@ -88,7 +89,10 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
     await new Promise<void>((resolve) => clock.after(POLL_MS, resolve));
   }
   const detail = complaint === "" || complaint === last ? "" : `; the power-off command failed: ${complaint}`;
-  throw new RoostError({ kind: "unavailable", reason: `${fence.name} did not report power off within ${formatDurationExact(timeoutMs)}: ${last}${detail}` });
+  throw new RoostError({
+    kind: "unavailable",
+    reason: `${fence.name} did not report power off within ${formatDurationExact(timeoutMs)}: ${last}${detail}`,
+  });
 }
 
 /** Does the work with a time limit, which also ends the work. */

@@ -33,7 +33,10 @@ export async function findAgent(name: string, dirs: readonly string[]): Promise<
     });
     // It is run as root.
     if ((row.mode & 0o022) !== 0)
-      throw new RoostError({ kind: "unavailable", reason: `${path} is writable by users other than its owner` }, `run \`chmod go-w ${path}\``);
+      throw new RoostError(
+        { kind: "unavailable", reason: `${path} is writable by users other than its owner` },
+        `run \`chmod go-w ${path}\``,
+      );
     if (row.uid !== 0 && row.uid !== process.getuid?.())
       throw new RoostError({ kind: "unavailable", reason: `${path} is owned by user ${row.uid}, not by root` });
     return { name, path };
@@ -104,7 +107,10 @@ export function validateAgentOptions(metadata: AgentMetadata, options: readonly 
   for (const option of options) {
     if (known.includes(option)) continue;
     const near = suggest(option, known);
-    violations.push({ field: `options.${option}`, message: `not an option of this fence agent${near === null ? "" : `; did you mean ${near}?`}` });
+    violations.push({
+      field: `options.${option}`,
+      message: `not an option of this fence agent${near === null ? "" : `; did you mean ${near}?`}`,
+    });
   }
   for (const { name, required, hasDefault } of metadata.parameters) {
     if (required && !hasDefault && name !== "action" && !options.includes(name))

@@ -34,7 +34,8 @@ export function validateRedfishOptions(options: Readonly<Record<string, string>>
     if (!Object.hasOwn(OPTIONS, name))
       errors.push({ field: field(name), message: `unknown option; valid options: ${[...Object.keys(OPTIONS), ...SECRETS].join(", ")}` });
   }
-  for (const name of secrets) if (!SECRETS.has(name)) errors.push({ field: field(name), message: "unknown secret; only password is supported" });
+  for (const name of secrets)
+    if (!SECRETS.has(name)) errors.push({ field: field(name), message: "unknown secret; only password is supported" });
   for (const [name, { required }] of Object.entries(OPTIONS)) {
     if (required && (options[name] ?? "") === "") errors.push({ field: field(name), message: "required" });
   }
@@ -43,7 +44,8 @@ export function validateRedfishOptions(options: Readonly<Record<string, string>>
   if (ip !== undefined && parseHost(ip) === null) errors.push({ field: field("ip"), message: "expected HOST or HOST:PORT" });
   if (ca !== undefined && fingerprint !== undefined)
     errors.push({ field: field("ca"), message: "cannot be combined with fingerprint; use only one of them to verify the certificate" });
-  if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----")) errors.push({ field: field("ca"), message: "expected a PEM certificate" });
+  if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----"))
+    errors.push({ field: field("ca"), message: "expected a PEM certificate" });
   if (fingerprint !== undefined && !/^[0-9a-f]{64}$/.test(normalizeHex(fingerprint)))
     errors.push({ field: field("fingerprint"), message: "expected the certificate's SHA-256 fingerprint (64 hex digits)" });
   return errors;
@@ -117,7 +119,15 @@ async function findSystem(session: Session, wanted: string, signal: AbortSignal)
   const path = paths[at];
   if (path === undefined || (wanted === "" && paths.length > 1)) {
     throw new RoostError(
-      { kind: "invalid", violations: [{ field: "options.system", message: `${session.name} has ${ids.length === 0 ? "no systems" : `these systems: ${ids.join(", ")}`}` }] },
+      {
+        kind: "invalid",
+        violations: [
+          {
+            field: "options.system",
+            message: `${session.name} has ${ids.length === 0 ? "no systems" : `these systems: ${ids.join(", ")}`}`,
+          },
+        ],
+      },
       "choose one with `--option system=ID`",
     );
   }
@@ -218,7 +228,10 @@ function dial(session: Session, signal: AbortSignal): Promise<TLSSocket> {
       socket.destroy();
       reject(
         new RoostError(
-          { kind: "denied", reason: `the certificate of ${session.name} does not match the pinned fingerprint; its fingerprint is ${seen}` },
+          {
+            kind: "denied",
+            reason: `the certificate of ${session.name} does not match the pinned fingerprint; its fingerprint is ${seen}`,
+          },
           "if the certificate was renewed, set the new fingerprint",
         ),
       );

@@ -85,11 +85,14 @@ export class FenceExecutor {
     } catch (error) {
       outcome = { off: false, reason: asRoostError(error).message };
     }
-    this.#log.info(outcome.off ? "fencing confirmed that the node is powered off" : "fencing could not confirm that the node is powered off", {
-      nodeId,
-      attempt: run.attempt,
-      ...(outcome.off ? { device: outcome.device } : { reason: outcome.reason }),
-    });
+    this.#log.info(
+      outcome.off ? "fencing confirmed that the node is powered off" : "fencing could not confirm that the node is powered off",
+      {
+        nodeId,
+        attempt: run.attempt,
+        ...(outcome.off ? { device: outcome.device } : { reason: outcome.reason }),
+      },
+    );
     await this.#report(nodeId, run, outcome);
   }
 

@@ -76,7 +76,11 @@ function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   const silentMs = input.silentMs(node.id);
   // A planned restart may take as long as the node's park.
   if (silentMs < Math.max(timeoutMs, node.parkedMs)) return null;
-  return { kind: "begin", nodeId: node.id, why: `no heartbeat for ${formatDurationExact(Math.round(silentMs))}, and it must be powered off before ${formatList(waiting)} can fail over` };
+  return {
+    kind: "begin",
+    nodeId: node.id,
+    why: `no heartbeat for ${formatDurationExact(Math.round(silentMs))}, and it must be powered off before ${formatList(waiting)} can fail over`,
+  };
 }
 
 function planAttempt(node: Node, fencing: Fencing, attempt: FenceAttempt, input: FencePlanInput): FenceDecision | null {
@@ -115,7 +119,12 @@ function planNext(
   if (next !== undefined) return { kind: "try", ...about, executorId: next, newRound: false, gaveUp };
   if (!attempt.auto) {
     const last = gaveUp ?? attempt.steps.at(-1)?.text ?? "no node was available to fence it";
-    return { kind: "end", ...about, state: "failed", why: `tried from ${formatCount(attempt.tried.length, "node")} without success; last error: ${last}` };
+    return {
+      kind: "end",
+      ...about,
+      state: "failed",
+      why: `tried from ${formatCount(attempt.tried.length, "node")} without success; last error: ${last}`,
+    };
   }
   const [first] = able;
   const backoffMs = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** Math.min(attempt.round - 1, 10));

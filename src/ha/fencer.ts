@@ -64,7 +64,10 @@ export function fencerService({ nodeId, store, source, clock, log }: FencerDeps)
           await store.propose(toCommand(decision), { actor: "leader", term, timeoutMs: PROPOSE_TIMEOUT_MS });
         } catch (error) {
           // The next run decides again, from the state as it is then.
-          log.warn(`failed to commit the fencing decision ${decision.kind}`, { nodeId: decision.nodeId, reason: asRoostError(error).message });
+          log.warn(`failed to commit the fencing decision ${decision.kind}`, {
+            nodeId: decision.nodeId,
+            reason: asRoostError(error).message,
+          });
         }
       }
     },

@@ -164,7 +164,13 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 600_000,
     about: "Time without heartbeats after which a node is shown as unreachable.",
   },
-  "ha.restartsInPlace": { kind: "number", initial: 3, min: 0, max: 100, about: "Number of failed starts on one node before another node is tried." },
+  "ha.restartsInPlace": {
+    kind: "number",
+    initial: 3,
+    min: 0,
+    max: 100,
+    about: "Number of failed starts on one node before another node is tried.",
+  },
   "ha.maxFailures": {
     kind: "number",
     initial: 6,
@@ -184,7 +190,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 5_000,
     min: 0,
     max: 3_600_000,
-    about: "Time without heartbeats after which a node is powered off, if ha.fence allows it. The leader waits longer during a planned restart.",
+    about:
+      "Time without heartbeats after which a node is powered off, if ha.fence allows it. The leader waits longer during a planned restart.",
   },
   "ha.tolerate": {
     kind: "number",
@@ -302,7 +309,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 60_000,
     storedOnlyIfSet: true,
-    about: "How often nodes sample host and VM resource usage. With thousands of VMs, a longer interval reduces the load on the hypervisors.",
+    about:
+      "How often nodes sample host and VM resource usage. With thousands of VMs, a longer interval reduces the load on the hypervisors.",
   },
   "network.encryption": {
     kind: "choice",
@@ -396,8 +404,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 86_400_000,
     min: 0,
     max: 31_536_000_000,
-    about:
-      "How long the disks of deleted VMs stay in the trash, where `roost vm undelete` can restore them. 0 deletes them immediately.",
+    about: "How long the disks of deleted VMs stay in the trash, where `roost vm undelete` can restore them. 0 deletes them immediately.",
   },
   "host.onShutdown": {
     kind: "choice",
@@ -414,8 +421,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 480_000,
     storedOnlyIfSet: true,
-    about:
-      "When a host shuts down, the timeout for migrating its VMs, and then again for shutting down the remaining guests.",
+    about: "When a host shuts down, the timeout for migrating its VMs, and then again for shutting down the remaining guests.",
   },
   "ha.openSession": {
     kind: "number",
@@ -574,7 +580,8 @@ export function validateVdcSetting(key: SettingKey, vdc: string): { field: strin
 export function findSettingsConflict(settings: Settings): string | null {
   const claim = settings["ha.claimMs"];
   const heartbeat = settings["ha.heartbeatMs"];
-  if (claim < 4 * heartbeat) return `ha.claimMs (${formatDurationExact(claim)}) must be at least 4 times ha.heartbeatMs (${formatDurationExact(heartbeat)})`;
+  if (claim < 4 * heartbeat)
+    return `ha.claimMs (${formatDurationExact(claim)}) must be at least 4 times ha.heartbeatMs (${formatDurationExact(heartbeat)})`;
   if (settings["ha.killLeadMs"] * 2 > claim)
     return `ha.killLeadMs (${formatDurationExact(settings["ha.killLeadMs"])}) must be at most half of ha.claimMs (${formatDurationExact(claim)})`;
   if (settings["ha.marginMs"] < claim * 0.01)

@@ -40,7 +40,8 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   if (cluster === null) throw new RoostError({ kind: "damaged", what: `backup ${file} (it contains no cluster)` });
   const named = (name: string): string => {
     const id = state.nodeIdByName.get(name) ?? (state.nodes.has(name) ? name : undefined);
-    if (id === undefined) throw notFound("node", name, `choose from the nodes in the backup: ${formatList([...state.nodeIdByName.keys()], 20)}`);
+    if (id === undefined)
+      throw notFound("node", name, `choose from the nodes in the backup: ${formatList([...state.nodeIdByName.keys()], 20)}`);
     return id;
   };
   const offIds = off.map(named);

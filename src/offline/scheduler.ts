@@ -47,7 +47,8 @@ export async function schedulerRebalance(cluster: string, options: RebalanceOpti
 }
 
 async function readBoth(files: SchedulerFiles): Promise<SchedulerFiles> {
-  if (files.cluster === "-" && files.request === "-") throw invalid("--request", "only one of the two files can be read from standard input");
+  if (files.cluster === "-" && files.request === "-")
+    throw invalid("--request", "only one of the two files can be read from standard input");
   return { cluster: await read("--cluster", files.cluster), request: await read("--request", files.request) };
 }
 

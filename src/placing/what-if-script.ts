@@ -48,7 +48,8 @@ export function parseWhatIf(text: string): Statement[] {
     violations.push({ field: "script", message: `expected statements such as ${USAGE["fail"]}` });
   if (statements.length > WHAT_IF_LIMITS.statements)
     violations.push({ field: "script", message: `expected at most ${WHAT_IF_LIMITS.statements} statements, not ${statements.length}` });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "write a scenario such as 'fail n1; add 20 web; drain n2'");
+  if (violations.length > 0)
+    throw new RoostError({ kind: "invalid", violations }, "write a scenario such as 'fail n1; add 20 web; drain n2'");
   return statements;
 }
 

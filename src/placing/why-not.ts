@@ -273,9 +273,7 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
       const known = node.info?.bridges ?? [];
       const missing = vm.definition.nics.filter(({ bridge }) => !known.includes(bridge));
       const bridges = [...new Set(missing.map(({ bridge }) => bridge))];
-      const names = [
-        ...new Set(missing.map(({ network, bridge }) => (network === undefined ? `bridge ${bridge}` : `network ${network}`))),
-      ];
+      const names = [...new Set(missing.map(({ network, bridge }) => (network === undefined ? `bridge ${bridge}` : `network ${network}`)))];
       const text = `set up ${names.join(", ")} on ${node.name}`;
       return [nodeAs(text, "network", (row) => withInfo(row, (info) => ({ ...info, bridges: [...info.bridges, ...bridges] })))];
     }
@@ -302,7 +300,10 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
     case "requirements":
       return [
         ...requiredLabels(vm, node).map(([name, value]) => ({
-          ...nodeAs(`add the label ${name}=${value} to ${node.name}`, "label", (row) => ({ ...row, labels: { ...row.labels, [name]: value } })),
+          ...nodeAs(`add the label ${name}=${value} to ${node.name}`, "label", (row) => ({
+            ...row,
+            labels: { ...row.labels, [name]: value },
+          })),
           remedy: remedy("node set", [node.name], { label: `${name}=${value}` }),
         })),
         defined(`change the VM's requirements (${reason})`, { requirements: null }),

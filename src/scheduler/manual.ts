@@ -43,7 +43,8 @@ export function listUnmetPreferences(view: View, vm: Vm, nodeId: string): string
     const others = otherMemberNodes(view, policy, free);
     keep(`${describePolicy(view, policy)}, and capacity is available on`, (node) => satisfiesPolicy(view, policy, node, others));
   }
-  if (!policies.some((policy) => policy.target.kind === "zones")) keep("the primary zone has capacity on", (node) => !isSecondary(view, node));
+  if (!policies.some((policy) => policy.target.kind === "zones"))
+    keep("the primary zone has capacity on", (node) => !isSecondary(view, node));
   return reasons;
 }
 

@@ -65,7 +65,7 @@ t.test("a start that meets a daemon which hangs is given back, and counts as no 
     failures: 0,
     retryAtMs: 0,
     claim: null,
-    reason: /could not start: the simulated hypervisor is not/,
+    reason: /failed to start: the simulated hypervisor is not/,
   });
   t.equal(keeper.state.vms.size, 0, "nothing is left at the keeper");
   const refused = await store.propose(

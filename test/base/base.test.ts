@@ -15,6 +15,7 @@ import {
   formatDuration,
   formatGeneration,
   formatMib,
+  formatMibPair,
   parseBytes,
   parseDuration,
   parseMib,
@@ -109,6 +110,8 @@ t.test("sizes and durations", async (t) => {
   }
   t.equal(formatBytes(1_610_612_736), "1.5 GiB");
   t.same([512, 1024, 1025].map(formatMib), ["512 MiB", "1 GiB", "1.0 GiB"]);
+  t.same(formatMibPair(2048, 1536), ["2 GiB", "1.5 GiB"]);
+  t.same(formatMibPair(2048, 2047), ["2048 MiB", "2047 MiB"], "rounding never hides a difference");
   t.same([formatCount(1, "node"), formatCount(0, "VM"), formatCount(12_000, "policy", "policies")], ["1 node", "0 VMs", "12,000 policies"]);
   const durations: [string, number | null][] = [
     ["500ms", 500],

@@ -492,7 +492,7 @@ t.test("the whole cluster is shut down after a question, and taken back", async 
   const cli = await host(t);
   const { store } = cli.cluster;
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
-  t.match(await cli.run(["cluster", "start"]), { code: 4, err: /it is on/ });
+  t.match(await cli.run(["cluster", "start"]), { code: 4, err: /is already running/ });
   t.match(await cli.run(["cluster", "shutdown"]), { code: 2, err: /--yes: required/ });
   t.match(await cli.run(["cluster", "shutdown", "--no-wait"], { ask: async () => "y" }), {
     code: 0,

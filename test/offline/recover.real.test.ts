@@ -148,7 +148,7 @@ t.test(
       await endCertificate(n2);
       await runsBesides(n2, "left");
       t.match(await n2.must("cluster", "rejoin", n3.api), /unknown to the cluster and will be stopped when the node rejoins: left\./);
-      t.match((await n2.roost("cluster", "rejoin", n3.api, "--yes")).err, /the cluster does not know left, which run on n2/);
+      t.match((await n2.roost("cluster", "rejoin", n3.api, "--yes")).err, /VMs on n2 that the cluster does not know about: left/);
       t.match(await n2.must("cluster", "rejoin", n3.api), `With \`--yes\`, n2 moves from generation 1 to ${generation}`);
       await n2.must("cluster", "rejoin", n3.api, "--yes", "--accept-loss");
       await n2.up();

@@ -27,7 +27,9 @@ t.test("a VM that takes the room of a failure waits, with the numbers, and is pl
   t.equal(placed.length, 4);
   const [waits] = [...store.view().vms.values()].filter((one) => one.claim === null);
   t.equal(waits?.state, "pending");
-  t.match(waits?.pendingReasons, [{ code: "ha-reserve", nodes: 3, detail: /capacity is reserved for failover: if n\d failed, .* would need [\d.]+ GiB/ }]);
+  t.match(waits?.pendingReasons, [
+    { code: "ha-reserve", nodes: 3, detail: /capacity is reserved for failover: if n\d failed, .* would need [\d.]+ GiB/ },
+  ]);
   t.equal(checkTolerance(store.view(), { nodes: 1, zones: false }).verdict, "protected");
   await addNode("n4");
   await run();
@@ -74,7 +76,9 @@ t.test("the reason why a tenant's VM waits names no VM of another vdc", async (t
   await run();
   await create("web", { memoryMib: 2_048, vdc: "shop", ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
   await run();
-  t.match(vm("web").pendingReasons.at(-1), { detail: /capacity is reserved for failover: if n\d failed, a VM in another vdc would need 3 GiB/ });
+  t.match(vm("web").pendingReasons.at(-1), {
+    detail: /capacity is reserved for failover: if n\d failed, a VM in another vdc would need 3 GiB/,
+  });
 });
 
 t.test("recovery and restarts are never held back", async (t) => {
@@ -93,7 +97,10 @@ t.test("recovery and restarts are never held back", async (t) => {
   t.ok(vm("a").claim !== null && vm("a").claim?.nodeId !== from, "recovered");
   await create("c", { memoryMib: 256 });
   await run();
-  t.match(vm("c").pendingReasons.find(({ code }) => code === "ha-reserve")?.detail, /capacity is reserved for failover: if n\d failed, no remaining node would be allowed to run/);
+  t.match(
+    vm("c").pendingReasons.find(({ code }) => code === "ha-reserve")?.detail,
+    /capacity is reserved for failover: if n\d failed, no remaining node would be allowed to run/,
+  );
   await as("n1", { type: "setting.update", key: "ha.tolerate", value: 0 });
   await run();
   t.ok(vm("c").claim !== null, "as soon as nothing is to be tolerated");

@@ -124,7 +124,10 @@ node n3 cpus=8 memory=1024
       ...notes,
     ]);
   t.same(drain("vm small cpus=1 memory=512 node=n1"), ["small n1>n3"], "n2 has more room, but it emulates guests");
-  t.match(drain("vm large cpus=1 memory=2048 node=n1"), [/^large cannot be migrated: .*n2 uses emulation, but n1 uses hardware/, /1 VM out of 1/]);
+  t.match(drain("vm large cpus=1 memory=2048 node=n1"), [
+    /^large cannot be migrated: .*n2 uses emulation, but n1 uses hardware/,
+    /1 VM out of 1/,
+  ]);
   t.match(drain("vm own cpus=1 memory=512 node=n1 localPools=default"), [/^own cannot be migrated: .*local to its node/, /1 VM out of 1/]);
   const full = "vm big cpus=1 memory=3072 node=n1\nvm grown cpus=1 memory=512 node=n1";
   t.match(drain(full, "resize grown memory=2GiB"), [/^grown cannot be migrated: .*n2 uses emulation/], "it does not fit on n1 any more");

@@ -18,7 +18,10 @@ t.test("the level is raised when every node can apply it, and not before", (t) =
   log.hello("n3");
   t.same(listNodesBelowLevel(log.state, 5), [{ name: "n3", level: 4 }]);
   t.match(log.refused({ type: "level.raise", level: 5 }), { kind: "precondition", reason: "feature level 5 is not supported by n3" });
-  t.match(log.refused(ask), { kind: "precondition", reason: "session.end requires feature level 5, but the cluster is at level 4 because of n3" });
+  t.match(log.refused(ask), {
+    kind: "precondition",
+    reason: "session.end requires feature level 5, but the cluster is at level 4 because of n3",
+  });
   t.match(checkCommandLevel(log.state, "session.end")?.hint, /upgrade roost on n3/);
   log.hello("n3", { level: 5 });
   log.ok({ type: "level.raise", level: 5 });
@@ -56,7 +59,10 @@ t.test("a log, a state or a node below the oldest supported level is refused", (
   const founding = { type: "cluster.init", clusterId: "c", name: "c", caCertificate: "", caKey: "", node: joining("n1") };
   for (const command of [founding, { ...founding, level: 3 }]) {
     const envelope = { requestId: "#0.x", origin: "n1", atMs: 1, actor: "", term: 0, command: command as Command };
-    t.throws(() => apply(new State(), envelope, { index: 1, term: 1 }), /the log at feature level [13] is not supported \(this version of roost requires level 4/);
+    t.throws(
+      () => apply(new State(), envelope, { index: 1, term: 1 }),
+      /the log at feature level [13] is not supported \(this version of roost requires level 4/,
+    );
   }
   t.throws(() => requireSupportedLevel({ level: 3 }, "a checkpoint"), /a checkpoint at feature level 3/);
   t.throws(() => CommandLog.withNodes(1, { level: 3 }), /only supports level 3/);

@@ -321,7 +321,7 @@ const CASES: Record<string, Case> = {
   attachFirewall: { at: "/vms/shop1?tab=network", press: ["Attach firewall"], would: /shop1 would/, shows: "shared with 1 other VM" },
   detachFirewall: { at: "/vms/shop1?tab=network", press: ["Detach firewall web"], would: /shop1 would/, shows: "No firewall applies" },
   "deleteResource port-forward": { at: "/resources/port-forwards", press: ["Delete port forward dns"], would: /dns/ },
-  "deleteResource firewall": { at: "/networks", press: ["Delete firewall web"], would: /guest would be open to all/ },
+  "deleteResource firewall": { at: "/networks", press: ["Delete firewall web"], would: /guest would accept all inbound connections/ },
 
   "createResource policy": {
     at: "/policies",

@@ -52,7 +52,10 @@ class ParseError extends Error {
 
 export function parseExpression(text: string): ParseResult {
   if (text.length > MAX_EXPRESSION_LENGTH)
-    return { ok: false, fault: { at: MAX_EXPRESSION_LENGTH, message: `the expression is longer than ${MAX_EXPRESSION_LENGTH} characters` } };
+    return {
+      ok: false,
+      fault: { at: MAX_EXPRESSION_LENGTH, message: `the expression is longer than ${MAX_EXPRESSION_LENGTH} characters` },
+    };
   try {
     return { ok: true, expression: new Parser(tokenize(text)).parse() };
   } catch (problem) {

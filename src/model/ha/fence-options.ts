@@ -53,9 +53,7 @@ export function validateFenceOptions({ agent, options, secrets }: Device): Viola
     const field = `options.${name}`;
     const plain = name.replaceAll("-", "_");
     if (!known.includes(plain))
-      return [
-        { field, message: `not an allowed option for ${agent}${didYouMean(plain, known)}; allowed options: ${known.join(", ")}` },
-      ];
+      return [{ field, message: `not an allowed option for ${agent}${didYouMean(plain, known)}; allowed options: ${known.join(", ")}` }];
     const isGood = FREE_TEXT_OPTIONS.has(plain) || (NAME_OPTIONS.has(plain) ? NAME_PATTERN : SINGLE_WORD).test(value);
     return isGood
       ? []

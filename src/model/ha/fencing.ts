@@ -104,7 +104,10 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
   const violations: Violation[] = [];
   const { name, level, agent, options, secrets, timeoutMs } = device;
   if (!/^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(name))
-    violations.push({ field: "device", message: "expected 1 to 63 lowercase letters, digits or dashes, not starting or ending with a dash" });
+    violations.push({
+      field: "device",
+      message: "expected 1 to 63 lowercase letters, digits or dashes, not starting or ending with a dash",
+    });
   if (!Number.isInteger(level) || level < 1 || level > FENCING_LIMITS.levels)
     violations.push({ field: "level", message: `expected 1 to ${FENCING_LIMITS.levels}` });
   if (agent !== REDFISH && !AGENT_PATTERN.test(agent))
@@ -118,10 +121,12 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
       message: `expected a duration from ${formatDurationExact(FENCING_LIMITS.timeoutMinMs)} to ${formatDurationExact(FENCING_LIMITS.timeoutMaxMs)}`,
     });
   const all = [...Object.entries(options), ...Object.entries(secrets)];
-  if (all.length > FENCING_LIMITS.options) violations.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options} options` });
+  if (all.length > FENCING_LIMITS.options)
+    violations.push({ field: "options", message: `expected at most ${FENCING_LIMITS.options} options` });
   for (const [key, value] of all) {
     const field = `options.${key.slice(0, 64)}`;
-    if (!OPTION_PATTERN.test(key)) violations.push({ field, message: "option names can only contain letters, digits, dashes and underscores" });
+    if (!OPTION_PATTERN.test(key))
+      violations.push({ field, message: "option names can only contain letters, digits, dashes and underscores" });
     else if (RESERVED_OPTIONS.has(key)) violations.push({ field, message: "this option is set by roost and cannot be overridden" });
     else if (key.endsWith("_script")) violations.push({ field, message: "options that run a script on the node are not supported" });
     else if (value.length > FENCING_LIMITS.optionLength * (parseSealed(value) === null ? 1 : SEALED_SIZE_FACTOR))
@@ -132,7 +137,10 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
   for (const key of Object.keys(options)) {
     if (Object.hasOwn(secrets, key)) violations.push({ field: `options.${key}`, message: "also specified as a secret" });
     else if (isSecretOption(key) && !key.endsWith("_script"))
-      violations.push({ field: `options.${key}`, message: "pass this secret with `--secret-file`, because other users can see command lines" });
+      violations.push({
+        field: `options.${key}`,
+        message: "pass this secret with `--secret-file`, because other users can see command lines",
+      });
   }
   return violations;
 }

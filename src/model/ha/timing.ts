@@ -40,7 +40,10 @@ export function checkElectionTiming(view: View, settings: Settings): { reason: s
     reason:
       `an election can take ${formatDurationExact(longestMs)} on ${formatList(slow.map(({ name }) => name))}, but a claim of ${formatDurationExact(settings["ha.claimMs"])} allows only ${formatDurationExact(budgetMs)}, ` +
       "so any leader failure would stop the HA-protected VMs on all nodes",
-    todo: tickMs >= 10 ? `restart these nodes one at a time with \`roost down\`, then \`roost up --raft-tick-ms ${tickMs}\`` : "increase ha.claimMs",
+    todo:
+      tickMs >= 10
+        ? `restart these nodes one at a time with \`roost down\`, then \`roost up --raft-tick-ms ${tickMs}\``
+        : "increase ha.claimMs",
   };
 }
 

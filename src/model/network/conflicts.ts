@@ -21,10 +21,7 @@ export function checkNetworkConflicts(network: NewNetwork, view: View, before: N
 function checkOverlap(network: NewNetwork, view: View): void {
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
-  throw precondition(
-    `${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`,
-    "choose another subnet",
-  );
+  throw precondition(`${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`, "choose another subnet");
 }
 
 /** A VM with the address of a node would cut that node off. In a routed network, each node itself refuses a subnet that it reaches elsewhere. */
@@ -44,7 +41,10 @@ function checkSpaceForNodes(network: NewNetwork, before: NewNetwork, nodes: read
   const missing = nodeAddresses(before, hosts).size - nodeAddresses(network, hosts).size;
   if (missing <= 0) return;
   const field = network.fixed === undefined ? "size" : "fixed";
-  throw invalid(field, `leave ${formatCount(missing, "more address", "more addresses")} free at the end of ${formatSubnet(network)}, because each node needs one`);
+  throw invalid(
+    field,
+    `leave ${formatCount(missing, "more address", "more addresses")} free at the end of ${formatSubnet(network)}, because each node needs one`,
+  );
 }
 
 function checkLeases(network: NewNetwork, view: View): void {

@@ -59,8 +59,7 @@ function parseSource(source: string): FirewallRule["from"] | undefined {
 export function validateFirewall({ name, vms, labels, allow }: Firewall): Violation[] {
   const violations: Violation[] = validateLabels(labels, "labels");
   if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
-  if (vms.length === 0 && Object.keys(labels).length === 0)
-    violations.push({ field: "vms", message: "expected VM names or labels" });
+  if (vms.length === 0 && Object.keys(labels).length === 0) violations.push({ field: "vms", message: "expected VM names or labels" });
   if (vms.length > LIMITS.vms)
     violations.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; use a label to select more VMs` });
   if (allow.length > LIMITS.allow) violations.push({ field: "allow", message: `expected at most ${LIMITS.allow} rules` });

@@ -67,7 +67,12 @@ function validateRange(network: NewNetwork, expect: Expect): void {
   // The broadcast address is at the end. Where roost routes, the gateway and one address for a node are before it.
   const highest = subnetRange(network).last - (network.lan === undefined ? 3 : 1);
   const subnet = `subnet ${formatSubnet(network)}`;
-  if (network.fixed === undefined) expect(last <= highest, "size", `${subnet} only has ${formatCount(Math.max(0, highest - first + 1), "address", "addresses")} available for VMs`);
+  if (network.fixed === undefined)
+    expect(
+      last <= highest,
+      "size",
+      `${subnet} only has ${formatCount(Math.max(0, highest - first + 1), "address", "addresses")} available for VMs`,
+    );
   else expect(last <= highest, "fixed", `${formatIp(last)} is out of range; the last address for VMs in ${subnet} is ${formatIp(highest)}`);
 }
 

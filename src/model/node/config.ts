@@ -83,7 +83,8 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_ADVERTISE",
     initial: "",
     expected: "an address, with or without a port",
-    about: "Address that other nodes use to reach this one. Defaults to the listen address, or to the host's primary address if that is 0.0.0.0.",
+    about:
+      "Address that other nodes use to reach this one. Defaults to the listen address, or to the host's primary address if that is 0.0.0.0.",
     valid: isHost,
   },
   zone: {
@@ -256,7 +257,10 @@ export function configTemplate(): string {
     const text = `${about} Expected: ${expected}.`.replace(/(?=.{99})(.{1,98}) /g, "$1\n# ");
     return `# ${text}\n#${fileKey(key)}: ${initial}\n`;
   });
-  return ["# Configuration of the roost node on this host. Flags of `roost up` and environment variables such as ROOST_MEMORY take precedence.\n", ...options].join("\n");
+  return [
+    "# Configuration of the roost node on this host. Flags of `roost up` and environment variables such as ROOST_MEMORY take precedence.\n",
+    ...options,
+  ].join("\n");
 }
 
 const SAVED_OPTIONS_FILE = "options.json";
@@ -293,7 +297,8 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
     const known = CONFIG_KEYS.map(fileKey);
     const field = `config file: ${written}`;
     if (key === null) violations.push({ field, message: `unknown key${didYouMean(written, known)}; valid keys: ${known.join(", ")}` });
-    else if (Object.hasOwn(inFile, key)) violations.push({ field, message: `${fileKey(key)} is specified twice, with different spellings` });
+    else if (Object.hasOwn(inFile, key))
+      violations.push({ field, message: `${fileKey(key)} is specified twice, with different spellings` });
     else inFile[key] = value;
   }
   const values: Partial<NodeConfig> = {};

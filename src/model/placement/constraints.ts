@@ -131,7 +131,8 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     code: "node-unknown",
     kind: "fixed",
     about: "the node has reported its resources",
-    check: (_context, _vm, node) => (node.info === null ? rejection("node-unknown", node, "node has not reported its resources yet") : null),
+    check: (_context, _vm, node) =>
+      node.info === null ? rejection("node-unknown", node, "node has not reported its resources yet") : null,
   },
   {
     code: "partition",
@@ -278,7 +279,12 @@ function checkMemory(context: PlacementContext, vm: Vm, node: Node): Rejection<R
   if (fits(usedMib, askedMib, limitMib)) return null;
   const freeMib = Math.max(0, limitMib - usedMib);
   const [asked, free] = formatMibPair(askedMib, freeMib);
-  return rejection("memory", node, `not enough memory (needs ${asked}, ${free} free of ${formatMib(limitMib)})`, { askedMib, usedMib, freeMib, limitMib });
+  return rejection("memory", node, `not enough memory (needs ${asked}, ${free} free of ${formatMib(limitMib)})`, {
+    askedMib,
+    usedMib,
+    freeMib,
+    limitMib,
+  });
 }
 
 function checkCpus(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
@@ -304,13 +310,19 @@ function checkCpuModel(_context: PlacementContext, vm: Vm, node: Node): Rejectio
   const { cpuModels, cpuFeatures, machineTypes } = requireNodeInfo(node);
   const machineType = requiredMachineType(vm);
   if (machineType !== null && isPcMachineType(machineType) && machineTypes?.includes(machineType) === false)
-    return rejection("cpu", node, `machine type ${machineType} is not supported; upgrade QEMU on the node, or change the VM's machine-type`);
+    return rejection(
+      "cpu",
+      node,
+      `machine type ${machineType} is not supported; upgrade QEMU on the node, or change the VM's machine-type`,
+    );
   if (model !== null && model !== "host" && cpuModels !== undefined && !cpuModels.includes(model))
     return rejection("cpu", node, `CPU model ${model} is not supported`);
   const missing = cpuFeatures === undefined ? [] : features.filter((feature) => !cpuFeatures.includes(feature));
   return missing.length === 0
     ? null
-    : rejection("cpu", node, `missing CPU ${missing.length === 1 ? "feature" : "features"} ${missing.join(", ")}`, { missingFeatures: missing.length });
+    : rejection("cpu", node, `missing CPU ${missing.length === 1 ? "feature" : "features"} ${missing.join(", ")}`, {
+        missingFeatures: missing.length,
+      });
 }
 
 function checkPinning(context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
@@ -322,7 +334,12 @@ function checkPinning(context: PlacementContext, vm: Vm, node: Node): Rejection<
   const askedCpus = vm.definition.cpus;
   const numbers = { askedCpus, freeCpus: free, mostOfOneNuma: most, limitCpus: all };
   const where = vm.definition.cpuPinning?.numa === "one" ? `, at most ${most} in one NUMA node` : "";
-  return rejection("pinning", node, `not enough CPUs to pin (needs ${askedCpus}, ${free} free of ${all}${where}; one is reserved for the host)`, numbers);
+  return rejection(
+    "pinning",
+    node,
+    `not enough CPUs to pin (needs ${askedCpus}, ${free} free of ${all}${where}; one is reserved for the host)`,
+    numbers,
+  );
 }
 
 /** Checks that the VMs which share CPUs have enough without the pinned ones. */

@@ -27,7 +27,8 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   const { name } = vm.definition;
   if (vm.migration !== undefined) {
     const to = view.nodes.get(vm.migration.claim.nodeId)?.name ?? vm.migration.claim.nodeId;
-    const detail = vm.migration.phase === "incoming" ? `is already migrating to ${to}` : `is waiting for ${to} to clean up an aborted migration`;
+    const detail =
+      vm.migration.phase === "incoming" ? `is already migrating to ${to}` : `is waiting for ${to} to clean up an aborted migration`;
     return { code: "under-way", detail: `VM ${name} ${detail}` };
   }
   if (isStoppedBySignal(vm) && clusterLevel(view) >= LEVEL_5)

@@ -61,7 +61,12 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
     vlan: { type: "integer", label: "VLAN", help: "VLAN ID on the host bridge", immutable: true },
-    gateway: { type: "text", label: "Gateway", help: "the LAN's router, or the address on which the nodes route a virtual network", immutable: true },
+    gateway: {
+      type: "text",
+      label: "Gateway",
+      help: "the LAN's router, or the address on which the nodes route a virtual network",
+      immutable: true,
+    },
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
     mtu: { type: "integer", label: "MTU", help: "defaults to the MTU of the `default` network, or 1500 on a LAN", immutable: true },
   },

@@ -40,7 +40,13 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       flag: "-l, --label",
       example: "app=web",
     },
-    rule: { type: "text", label: "Rule", help: "how strict the policy is; must-not and prefer-not only apply to nodes", choices: RULES, required: true },
+    rule: {
+      type: "text",
+      label: "Rule",
+      help: "how strict the policy is; must-not and prefer-not only apply to nodes",
+      choices: RULES,
+      required: true,
+    },
     place: { type: "text", label: "Affinity", help: "keep the VMs apart or together", choices: AFFINITIES },
     nodes: { type: "list", picks: "nodes", label: "Nodes", help: "nodes to use or avoid, instead of an affinity", example: "n1, n2" },
     nodeLabels: {

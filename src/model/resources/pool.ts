@@ -93,15 +93,11 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   checkConflicts(pool, view) {
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     const twin = others.find((other) => other.kind === pool.kind && poolLocation(other) === poolLocation(pool));
-    if (twin !== undefined)
-      throw precondition(`${poolLocation(pool)} is already used by pool ${twin.name}`);
+    if (twin !== undefined) throw precondition(`${poolLocation(pool)} is already used by pool ${twin.name}`);
     // The outer pool would list the inner pool's disks under a second name, with no owner.
     const nested = others.find((other) => isInside(other.path, pool.path) || isInside(pool.path, other.path));
     if (nested !== undefined)
-      throw precondition(
-        `${pool.path} overlaps the directory of pool ${nested.name} (${nested.path})`,
-        "give each pool its own directory",
-      );
+      throw precondition(`${pool.path} overlaps the directory of pool ${nested.name} (${nested.path})`, "give each pool its own directory");
   },
   summarize: (pool) => `${pool.kind} pool at ${poolLocation(pool)}${pool.shared ? ", shared" : ""}`,
   usedBy: ({ name }, { vms }) =>

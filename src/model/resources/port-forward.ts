@@ -66,7 +66,8 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     const other = listResources(PORT_FORWARD, view).find((row) => row.name !== forward.name && formatPort(row) === formatPort(forward));
     if (other !== undefined) throw precondition(`port forward ${other.name} already uses ${formatPort(forward)}`, "choose another port");
   },
-  summarize: (forward, { vms }) => `${formatPort(forward)} is forwarded to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
+  summarize: (forward, { vms }) =>
+    `${formatPort(forward)} is forwarded to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
   // Level 4 stored port forwards in the leases, without names. The raise to level 5 moves them into the table.
   builtIn: ({ leases }) =>
     [...leases.values()].flatMap(({ ip, vmId, forwards = [] }) =>

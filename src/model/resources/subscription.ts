@@ -16,7 +16,8 @@ export interface Subscription {
 export const SUBSCRIPTION: ResourceKind<Subscription, Subscription__Output, Pick<Subscription, "owner" | "name">> = {
   name: "subscription",
   plural: "subscriptions",
-  description: "Subscriptions track how far a consumer has read the event stream. Admins can refer to another user's subscription as OWNER/NAME.",
+  description:
+    "Subscriptions track how far a consumer has read the event stream. Admins can refer to another user's subscription as OWNER/NAME.",
   table: { prefix: "47" },
   limit: 32,
   scope: "owner",

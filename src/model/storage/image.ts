@@ -20,7 +20,10 @@ export function groupImageCopies({ volumes }: Pick<View, "volumes">): Map<string
 /** @throws RoostError `exists` if there is an image of that name */
 export function requireImageNameFree(view: Pick<View, "volumes">, name: string): void {
   if (!groupImageCopies(view).has(name)) return;
-  throw new RoostError({ kind: "exists", what: "image", name }, "choose another name, or delete the existing image with `roost image delete`");
+  throw new RoostError(
+    { kind: "exists", what: "image", name },
+    "choose another name, or delete the existing image with `roost image delete`",
+  );
 }
 
 /**

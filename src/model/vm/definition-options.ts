@@ -77,7 +77,11 @@ function growSize(size: unknown, more: string): string {
   const [was, added] = [parseBytes(typeof size === "string" ? size : ""), parseBytes(parseDiskSize("--disk-size", more))];
   if (!added.ok) throw invalid("--disk-size", `expected ${added.expected}`);
   if (!was.ok)
-    throw invalid("--disk-size", "expected an absolute size, because the disk takes its size from its source", "look up the current size with `roost volume list`");
+    throw invalid(
+      "--disk-size",
+      "expected an absolute size, because the disk takes its size from its source",
+      "look up the current size with `roost volume list`",
+    );
   return formatBytesExact(was.value + added.value);
 }
 

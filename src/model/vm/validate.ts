@@ -517,9 +517,15 @@ function validateNicAttachment(
   if (!isBridgeName(bridge))
     errors.add(`${field}.bridge`, `expected the name of a bridge on the node${bridge === "" ? "" : `, not ${quote(bridge)}`}`);
   if (isNetworkBridge(bridge))
-    errors.add(`${field}.bridge`, `${bridge} belongs to a virtual network; set \`network\` instead (find its name with \`roost network list -o wide\`)`);
+    errors.add(
+      `${field}.bridge`,
+      `${bridge} belongs to a virtual network; set \`network\` instead (find its name with \`roost network list -o wide\`)`,
+    );
   if (ip !== "")
-    errors.add(`${field}.ip`, "requires `network`; to assign addresses on a host bridge, create a network with `roost network create --bridge`");
+    errors.add(
+      `${field}.ip`,
+      "requires `network`; to assign addresses on a host bridge, create a network with `roost network create --bridge`",
+    );
   return { bridge };
 }
 

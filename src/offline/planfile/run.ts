@@ -88,7 +88,8 @@ export function runSchedulerExplain(
   whyNotNode: string | null,
 ): CommandOutput<ExplainOutput> {
   const { view, request, seed } = readPlanFiles(clusterText, requestText);
-  if (!request.vms.includes(vm)) throw invalid("vm", `VM ${JSON.stringify(vm)} not found in the request`, `choose from ${request.vms.slice(0, 10).join(", ")}`);
+  if (!request.vms.includes(vm))
+    throw invalid("vm", `VM ${JSON.stringify(vm)} not found in the request`, `choose from ${request.vms.slice(0, 10).join(", ")}`);
   if (whyNotNode !== null && whyNotNode !== "all" && !view.nodes.has(whyNotNode))
     throw invalid("why-not", `node ${JSON.stringify(whyNotNode)} not found`);
   const { nodeId, position, refused, verdicts } = explainPlacement(view, request, seed, vm);

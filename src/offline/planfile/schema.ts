@@ -187,8 +187,7 @@ export function parsePlanCluster(value: unknown): PlanCluster {
   for (const [k, vm] of cluster.vms.entries()) {
     validateReference(vm.node, nodes, "node", `vms[${k}].node`, violations);
     validateReference(vm.requestedNode, nodes, "node", `vms[${k}].requestedNode`, violations);
-    if (vm.state !== undefined && vm.node === undefined)
-      violations.push({ field: `vms[${k}].state`, message: "requires a node" });
+    if (vm.state !== undefined && vm.node === undefined) violations.push({ field: `vms[${k}].state`, message: "requires a node" });
   }
   for (const [k, policy] of cluster.policies.entries()) {
     for (const [j, node] of (policy.nodes ?? []).entries())
@@ -226,7 +225,8 @@ export function parsePlanRequest(value: unknown): PlanFileRequest {
 }
 
 function throwIfInvalid(violations: Violation[], where: string): void {
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, `see \`roost docs planfile\` for the format of ${where}`);
+  if (violations.length > 0)
+    throw new RoostError({ kind: "invalid", violations }, `see \`roost docs planfile\` for the format of ${where}`);
 }
 
 function parseRows<F extends Fields>(value: unknown, path: string, fields: F, violations: Violation[]): Row<F>[] {

@@ -21,14 +21,22 @@ export function buildPlanState(cluster: PlanCluster, request: PlanFileRequest | 
   for (const [k, entry] of (request?.vms ?? []).entries()) {
     if (typeof entry === "string") {
       if (!known.has(entry))
-        throw invalid(`vms[${k}]`, `VM ${JSON.stringify(entry)} not found in the cluster`, "to add a new VM, specify its name, cpus and memoryMib");
+        throw invalid(
+          `vms[${k}]`,
+          `VM ${JSON.stringify(entry)} not found in the cluster`,
+          "to add a new VM, specify its name, cpus and memoryMib",
+        );
       if (requested.has(entry)) throw invalid(`vms[${k}]`, `${entry} is listed twice`);
       requested.add(entry);
       continue;
     }
     if (requested.has(entry.name)) throw invalid(`vms[${k}].name`, `${entry.name} is listed twice`);
     if (known.has(entry.name))
-      throw invalid(`vms[${k}].name`, `VM ${JSON.stringify(entry.name)} already exists`, "to refer to an existing VM, specify only its name");
+      throw invalid(
+        `vms[${k}].name`,
+        `VM ${JSON.stringify(entry.name)} already exists`,
+        "to refer to an existing VM, specify only its name",
+      );
     for (const field of ["node", "requestedNode"] as const) {
       const name = entry[field];
       if (name !== undefined && !nodeNames.has(name)) throw invalid(`vms[${k}].${field}`, `node ${JSON.stringify(name)} not found`);

@@ -129,7 +129,8 @@ function firstRejection(context: FilterContext, vm: Vm, node: Node): Rejection |
 /** Sorts the reasons. The result is never empty, so a VM that stays pending is always told why. */
 function sortReasons(reasons: PendingReason[], nodes: number): PendingReason[] {
   if (reasons.length === 0 && nodes === 0) return [{ code: "no-nodes", nodes: 0, detail: "the cluster has no nodes" }];
-  if (reasons.length === 0) return [{ code: "no-room", nodes: 0, detail: "the capacity on suitable nodes is already allocated to other VMs" }];
+  if (reasons.length === 0)
+    return [{ code: "no-room", nodes: 0, detail: "the capacity on suitable nodes is already allocated to other VMs" }];
   return reasons.sort((a, b) => (FILTER_ORDER.get(a.code) ?? 0) - (FILTER_ORDER.get(b.code) ?? 0));
 }
 

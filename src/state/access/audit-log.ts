@@ -92,9 +92,7 @@ export function recordAudit(
     action: command.type.startsWith("resource.") && "kind" in command ? command.type.replace("resource", command.kind) : command.type,
     subject: truncateAuditText(outcome.ok && names.length > 0 ? formatList(names) : describeSubject(state, command)),
     done: outcome.ok
-      ? truncateAuditText(
-          events.length === 0 ? "no changes" : formatList([...new Set(events.map(({ message }) => message))]),
-        )
+      ? truncateAuditText(events.length === 0 ? "no changes" : formatList([...new Set(events.map(({ message }) => message))]))
       : "",
     refused: outcome.ok ? "" : truncateAuditText(describeError(outcome.fault)),
   };

@@ -34,11 +34,7 @@ export function requireQuotas(tx: Transaction): void {
         row.sizeBytes === null &&
         tx.get("vdcs", row.vdc)?.quota.diskBytes !== undefined
       )
-        throw invalid(
-          "disks",
-          `the size of ${row.source} is unknown, and vdc ${row.vdc} has a disk quota`,
-          "specify the disk's size",
-        );
+        throw invalid("disks", `the size of ${row.source} is unknown, and vdc ${row.vdc} has a disk quota`, "specify the disk's size");
       more.replaceVolume(before, row);
     }
   }
@@ -51,7 +47,8 @@ export function requireQuotas(tx: Transaction): void {
 }
 
 function requireVdc(tx: Transaction, name: string): void {
-  if (tx.get("vdcs", name) === undefined) throw invalid("vdc", `vdc ${JSON.stringify(name)} not found`, `create it with \`roost vdc create ${name}\``);
+  if (tx.get("vdcs", name) === undefined)
+    throw invalid("vdc", `vdc ${JSON.stringify(name)} not found`, `create it with \`roost vdc create ${name}\``);
 }
 
 function requireQuota(tx: Transaction, vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): void {

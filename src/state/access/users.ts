@@ -121,7 +121,12 @@ export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set
   const { passwordHash: _, ...user } = requireUser(tx, userId);
   if (hash !== null) requireSealedText(tx, hash);
   tx.put("users", userId, withSessionsEnded(tx, { ...user, ...(hash === null ? {} : { passwordHash: hash }) }));
-  tx.emit("user.changed", userId, user.name, hash === null ? "password removed; logged out of all sessions" : "password set; logged out of all sessions");
+  tx.emit(
+    "user.changed",
+    userId,
+    user.name,
+    hash === null ? "password removed; logged out of all sessions" : "password set; logged out of all sessions",
+  );
   return { ids: [userId] };
 }
 
@@ -137,7 +142,10 @@ export function revokeCertificate(tx: Transaction, { userId, serial }: Command<"
   const revokedSerials = [...new Set([...(user.revokedSerials ?? []), serial])];
   if (revokedSerials.length > USER_LIMITS.revokedSerials)
     throw new RoostError(
-      { kind: "exhausted", reason: `user ${user.name} has reached the limit of ${USER_LIMITS.revokedSerials} individually revoked certificates` },
+      {
+        kind: "exhausted",
+        reason: `user ${user.name} has reached the limit of ${USER_LIMITS.revokedSerials} individually revoked certificates`,
+      },
       `revoke all their credentials with \`roost user revoke ${user.name}\``,
     );
   tx.put("users", userId, { ...user, revokedSerials, revision: tx.index });

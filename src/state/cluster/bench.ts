@@ -6,7 +6,10 @@ import type { Command } from "../commands.ts";
 
 export function put(tx: Transaction, command: Command<"bench.put">): CommandResult {
   if (tx.settings["bench.enabled"] !== "true") {
-    throw new RoostError({ kind: "precondition", reason: "the roost.v1.Bench service is disabled" }, "enable it with `roost settings set bench.enabled true`");
+    throw new RoostError(
+      { kind: "precondition", reason: "the roost.v1.Bench service is disabled" },
+      "enable it with `roost settings set bench.enabled true`",
+    );
   }
   tx.put("bench", command.key, { value: command.value, index: tx.index });
   return { index: tx.index };

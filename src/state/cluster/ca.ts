@@ -10,7 +10,10 @@ import { grantsVote, consumeToken } from "./join-tokens.ts";
 export function rotate(tx: Transaction, { certificate, key }: Command<"ca.rotate">): CommandResult {
   const cluster = tx.requireCluster();
   if (cluster.nextCa !== undefined || cluster.formerCa !== undefined)
-    throw new RoostError({ kind: "precondition", reason: "a CA rotation is already in progress" }, "check its progress with `roost cluster show`");
+    throw new RoostError(
+      { kind: "precondition", reason: "a CA rotation is already in progress" },
+      "check its progress with `roost cluster show`",
+    );
   requireSealedText(tx, key);
   tx.put("cluster", "self", { ...cluster, nextCa: { certificate, key } });
   tx.emit("cluster.ca", cluster.id, cluster.name, "CA rotation started; distributing the new CA to all nodes");
@@ -54,5 +57,8 @@ export function recertify(tx: Transaction, command: Command<"node.recertify">): 
 }
 
 function noRotationError(): RoostError {
-  return new RoostError({ kind: "conflict", reason: "the CA changed while this request was in progress" }, "check its progress with `roost cluster show`");
+  return new RoostError(
+    { kind: "conflict", reason: "the CA changed while this request was in progress" },
+    "check its progress with `roost cluster show`",
+  );
 }

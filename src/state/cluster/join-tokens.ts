@@ -20,7 +20,10 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
     else alive += 1;
   }
   if (alive >= MAX_TOKENS) {
-    throw new RoostError({ kind: "exhausted", reason: `join token limit reached (${MAX_TOKENS})` }, "revoke some with `roost token revoke ID`");
+    throw new RoostError(
+      { kind: "exhausted", reason: `join token limit reached (${MAX_TOKENS})` },
+      "revoke some with `roost token revoke ID`",
+    );
   }
   const scope = tx.hasLevel(LEVEL_5) ? command.scope : undefined;
   // A token that was created for a complete cluster must not gain a vote when a voter is removed later.
@@ -34,7 +37,12 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
     createdBy: tx.envelope.actor,
     ...(scope === undefined ? {} : { scope: { zone: scope.zone, voter } }),
   });
-  tx.emit("token.created", command.id, command.id, `join token for ${formatCount(command.uses, "node")}, valid for ${formatDuration(command.ttlMs)}`);
+  tx.emit(
+    "token.created",
+    command.id,
+    command.id,
+    `join token for ${formatCount(command.uses, "node")}, valid for ${formatDuration(command.ttlMs)}`,
+  );
   return { ids: [command.id] };
 }
 

@@ -61,7 +61,12 @@ export function start(tx: Transaction, _command: Command<"cluster.start">): Comm
   }
   if (shutdown === undefined) throw new RoostError({ kind: "precondition", reason: "the cluster is already running" });
   if (shutdown.phase === "starting") return { ids: [cluster.id] };
-  return put(tx, cluster, { ...shutdown, phase: "starting" }, `start requested by ${tx.envelope.actor}; starting ${formatCount(shutdown.vms.length, "VM")}`);
+  return put(
+    tx,
+    cluster,
+    { ...shutdown, phase: "starting" },
+    `start requested by ${tx.envelope.actor}; starting ${formatCount(shutdown.vms.length, "VM")}`,
+  );
 }
 
 export function markStarted(tx: Transaction, { vms }: Command<"cluster.started">): CommandResult {
@@ -81,5 +86,8 @@ export function markStarted(tx: Transaction, { vms }: Command<"cluster.started">
 export function requireNoShutdown(tx: Transaction): void {
   const phase = tx.cluster()?.shutdown?.phase;
   if (phase === "stopping" || phase === "off")
-    throw new RoostError({ kind: "precondition", reason: "cannot start VMs while the cluster is shut down" }, "start the cluster with `roost cluster start`");
+    throw new RoostError(
+      { kind: "precondition", reason: "cannot start VMs while the cluster is shut down" },
+      "start the cluster with `roost cluster start`",
+    );
 }

@@ -75,8 +75,7 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     const network = tx.get("networks", command.networkId) ?? throwNotFound("network", command.networkId);
     const port = formatPort(command);
     const [lease] = tx.rows("leases", (row) => row.networkId === network.id && listPorts(row).includes(port));
-    const { forwards: before = [], ...rest } =
-      lease ?? throwNotFound("forward", port, "list port forwards with `roost port-forward list`");
+    const { forwards: before = [], ...rest } = lease ?? throwNotFound("forward", port, "list port forwards with `roost port-forward list`");
     const forwards = before.filter((forward) => formatPort(forward) !== port);
     tx.put("leases", rest.ip, forwards.length === 0 ? rest : { ...rest, forwards });
     tx.emit("network.forward", network.id, network.name, `${port} is no longer forwarded`);
@@ -180,12 +179,14 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
   },
   "vdc.change"(tx, command) {
     const { name } = command;
-    const before = tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "list vdcs with `roost vdc list`"));
+    const before =
+      tx.get("vdcs", name) ?? (name === DEFAULT_VDC ? undefined : throwNotFound("vdc", name, "list vdcs with `roost vdc list`"));
     putVdc(tx, before, command);
     return done(tx, "vdc.changed", name, name, "changed");
   },
   "vdc.delete"(tx, { name }) {
-    if (name === DEFAULT_VDC) throwPrecondition(`vdc ${name} is built in and cannot be deleted`, `change its quota with \`roost vdc set ${name}\``);
+    if (name === DEFAULT_VDC)
+      throwPrecondition(`vdc ${name} is built in and cannot be deleted`, `change its quota with \`roost vdc set ${name}\``);
     const vdc = take(tx, "vdcs", "vdc", name, "list vdcs with `roost vdc list`");
     const contents = VDC.usedBy?.(vdc, tx.state) ?? [];
     if (contents.length > 0) throwPrecondition(`vdc ${name} still contains ${formatList(contents)}`, "delete its contents first");

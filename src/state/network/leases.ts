@@ -66,7 +66,8 @@ export function moveForwardsOutOfLeases(tx: Transaction): void {
 function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {
   if (nic.network === undefined) return nic;
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
-  if (network === undefined) throw invalid(`${field}.network`, `network ${JSON.stringify(nic.network)} not found`, "list networks with `roost network list`");
+  if (network === undefined)
+    throw invalid(`${field}.network`, `network ${JSON.stringify(nic.network)} not found`, "list networks with `roost network list`");
   const requested = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
   const ip =
     requested === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, requested, { field: `${field}.ip`, vdc });

@@ -43,7 +43,10 @@ export function readmit(tx: Transaction, command: Command<"node.readmit">): Comm
   const node = markIfLapsed(tx, requireOwnNode(tx, command.nodeId));
   if (node.lapsed === undefined) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} does not need a token, because its certificate did not expire while it was offline` },
+      {
+        kind: "precondition",
+        reason: `node ${node.name} does not need a token, because its certificate did not expire while it was offline`,
+      },
       "wait for it to renew its certificate automatically",
     );
   }

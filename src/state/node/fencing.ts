@@ -22,10 +22,19 @@ export function set(tx: Transaction, command: Command<"fencing.set">): CommandRe
   const before = tx.get("fencing", node.id);
   const others = (before?.devices ?? []).filter(({ name }) => name !== device.name);
   if (others.length >= FENCING_LIMITS.devices)
-    throw new RoostError({ kind: "exhausted", reason: `node ${node.name} has reached the limit of ${FENCING_LIMITS.devices} fence devices` });
+    throw new RoostError({
+      kind: "exhausted",
+      reason: `node ${node.name} has reached the limit of ${FENCING_LIMITS.devices} fence devices`,
+    });
   const devices = [...others, device].toSorted((a, b) => a.level - b.level || (a.name < b.name ? -1 : 1));
   put(tx, { nodeId: node.id, devices, attempt: before?.attempt ?? null, revision: 0 });
-  tx.emit("fencing.changed", node.id, node.name, `fence device ${device.name} configured (${device.agent}, level ${device.level})`, node.id);
+  tx.emit(
+    "fencing.changed",
+    node.id,
+    node.name,
+    `fence device ${device.name} configured (${device.agent}, level ${device.level})`,
+    node.id,
+  );
   return { ids: [device.name] };
 }
 
@@ -47,7 +56,13 @@ export function unset(tx: Transaction, command: Command<"fencing.unset">): Comma
   }
   if (devices.length === 0) tx.put("fencing", node.id, null);
   else put(tx, { ...before, devices });
-  tx.emit("fencing.changed", node.id, node.name, command.device === null ? "all fence devices removed" : `fence device ${command.device} removed`, node.id);
+  tx.emit(
+    "fencing.changed",
+    node.id,
+    node.name,
+    command.device === null ? "all fence devices removed" : `fence device ${command.device} removed`,
+    node.id,
+  );
   return { ids: [node.id] };
 }
 
@@ -174,7 +189,8 @@ function requireOpenAttempt(
 }
 
 function checkTerm(tx: Transaction, term: number): void {
-  if (term !== tx.term) throw new RoostError({ kind: "conflict", reason: `the leader changed (decided in term ${term}, now term ${tx.term})` });
+  if (term !== tx.term)
+    throw new RoostError({ kind: "conflict", reason: `the leader changed (decided in term ${term}, now term ${tx.term})` });
 }
 
 function appendStep(tx: Transaction, attempt: FenceAttempt, nodeId: string | null, text: string): FenceStep[] {

@@ -62,7 +62,10 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
   const token = consumeToken(tx, command);
   if ((command.node.level ?? 1) < level) {
     throw new RoostError(
-      { kind: "precondition", reason: `the cluster is at feature level ${level}, but this version of roost only supports level ${command.node.level ?? 1}` },
+      {
+        kind: "precondition",
+        reason: `the cluster is at feature level ${level}, but this version of roost only supports level ${command.node.level ?? 1}`,
+      },
       "install the same version as on the cluster's nodes, then join again",
     );
   }
@@ -339,9 +342,7 @@ export function enable(tx: Transaction, command: Command<"node.enable">): Comman
   }
   const row = { ...node, disabled: !command.enabled };
   const why = `requested by ${tx.envelope.actor}`;
-  tx.putNode(
-    transitionNode(tx, row, reachableState(row), (command.enabled ? getNotReadyReason(row)?.why : undefined) ?? why),
-  );
+  tx.putNode(transitionNode(tx, row, reachableState(row), (command.enabled ? getNotReadyReason(row)?.why : undefined) ?? why));
   return { ids: [node.id] };
 }
 

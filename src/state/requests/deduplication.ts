@@ -108,7 +108,10 @@ export function checkRequestAge(
   }
   if (!state.callers.mayBeEvicted(actor, time.madeMs)) return null;
   return new RoostError(
-    { kind: "expired", what: `request ${requestId} (only the results of the last ${formatCount(MAX_CALLER_RESULTS, "request")} are retained)` },
+    {
+      kind: "expired",
+      what: `request ${requestId} (only the results of the last ${formatCount(MAX_CALLER_RESULTS, "request")} are retained)`,
+    },
     "check whether it took effect, then retry with a new request ID",
   );
 }

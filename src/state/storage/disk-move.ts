@@ -144,7 +144,9 @@ function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly D
   const { name } = vm.definition;
   if (node === undefined) {
     const elsewhere =
-      !target.shared && sources.every(({ shared }) => shared) ? `, or choose another node with \`roost vm migrate ${name} --node NODE\`` : "";
+      !target.shared && sources.every(({ shared }) => shared)
+        ? `, or choose another node with \`roost vm migrate ${name} --node NODE\``
+        : "";
     throw new RoostError(
       { kind: "precondition", reason: `no node can copy the disks of VM ${name}: ${whyNot(home) ?? ""}` },
       `check which nodes can reach each pool with \`roost pool list\`${elsewhere}`,

@@ -91,13 +91,19 @@ function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; h
     return { why: "it is an image, or a file that roost does not manage", hint: "use it as the disk's source instead" };
   const [task] = tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true);
   if (volume.state !== "ready" || task !== undefined)
-    return { why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`, hint: "list unfinished tasks with `roost task list --open`" };
+    return {
+      why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`,
+      hint: "list unfinished tasks with `roost task list --open`",
+    };
   const users = listVolumeUsers(tx.state, volume).map(({ definition }) => definition.name);
   if (users.length > 0) return { why: `it is used as a disk source by ${formatList(users)}`, hint: "remove these disks first" };
   const vmNodeId = vm.claim?.nodeId ?? vm.homeNodeId ?? vm.desired.nodeId;
   if (volume.nodeId === null || ((vmNodeId ?? volume.nodeId) === volume.nodeId && vm.migration === undefined)) return null;
   const node = tx.requireNode(volume.nodeId).name;
-  return { why: `it is local to node ${node}`, hint: `first migrate the VM there with \`roost vm migrate ${vm.definition.name} --node ${node}\`` };
+  return {
+    why: `it is local to node ${node}`,
+    hint: `first migrate the VM there with \`roost vm migrate ${vm.definition.name} --node ${node}\``,
+  };
 }
 
 /** Lets the VM's volumes outlive it. They stay attached until no node can run the VM any more. */

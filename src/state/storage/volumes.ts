@@ -41,7 +41,10 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   const place = pool.shared ? null : nodeId;
   const rivals = tx.state.volumes.findByReference(reference).filter((other) => other.nodeId === place);
   if (rivals.length > 0 || tx.get("volumes", volume.id) !== undefined)
-    throw new RoostError({ kind: "exists", what: "volume", name: reference }, "choose another name, or delete the existing volume with `roost volume delete`");
+    throw new RoostError(
+      { kind: "exists", what: "volume", name: reference },
+      "choose another name, or delete the existing volume with `roost volume delete`",
+    );
   return startVolumeTask(
     tx,
     "import-volume",
@@ -75,7 +78,9 @@ function prepareCapture(tx: Transaction, reference: string, nodeId: string): { s
         kind: "precondition",
         reason: `volume ${reference} is ${source.state === "ready" ? "in the trash" : `not ready (${source.state})`}`,
       },
-      source.state === "planned" ? "start the VM once; its disks are created at the first start" : "check its state with `roost volume list`",
+      source.state === "planned"
+        ? "start the VM once; its disks are created at the first start"
+        : "check its state with `roost volume list`",
     );
   const writers = listVolumeUsers(tx.state, source).filter((vm) => writesTo(vm, source));
   const running = writers.filter(({ claim, desired }) => claim !== null || desired.power === "on").map((vm) => vm.definition.name);
@@ -161,7 +166,9 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
       );
     const name = tx.get("vms", volume.vmId)?.definition.name ?? volume.vmId;
     const hint =
-      volume.standalone === true ? `first detach it with \`roost vm set ${name} --remove-disk DISK\`` : `delete it together with the VM using \`roost vm delete ${name}\``;
+      volume.standalone === true
+        ? `first detach it with \`roost vm set ${name} --remove-disk DISK\``
+        : `delete it together with the VM using \`roost vm delete ${name}\``;
     throw new RoostError({ kind: "precondition", reason: `${what} is a disk of VM ${name}` }, hint);
   }
   // The deletion is under way already. This is no error, because scripts repeat requests.
@@ -182,7 +189,10 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
     );
   const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0];
   if (targetNodeId === undefined)
-    throw new RoostError({ kind: "precondition", reason: `no node can reach pool ${volume.pool}` }, "check `roost pool list` for the cause");
+    throw new RoostError(
+      { kind: "precondition", reason: `no node can reach pool ${volume.pool}` },
+      "check `roost pool list` for the cause",
+    );
   const row: Volume = { ...volume, state: "deleting", revision: tx.index };
   tx.put("volumes", row.id, row);
   const task = enqueue(tx, { action: "delete-volume", volume: row, cause: "asked", targetNodeId });

@@ -97,7 +97,10 @@ export function begin(tx: Transaction, command: Command<"task.begin">): CommandR
   // The job was sent before the recover. The other nodes may have ended this claim, and given the VM to another one since.
   if (job !== undefined && canRunGuest(job, false) && unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `VMs cannot start until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}` },
+      {
+        kind: "precondition",
+        reason: `VMs cannot start until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}`,
+      },
       "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
     );
   }
@@ -176,11 +179,18 @@ function truncateSteps(steps: readonly Step[]): Step[] {
 
 export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): CommandResult {
   const task = requireTask(tx, taskId);
-  if (FINISHED_STATES.has(task.state)) throw new RoostError({ kind: "precondition", reason: `task ${task.id} has already finished (${task.state})` });
+  if (FINISHED_STATES.has(task.state))
+    throw new RoostError({ kind: "precondition", reason: `task ${task.id} has already finished (${task.state})` });
   const vm = tx.get("vms", task.object.id);
   if (vm !== undefined && task.action === "migrate") {
     if (vm.migration?.phase !== "incoming")
-      throw new RoostError({ kind: "precondition", reason: `task ${task.id} can no longer be cancelled, because the VM was already handed over to the target node` }, "migrate the VM back instead");
+      throw new RoostError(
+        {
+          kind: "precondition",
+          reason: `task ${task.id} can no longer be cancelled, because the VM was already handed over to the target node`,
+        },
+        "migrate the VM back instead",
+      );
     cancelMigration(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
     return { taskIds: [task.id] };
   }

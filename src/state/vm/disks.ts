@@ -38,7 +38,11 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   const own = disks.filter(isOwnDisk).map(({ target }) => target);
   for (const target of targets) {
     if (!own.includes(target))
-      throw invalid("disks", `VM ${name} does not own a disk ${target}`, own.length === 0 ? "it has no disks of its own" : `choose from ${own.join(", ")}`);
+      throw invalid(
+        "disks",
+        `VM ${name} does not own a disk ${target}`,
+        own.length === 0 ? "it has no disks of its own" : `choose from ${own.join(", ")}`,
+      );
   }
   if (vm.claim !== null || vm.desired.deleted) {
     const why = vm.desired.deleted ? "is being deleted" : `is ${vm.state}, so its disks are in use`;

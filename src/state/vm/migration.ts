@@ -34,7 +34,10 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
   const unknown = listExcludedNodes(tx.state);
   if (unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `VMs cannot migrate until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}` },
+      {
+        kind: "precondition",
+        reason: `VMs cannot migrate until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}`,
+      },
       "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
     );
   }
@@ -153,7 +156,9 @@ export function observeIncoming(tx: Transaction, vm: Vm, migration: Migration, o
 
 /** Nothing of what was arriving runs, or ever will. If the VM has lost its source too, it may be placed again, by both proofs. */
 export function endIncoming(tx: Transaction, vm: Vm, proof: Proof): Vm {
-  const ended = withoutMigration(abandonMigration(tx, vm, proof.kind === "release" ? "the target node released the VM" : "the target node was fenced"));
+  const ended = withoutMigration(
+    abandonMigration(tx, vm, proof.kind === "release" ? "the target node released the VM" : "the target node was fenced"),
+  );
   if (ended.state !== "recovering" || ended.failover === null) return ended;
   return { ...ended, reason: null, failover: { ...ended.failover, incomingProof: proof } };
 }

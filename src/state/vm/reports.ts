@@ -94,7 +94,13 @@ export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
   const moved = tx.transitionVm(markVmStarted(tx, row), "running", vm.state === "unknown" ? "its node is reporting it again" : "started");
   const { failover } = moved;
   if (failover === null || failover.toNodeId !== claim.nodeId || failover.runningMs !== null) return moved;
-  tx.emit("failover.running", vm.id, vm.definition.name, `running again ${formatDurationExact(Math.round(tx.atMs - failover.lastHeartbeatMs))} after the last heartbeat`, claim.nodeId);
+  tx.emit(
+    "failover.running",
+    vm.id,
+    vm.definition.name,
+    `running again ${formatDurationExact(Math.round(tx.atMs - failover.lastHeartbeatMs))} after the last heartbeat`,
+    claim.nodeId,
+  );
   return { ...moved, failover: { ...failover, runningMs: tx.atMs } };
 }
 

@@ -32,7 +32,13 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
   for (const one of tx.listOpenTasks(vm.id)) tryUpdateTask(tx, one, { kind: "already-off", cleaned: true });
   const by = task?.actor ?? tx.envelope.actor;
   if (task !== undefined) {
-    const end = { state: "deleted" as const, atMs: tx.atMs, nodeId: vm.homeNodeId, generation: vm.generation, why: `delete requested by ${by}` };
+    const end = {
+      state: "deleted" as const,
+      atMs: tx.atMs,
+      nodeId: vm.homeNodeId,
+      generation: vm.generation,
+      why: `delete requested by ${by}`,
+    };
     tx.put("tasks", task.id, { ...(tx.get("tasks", task.id) ?? task), vmHistory: [...vm.history, end] });
   }
   const policyIds = tx.rows("policies", ({ members }) => members.includes(vm.id)).map(({ id }) => id);
@@ -47,7 +53,10 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
 function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
   const row = tx.get("trash", vmId);
   if (row === undefined)
-    throw new RoostError({ kind: "not-found", what: "deleted vm", name: vmId }, "list the VMs that can be restored with `roost trash list`");
+    throw new RoostError(
+      { kind: "not-found", what: "deleted vm", name: vmId },
+      "list the VMs that can be restored with `roost trash list`",
+    );
   tx.put("trash", vmId, null);
   const { vm } = row;
   const entry = { state: "stopped" as const, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };

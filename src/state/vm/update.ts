@@ -101,12 +101,19 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
       // At level 4 the row and the file of an own disk are named after its target. The row of a file that only this VM uses goes at once if the VM is off.
       if (volume === undefined || volume.vmId === vm.id || !isOwnDisk(after) || isFreedImmediately(tx, vm, wanted, volume)) return [];
       const whose = volume.removed === undefined ? "which is in use" : "which was removed and is in the trash";
-      return [{ field: `${field}.target`, message: `${target} is reserved for ${volumeReference(volume)}, ${whose}; choose another target` }];
+      return [
+        { field: `${field}.target`, message: `${target} is reserved for ${volumeReference(volume)}, ${whose}; choose another target` },
+      ];
     }
     if (vm.claim === null && volume?.state === "planned") return [];
     if (after.pool !== before.pool && data({ ...after, pool: before.pool }) === data(before)) {
       const move = formatDiskMoveCommand(vm.definition.name, after.pool, vm.desired.power === "on");
-      return [{ field, message: `${target} already exists in pool ${before.pool}; keep that pool, or first move the VM's disks with \`${move}\`` }];
+      return [
+        {
+          field,
+          message: `${target} already exists in pool ${before.pool}; keep that pool, or first move the VM's disks with \`${move}\``,
+        },
+      ];
     }
     if (data(after) !== data(before))
       return [{ field, message: `${target} already exists, so its pool, source, format and clone cannot be changed` }];

@@ -46,7 +46,10 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     // An adopted VM brings its id along. When the one in the trash is deleted for good, it would take the new one's row and disks.
     const trashed = tx.get("trash", id)?.vm.definition.name;
     if (trashed !== undefined)
-      throw new RoostError({ kind: "precondition", reason: `VM ${trashed} is in the trash` }, `restore it with \`roost vm undelete ${id}\``);
+      throw new RoostError(
+        { kind: "precondition", reason: `VM ${trashed} is in the trash` },
+        `restore it with \`roost vm undelete ${id}\``,
+      );
     if (tx.state.vmIdByName.has(requested.name) || names.has(requested.name))
       throw new RoostError({ kind: "exists", what: "vm", name: requested.name });
     if (nodeId !== null) tx.requireNode(nodeId);
@@ -107,7 +110,10 @@ function checkPreconditions({ definition, desired, revision }: Vm, command: Comm
     throw new RoostError({ kind: "conflict", reason }, "reload it and try again");
   }
   if (command.action === "delete" && definition.protected === true && !desired.deleted)
-    throw new RoostError({ kind: "precondition", reason: `VM ${name} has deletion protection` }, `turn it off with \`roost vm unprotect ${name}\``);
+    throw new RoostError(
+      { kind: "precondition", reason: `VM ${name} has deletion protection` },
+      `turn it off with \`roost vm unprotect ${name}\``,
+    );
 }
 
 /** The node that was named for a VM that was created stopped or held, if this is its first start. */
@@ -126,7 +132,11 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       if (nodeId !== null) requireImportNode(tx, vm, nodeId);
       const desired = { ...vm.desired, power: "on" as const, hold: false, nodeId: vm.definedOn ?? nodeId ?? initialNodeId(tx, vm) };
       const { endedSoon: _, ...before } = vm;
-      const row = tx.transitionVm({ ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] }, "pending", `${action} requested by ${who}`);
+      const row = tx.transitionVm(
+        { ...before, desired, failures: 0, retryAtMs: 0, pendingReasons: [] },
+        "pending",
+        `${action} requested by ${who}`,
+      );
       tx.putVm(row);
       return findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: `${action} requested` });
     }
@@ -207,7 +217,10 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   const unknown = listExcludedNodes(tx.state);
   if (command.placements.length > 0 && unknown.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `VMs cannot be placed until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}` },
+      {
+        kind: "precondition",
+        reason: `VMs cannot be placed until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}`,
+      },
       "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
     );
   }

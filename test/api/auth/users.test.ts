@@ -450,7 +450,11 @@ tap.test("only operators see what a guest is told in secret", async (t) => {
   t.same(listRedactedKeys(definition!), ["context.password", "context.user-data", "context.files./etc/key"]);
   t.match(await catchError(root.call("VmService", "CreateVm", { definitions: [{ ...definition!, name: "web2" }] }, LIMITS)), {
     kind: "invalid",
-    violations: [{ field: "context.password" }, { field: "context.user-data" }, { field: "context.files./etc/key", message: /were redacted/ }],
+    violations: [
+      { field: "context.password" },
+      { field: "context.user-data" },
+      { field: "context.files./etc/key", message: /were redacted/ },
+    ],
   });
   const told: string[] = [];
   const io = { out: () => {}, err: (text: string) => void told.push(text), env: {} };

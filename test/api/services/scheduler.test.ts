@@ -80,7 +80,12 @@ t.test("past retention, what is kept with the VM is shown, and why there is no m
   await cluster.as("n1", { type: "setting.update", key: "scheduler.historyMib", value: 0 });
   await cluster.create("c", {}, true);
   const answer = await schedulerService.ExplainVm({ vm: "b", revision: 0, whyNot: "", consistency: CONSISTENCY }, context);
-  t.match(answer, { verdicts: [], identical: false, problem: /is older than the history/, decision: { score: 0.375, refused: { memory: 1 } } });
+  t.match(answer, {
+    verdicts: [],
+    identical: false,
+    problem: /is older than the history/,
+    decision: { score: 0.375, refused: { memory: 1 } },
+  });
 });
 
 t.test("why not", async (t) => {

@@ -72,7 +72,7 @@ t.test("an attempt to fence, step by step", async (t) => {
         ...about(),
         try: count,
         executorId,
-        outcome: off ? { off, device: "redfish 10.0.0.5" } : { off, reason: "redfish 10.0.0.5 says on" },
+        outcome: off ? { off, device: "redfish 10.0.0.5" } : { off, reason: "redfish 10.0.0.5 still reports power on" },
       },
       { actor: `node:${executorId}` },
     );
@@ -89,10 +89,10 @@ t.test("an attempt to fence, step by step", async (t) => {
     ["node", "fence", "n2"],
     [
       ["attempt 1, run by n1\n", () => report(1, false)],
-      ["says on\n", () => tryIt()],
+      ["still reports power on\n", () => tryIt()],
       ["attempt 2, run by n1\n", () => report(2, true)],
     ],
   );
   t.equal(ran.code, 0);
-  t.match(ran.err, /^\+<s> n2: attempt 1, run by n1\n\+<s> n2: n1: .*says on\n\+<s> n2: attempt 2, run by n1\n$/);
+  t.match(ran.err, /^\+<s> n2: attempt 1, run by n1\n\+<s> n2: n1: .*still reports power on\n\+<s> n2: attempt 2, run by n1\n$/);
 });

@@ -55,9 +55,9 @@ t.test("set changes what is named, says what waits for a restart, and refuses no
     out: "web: would be updated\n  labels.env: prod → none\n",
   });
   t.match(await cli.run(["vm", "set", "web", "--memory", "much"]), { code: 2, err: /memory: expected/ });
-  t.match(await cli.run(["vm", "set", "web", "--disk-size", "vdx=1GiB"]), { code: 2, err: /--disk-size: there is no disk vdx/ });
+  t.match(await cli.run(["vm", "set", "web", "--disk-size", "vdx=1GiB"]), { code: 2, err: /--disk-size: the VM has no disk vdx/ });
   t.match(await cli.run(["vm", "set", "web"]), { code: 2, err: /nothing to change/ });
-  t.match(await cli.run(["vm", "set", "web", "--memory", "1TiB"]), { code: 2, err: /can never fit/ });
+  t.match(await cli.run(["vm", "set", "web", "--memory", "1TiB"]), { code: 2, err: /does not fit on any node/ });
 });
 
 t.test("a restart that takes changes is followed until the VM runs again", async (t) => {
@@ -91,7 +91,7 @@ t.test("edit shows the changes first; a faulty text can be edited again, and is 
     return "y";
   };
   t.match(await cli.run(["vm", "edit", "web"], late), {
-    err: /Your edits are saved in \/tmp\/web.yaml[^]*somebody else has changed vm web/,
+    err: /Your edits are saved in \/tmp\/web.yaml[^]*VM web was changed by someone else/,
   });
   t.match(await cli.run(["vm", "show", "web", "-o", "json"]), { out: /"cpus": 2,\s+"memoryMib": 256/ });
   t.match(await cli.run(["vm", "edit", "web"]), { err: /requires a terminal/ });

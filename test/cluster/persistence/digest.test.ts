@@ -108,7 +108,10 @@ t.test("answers are compared at one index: the fewer differ, and it is an event"
     missing: [],
   });
   const told = log.events.filter(({ kind }) => kind === "cluster.diverged");
-  t.match(told[0], { subjectName: "n3", message: /^table vms differs from the copy on n1 at revision \d+, starting at keys with the prefix "b"$/ });
+  t.match(told[0], {
+    subjectName: "n3",
+    message: /^table vms differs from the copy on n1 at revision \d+, starting at keys with the prefix "b"$/,
+  });
   log.ok({ type: "digest.ask", why: "test" });
   t.match(getDigestVerdict(log.state), { differing: [], missing: ["n1", "n2", "n3"] });
   t.end();

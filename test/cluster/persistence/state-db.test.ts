@@ -256,7 +256,10 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
   db.write(rows(9), at(1));
   await db.close();
   db = await StateDb.open(path);
-  t.match(await db.load().catch((error: unknown) => error), expected(/the state in .* at feature level 9 \(it was written by a newer roost/));
+  t.match(
+    await db.load().catch((error: unknown) => error),
+    expected(/the state in .* at feature level 9 \(it was written by a newer roost/),
+  );
   await db.close();
   db = await StateDb.open(path);
   const checkpoint = loadCheckpointRows(

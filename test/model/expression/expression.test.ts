@@ -77,7 +77,11 @@ t.test("mistakes are told with their place", async (t) => {
     [checkRequirements, "true < false", '"true < false" at column 6: < requires numbers or strings'],
     [checkRequirements, "!cpus", '"!cpus" at column 2: ! requires a condition, not a number'],
     [checkRequirements, "cpus + 1", '"cpus + 1" at column 1: requirements must be a condition'],
-    [checkRequirements, "freeMemoryMib > 1", '"freeMemoryMib > 1" at column 1: freeMemoryMib changes with every placement, so it can only be used in rank'],
+    [
+      checkRequirements,
+      "freeMemoryMib > 1",
+      '"freeMemoryMib > 1" at column 1: freeMemoryMib changes with every placement, so it can only be used in rank',
+    ],
     [checkRank, "cpus > 1", '"cpus > 1" at column 1: rank must be a number'],
     [checkRank, "zone * 2", '"zone * 2" at column 1: * requires numbers, not a string'],
     [checkRank, "", '"" at column 1: expected a value before the end'],

@@ -224,7 +224,11 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
     { disks: Array.from({ length: 33 }, (_, i) => ({ pool: "p", size: "1GiB", bus: i % 2 === 0 ? "virtio" : "sata" })) },
     [/^disks: expected at most 32 disks, not 33/],
   ],
-  ["a boot from a disk that it does not have", { "boot-order": ["cdrom", "vdx"] }, [/^boot-order: expected one or more of .*cdrom, not "vdx"/]],
+  [
+    "a boot from a disk that it does not have",
+    { "boot-order": ["cdrom", "vdx"] },
+    [/^boot-order: expected one or more of .*cdrom, not "vdx"/],
+  ],
   ["a clock on the moon", { clock: "lunar" }, [/^clock: expected one of utc, local/]],
   ["a slip in a choice", { restart: "on-failur" }, [/^restart: .*\(did you mean "on-failure"\?\)/]],
   ["no bridge", { nics: [{}] }, [/^nics\[0\]\.bridge: expected the name of a bridge/]],

@@ -131,7 +131,7 @@ t.test("all faults at once, each with its place", async (t) => {
       'vms[1].requirements: "cpu > 1" at column 1: unknown name cpu (did you mean "cpus"?); valid names: …',
       "settings.cpuRatio: must be a number of at least 0",
       "nodes[2].name: n2 is listed twice",
-      "vms[0].node: node \"n9\" not found",
+      'vms[0].node: node "n9" not found',
       "vms[1].state: requires a node",
       "policies[0]: must have exactly one of nodes (or nodeLabels), zones and place",
       "policies[1].rule: must-not and prefer-not only apply to nodes; use must or prefer with zones and place",

@@ -28,8 +28,7 @@ t.test("a request that would exceed a limit is refused with what is used, asked 
   t.same(log.state.vdcUsage("shop"), { ...log.state.vdcUsage("shop"), vms: 1, cpus: 1, memoryMib: 1_024, diskBytes: 10 * GIB });
   t.match(log.refused(inShop("b", { memoryMib: 4_096, disks: [disk({ sizeBytes: 20 * GIB })] })), {
     kind: "exhausted",
-    reason:
-      "quota exceeded in vdc shop (memory: 4 GiB requested, 1 GiB of 3 GiB used; disk: 20 GiB requested, 10 GiB of 25 GiB used)",
+    reason: "quota exceeded in vdc shop (memory: 4 GiB requested, 1 GiB of 3 GiB used; disk: 20 GiB requested, 10 GiB of 25 GiB used)",
   });
   // Of two that race for the last place, the second is refused, and one request with both as a whole.
   const both = [inShop("b"), inShop("c")].flatMap(({ vms }) => vms);

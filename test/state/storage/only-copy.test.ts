@@ -63,7 +63,9 @@ t.test("a protected VM loses no disk, also if the same change takes its protecti
   used(log, "v", { disks: [vda, vdb], protected: true });
   const { protected: _, ...old } = log.vm("v").definition;
   for (const definition of [log.vm("v").definition, old])
-    t.match(log.refused({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [vda] } }), { reason: /deletion protection.*vdb/ });
+    t.match(log.refused({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [vda] } }), {
+      reason: /deletion protection.*vdb/,
+    });
   log.ok({ type: "vm.protect", vmId: "v", protected: false });
   log.ok(to(log, "v", { disks: [vda] }));
 });

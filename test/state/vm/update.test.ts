@@ -200,7 +200,9 @@ t.test("the settings of a VM's firmware stay where they are", (t) => {
   log.running("v", "n1", { disks: [disk], firmware: "uefi" });
   const more = { ...diskIn("local"), target: "vdb" };
   for (const disks of [[more, disk], [more]])
-    t.match(log.refused(to(log, "v", { disks })), { violations: [{ field: "disks", message: /firmware or TPM state is stored in pool shared/ }] });
+    t.match(log.refused(to(log, "v", { disks })), {
+      violations: [{ field: "disks", message: /firmware or TPM state is stored in pool shared/ }],
+    });
   log.ok(to(log, "v", { disks: [disk, more] }));
   t.end();
 });

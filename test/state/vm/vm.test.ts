@@ -370,7 +370,11 @@ t.test("deleting: by the home's agent, or by another that reaches the pools when
   const waiting = CommandLog.withNodes(1);
   waiting.create("w");
   waiting.ok({ ...remove, vmId: "w" } as Command);
-  t.match(waiting.state.tasks.get("t2")?.vmHistory, [{ state: "pending" }, { state: "deleted", why: /^delete requested by / }], "on the spot");
+  t.match(
+    waiting.state.tasks.get("t2")?.vmHistory,
+    [{ state: "pending" }, { state: "deleted", why: /^delete requested by / }],
+    "on the spot",
+  );
 
   const local = start("local");
   local.ok(remove);

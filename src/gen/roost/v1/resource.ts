@@ -27,7 +27,7 @@ export interface ResourceService {
   CreatePool: Rpc<CreatePoolRequest__Output, CreatePoolResponse__Output>;
   /** Changes some fields of a pool. */
   UpdatePool: Rpc<UpdatePoolRequest__Output, UpdatePoolResponse__Output>;
-  /** Deletes a pool. roost will forget the pool and its images. The files will not be deleted. */
+  /** Deletes a pool. The pool and its images will be removed from roost. Their files will not be deleted. */
   DeletePool: Rpc<DeletePoolRequest__Output, DeletePoolResponse__Output>;
   /** Lists networks, sorted by name. */
   ListNetworks: Rpc<ListNetworksRequest__Output, ListNetworksResponse__Output>;
@@ -63,7 +63,7 @@ export interface ResourceService {
   ListPortForwards: Rpc<ListPortForwardsRequest__Output, ListPortForwardsResponse__Output>;
   /** Returns one port forward. */
   GetPortForward: Rpc<GetPortForwardRequest__Output, GetPortForwardResponse__Output>;
-  /** Creates a port forward. Port forwards pass a port on every node to a port of a VM, wherever the VM runs. */
+  /** Creates a port forward. Port forwards send traffic from a port on every node to a port of a VM, wherever the VM is running. */
   CreatePortForward: Rpc<CreatePortForwardRequest__Output, CreatePortForwardResponse__Output>;
   /** Changes some fields of a port forward. */
   UpdatePortForward: Rpc<UpdatePortForwardRequest__Output, UpdatePortForwardResponse__Output>;
@@ -83,7 +83,7 @@ export interface ResourceService {
   ListSubscriptions: Rpc<ListSubscriptionsRequest__Output, ListSubscriptionsResponse__Output>;
   /** Returns one subscription. */
   GetSubscription: Rpc<GetSubscriptionRequest__Output, GetSubscriptionResponse__Output>;
-  /** Creates a subscription. Subscriptions remember how far a consumer has read the event stream. Admins address other users' as OWNER/NAME. */
+  /** Creates a subscription. Subscriptions track how far a consumer has read the event stream. Admins can refer to another user's subscription as OWNER/NAME. */
   CreateSubscription: Rpc<CreateSubscriptionRequest__Output, CreateSubscriptionResponse__Output>;
   /** Changes some fields of a subscription. */
   UpdateSubscription: Rpc<UpdateSubscriptionRequest__Output, UpdateSubscriptionResponse__Output>;
