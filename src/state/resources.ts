@@ -5,7 +5,6 @@ import { isDeepEqual } from "../model/vm/validate.ts";
 import {
   apiNames,
   kindNoun,
-  kindPluralNoun,
   listResources,
   listSecrets,
   qualifiedName,

@@ -18,5 +18,5 @@ t.test("roost task start queues a job with its parameters, and refuses what the 
   const { out } = await run("task start check-disks web disk=vda --wait -o json");
   t.match(JSON.parse(out), { action: "check-disks", state: "done", jobs: [{ paramsJson: '{"disk":"vda"}' }] });
   t.match((await run("task start check-disks web size=1")).err, /unknown parameter/);
-  t.match((await run("task start remove-volume web")).err, /there is no job "remove-volume"/);
+  t.match((await run("task start remove-volume web")).err, /unknown job "remove-volume"/);
 });

@@ -39,7 +39,7 @@ export function requireQuotas(tx: Transaction): void {
     }
   }
   const all = more.all();
-  for (const [name, usage] of all) requireQuota(tx, tx.get("vdcs", name), usage, state.vdcUsage(name));
+  for (const [name, usage] of all) requireQuota(tx.get("vdcs", name), usage, state.vdcUsage(name));
   requireDefinitionSpace(
     all.reduce((sum, [, { definitionBytes }]) => sum + definitionBytes, 0),
     state.definitionsBytes(),
@@ -51,7 +51,7 @@ function requireVdc(tx: Transaction, name: string): void {
     throw invalid("vdc", `vdc ${JSON.stringify(name)} not found`, `create it with \`roost vdc create ${name}\``);
 }
 
-function requireQuota(tx: Transaction, vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): void {
+function requireQuota(vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): void {
   if (vdc === undefined) return;
   const over = USAGE_KEYS.flatMap((key) => {
     const limit = vdc.quota[key];

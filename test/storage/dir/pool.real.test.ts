@@ -370,9 +370,9 @@ await t.test("full and read-only folders say so", { skip: process.getuid?.() ===
   for (const what of ["full raw", "full qcow2", "nearly full"]) t.match(told[what], { kind: "exhausted", hint: /free some space/ });
   /** But for the free space, which is a few pages more or less. */
   const text = (what: string): string => told[what]?.message.replace(/[0-9.]+[KM]iB free/, "SOME free") ?? "";
-  t.equal(text("full raw"), `${copying("raw")} 0 % full, SOME free of 2MiB, and the copy requires 4 MiB; ${rule}`);
+  t.equal(text("full raw"), `${copying("raw")} 0% full, SOME free of 2MiB, and the copy requires 4 MiB; ${rule}`);
   t.equal(told["full qcow2"]?.message, `${copying("qcow2")} full`, "what nobody could foresee");
-  t.equal(text("nearly full"), `making empty.raw: pool "p" (${small}) is 95 % full, SOME free of 2MiB; ${rule}`);
+  t.equal(text("nearly full"), `making empty.raw: pool "p" (${small}) is 95% full, SOME free of 2MiB; ${rule}`);
   t.match(told["after full"], { kind: "ok", message: "[]" }, "a failed copy gives its space back");
   t.match(told["read-only status"], { kind: "unavailable", message: /\(.*small\) is mounted read-only: remount it read-write/ });
   t.match(told["read-only create"], { kind: "unavailable", message: /^making x\.raw: pool "p" \(.*small\) is mounted read-only$/ });
