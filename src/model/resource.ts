@@ -81,6 +81,8 @@ export interface ResourceKind<
   permissions: { write: Role; recentLogin?: true };
   /** The fields of the message that callers can set, besides `name`. All others are output only. */
   fields: { readonly [Name in keyof Message]?: Field };
+  /** Rarely needed fields, which the create form folds away. */
+  advancedFields?: readonly (keyof Message)[];
   columns: readonly Column<Message>[];
   /** Further lines for `roost KIND show`. */
   details?: (message: Message) => [label: string, value: string][];

@@ -168,7 +168,7 @@ await t.test("a VM that the command line creates appears; it waits, says what wo
   for (const { name } of cluster.lab.nodes) t.match(await page.textContent(`tr:has(td:text-is('${name}'))`), /disabled/);
   t.same(await flaws("waits"), []);
   const [, node] = /How to make it fit on (n\d).*enable/is.exec(await page.innerText("main")) ?? [];
-  await press(`Let ${node} take new VMs`);
+  await press(`Enable ${node}`);
   await sees(`picky would start on ${node}`);
   await submitForm(page);
   t.match(await running("picky"), [{ node }]);
@@ -223,7 +223,7 @@ await t.test(
     const colours = `new Set(new Uint32Array(document.querySelector("canvas").getContext("2d").getImageData(0, 0, 300, 100).data.buffer)).size`;
     await waitFor("text on the screen", async () => (await window.evaluate<number>(colours)) > 1, SOON_MS);
     t.same(await flaws("screen", window), []);
-    await press("Keys", window);
+    await press("Send keys", window);
     await press("Ctrl-Alt-Del", window);
     await waitFor("a second boot", async () => (await readSerial(cluster.node(node!), name))?.boots === 2, SOON_MS);
     await window.close();
@@ -235,8 +235,8 @@ await t.test(
 
 await t.test("the command of each form is one that roost takes", async (t) => {
   const forms: [path: string, button: string, values: Record<string, string>, then: string | RegExp][] = [
-    ["/vms/picky", "Change", { description: "it's <b>$(mine)", labels: "a=1, b=2" }, "it's <b>$(mine)"],
-    ["/vms/picky", "Change disks and network cards", { addDisk: "2MiB" }, "2 MiB in pool"],
+    ["/vms/picky", "Edit details", { description: "it's <b>$(mine)", labels: "a=1, b=2" }, "it's <b>$(mine)"],
+    ["/vms/picky?tab=network", "Add NIC", {}, "NIC 2"],
     ["/vdcs", "Create vdc", { name: "shop", maxMemoryMib: "2GiB" }, "of 2 GiB"],
     ["/nodes/n2", "Edit node", { labels: "rack=r1" }, "rack=r1"],
     ["/policies", "Create policy", { name: "apart", members: "web1, web2", rule: "prefer", place: "different-nodes" }, "different nodes"],
@@ -253,11 +253,11 @@ await t.test("the command of each form is one that roost takes", async (t) => {
     await open(path);
     await press(button);
     await fillForm(page, values);
-    await page.click("dialog summary");
+    await page.click("dialog summary:has-text('command')");
     t.same(await flaws(`form ${button}`), [], button);
     const command = (await page.textContent("dialog .code"))!.replace(/Copy$/, "");
     await press("Cancel");
-    await page.locator("dialog summary").waitFor({ state: "detached" });
+    await page.locator("dialog[open]").waitFor({ state: "detached" });
     await shell(command);
     await sees(then);
   }

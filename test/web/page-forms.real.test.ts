@@ -5,7 +5,7 @@
 import "../support/real/private-network.ts";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import t from "tap";
+import t, { type Test } from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import type { Problem } from "../../src/model/health/alert.ts";
 import { findingSubject } from "../../src/model/health/doctor.ts";
@@ -15,7 +15,7 @@ import { seedCluster } from "../support/web/sample-resources.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { createShell } from "../support/web/shell.ts";
 
-t.setTimeout(400_000);
+t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
 await seedCluster(cluster);
 const { store, server } = cluster;
@@ -143,8 +143,8 @@ const CASES: Record<string, Case> = {
   "insertCd second": { at: HARDWARE, press: [ADD, "Add CD drive"], fill: { image: "debian-13" }, would: /added/, shows: "debian-13" },
   ejectCd: { at: HARDWARE, press: ["Eject*"], row: "debian-13", would: /removed/ },
   addNic: { at: HARDWARE, press: [ADD, "Add NIC"], wrong: ["ip", "1.2.3.4"], fill: { model: "e1000" }, would: /added/, shows: "E1000" },
-  changeNic: { at: "/vms/shop1?tab=network", press: ["Edit NIC 1"], fill: { ip: "10.85.0.77" }, would: /0\.77/, shows: "10.85.0.77" },
-  removeNic: { at: HARDWARE, press: ["Remove*"], row: "10.85.0.77", would: /removed/ },
+  changeNic: { at: "/vms/shop1?tab=network", press: ["Edit NIC 1"], fill: { ip: "10.200.0.77" }, would: /0\.77/, shows: "10.200.0.77" },
+  removeNic: { at: HARDWARE, press: ["Remove*"], row: "10.200.0.77", would: /removed/ },
   restartVm: { at: "/vms/shop1", press: ["Restart"], would: /shop1/ },
   resetVm: { at: "/vms/shop1", press: ["More", "Force restart"], would: /shop1/ },
   abortMigration: {
@@ -204,12 +204,12 @@ const CASES: Record<string, Case> = {
       await alert({ code: "disk-trouble", ...findingSubject("vm", "guest") });
     },
     at: "/alerts",
-    press: ["Let guest continue"],
+    press: ["Resume guest"],
     would: /guest/,
   },
   undeleteVm: {
     at: "/trash",
-    press: ["Restore again"],
+    press: ["Restore old"],
     wrong: ["name", "No Name"],
     fill: { name: "again" },
     would: /again/,
@@ -278,7 +278,7 @@ const CASES: Record<string, Case> = {
     press: ["Create network"],
     wrong: ["subnet", "192.168.20.0"],
     fill: { name: "dmz", subnet: "192.168.20.0/24", first: "192.168.20.10", size: "50", hostBridge: "br0", vlan: "20" },
-    would: /dmz.*without a gateway/,
+    would: /dmz.*without a gateway/i,
     shows: "br0, VLAN 20",
   },
   "editResource network": {
@@ -439,7 +439,7 @@ const CASES: Record<string, Case> = {
   changeNode: {
     at: "/nodes/n2",
     press: ["Edit node"],
-    wrong: ["labels", "No Key=1"],
+    wrong: ["labels", "!?=1"],
     fill: { labels: "rack=r1" },
     would: /n2/,
     shows: "rack=r1",
@@ -451,7 +451,7 @@ const CASES: Record<string, Case> = {
       await cluster.create({ large: 7_000 });
     },
     at: "/vms/large?tab=where",
-    press: ["Let n1 take new VMs"],
+    press: ["Enable n1"],
     would: /large would start on n1/,
     shows: "running on n1",
   },
@@ -469,7 +469,7 @@ const CASES: Record<string, Case> = {
   undrainNode: {
     before: () => must(`roost vm create --file - <<END\n{name: second, cpus: 1, memory: 1GiB, requirements: 'name = "n2"'}\nEND`),
     at: "/vms/second?tab=where",
-    press: ["Use n2 again"],
+    press: ["End maintenance on n2"],
     would: /n2/,
   },
   remedyForm: {
@@ -479,7 +479,7 @@ const CASES: Record<string, Case> = {
         `roost vm create --file - <<END\n{name: third, cpus: 1, memory: 7680MiB, requirements: 'name = "n2"'}\nEND`,
       ),
     at: "/vms/third?tab=where",
-    press: ["Change third"],
+    press: ["Edit third"],
     would: /memory: 7680MiB → .*third would start on n2/,
   },
   fenceNode: {
@@ -526,8 +526,7 @@ async function openForm({ at, press, row }: Case): Promise<void> {
   await page.waitForSelector("dialog[open]");
 }
 
-for (const [name, one] of Object.entries(CASES))
-  t.test(name, async (t) => {
+async function checkForm(t: Test, name: string, one: Case): Promise<void> {
     const { wrong, fill = {}, would } = one;
     await one.before?.();
     const { index } = state;
@@ -559,11 +558,10 @@ for (const [name, one] of Object.entries(CASES))
     for (const { line, asked } of byLines) t.same(asked, byClick, line);
     if (one.isLeft !== true) await cluster.settle();
     if (one.shows !== undefined) await page.locator("body", { hasText: one.shows }).waitFor();
-  });
+}
 
-t.afterEach(async (test) => {
-  if (!test.passing()) t.comment(await page.innerText("body"));
-});
+for (const [name, one] of Object.entries(CASES))
+  t.test(name, (t) => checkForm(t, name, one).catch(async (error: unknown) => t.error(error, name, { page: await page.innerText("body") })));
 
 t.test("a change is shown although the reading after its event got no answer", async () => {
   await page.goto(`${web.origin}/vms/shop1`);

@@ -336,12 +336,12 @@ t.test("the create form sets the user, password, user data, IP address, labels a
   for (const [id, text] of Object.entries({ name: "full", user: "ada", password: "hunter2", userData, ip: "1.2.3.4" }))
     await page.fill(`#${id}`, text);
   await page.waitForSelector(".field:has(#ip) .st.bad");
-  await page.fill("#ip", "10.85.0.99");
+  await page.fill("#ip", "10.200.0.99");
   await page.selectOption("#node", "n5");
   await page.click("button:text-is('New label')");
   await page.keyboard.type("env");
   await page.getByLabel("Value").fill("prod");
-  await page.waitForSelector("text=full would start on n5 with IP address 10.85.0.99");
+  await page.waitForSelector("text=full would start on n5 with IP address 10.200.0.99");
   for (const name of ["YAML", "Command", "curl"]) {
     await page.click(`a:text-is('${name}')`);
     await page.waitForSelector(`[aria-current]:text-is('${name}')`);
@@ -352,7 +352,7 @@ t.test("the create form sets the user, password, user data, IP address, labels a
   const { vms, vmIdByName, nodeIdByName } = cluster.store.state;
   t.match(vms.get(vmIdByName.get("full")!), {
     desired: { nodeId: nodeIdByName.get("n5") },
-    definition: { labels: { env: "prod" }, nics: [{ ip: "10.85.0.99" }], context: { user: "ada", password: /^\$6\$/, userData } },
+    definition: { labels: { env: "prod" }, nics: [{ ip: "10.200.0.99" }], context: { user: "ada", password: /^\$6\$/, userData } },
   });
 });
 

@@ -70,6 +70,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
     mtu: { type: "integer", label: "MTU", help: "defaults to the MTU of the `default` network, or 1500 on a LAN", immutable: true },
   },
+  advancedFields: ["first", "size", "fixed", "vlan", "gateway", "dns", "mtu"],
   columns: [
     { label: "Subnet", cell: ({ subnet }) => subnet },
     { label: "Addresses", cell: ({ first, last, fixed }) => (fixed.length === 0 ? `${first} to ${last}` : `${fixed.length} fixed`) },

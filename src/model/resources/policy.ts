@@ -61,6 +61,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     weight: { type: "integer", label: "Weight", help: "preferences with a higher weight win", default: "1" },
     enabled: { type: "boolean", label: "Enabled", help: "whether the scheduler follows the policy", default: "true" },
   },
+  advancedFields: ["nodeLabels", "zones", "weight", "enabled"],
   columns: [
     { label: "State", cell: ({ enabled }) => (enabled === false ? "disabled" : "enabled") },
     { label: "Rule", cell: ({ rule }) => rule },

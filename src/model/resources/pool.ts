@@ -41,6 +41,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     settings: { type: "labels", label: "Driver settings", help: "driver-specific settings", flag: "--set", immutable: true },
     secrets: { type: "labels", label: "Secret settings", help: "secret driver settings, one KEY=VALUE per line", secret: true },
   },
+  advancedFields: ["driver", "settings", "secrets"],
   columns: [
     { label: "Driver", cell: ({ driver }) => driver },
     { label: "Shared", cell: ({ shared }) => (shared ? "yes" : "no") },

@@ -47,6 +47,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
     maxDefinitionBytes: { type: "bytes", label: "Definition limit", help: "maximum size of all VM definitions", example: "1MiB" },
     description: { type: "text", label: "Description", help: "who it belongs to, or what it is for" },
   },
+  advancedFields: ["maxIps", "maxDefinitionBytes"],
   columns: [
     usageColumn("VMs", "vms"),
     usageColumn("CPUs", "cpus"),

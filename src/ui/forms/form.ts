@@ -54,6 +54,8 @@ export interface Form<Key extends string = string> {
   isFinal?: true;
   /** A name that the user must type to confirm. */
   confirms?: string;
+  /** The keys of the fields that are folded away under "Advanced". */
+  advanced?: readonly string[];
   /** Prefilled values, which count as edits. */
   typed?: Record<string, string>;
   /** A secret from the response that is shown only once. */

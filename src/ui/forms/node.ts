@@ -4,6 +4,7 @@ import type { DrainNodeResponse__Output, ListFencingResponse__Output } from "../
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { read } from "../client/api.ts";
 import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
+import { listNodeLabels } from "../view-models/labels.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
 import { pluralize, formatMemory } from "../format/text.ts";
@@ -42,7 +43,7 @@ export function changeNode(node: Node): Form {
     edits: true,
     fields: {
       zone: { label: "Zone", value: node.zone },
-      labels: { label: "Labels", value: formatPairs(node.labels).join(", "), placeholder: "rack=r1, disk=ssd", faults: /label/i },
+      labels: { label: "Labels", value: formatPairs(node.labels).join(", "), list: { of: "pairs", noun: "label", options: listNodeLabels() }, faults: /label/i },
       voter: { label: "Can be a voter", value: mayVote, options: { yes: "Yes", no: "No" } },
     },
     call({ zone, labels, voter }) {

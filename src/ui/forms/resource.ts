@@ -32,6 +32,7 @@ export async function createResource(kindName: string, typed: Texts = {}): Promi
     about: kind.description,
     verb: `Create ${kindNoun(kind)}`,
     fields: { name: { label: "Name", isNeeded: true }, ...(await toFormFields(fields, getDefault)) },
+    advanced: kind.advancedFields ?? [],
     typed,
     call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
     command: (texts) => resourceCommand([kind.name, "create", texts["name"] ?? ""], filled(texts), texts),

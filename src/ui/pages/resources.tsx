@@ -54,7 +54,9 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
           ["Name", ({ name }) => name, "clip"],
           // A phone shows only the first two columns.
           ...columns.map(({ label, cell, numeric }, i) => {
-            const classes = `${numeric ? "n" : "text"}${i === 0 ? "" : " lo"}`;
+            // A column of short words, such as subnets, must not wrap.
+            const isText = value?.some((resource) => /[\s,]|^.{29}/.test(cell(resource, time)));
+            const classes = `${numeric ? "n" : isText ? "text" : ""}${i === 0 ? "" : " lo"}`;
             return [label, (resource: Resource) => cell(resource, time) || "–", classes] as const;
           }),
         ]}

@@ -1,5 +1,5 @@
 /** Describes a VM's virtual hardware. */
-import type { Disk__Output, Nic__Output, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
+import type { Disk__Output, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { parseImageName } from "../../model/storage/image-catalog.ts";
 import type { Vm } from "../client/store.ts";
@@ -35,10 +35,6 @@ export function formatSource(source: string): string {
   return parseImageName(source) ?? source;
 }
 
-export function formatNicNetwork({ network, bridge }: Nic__Output): string {
-  return network || `bridge ${bridge}`;
-}
-
 export interface DeviceChange<Device> {
   /** As the VM has it now; undefined if it is being added. */
   current: Device | undefined;
@@ -46,7 +42,7 @@ export interface DeviceChange<Device> {
   next: Device | undefined;
 }
 
-/** Pairs the current devices with the pending ones. Each entry's `device` is the newest state it has. */
+/** Pairs the current devices with the pending ones. `device` is the pending state if there is one. */
 export function matchDevices<Device>(
   vm: Vm,
   list: (definition: VmDefinition__Output) => readonly Device[],

@@ -88,6 +88,7 @@ export async function fillForm(page: Page, values: Record<string, string>): Prom
   for (const [key, value] of Object.entries(values)) {
     const field = page.locator(`#form-${key}`);
     const type = await field.evaluate((element: { type: string }) => element.type);
+    if (!(await field.isVisible())) await page.click("dialog summary:text-is('Advanced')");
     if (type === "fieldset") await fillList(field, value.split(", ").filter(Boolean));
     else if (type === "checkbox") await field.setChecked(value === "true");
     else if (type === "select-one") await field.selectOption(value);

@@ -168,6 +168,20 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
     isTaken ? [{ field: "name", message: refusal.message }] : (refusal?.fields ?? []),
     ({ field }) => fields.find(([key, one]) => (one.faults ?? new RegExp(`\\b${key}\\b`)).test(field))?.[0],
   );
+  const { basic = [], advanced = [] } = Object.groupBy(fields, ([key]) => (form.advanced?.includes(key) === true ? "advanced" : "basic"));
+  const renderField = ([key, field]: [string, FormField]): JSX.Element => (
+    <FormInput
+      key={key}
+      id={`form-${key}`}
+      field={field}
+      value={typed.value[key] ?? ""}
+      error={errors
+        .get(key)
+        ?.map(({ message }) => message)
+        .join("; ")}
+      onChange={(value) => setValue(key, value)}
+    />
+  );
   const hasFormError = refusal !== null && (errors.size === 0 || errors.has(undefined));
   const waitingFor = isUnchanged
     ? "Change a value to preview the result."
@@ -183,19 +197,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
       }}
     >
       <div class="even gapped" hidden={fields.length === 0 && form.confirms === undefined}>
-        {fields.map(([key, field]) => (
-          <FormInput
-            key={key}
-            id={`form-${key}`}
-            field={field}
-            value={typed.value[key] ?? ""}
-            error={errors
-              .get(key)
-              ?.map(({ message }) => message)
-              .join("; ")}
-            onChange={(value) => setValue(key, value)}
-          />
-        ))}
+        {basic.map(renderField)}
         {form.confirms !== undefined && (
           <FormInput
             id="form-confirmation"
@@ -205,6 +207,9 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
           />
         )}
       </div>
+      {advanced.length > 0 && (
+        <AdvancedFields hasError={advanced.some(([key]) => errors.has(key))}>{advanced.map(renderField)}</AdvancedFields>
+      )}
       {/* It has a minimum height, so that the buttons rarely move while the user is aiming at them. */}
       {form.plan !== null && !hasFormError && (
         <div class="dry-run" role="status">
@@ -231,6 +236,20 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
       </div>
       <EquivalentCommand texts={equivalentCommands(form, values)} hasYaml={form.yaml !== undefined} />
     </form>
+  );
+}
+
+/** Unfolds to show an error, and stays open once the error is fixed. */
+function AdvancedFields({ hasError, children }: { hasError: boolean; children: JSX.Element[] }): JSX.Element {
+  const details = useRef<HTMLDetailsElement>(null);
+  useLayoutEffect(() => {
+    if (hasError && details.current !== null) details.current.open = true;
+  }, [hasError]);
+  return (
+    <details ref={details}>
+      <summary>Advanced</summary>
+      <div class="even gapped">{children}</div>
+    </details>
   );
 }
 

@@ -74,7 +74,7 @@ function RowList<Row>({ list: { rows, remove }, noun, headings, cells, children 
     count.current = rows.length;
   }, [rows.length]);
   return (
-    <div ref={root} class={`rowlist ${noun}s`}>
+    <div ref={root} class={headings.length > 2 ? "rowlist triple" : "rowlist"}>
       <div class="small" aria-hidden="true" hidden={rows.length === 0}>
         {headings.map((heading) => (
           <span key={heading}>{heading}</span>
@@ -174,7 +174,7 @@ export function RulesInput({ value, onChange, options }: ListInputProps): JSX.El
           <input
             aria-label="Source"
             autocomplete="off"
-            placeholder="Anywhere"
+            placeholder="Any source"
             list={id}
             value={source}
             onInput={({ currentTarget }) => list.update(i, { source: currentTarget.value })}

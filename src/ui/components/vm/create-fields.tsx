@@ -80,7 +80,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
           checked={draft.image === ""}
           pick={() => onChange({ image: "" })}
           text="None"
-          small="blank disk or ISO"
+          small="blank or ISO"
         />
       </RadioGroup>
       {draft.image === "" && (

@@ -8,7 +8,6 @@ import { formatMemory, formatSize, pluralize } from "../../format/text.ts";
 import {
   type DeviceChange,
   FIRMWARES,
-  formatNicNetwork,
   formatSource,
   getNextDefinition,
   isCd,
@@ -54,7 +53,7 @@ export function HardwareTab({ vm }: { vm: Vm }): JSX.Element {
     vm,
     (definition) => definition.disks,
     ({ target }) => target,
-  );
+  ).toSorted((a, b) => Number(isCd(a.device)) - Number(isCd(b.device)));
   const volumes = useVolumes(vm);
   const vdc = getVdcName(vm);
   const renderSetting = ({ name, format, form }: Setting): JSX.Element => (
@@ -65,7 +64,7 @@ export function HardwareTab({ vm }: { vm: Vm }): JSX.Element {
   return (
     <section class="stack">
       <div class="head">
-        <h2>Hardware</h2>
+        <h2>Virtual hardware</h2>
         {hasRole("operator", vdc) && (
           <Menu label="Add hardware">
             <FormButton vdc={vdc} form={(forms) => forms.addDisk(vm)}>
@@ -123,7 +122,7 @@ export function isHotplugging(vm: Vm, field: "disks" | "nics"): boolean {
 }
 
 export function formatNic(nic: Nic__Output): string {
-  return joinParts(formatNicNetwork(nic), nic.ip, nic.mac, NIC_MODELS[nic.model || "virtio"]);
+  return joinParts(nic.network === "" ? `Bridge ${nic.bridge}` : `Network ${nic.network}`, nic.ip, nic.mac, NIC_MODELS[nic.model || "virtio"]);
 }
 
 interface DiskRowProps {
@@ -142,7 +141,7 @@ function DiskRow({ vm, disk, change, volume }: DiskRowProps): JSX.Element {
       : joinParts(
           getSize(one) > 0 && formatSize(getSize(one)),
           `pool ${one.pool}`,
-          one.bus,
+          one.bus === "virtio" ? "VirtIO" : one.bus.toUpperCase(),
           one.source && `from ${formatSource(one.source)}`,
         );
   return (

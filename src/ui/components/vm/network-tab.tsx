@@ -9,7 +9,7 @@ import { formatLabels } from "../../../model/resource-fields.ts";
 import { canViewCluster, eventVmId, getVdcName, readAll, useLoader, type Vm } from "../../client/store.ts";
 import { formatNames, pluralize } from "../../format/text.ts";
 import { hasPorts, PROTOCOLS, toRuleRow } from "../../view-models/firewall-rules.ts";
-import { formatNicNetwork, NIC_MODELS } from "../../view-models/vm-hardware.ts";
+import { NIC_MODELS } from "../../view-models/vm-hardware.ts";
 import { ErrorMessage, Skeleton, StatusBadge } from "../basics.tsx";
 import { DeleteButton, FormButton } from "../form/button.tsx";
 import { Table } from "../table.tsx";
@@ -42,7 +42,7 @@ function Nics({ vm }: { vm: Vm }): JSX.Element {
         rowKey={({ key }) => key}
         columns={[
           ["Name", ({ name }) => name, "lo"],
-          ["Network", ({ device }) => formatNicNetwork(device)],
+          ["Network", ({ device }) => device.network || `bridge ${device.bridge}`],
           [
             "IP address",
             (nic) => (
@@ -168,7 +168,7 @@ function PortForwards({ vm, forwards, rules }: { vm: Vm; forwards: PortForward__
           <p class="soft">
             {forwards.length === 0
               ? `${vm.name} has no port forwards. Create one to reach it from outside the cluster.`
-              : "Connect to the node port on any node."}
+              : "Every node accepts connections on the node port and forwards them to this VM."}
           </p>
         </div>
         <FormButton role="admin" form={(forms) => forms.createResource("port-forward", { vm: vm.name })}>

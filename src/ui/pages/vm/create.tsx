@@ -10,7 +10,7 @@ import { toDefinition, toRequest, type Draft, fieldErrors } from "../../view-mod
 import { Action, Code, Skeleton, activeTab, ErrorMessage, Prose, Tabs } from "../../components/basics.tsx";
 import { NewVmFields } from "../../components/vm/create-fields.tsx";
 import { navigate, query } from "../../router.ts";
-import { formatReasons, vmAddresses } from "../../view-models/vm-state.ts";
+import { formatReasons } from "../../view-models/vm-state.ts";
 import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
 import { caller, hasRole, useQuery, vms } from "../../client/store.ts";
 
@@ -148,6 +148,7 @@ async function create(draft: Draft, plan: boolean): Promise<CreateResult> {
 function DryRun({ name, result }: { name: string; result: CreateResult }): JSX.Element {
   const plan = name === "" ? null : result.plan;
   const vm = plan?.vms[0];
+  const ip = vm?.definition?.nics[0]?.ip;
   const notes = [...(vm?.warnings ?? []), ...(plan?.warnings ?? []), ...(plan?.skippedChecks ?? [])];
   return (
     <div class="dry-run" role="status">
@@ -165,7 +166,7 @@ function DryRun({ name, result }: { name: string; result: CreateResult }): JSX.E
       ) : (
         <p class="st go">
           {name} would start on {vm.node}
-          {vmAddresses(vm).length > 0 && ` with IP address ${vmAddresses(vm)[0]}`}.
+          {ip && ` with IP address ${ip}`}.
         </p>
       )}
       {notes.map((text) => (

@@ -218,22 +218,22 @@ function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
         <StatusBadge shape={shape}>{word}</StatusBadge>
       </td>
       <td class="clip">{vm.node || "–"}</td>
-      <td class="clip lo">{vmAddresses(vm)[0] ?? "–"}</td>
+      <td class="clip address lo">{vmAddresses(vm)[0] ?? "–"}</td>
       <td class="lo" title={verdict?.reason || undefined}>
         {formatHa(vm, verdict)}
       </td>
       <td class="clip labels lo" title={labels || undefined}>
         {labels || "–"}
       </td>
-      <td class="n lo">{vm.definition?.cpus}</td>
+      <td class="n cpus lo">{vm.definition?.cpus}</td>
       <td class="n">{formatMemory(vm.definition?.memoryMib ?? 0)}</td>
       {load !== null && (
-        <td class="n lo">
+        <td class="n load lo">
           {load !== undefined && <meter value={load} max={100} aria-hidden="true" />}
           <span class="percent">{load === undefined ? "–" : `${Math.round(load)}%`}</span>
         </td>
       )}
-      <td class="n lo">{vm.startedAtMs === 0 ? "–" : <Since ms={vm.startedAtMs} />}</td>
+      <td class="n uptime lo">{vm.startedAtMs === 0 ? "–" : <Since ms={vm.startedAtMs} />}</td>
     </tr>
   );
 }
