@@ -135,7 +135,16 @@ const CASES: Record<string, Case> = {
     shows: /Memory\s*1 GiB\s*Restart pending \(currently 128 MiB\)/,
   },
   changeCpus: { at: HARDWARE, press: ["Edit CPUs"], wrong: ["sockets", "3"], fill: { cpus: "2" }, would: /cpus: 1 → 2/, shows: "2 vCPUs" },
-  changeFirmware: { at: HARDWARE, press: ["Edit Firmware"], fill: { firmware: "uefi", tpm: "true" }, would: /uefi/, shows: "UEFI, TPM" },
+  changeFirmware: {
+    async before() {
+      for (const node of ["n1", "n2", "n3"]) await tellOf(node, { firmwares: ["uefi"], tpm: true });
+    },
+    at: HARDWARE,
+    press: ["Edit Firmware"],
+    fill: { firmware: "uefi", tpm: "true" },
+    would: /uefi/,
+    shows: "UEFI, TPM",
+  },
   resizeDisk: { at: HARDWARE, press: ["Resize Disk vda"], wrong: ["size", "1"], fill: { size: "10" }, would: /→ 10GiB/, shows: "10 GiB" },
   addDisk: { at: HARDWARE, press: [ADD, "Add disk"], wrong: ["size", "big"], fill: { size: "1" }, would: /vdb]: added/, shows: "Disk vdb" },
   changeBootOrder: { at: HARDWARE, press: ["Edit Boot order"], fill: { boot1: "vdb", boot2: "cdrom" }, would: /vdb/, shows: "vdb, cdrom" },
@@ -146,7 +155,8 @@ const CASES: Record<string, Case> = {
   changeNic: { at: "/vms/shop1?tab=network", press: ["Edit NIC 1"], fill: { ip: "10.200.0.77" }, would: /0\.77/, shows: "10.200.0.77" },
   removeNic: { at: HARDWARE, press: ["Remove*"], row: "10.200.0.77", would: /removed/ },
   restartVm: { at: "/vms/shop1", press: ["Restart"], would: /shop1/ },
-  resetVm: { at: "/vms/shop1", press: ["More", "Force restart"], would: /shop1/ },
+  // The restart applied the pending changes, so the VM is scheduled again.
+  resetVm: { before: () => cluster.settle(), at: "/vms/shop1", press: ["More", "Force restart"], would: /shop1/ },
   abortMigration: {
     before: async () => {
       await cluster.create({ mover: 128 });
@@ -260,7 +270,11 @@ const CASES: Record<string, Case> = {
   },
   cancelTask: { at: "/tasks/LAST", press: ["Cancel task"], would: /cancel/ },
   attachVolume: {
-    before: () => must("roost volume import default/data.raw /srv/data.raw"),
+    async before() {
+      await must("roost volume import default/data.raw /srv/data.raw");
+      const volume = [...state.volumes.values()].find(({ file }) => file === "data.raw")!;
+      state.write({ table: "volumes", key: volume.id, row: { ...volume, format: "raw", sizeBytes: 2 ** 30 } });
+    },
     at: "/vms/guest?tab=hardware",
     press: [ADD, "Attach existing volume"],
     would: /vdb]: added/,
@@ -527,41 +541,43 @@ async function openForm({ at, press, row }: Case): Promise<void> {
 }
 
 async function checkForm(t: Test, name: string, one: Case): Promise<void> {
-    const { wrong, fill = {}, would } = one;
-    await one.before?.();
-    const { index } = state;
-    await openForm(one);
-    if (wrong !== undefined) {
-      const before = fill[wrong[0]] ?? (await page.inputValue(`#form-${wrong[0]}`));
-      await fillForm(page, { ...fill, [wrong[0]]: wrong[1] });
-      await page.waitForSelector(`#form-${wrong[0]}-fault`);
-      await fillForm(page, { [wrong[0]]: before });
-    }
-    await fillForm(page, fill);
-    if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
-    t.equal(state.index, index, "the plan changes nothing");
-    if (would !== null) t.equal(await page.locator("dialog [role=status] + .acts button.main").count(), 1, "it is above the button");
-    if (["changeVm", "createResource firewall", "fenceNode"].includes(name)) t.same(await findA11yProblems(page), []);
-    const texts = await codeBlocks(page, "dialog");
-    t.notMatch(texts.join(), SECRET);
-    const byLines = [];
-    for (const line of texts.slice(0, -1)) {
-      let err = "";
-      byLines.push({ line, asked: await askedBy(async () => ({ err } = await shell(line, SECRET)), true) });
-      t.match(err, "it is only noted", line);
-    }
-    const byClick = await askedBy(async () => {
-      const button = await page.waitForSelector("dialog button.main");
-      await button.click();
-      await button.waitForElementState("hidden");
-    }, false);
-    for (const { line, asked } of byLines) t.same(asked, byClick, line);
-    if (one.isLeft !== true) await cluster.settle();
-    if (one.shows !== undefined) await page.locator("body", { hasText: one.shows }).waitFor();
+  const { wrong, fill = {}, would } = one;
+  await one.before?.();
+  const { index } = state;
+  await openForm(one);
+  if (wrong !== undefined) {
+    const before = fill[wrong[0]] ?? (await page.inputValue(`#form-${wrong[0]}`));
+    await fillForm(page, { ...fill, [wrong[0]]: wrong[1] });
+    await page.waitForSelector(`#form-${wrong[0]}-fault`);
+    await fillForm(page, { [wrong[0]]: before });
+  }
+  await fillForm(page, fill);
+  if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
+  t.equal(state.index, index, "the plan changes nothing");
+  if (would !== null) t.equal(await page.locator("dialog [role=status] + .acts button.main").count(), 1, "it is above the button");
+  if (["changeVm", "createResource firewall", "fenceNode"].includes(name)) t.same(await findA11yProblems(page), []);
+  const texts = await codeBlocks(page, "dialog");
+  t.notMatch(texts.join(), SECRET);
+  const byLines = [];
+  for (const line of texts.slice(0, -1)) {
+    let err = "";
+    byLines.push({ line, asked: await askedBy(async () => ({ err } = await shell(line, SECRET)), true) });
+    t.match(err, "it is only noted", line);
+  }
+  const byClick = await askedBy(async () => {
+    const button = await page.waitForSelector("dialog button.main");
+    await button.click();
+    await button.waitForElementState("hidden");
+  }, false);
+  for (const { line, asked } of byLines) t.same(asked, byClick, line);
+  if (one.isLeft !== true) await cluster.settle();
+  if (one.shows !== undefined) await page.locator("body", { hasText: one.shows }).waitFor();
 }
 
 for (const [name, one] of Object.entries(CASES))
-  t.test(name, (t) => checkForm(t, name, one).catch(async (error: unknown) => t.error(error, name, { page: await page.innerText("body") })));
+  t.test(name, (t) =>
+    checkForm(t, name, one).catch(async (error: unknown) => t.error(error, name, { page: await page.innerText("body") })),
+  );
 
 t.test("a change is shown although the reading after its event got no answer", async () => {
   await page.goto(`${web.origin}/vms/shop1`);

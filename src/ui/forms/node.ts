@@ -43,7 +43,12 @@ export function changeNode(node: Node): Form {
     edits: true,
     fields: {
       zone: { label: "Zone", value: node.zone },
-      labels: { label: "Labels", value: formatPairs(node.labels).join(", "), list: { of: "pairs", noun: "label", options: listNodeLabels() }, faults: /label/i },
+      labels: {
+        label: "Labels",
+        value: formatPairs(node.labels).join(", "),
+        list: { of: "pairs", noun: "label", options: listNodeLabels() },
+        faults: /label/i,
+      },
       voter: { label: "Can be a voter", value: mayVote, options: { yes: "Yes", no: "No" } },
     },
     call({ zone, labels, voter }) {

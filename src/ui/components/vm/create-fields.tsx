@@ -75,13 +75,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             small={image.size === 0 ? "importing" : formatMemory(image.size / 2 ** 20)}
           />
         ))}
-        <RadioOption
-          group="image"
-          checked={draft.image === ""}
-          pick={() => onChange({ image: "" })}
-          text="None"
-          small="blank or ISO"
-        />
+        <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="blank or ISO" />
       </RadioGroup>
       {draft.image === "" && (
         <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} error={errors.get("cd")} />

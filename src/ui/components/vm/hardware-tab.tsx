@@ -122,7 +122,12 @@ export function isHotplugging(vm: Vm, field: "disks" | "nics"): boolean {
 }
 
 export function formatNic(nic: Nic__Output): string {
-  return joinParts(nic.network === "" ? `Bridge ${nic.bridge}` : `Network ${nic.network}`, nic.ip, nic.mac, NIC_MODELS[nic.model || "virtio"]);
+  return joinParts(
+    nic.network === "" ? `Bridge ${nic.bridge}` : `Network ${nic.network}`,
+    nic.ip,
+    nic.mac,
+    NIC_MODELS[nic.model || "virtio"],
+  );
 }
 
 interface DiskRowProps {
