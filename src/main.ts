@@ -31,7 +31,7 @@ const handlers: Handlers = {
 };
 
 async function main(words: string[]): Promise<void> {
-  // The keeper is told apart before anything else is loaded: it must not carry the CLI's weight.
+  // Dispatch to the keeper before loading anything else, so that it does not carry the CLI's memory footprint.
   if (words[0] === "keeper") process.exitCode = await handlers.keeper(words.slice(1));
   else process.exitCode = await (await import("./cli/main.ts")).runCli(words, handlers);
 }

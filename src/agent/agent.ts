@@ -37,11 +37,11 @@ export interface AgentOptions {
   nodeId: string;
   apiAddress: string;
   peerAddress: string;
-  /** Names this run of the agent. A later run does not repeat work that this one began and did not answer. */
+  /** Identifies this run of the agent. A later run does not repeat work that this one started and never reported. */
   run: string;
-  /** Plans carried out at once. */
+  /** Maximum number of concurrent plans. */
   parallel: number;
-  /** Looks at everything at least this often, because events may be lost. */
+  /** A full pass runs at least this often, because events may be lost. */
   pollMs?: number;
 }
 
@@ -49,15 +49,15 @@ export interface AgentDeps {
   store: Store;
   driver: Driver;
   keeper: Keeper;
-  /** Starts the keeper's process, or replaces it. Resolves when the keeper answers. */
+  /** Starts or replaces the keeper process, and resolves when it responds. */
   ensureKeeper: () => Promise<void>;
   volumes: VmVolumes;
-  /** @param notReady why the hypervisor does not answer, if it does not; then it is not asked */
+  /** @param notReady set if the hypervisor is unresponsive, in which case it is not queried */
   nodeInfo: (notReady: NotReadyReason | null) => Promise<NodeInfo>;
   serialLogPath(vm: Vm): string | null;
-  /** Absent: the scripts of NICs are not run. */
+  /** If absent, NIC scripts are not run. */
   nicsUp?: NicUpHook;
-  /** Called when the host has ended a VM: returns whether the host is shutting down. */
+  /** Called when the host has stopped a VM. Returns whether the host is shutting down. */
   isHostShuttingDown: () => Promise<boolean>;
   /** This node's certificate, for calls to other agents. */
   identity: () => TlsIdentity;
@@ -69,9 +69,9 @@ const POLL_MS = 30_000;
 const KEEPER_CHECK_MS = 500;
 const RETRY_MS = 500;
 const READ_TIMEOUT_MS = 5_000;
-/** If a domain disappears without an event, the agent waits this long for the event, because it says why the domain ended. */
+/** When a domain disappears, the agent waits this long for its event, which carries the reason. */
 const EVENT_GRACE_MS = 300;
-/** While the hypervisor's daemon does not answer, no event says that a VM has ended. So the agent looks this often. */
+/** Poll interval while the hypervisor daemon is unresponsive and therefore sends no events. */
 const DEGRADED_POLL_MS = 2_000;
 
 export class Agent {
@@ -83,14 +83,14 @@ export class Agent {
   #running = false;
   /** The claims were read linearizably since this agent's start. */
   #fresh = false;
-  /** VMs that this agent ends because their host is shutting down. */
+  /** VMs that this agent is stopping because the host is shutting down. */
   readonly #stoppedForShutdown = new Set<string>();
-  /** Set when the node was removed. Called when none of its VMs runs here any more. */
+  /** Set when the node was removed, and called once none of its VMs is running here. */
   #retired: (() => void) | null = null;
-  /** A look is needed. `#looking` is set while one is under way. */
+  /** Another pass is needed. */
   #dirty = false;
   #reconciling: Promise<void> | null = null;
-  /** VMs whose plan ended during the present look. What this look saw of them may be old. */
+  /** VMs whose plan finished during the current pass, so that its observations of them may be stale. */
   readonly #finishedDuringPass = new Set<string>();
   readonly #missingSince = new Map<string, number>();
   readonly #cache: ReconcileCache;
@@ -102,7 +102,7 @@ export class Agent {
   readonly #confiner: CpuConfiner;
   readonly #devices: DeviceWatcher;
   readonly #ready = Promise.withResolvers<void>();
-  /** Resolves when the node has said hello for the first time since `start`. */
+  /** Resolves after the node's first hello since `start`. */
   readonly ready = this.#ready.promise;
   readonly reconcileMonitor: LoopMonitor;
 
@@ -144,13 +144,13 @@ export class Agent {
     return this.#hypervisor;
   }
 
-  /** Why the hypervisor cannot be asked now; null: it answers. */
+  /** Why the hypervisor is unavailable, or null. */
   get hypervisorError(): string | null {
     const { notReady } = this.#hypervisor;
     return notReady?.blind === true ? notReady.why : null;
   }
 
-  /** Begins the work after which the node is ready; see `ready`. */
+  /** Starts the work that makes the node ready; see `ready`. */
   start(): void {
     if (this.#running) return;
     this.#running = true;
@@ -167,7 +167,7 @@ export class Agent {
     this.#background("reading claims", () => this.#refresh());
   }
 
-  /** Stops looking, and waits for the present plans. The VMs stay as they are, and the keeper goes on. */
+  /** Stops reconciling and waits for the current plans. The VMs and the keeper keep running. */
   async stop(): Promise<void> {
     this.#running = false;
     for (const cancel of this.#cancels) cancel();
@@ -177,7 +177,7 @@ export class Agent {
     await this.#executor?.stop();
   }
 
-  /** Parks the claims: the VMs go on if an agent is back within the duration. */
+  /** Parks the claims: the VMs keep running if an agent returns within the duration. */
   async park(durationMs: number): Promise<void> {
     try {
       await this.#hello.park(durationMs);
@@ -202,7 +202,7 @@ export class Agent {
     this.#hello.setAddresses(addresses);
   }
 
-  /** Finds out whether the host is shutting down. If it is, tells the cluster to start no more VMs here. */
+  /** Checks whether the host is shutting down and, if so, tells the cluster to start no more VMs here. */
   async checkHostShutdown(): Promise<boolean> {
     const ends = await this.#deps.isHostShuttingDown();
     const view = this.#deps.store.view();
@@ -220,7 +220,7 @@ export class Agent {
     return domains.length;
   }
 
-  /** Reports to the cluster what the node has, if that changed. Each poll calls this, too. */
+  /** Reports the node's info if it has changed. Every poll also calls this. */
   async reportInfo(): Promise<void> {
     await this.#hello.report();
   }
@@ -236,7 +236,7 @@ export class Agent {
       {
         nodeId,
         read: () => store.read({ timeoutMs: READ_TIMEOUT_MS }),
-        // Before its hello the node does not know what earlier runs have left here.
+        // Until its hello, the node does not know what earlier runs left behind.
         runExclusive: (ref, run) =>
           this.#running &&
           !this.#hello.isDue &&
@@ -251,7 +251,7 @@ export class Agent {
     );
   }
 
-  /** Asks for a look at everything. Many calls cause one look. */
+  /** Requests a reconcile pass. Multiple requests are coalesced. */
   requestReconcile(): void {
     this.#dirty = true;
     if (this.#reconciling !== null || !this.#running) return;
@@ -280,14 +280,14 @@ export class Agent {
   async #reconcileOnce(): Promise<void> {
     const { store, clock } = this.#deps;
     const cluster = store.view().cluster;
-    if (cluster === null) return; // the state is not here yet; its arrival is a change
+    if (cluster === null) return; // no state yet; its arrival triggers another pass
     const executor = (this.#executor ??= this.#newExecutor(cluster.id));
     this.#finishedDuringPass.clear();
     const busyBefore = executor.busy;
     const isBlind = this.#hypervisor.notReady?.blind === true;
     const listed = await this.#hypervisor.list();
     const status = await this.#keeperSupervisor.status();
-    // Tell the cluster first. Otherwise it would place the VMs that are given back on this node again.
+    // Report to the cluster first, or it would place the rejected VMs on this node again.
     const isRetired = this.#retired !== null;
     if (this.#hypervisor.notReady !== null && !isRetired) await this.#hello.report();
     const { nodeId, run } = this.#options;
@@ -295,7 +295,7 @@ export class Agent {
     const view = store.view();
     const domains = listed.filter((domain) => {
       const vm = view.vms.get(domain.vmId);
-      // A process does not show to which cluster its VM belongs. So only VMs that the state knows on this node count.
+      // A process does not reveal its VM's cluster, so only VMs that the state assigns to this node count.
       return vm === undefined ? !isBlind : !isClaimedByOtherNode(vm, domain.generation, nodeId);
     });
     const nowMs = clock.monotonicMs();
@@ -316,7 +316,7 @@ export class Agent {
       // A registration from a stale view can lack a deadline that the claim has gained since.
       return held?.generation === domain.generation && kept?.generation === domain.generation && (kept.deadline || !held.deadline);
     };
-    // A start that is under way may make a domain that this look has not seen.
+    // A start in progress may create a domain that this pass has not seen.
     const starting = [...busyBefore.values()].some(
       ({ goal, job }) => goal === "adopt" || goal === "immigrate" || (job?.name === "power-on" && !job.undo),
     );
@@ -327,7 +327,7 @@ export class Agent {
       if (busyBefore.has(plan.vmId) || this.#finishedDuringPass.has(plan.vmId) || memory.isBackingOff(plan.vmId)) continue;
       if (!this.#isAwaitingEvent(plan, vms, nowMs)) executor.submit(plan);
     }
-    // Nobody tells of a process that goes on after a signal has stopped it.
+    // No event reports that a process was continued after SIGSTOP.
     const isUnreported = isBlind || domains.some(({ stoppedBy }) => stoppedBy === "signal");
     this.#scheduleJobDeadline(jobs, nowMs, nowMs + Math.min(isUnreported ? DEGRADED_POLL_MS : Infinity, againMs));
     if (!isBlind) this.#confiner.update(view);
@@ -349,21 +349,21 @@ export class Agent {
     else if (this.#finishedDuringPass.size > 0) this.#dirty = true;
   }
 
-  /** Looks at the jobs. It counts the time of those that wait for a guest, ends cancelled ones, and ends plans whose claim has gone. */
+  /** Tracks the time of jobs that wait for a guest, stops cancelled jobs, and aborts plans whose claim is gone. */
   #trackJobs(view: View, executor: Executor): Map<string, DispatchedJob> {
     const { nodeId } = this.#options;
     const jobs = listDispatchedJobs(view, nodeId);
     if (!this.#fresh) return jobs;
     for (const [vmId, job] of jobs) {
       const ref = { vmId, generation: job.generation };
-      // Their time runs even if nothing can be done for them.
+      // Their timeout runs even while no progress is possible.
       if (job.name === "wait-for-power-off" || this.#hypervisor.notReady?.blind === true) this.#cache.trackJob(ref, job);
     }
     for (const [vmId, plan] of executor.busy) {
       const job = jobs.get(vmId);
       const mine = plan.job !== null && job !== undefined && jobId(job.key) === jobId(plan.job.key);
       const remembered = this.#cache.vms.get(vmId);
-      // If the guest may run by now, the start is not cancelled. It is reported when it has ended, and then undone.
+      // Once the guest may be running, the start is not cancelled. It is reported when it finishes, and then rolled back.
       const ran = job?.name === "power-on" && remembered?.generation === plan.generation && remembered.resumed;
       const cancel = mine && plan.goal === "job" && !ran ? planCancel(vmId, job) : null;
       if (cancel !== null) executor.submit(cancel);
@@ -374,7 +374,7 @@ export class Agent {
     return jobs;
   }
 
-  /** No event says that time has passed. */
+  /** Timeouts produce no event, so they need a timer. */
   #scheduleJobDeadline(jobs: ReadonlyMap<string, DispatchedJob>, nowMs: number, latestMs: number): void {
     let dueMs = latestMs;
     for (const [vmId, memory] of this.#cache.vms) {
@@ -393,18 +393,18 @@ export class Agent {
     const { notReady } = this.#hypervisor;
     if (notReady === null) this.#log.info("node can start VMs again");
     else this.#log.error("node cannot start VMs", { reason: notReady.why });
-    // Work that has failed may succeed now.
+    // Failed work may succeed now.
     this.#cache.retryNow();
     if (notReady?.blind === true) this.#executor?.interrupt(({ goal }) => goal === "emigrate" || goal === "immigrate");
     this.#background("reporting node information", () => this.reportInfo());
     this.requestReconcile();
   }
 
-  /** Everything that runs here is registered with the keeper, and nothing from an earlier time is left. */
+  /** Sends the hello once everything running here is registered with the keeper and nothing stale is left. */
   async #registerIfClean(status: KeeperStatus, node: Node | undefined): Promise<void> {
     if (!this.#fresh || this.#retired !== null) return;
     if (!status.settled) await this.#deps.keeper.settled();
-    // The cluster has ended its claims while the node was away. The node must show again that none of these VMs is left here.
+    // The cluster revoked the node's claims while it was unreachable. It must prove again that none of those VMs is left here.
     if (node?.state === "fenced") this.#hello.invalidate();
     if (!this.#hello.isDue || node === undefined) return;
     if (!(await this.#hello.sendHello(node))) {
@@ -415,7 +415,7 @@ export class Agent {
     this.requestReconcile();
   }
 
-  /** True if a missing domain gets some time, until the event comes that says why it ended. */
+  /** True while a missing domain is in its grace period, waiting for the event that explains why it stopped. */
   #isAwaitingEvent(plan: Plan, vms: ReadonlyMap<string, Vm>, nowMs: number): boolean {
     const state = vms.get(plan.vmId)?.state;
     const memory = this.#cache.vms.get(plan.vmId);
@@ -513,11 +513,11 @@ export class Agent {
         this.#fresh = true;
       } catch (error) {
         const reason = asRoostError(error).message;
-        // Log each reason once, although its number of seconds grows. A node that a recover left out waits for ever.
+        // Log each reason once, ignoring its growing duration. A node that was excluded from a recovery waits forever.
         const kind = reason.replaceAll(/\d+/g, "");
         if (kind !== lastReported) this.#log.info("waiting for the cluster to confirm which VMs this node may run", { reason });
         lastReported = kind;
-        this.requestReconcile(); // what matches the claims as last known is registered meanwhile
+        this.requestReconcile(); // until then, register whatever matches the last known claims
         await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
       }
     }
@@ -535,7 +535,7 @@ export class Agent {
     });
   }
 
-  /** Returns the way to call it off. */
+  /** Returns a function that cancels the timer. */
   #reconcileAfter(delayMs: number): () => void {
     if (!this.#running) return () => {};
     const cancel = this.#deps.clock.after(Math.max(1, delayMs), () => {
@@ -562,7 +562,7 @@ export class Agent {
   }
 }
 
-/** VMs whose disks other nodes have as well, so that they can run there. */
+/** VMs whose disks are accessible from other nodes, so that they can run there. */
 function listMigratableVms(view: View, nodeId: string): Set<string> {
   const ids = [...(view.claimsByNode.get(nodeId) ?? [])];
   return new Set(ids.filter((id) => findLocalPool(view, view.vms.get(id)!.definition) === null));

@@ -10,34 +10,34 @@ import type { NotReadyReason } from "../model/node/node.ts";
 
 const PROBE_INTERVAL_MS = 1_000;
 const SESSION_TIMEOUT_MS = 2_000;
-/** Least time between two trial starts, because each takes resources of the host. */
+/** Minimum time between test starts, because each one uses host resources. */
 const TEST_START_INTERVAL_MS = 10_000;
-/** The daemon must fail to answer this many times in a row before it counts as down. A daemon that is only restarted answers again before that. */
+/** Consecutive failures before the daemon counts as down. A daemon that is merely restarting responds before that. */
 const FAILURE_THRESHOLD = 2;
-/** For a look at all domains, too. */
+/** Also applies to listing all domains. */
 const CALL_TIMEOUT_MS = 15_000;
 
 export interface HypervisorDeps {
   driver: Pick<Driver, "login" | "check">;
   clock: Clock;
-  /** `notReady` is another. */
+  /** Called when `notReady` changes. */
   onChange: () => void;
 }
 
-/** Makes one call of the session. `what` is for the error if it takes too long. */
+/** Makes one session call with a timeout. `what` is used in the timeout error. */
 type TimedCall = <T>(what: string, call: (session: Session) => Promise<T>) => Promise<T>;
 
 export class Hypervisor {
   readonly #deps: HypervisorDeps;
   #notReady: NotReadyReason | null = null;
-  /** The host is shutting down. This stays, whatever the daemon says later. */
+  /** The host is shutting down. This is never cleared, whatever the daemon reports later. */
   #hostShutdown: NotReadyReason | null = null;
   /** Aborted when the daemon stops answering. */
   #reachable = new AbortController();
   #failures = 0;
   /** The daemon has answered since this agent's start. */
   #hasResponded = false;
-  /** The last session through the daemon was refused, or got no answer. */
+  /** The last attempt to open a session through the daemon was rejected or timed out. */
   #sessionFailed = false;
   /** A start has failed. The next check finds out whether any VM can be started. */
   #startFailed = false;
@@ -66,7 +66,7 @@ export class Hypervisor {
     this.#probing = this.#probe();
   }
 
-  /** Resolves when no check is under way any more. */
+  /** Resolves when no check is in progress. */
   async stop(): Promise<void> {
     this.#running = false;
     this.#cancel();
@@ -90,7 +90,7 @@ export class Hypervisor {
     try {
       return isDirect ? await inTime : abortableSession(signal, await abortable(inTime, signal));
     } catch (error) {
-      coming.then((late) => late.logout()).catch(() => {}); // it never came
+      coming.then((late) => late.logout()).catch(() => {}); // the login failed
       throw error;
     }
   }
@@ -126,13 +126,13 @@ export class Hypervisor {
       this.#setNotReady(null);
     } else {
       this.#failures++;
-      // If the call itself failed, or something does not exist, the daemon need not be checked.
+      // An ordinary call error, such as a missing object, is no reason to check the daemon.
       if (how === "start" || !this.#hasResponded || this.#failures >= FAILURE_THRESHOLD) this.#setNotReady(found);
     }
     this.#scheduleProbe(how === "start" && found?.blind === false ? TEST_START_INTERVAL_MS : PROBE_INTERVAL_MS);
   }
 
-  /** The daemon may answer questions and still have no session for this agent. */
+  /** The daemon may respond to queries and still refuse this agent a session. */
   async #checkSession(): Promise<NotReadyReason | null> {
     const { driver, clock } = this.#deps;
     const coming = driver.login().then((session) => session.logout());

@@ -1,4 +1,4 @@
-/** What services get in addition to the request. Everything with an effect is passed in here, so that tests can run services without a network. */
+/** The context that services get with each request. All side effects are injected here, so tests can run services without a network. */
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
 import type { GuestManager } from "../agent/guest-agents/guests.ts";
@@ -34,33 +34,32 @@ import { asState } from "./lookup.ts";
 import type { LocalAuditLog } from "./auth/audit-notes.ts";
 import { actorName, type Identity } from "./auth/authenticate.ts";
 
-/** What the daemon gives the API. */
+/** What the daemon provides to the API. */
 export interface ServerContext {
   store: Store;
-  /** The node that answers. */
+  /** The serving node. */
   nodeId: string;
-  /** As in `uname -m` of the node that answers. The default for definitions. */
+  /** The serving node's `uname -m`, which is the default for VM definitions. */
   arch: string;
   /** Wall clock, ms. */
   nowMs: () => number;
   newId: () => string;
   newSecret: (bytes: number) => Uint8Array;
-  /** Reads the secrets in the state, if this node may. */
+  /** Decrypts secrets in the state, if this node has the key. */
   vault: Vault;
   log: Logger;
-  /** For the audit log. */
   localAudit: LocalAuditLog;
   hooks: Hooks;
 }
 
 export interface Hooks {
-  /** Of the answering node's Raft log. */
+  /** The last entry of the serving node's Raft log. */
   lastEntry: () => Promise<{ lastIndex: number; lastTerm: number }>;
-  /** The cluster generation that left the answering node out; null if none did. */
+  /** The cluster generation that excluded the serving node, or null. */
   excludedInGeneration: () => number | null;
   /** All tables at one index. If it is called right after `view`, both show the same index. */
   snapshotTables: () => TableSnapshot[];
-  /** What is on the answering node. */
+  /** Lists the domains, keeper registrations and volumes on the serving node. */
   inspect: (onlyVmId?: string) => Promise<Inspection>;
   /** Asks another node for the same information, as this node. */
   inspectRemote: (
@@ -70,36 +69,36 @@ export interface Hooks {
   ) => Promise<InspectNodeResponse__Output>;
   /** The wall clock of another node, ms, accurate to half a second. */
   readRemoteClock: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
-  /** Why the answering node refuses a pool in that directory; null if it accepts it. */
+  /** Returns why the serving node does not allow a pool in that directory, or null. */
   checkPoolPath: (path: string) => Promise<RoostError | null>;
-  /** Reads the list of checksums of a well-known cloud image, by the answering node's way to the internet. */
+  /** Fetches the checksum list of a well-known cloud image from the serving node. */
   findPublished: typeof findPublished;
   fencing: FencingHook;
-  /** Returns for each VM which problems the preparation of its disks on the answering node would have. Makes nothing. */
+  /** Returns, for each VM, the errors that preparing its disks on the serving node would hit. Creates nothing. */
   checkDisks: (definitions: readonly VmDefinition[], signal: AbortSignal) => Promise<Violation[][]>;
-  /** What the answering node's hypervisor says of a VM that no roost has made. */
+  /** Describes an unmanaged VM on the serving node's hypervisor. */
   describeUnmanaged: (name: string) => Promise<UnmanagedDefinition>;
-  /** The last lines of this node's own log, oldest first; followed, further ones as they are written. */
+  /** Yields the last lines of this node's log, oldest first, and with `follow` new ones as they are written. */
   readLog: (wish: { lines: number; follow: boolean }, signal: AbortSignal) => AsyncIterable<LogLine>;
-  /** For tests of receivers. The leader sends the real ones. */
+  /** Sends test notifications. Real ones come from the leader. */
   sendAlert: SendNotification;
-  /** What the answering node and its VMs use. */
+  /** Resource usage of the serving node and its VMs. */
   usage: UsageSource;
   /** Runs the health checks of this node's internal services. */
   checkComponents: () => Promise<Component[]>;
-  /** This node's own records of runs. */
+  /** This node's run records. */
   runs: () => Promise<NodeRuns>;
   /** A client that calls another node as this one. The caller must close it. */
   nodeClient: (nodeId: string, apiAddress: string) => RpcClient;
   /** Readdresses this node: listens on the new address too, then calls `check` and `commit`. If either throws, nothing changes. */
   readdress: (address: string, steps: { check: ReaddressStep; commit: ReaddressStep }) => Promise<void>;
-  /** Of this node's VMs. */
+  /** The consoles of this node's VMs. */
   consoles: Pick<Consoles, "serial" | "screen">;
-  /** Of this node's VMs. null: its hypervisor reaches no guest agents. */
+  /** The guest agents of this node's VMs; null if the hypervisor does not support them. */
   guests: Pick<GuestManager, "get"> | null;
-  /** The bytes of a file in a pool of the answering node, from a position on. */
+  /** Streams a file in one of the serving node's pools, starting at an offset. */
   readFile: (at: { pool: string; file: string; from: number }, signal: AbortSignal) => AsyncIterable<FilePart>;
-  /** Keeps a piece of an upload in a pool of the answering node. Returns how many bytes are there. */
+  /** Stores a chunk of an upload in one of the serving node's pools. Returns the total bytes received. */
   upload: (piece: { pool: string; name: string; offset: number; data: Uint8Array }) => Promise<number>;
   /** Receives a VM from another node's agent. */
   receiveMigration: (from: string, stream: Duplex) => void;
@@ -108,21 +107,21 @@ export interface Hooks {
   upgrades: UpgradesHook;
 }
 
-/** Gives the answering node another version of roost. Files are named by their SHA-256 in hex. */
+/** Upgrades the serving node. Files are identified by their SHA-256 in hex. */
 export interface UpgradesHook {
-  /** Adds a part to a file, if it begins where the file ends. Returns how many bytes are there. */
+  /** Appends a chunk if its offset matches the end of the file. Returns the total bytes received. */
   receive: (part: { sha256: string; size: number; offset: number; data: Uint8Array }) => Promise<number>;
   /** What an upgrade would do. Throws if it is not possible now, or if the host does not trust the release. */
   plan: (sha256: string, release: ReleaseSignature) => Promise<UpgradeState>;
-  /** Resolves when the upgrade is under way. It ends this agent. */
+  /** Resolves once the upgrade has started. The upgrade stops this agent. */
   begin: (sha256: string, release: ReleaseSignature) => Promise<UpgradeState>;
-  /** The last one; null: there was none. */
+  /** The most recent upgrade, or null. */
   last: () => Promise<UpgradeState | null>;
 }
 
 export interface UpgradeState {
   phase: "planned" | "running" | "done" | "failed" | "same";
-  /** For people: `0.1.0 (abcdef0)`. */
+  /** Display form: `0.1.0 (abcdef0)`. */
   from: string;
   to: string;
   reason: string;
@@ -135,9 +134,9 @@ export interface UpgradeState {
 
 export type ReaddressStep = (to: Addresses) => Promise<void>;
 
-/** Access to power devices from the answering node. */
+/** Access to fence devices from the serving node. */
 export interface FencingHook {
-  /** What is wrong with the options, as far as the device's agent knows them. Throws if that agent is not installed here. */
+  /** Validates the options against the fence agent's metadata. Throws if that agent is not installed here. */
   validate(device: FenceDevice, signal: AbortSignal): Promise<Violation[]>;
   power(device: FenceDevice, signal: AbortSignal): Promise<"on" | "off">;
 }
@@ -148,7 +147,7 @@ export interface CallContext extends ServerContext {
   from: string;
   /** A hash of caller, method and request (src/api/request-fingerprint.ts). */
   fingerprint: () => string;
-  /** Wall clock at which the caller gives up, ms; Infinity if it does not say. */
+  /** The caller's deadline in wall-clock ms; Infinity if it has none. */
   deadlineMs: number;
   signal: AbortSignal;
   /** The store is a copy that no node follows (dry-run.ts). Only needed to leave out a wait, or to return a richer preview. */
@@ -165,7 +164,7 @@ const REPLY_MARGIN_MIN_MS = 50;
 const REPLY_MARGIN_MAX_RATIO = 0.5;
 const REPLY_MARGIN_MAX_MS = 500;
 
-/** How long the call may still take, without the time for sending the answer. Throws `timeout` if no time is left. */
+/** The time left for the call, minus a margin for sending the response. Throws `timeout` if none is left. */
 export function timeLeftMs(context: CallContext): number {
   if (context.deadlineMs === Infinity) return DEFAULT_WAIT_MS;
   const all = context.deadlineMs - context.nowMs();
@@ -209,9 +208,9 @@ export async function readState(context: CallContext, consistency: Consistency):
 }
 
 /**
- * Returns the first answer to a repeated request; null if the request is new. Call this before the present state is checked. The state has
- * changed since the first time, and a client that lost the answer asks the next node.
- * @throws RoostError the refusal, if the first answer was one
+ * Returns the original result of a retried request, or null if the request is new. Call this before validating against the current state,
+ * which the first attempt has already changed. A client that lost the response retries on the next node.
+ * @throws RoostError the original error, if the first attempt failed
  */
 export function findCachedResult(context: CallContext, view: View, requestId: string): CommandResult | null {
   if (requestId === "") return null;
@@ -221,10 +220,10 @@ export function findCachedResult(context: CallContext, view: View, requestId: st
   return outcome.result;
 }
 
-/** How far a caller's clock may be ahead of that of the answering node. */
+/** How far a caller's clock may be ahead of the serving node's. */
 const MAX_CLOCK_SKEW_MS = 10_000;
 
-/** Proposes a command in the name of the caller. `requestId` comes from the request. If it is empty, a new one is made, which no other call has. */
+/** Proposes a command on behalf of the caller. An empty `requestId` is replaced by a unique one. */
 export function propose(context: CallContext, command: Command, requestId: string): Promise<CommandResult> {
   const isNamed = requestId !== "" && context.identity.kind !== "anonymous";
   if (isNamed) checkRequestId(requestId, context.nowMs());

@@ -1,4 +1,4 @@
-/** The table that maps each fault to a gRPC status. */
+/** Maps each error kind to a gRPC status. */
 import grpc from "@grpc/grpc-js";
 import { describeError, type ErrorInfo, type RoostError, type Violation } from "../base/errors.ts";
 import { errorTrailers } from "../base/rpc/error-details.ts";
@@ -43,7 +43,7 @@ function truncate(text: string, length: number): string {
   return text.length > length ? `${text.slice(0, length)}…` : text;
 }
 
-/** A name of 30 kB is cut. For a file with thousands of faults the first ones are shown, with the number of the others. */
+/** Truncates very long names. Of thousands of validation errors, it keeps the first few and a count of the rest. */
 function truncateDetail(info: ErrorInfo): ErrorInfo {
   if (info.kind !== "invalid") {
     const short = Object.entries(info).map(([key, value]) => [

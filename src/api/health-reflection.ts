@@ -87,7 +87,7 @@ export const healthDefinition = healthPackage["grpc.health.v1.Health"] as unknow
 
 export type ServingStatus = "SERVING" | "NOT_SERVING";
 
-/** Health of this node by service name; "" is the whole server. Watchers hear each change. */
+/** Health of this node by service name; "" is the whole server. Watchers are notified of each change. */
 export class Health {
   private readonly statuses = new Map<string, ServingStatus>();
   private readonly listeners = new Set<() => void>();
@@ -101,7 +101,7 @@ export class Health {
     return this.statuses.get(service) ?? null;
   }
 
-  /** Returns the present status, and then each new one, until the signal. */
+  /** Yields the current status, then each change, until the signal aborts. */
   async *watch(service: string, signal: AbortSignal): AsyncGenerator<ServingStatus | "SERVICE_UNKNOWN"> {
     let wake: (() => void) | null = null;
     const ring = (): void => wake?.();
@@ -138,7 +138,7 @@ type ReflectionRequest = Parameters<ReflectionV1Implementation["handleServerRefl
 
 let reflection: ReflectionV1Implementation | null = null;
 
-/** Made when somebody first asks for it. Reading all declarations takes a third of a second and tens of megabytes, and few callers need it. */
+/** Built on first use: loading all descriptors takes a third of a second and tens of megabytes, and few callers need them. */
 function reflect(request: ReflectionRequest): unknown {
   reflection ??= new ReflectionV1Implementation(buildReflectionPackage(fromJSON(descriptor, loaderOptions), healthPackage));
   return reflection.handleServerReflectionRequest(request);
@@ -148,7 +148,7 @@ async function* reflectEach(requests: AsyncIterable<ReflectionRequest>): AsyncGe
   for await (const request of requests) yield reflect(request);
 }
 
-/** Reflection of the public API only, without the protocol between agents. In both versions that tools use. */
+/** Serves both versions of the reflection protocol, for the public API only. */
 export function serveReflection(server: GrpcServer): void {
   for (const version of ["v1", "v1alpha"]) {
     const definition = loadPackage(`grpc.reflection.${version}`, REFLECTION)[`grpc.reflection.${version}.ServerReflection`];

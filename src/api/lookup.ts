@@ -1,4 +1,4 @@
-/** Finds rows by what people write, and divides lists into pages. */
+/** Resolves names and IDs to rows, and paginates lists. */
 import { invalid, notFound, RoostError } from "../base/errors.ts";
 import { findRow, rejectShortPrefix } from "../base/ids.ts";
 import { suggest } from "../base/text/suggest.ts";
@@ -13,7 +13,7 @@ import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { State } from "../state/state.ts";
 
-/** Why a row is looked up. To destroy it, the first few characters of its id are not enough. */
+/** Why a row is looked up. Destructive operations do not accept a short ID prefix. */
 export type Purpose = "use" | "destroy";
 
 export function findVm(view: View, text: string, purpose: Purpose = "use"): Vm {
@@ -23,7 +23,7 @@ export function findVm(view: View, text: string, purpose: Purpose = "use"): Vm {
   return vm;
 }
 
-/** The last task that deleted such a VM, with its history; undefined if it is not kept any more. */
+/** The last task that deleted a matching VM, with its history; undefined if it is no longer retained. */
 export function findDeletion(view: View, text: string): (Task & Required<Pick<Task, "vmHistory">>) | undefined {
   let found: ReturnType<typeof findDeletion>;
   for (const task of view.tasks.values()) {
@@ -44,7 +44,7 @@ export function findPolicy(view: View, text: string): Policy {
   return find(view.policies, view.policyIdByName, "policy", text);
 }
 
-/** Finds a volume by `POOL/FILE`. If several nodes have such a file in pools of their own, only its id identifies it. */
+/** Finds a volume by `POOL/FILE`. If several nodes have that file in a local pool, only the ID is unambiguous. */
 export function findVolume(view: View, text: string, purpose: Purpose = "use"): Volume {
   const named = [...view.volumes.values()].filter((volume) => volumeReference(volume) === text);
   if (named.length > 1) {
@@ -125,7 +125,7 @@ export function paginate<T>(
   return { rows: shown, nextPageToken: more ? Buffer.from(`1:${numberOf(last)}`).toString("base64url") : "" };
 }
 
-/** The same as `paginate`, for rows without a number. They are sorted by a text that is different for each row. */
+/** Like `paginate`, for rows that are sorted by a unique string instead of a number. */
 export function paginateByKey<T>(
   rows: readonly T[],
   textOf: (row: T) => string,
@@ -155,11 +155,11 @@ export function asState(view: View): State {
   throw new RoostError({ kind: "internal", reason: "the view is not the replicated state" });
 }
 
-// Where the cluster can be called.
+// Client endpoints.
 
 const MAX_ENDPOINTS = 16;
 
-/** Nodes that vote come first, because they accept every call. The answering node is the first of them. */
+/** Voters come first, because they accept every call, starting with the serving node. */
 export function listEndpoints(view: View, nodeId: string): Endpoint__Output[] {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && (node.state !== "joining" || node.id === nodeId));
   const rank = ({ id, role }: Node): number => (role === "voter" ? 0 : 2) + (id === nodeId ? 0 : 1);

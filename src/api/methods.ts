@@ -6,28 +6,28 @@ import { apiNames, type ResourceKind } from "../model/resource.ts";
 import { RESOURCE_KINDS } from "../model/resources.ts";
 
 /**
- * The HTTP method and the path under /v1. The braces contain names of the request's fields. The other fields are in the query, or in the body of
- * POST, PUT and PATCH. null: the method is not in the REST API, because it is for nodes, or because it only concerns the node that answers.
+ * The HTTP method and the path under /v1. Braces name request fields. The other fields go in the query, or in the body of POST, PUT and
+ * PATCH. Null if the method is not exposed over REST, because it is for nodes or concerns only the serving node.
  */
 export type RestRoute = `${"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} /${string}` | null;
 
 export interface MethodRule {
   /**
-   * `user`: every user may call it, whatever his roles are. `self`: the same, but not with a token, because a token could give itself more rights. If
-   * the call concerns another user, the service checks the rights. null: the method is for nodes, or for hosts that join; of the users only an admin
+   * `user`: any user may call it, regardless of roles. `self`: the same, but not with a token, which could escalate its own permissions. If
+   * the call concerns another user, the service checks permissions. null: the method is for nodes or joining hosts; among users, only admins
    * may call it.
    */
   right: Role | "user" | "self" | null;
   /** The kind of object that it reads or changes, or `cluster`. */
   about: string;
-  /** The right in a single vdc is enough. Reads then return only what is in the caller's vdcs, and each change is checked (src/api/auth/vdc-scope.ts). */
+  /** A role in a single vdc is enough. Reads are then filtered and each change is checked (src/api/auth/vdc-scope.ts). */
   inVdc?: true;
   /** Which agents may call it with a node certificate. Admin-only reads are limited to voters; other nodes act only for themselves. */
   nodes?: "all" | "voters";
   /**
-   * A session that somebody finds open, or steals, is not enough for it (src/api/auth/authorize.ts). `recent`: it gives access that outlasts the session, or reaches what
-   * the hosts or the cluster's keys rest on; with a session, the login must be a few minutes old at most. `certificate`: no session is enough. The
-   * local socket, certificates and tokens always are.
+   * Protects against stolen or unattended sessions (src/api/auth/authorize.ts). `recent`: the method grants lasting access, or affects the
+   * hosts or the cluster's keys, so a session must be at most a few minutes old. `certificate`: no session is accepted. The local socket,
+   * certificates and tokens always are.
    */
   proof?: "recent" | "certificate";
   /** A caller without a certificate may call it. A host that joins has none yet, and uses a token instead. */
@@ -36,7 +36,7 @@ export interface MethodRule {
   issuesLogin?: true;
   /** Absent: the same as null. */
   rest?: RestRoute;
-  /** More addresses of the same method, each by its name in OpenAPI. */
+  /** Additional routes for the same method, keyed by their OpenAPI operation name. */
   alsoAt?: Readonly<Record<string, NonNullable<RestRoute>>>;
 }
 
@@ -78,7 +78,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     Join: { right: null, about: "cluster", open: true },
     ConfirmJoin: { right: null, about: "cluster", nodes: "all" },
     Readmit: admin("node", null),
-    // The node's certificate may have ended. The request contains a token instead.
+    // The node's certificate may have expired, so the request carries a token instead.
     RenewCertificate: { right: null, about: "node", open: true },
     GetCluster: allowNodes(view("cluster", "GET /cluster")),
     InspectReplica: allowNodes(view("cluster", "GET /cluster/replica")),
@@ -149,7 +149,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ListTrash: inVdc(view("vm", "GET /trash")),
     EmptyTrash: inVdc(operate("vm", "POST /trash/empty")),
   },
-  // A login to the guest. Voters ask the node that has the VM.
+  // Amounts to a login to the guest. Voters forward the call to the VM's node.
   ConsoleService: {
     ConnectVm: inVdc(allowVoters(operate("vm", null))),
     CreateConsoleTicket: { ...inVdc(operate("vm", "POST /vms/{vm}/console-tickets")), issuesLogin: true },
@@ -168,14 +168,14 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   VolumeService: {
     ListVolumes: inVdc(view("volume", "GET /volumes")),
     GetVolume: inVdc(view("volume", "GET /volumes/{volume}")),
-    // It reads any file of the node.
+    // It can read files on the node.
     ImportVolume: admin("volume", "POST /volumes/import"),
     DeleteVolume: inVdc(operate("volume", "DELETE /volumes/{volume}")),
   },
   ImageService: {
     ListImages: inVdc(view("image", "GET /images")),
     GetImage: inVdc(view("image", "GET /images/{image}")),
-    // It reads any file of the node.
+    // It can read files on the node.
     ImportImage: admin("image", "POST /images"),
     CaptureImage: inVdc(operate("image", "POST /images/capture")),
     // Over HTTP it is called by the tus protocol (src/web/tus.ts).
@@ -230,7 +230,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   UsageService: {
     ListUsage: inVdc(allowNodes(view("vm", "GET /usage"))),
     GetUsageHistory: inVdc(allowNodes(view("vm", "GET /usage/history"))),
-    // Its text is at /metrics (src/web/metrics.ts).
+    // Served as text at /metrics (src/web/metrics.ts).
     GetMetrics: allowVoters(view("cluster", null)),
   },
   UserService: {

@@ -29,11 +29,11 @@ interface Metric {
 
 export interface MetricsInput {
   view: View;
-  /** The node that tells. */
+  /** The reporting node. */
   nodeId: string;
   leadership: Pick<Leadership, "leading" | "term" | "silentMs">;
   usage: Pick<UsageSource, "node" | "vms">;
-  /** Of the agent's own process. */
+  /** Statistics of the agent process. */
   process: { cpuSeconds: number; memoryBytes: number; startedSeconds: number };
 }
 
@@ -243,7 +243,7 @@ function clusterMetrics(view: View): Metric[] {
     gauge(
       "roost_cluster_tasks{state}",
       "Number of unfinished tasks, by state.",
-      // Also the states that no task has, or a quiet cluster's chart would say "no data".
+      // Report zero counts too, or the chart of an idle cluster would show "no data".
       (["rolling-back", "running", "waiting"] as const).map((state) => ({
         labels: { state },
         value: tasks.filter((task) => task.state === state).length,

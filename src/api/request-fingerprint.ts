@@ -1,10 +1,10 @@
-/** A hash of what a caller asked. A repeat has the same hash, and only a repeat gets the first answer. */
+/** Hashes a request, so that only an identical retry gets the cached result. */
 import { createHash } from "node:crypto";
 
 /** Only the names of these fields are hashed: the hash is logged, and a short password could be brute-forced from it. */
 const SECRET_FIELD_PATTERN = /secret|password/i;
 
-/** @param request the decoded request. Clients may write the entries of a map in any order, also when they repeat a request. */
+/** @param request the decoded request. Map entries may arrive in any order, even on a retry. */
 export function requestFingerprint(actor: string, path: string, request: unknown): string {
   return createHash("sha256")
     .update(JSON.stringify([actor, path, canonicalize(request)]))

@@ -1,4 +1,4 @@
-/** The API on the network: one set of services behind the local socket, behind the TLS port, and behind other doors such as REST. */
+/** Serves the same set of services on the local socket, on the TLS port, and to other listeners such as REST. */
 import { MIGRATION_METHOD } from "../agent/migration/protocol.ts";
 import { asRoostError, denied, type RoostError } from "../base/errors.ts";
 import { formatGrants, hasRole } from "../model/access/rbac.ts";
@@ -45,9 +45,9 @@ import { UserConcurrencyLimiter } from "./auth/user-concurrency.ts";
 import { scopeStore } from "./auth/vdc-scope.ts";
 
 export interface ApiOptions {
-  /** Path of the local socket, mode 0600: whoever can open it is an admin. null for none. */
+  /** Path of the local socket (mode 0600), or null. Anyone who can open it is an admin. */
   socketPath: string | null;
-  /** The port for everybody else; null for none. `listen` are `host:port` each. */
+  /** The TLS listener for all other callers, or null. `listen` entries are `host:port`. */
   tls: { listen: readonly string[]; identity: TlsIdentity } | null;
 }
 
@@ -60,7 +60,7 @@ export interface ApiServer {
   updateIdentity(identity: TlsIdentity): void;
   /** Listens on exactly these addresses. Throws `precondition` and changes nothing if one is unusable. */
   listenAt(addresses: readonly string[]): Promise<void>;
-  /** Calls that are under way may take `drainMs` more. */
+  /** In-flight calls get `drainMs` to finish. */
   close(drainMs?: number): Promise<void>;
 }
 
@@ -68,15 +68,15 @@ export interface ApiServer {
 export interface ApiDispatcher {
   /** By gRPC path, `/roost.v1.VmService/ListVms`. */
   methods: ReadonlyMap<string, Method>;
-  /** Whose token or session the caller has shown; null: none that is valid now. */
+  /** Returns the owner of the caller's token or session, or null if it is not valid. */
   identifyUser(info: CallInfo): string | null;
-  /** What to tell the caller when a method has thrown something. To be called once for each failed call. */
+  /** Converts what a method threw to the error that the caller sees. Call it once per failed call. */
   toCallerError(thrown: unknown, info: CallInfo): RoostError;
-  /** How old the state of this node may be, ms; Infinity if that is not known. */
+  /** Upper bound on the age of this node's state in ms; Infinity if unknown. */
   ageMs(): number;
 }
 
-/** Who answers the calls of each service. The compiler asks for a line for each service in proto/. */
+/** The implementation of each service. The type requires an entry for every service in proto/. */
 const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, CallContext> } = {
   AlertService: alertService,
   AuditService: auditService,
@@ -213,7 +213,7 @@ function createAdapter(context: ServerContext, identify: (info: CallInfo) => Ide
         fingerprint: () => requestFingerprint(actorName(identity), info.path, request),
         from: info.from,
         deadlineMs: info.deadlineMs,
-        // Made only when it is used, because few calls need it.
+        // Created lazily, because few calls need it.
         get signal() {
           return info.signal;
         },
@@ -253,7 +253,7 @@ function isMemberAddress({ nodes }: View, address: string): boolean {
   return [...nodes.values()].some(({ state, apiAddress }) => state !== "removed" && splitHostPort(apiAddress).host === address);
 }
 
-/** Whose share a connection takes (caller-memory-quota.ts). Voters call for all users, so they have no limit. What was revoked or removed is a stranger's. */
+/** The quota that a connection counts against. Voters call on behalf of all users, so they have none. Revoked callers count as anonymous. */
 function quotaKey({ store }: ServerContext, info: CallInfo, identify: (info: CallInfo) => Identity): string | null | undefined {
   try {
     const identity = identify(info);

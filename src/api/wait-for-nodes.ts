@@ -1,10 +1,10 @@
-/** Waits until the nodes have looked at something new, because the answer should contain what they find. */
+/** Waits until the nodes have processed a new resource, so that the response can include their status. */
 import { isResponsive, type Node } from "../model/node/node.ts";
 import type { CallContext } from "./context.ts";
 
 const TIMEOUT_MS = 3_000;
 
-/** Resolves when `isSeen` is true for all nodes that answer and run VMs, or only for `nodeId` if it is given. Resolves after 3 s in any case. */
+/** Resolves when `isSeen` holds for all reachable nodes that run VMs (or only for `nodeId`), or after 3s at the latest. */
 export async function waitForNodes(
   { store, signal, isDryRun }: CallContext,
   isSeen: (node: Node) => boolean,

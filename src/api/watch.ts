@@ -1,4 +1,4 @@
-/** Follows the store for a stream: the newest view of an object, or every event. Each needs only limited memory. */
+/** Watches the store for streaming calls, in bounded memory: either the latest view of an object, or every event. */
 import { Notifier } from "../base/async/notifier.ts";
 import type { Change, Store } from "../cluster/store.ts";
 import type { View } from "../model/view.ts";
@@ -22,7 +22,7 @@ export async function* watchChanges(
   }
 }
 
-/** Tries again after each change, and returns the first answer that is not null. Returns null when the time is over or the signal is given. */
+/** Retries after each change and returns the first non-null result. Returns null on timeout or abort. */
 export async function waitForChange<T>(
   store: Store,
   limits: { untilMs: number; nowMs: () => number; signal: AbortSignal },
@@ -42,18 +42,18 @@ export async function waitForChange<T>(
   }
 }
 
-/** How many events are taken from the store at once. A stream holds no more in memory for a slow reader. */
+/** Events are read from the store in batches of this size, which bounds the memory for a slow reader. */
 const EVENT_BATCH_SIZE = 500;
-/** Without events, a reader still learns after this many revisions how far the stream is. */
+/** Even without events, a reader gets a bookmark after this many revisions. */
 const BOOKMARK_INTERVAL = 1_000;
 
 /** An event, or the revision up to which everything has been sent. */
 export type EventOrBookmark = { event: Event } | { upTo: number };
 
 /**
- * Returns the events from a revision on (0: from now on), in order and without a gap, also after a checkpoint was installed. The next page is read
- * from the state when the reader has taken the one before, so a slow reader costs only its page. If the next revision is no longer kept, it gets an
- * error. Without `follow` the stream ends with the newest event.
+ * Yields events from a revision (0 for now), in order and without gaps, even across a checkpoint install. Each page is read only after the
+ * previous one was consumed, so a slow reader costs one page. Throws if the next revision is no longer retained. Without `follow`, the
+ * stream ends at the latest event.
  */
 export async function* watchEvents(store: Store, revision: number, follow: boolean, signal: AbortSignal): AsyncGenerator<EventOrBookmark> {
   const notifier = new Notifier(signal);

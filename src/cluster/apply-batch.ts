@@ -10,18 +10,18 @@ import type { CommittedEntry } from "./consensus/thread/protocol.ts";
 import { APPLY_FAILED_MESSAGE } from "./errors.ts";
 
 export interface AppliedBatch {
-  /** Of the last entry. */
+  /** The position of the last entry. */
   position: Position;
   changes: RowChange[];
   events: Event[];
-  /** What became of each command. */
+  /** The outcome of each command. */
   outcomes: [Envelope, Outcome][];
   /** Size of the commands. */
   bytes: number;
 }
 
 export interface ApplyEffects {
-  /** Called between two entries: somebody asked for the digest of the state as it is at this index. */
+  /** Called between two entries when a digest of the state at this index was requested. */
   onDigestRequest: (index: number) => void;
   log: Logger;
 }

@@ -1,6 +1,6 @@
 /**
- * Tells whether writes and linearizable reads can succeed, as far as this node knows, and which nodes are missing if not. During
- * an election callers wait. When there has been no leader for longer, they are refused at once instead of at their own deadline.
+ * Tracks whether writes and linearizable reads can succeed, and which nodes are missing if not. Callers wait during an election. After a
+ * longer time without a leader, they fail immediately instead of at their own deadline.
  */
 import type { Clock } from "../base/clock.ts";
 import { RoostError } from "../base/errors.ts";
@@ -53,7 +53,7 @@ export class Availability {
     this.#reachable = reachable;
   }
 
-  /** Another node says that this one was removed. Returns true if that is news. */
+  /** Records another node's report that this one was removed. Returns true for the first report. */
   markRemoved(nodeId: string): boolean {
     const isFirstNotice = this.#removedBy === null;
     this.#removedBy = nodeId;

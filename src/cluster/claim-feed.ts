@@ -1,4 +1,4 @@
-/** Finds what the consensus thread must know of the state and has not been told yet: claim sets, settings, peers. */
+/** Computes the state changes that the consensus thread has not been sent yet: claim sets, settings and peers. */
 import { findClaim } from "../model/ha/claim.ts";
 import { listExcludedNodes } from "../model/node/node.ts";
 import { defaultSettings } from "../model/settings.ts";
@@ -51,8 +51,8 @@ function buildClaimSet(view: View, nodeId: string, revision: number): ClaimSet {
 
 function beatSettings(view: View | null): BeatSettings {
   const settings = view?.cluster?.settings ?? defaultSettings();
-  // Nodes that were left out by a recover may still be a majority behind a network cut. They may end the claims of nodes here and start
-  // their VMs. So grant no time until they are accounted for (never-twice.md, rule 13).
+  // Nodes that were excluded from a recovery may still form a quorum behind a partition. They could expire the claims of nodes here and
+  // start their VMs. So grant no time until they are accounted for (never-twice.md, rule 13).
   const isContested = view !== null && listExcludedNodes(view).length > 0;
   return {
     heartbeatMs: settings["ha.heartbeatMs"],

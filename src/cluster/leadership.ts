@@ -1,4 +1,4 @@
-/** Starts and ends all services of the leader. They run only while this node leads and has applied an entry of its own term. */
+/** Starts and stops the leader's services. They run only while this node is the leader and has applied an entry of its own term. */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -12,7 +12,7 @@ const START_DELAY_MS = 50;
 export interface LeaderService {
   /** As shown by `roost status --components`. */
   readonly name: string;
-  /** Called about every `intervalMs` while this node leads, never twice at once. Must not throw for faults that pass by themselves. */
+  /** Called about every `intervalMs` while this node is the leader, never concurrently. Must not throw for transient errors. */
   run(term: number): Promise<void>;
   readonly intervalMs: number;
   /** Whether to run at once after a change of the state. */

@@ -1,6 +1,6 @@
 /**
- * Decides who should vote: a pure function from nodes, zones and Raft's membership to the next step. The number of voters is odd,
- * because two voters stop when either of them dies. All other nodes are followers and no peers. docs/design/006-voters-and-followers.md.
+ * Decides which nodes should vote: a pure function from nodes, zones and Raft membership to the next step. The number of voters is odd,
+ * because two voters lose quorum when either fails. All other nodes are followers, not peers. See docs/design/006-voters-and-followers.md.
  */
 import type { Membership } from "../model/cluster/membership.ts";
 import type { Node } from "../model/node/node.ts";
@@ -23,7 +23,7 @@ export interface MembershipInput {
 /** One step at a time, and none during a joint configuration. `hand-over`: a leader cannot remove itself, so one of `to` must lead. */
 export type MembershipStep = { kind: "none" } | { kind: "change"; changes: MembershipChange[] } | { kind: "hand-over"; to: number[] };
 
-/** A voter that is silent for longer does not count as alive when a change needs its vote. */
+/** A voter that has been unreachable for longer does not count when a change needs its vote. */
 const ALIVE_MS = 3_000;
 
 const NO_STEP: MembershipStep = { kind: "none" };
@@ -67,7 +67,7 @@ function changeStep(changes: MembershipChange[]): MembershipStep {
 
 type Candidate = MembershipInput["nodes"][number];
 
-/** The voters to arrive at in the end. */
+/** The target set of voters. */
 function desiredVoters(input: MembershipInput): number[] {
   const { nodes, membership, votersMax, replaceAfterMs, silentMs } = input;
   const votes = (node: Candidate): boolean => membership.voters.includes(node.peerId);
@@ -80,7 +80,7 @@ function desiredVoters(input: MembershipInput): number[] {
 
   const present = stays.filter(votes);
   const others = stays.filter((node) => !votes(node) && healthy(node));
-  // A death never lowers the number of voters: a dead voter that cannot be replaced stays one.
+  // A failure never lowers the number of voters: a failed voter that cannot be replaced stays one.
   const target = largestOdd(Math.min(votersMax, present.length + others.length));
   const alive = present.filter((node) => !dead(node));
   const missing = present.filter(dead).slice(0, Math.max(0, target - alive.length - others.length));
@@ -104,7 +104,7 @@ function selectVoters(
     while (chosen.length < target && left.size > 0) {
       const [next] = [...left].toSorted(
         (a, b) =>
-          // If there are too many voters, drop a silent one first: it could not agree to the change.
+          // If there are too many voters, drop an unreachable one first, because it could not agree to the change.
           Number(healthy(b)) - Number(healthy(a)) ||
           countInZone(chosen, a) - countInZone(chosen, b) ||
           Number(b.witness === true) - Number(a.witness === true) ||

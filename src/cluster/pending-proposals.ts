@@ -1,4 +1,4 @@
-/** Proposals whose callers wait at this node. They are proposed again while nobody applies them, and answered by their request ids. */
+/** Proposals with a caller waiting on this node. They are resent until they are applied, and matched to results by request ID. */
 import { ChurnMap } from "../base/churn-map.ts";
 import type { Clock } from "../base/clock.ts";
 import { RoostError } from "../base/errors.ts";
@@ -8,8 +8,8 @@ import type { CommandResult, Outcome } from "../state/outcome.ts";
 import { type RequestKey, nodeRequestId } from "../state/requests/deduplication.ts";
 
 /**
- * A proposal that may be lost on its way to a leader is proposed again after this long, then after twice as long each time. One that only
- * waits for its turn is not: copies of everything that waits would keep a busy cluster from ever catching up.
+ * A proposal that may have been lost is resent after this long, with exponential backoff. One that is merely queued is not, because
+ * duplicating the whole backlog would keep a busy cluster from ever catching up.
  */
 const RETRY_MS = 1_000;
 /** The same while no leader is known. */

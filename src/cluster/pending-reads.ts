@@ -1,4 +1,4 @@
-/** Linearizable reads that wait. Those of one turn of the event loop share one question to the quorum. */
+/** Pending linearizable reads. Reads from the same turn of the event loop share one quorum round. */
 import { ChurnMap } from "../base/churn-map.ts";
 import type { RoostError } from "../base/errors.ts";
 import type { View } from "../model/view.ts";
@@ -77,13 +77,13 @@ export class PendingReads {
   }
 }
 
-// Questions to the consensus thread and their answers, matched by number.
+// Requests to the consensus thread and their responses, matched by ID.
 
 export class PendingRequests<Answer> {
   readonly #pending = new ChurnMap<number, (answer: Answer) => void>();
   #lastId = 0;
 
-  /** @param post sends the question under its number. */
+  /** @param post sends the request with its ID. */
   send(post: (id: number) => void): Promise<Answer> {
     const id = ++this.#lastId;
     return new Promise((resolve) => {

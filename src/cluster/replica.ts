@@ -38,7 +38,7 @@ import type { StateDb } from "./persistence/state-db.ts";
 import type { Change, Leadership, ProposeOptions, Store } from "./store.ts";
 import { loadCheckpointRows } from "./persistence/install-checkpoint.ts";
 
-/** Limit of proposals, and of reads, that wait at once. Beyond it callers are refused. */
+/** Maximum number of pending proposals, and of pending reads. Further callers are rejected. */
 const MAX_PENDING = 20_000;
 
 const RETRY_MS = 50;
@@ -57,7 +57,7 @@ export interface ReplicaEffects {
   /** This machine's boot. Absent: the node never counts as one that was off. */
   boot?: {
     id: string;
-    /** Stores that the cluster went on without this node, which stays out until it rejoins. */
+    /** Records that the cluster was recovered without this node, which stays out until it rejoins. */
     staysOut(generation: number): void;
   };
   /** Runs something at the end of this turn of the event loop; absent: at once. */
@@ -243,7 +243,7 @@ export class Replica implements Store {
     return this.#peers;
   }
 
-  /** The generation of the cluster that went on without this node; null until a node of it was met. */
+  /** The cluster generation that excluded this node; null until a node of that generation was seen. */
   excludedInGeneration(): number | null {
     return this.#availability.leftOut;
   }
@@ -269,7 +269,7 @@ export class Replica implements Store {
     this.#post({ kind: "change-membership", changes });
   }
 
-  /** @param among peer ids, one of which shall lead; null: any voter. */
+  /** @param among peer IDs of the candidates; null for any voter. */
   transferLeadership(among: number[] | null = null): void {
     this.#post({ kind: "transfer-leadership", among });
   }
@@ -294,8 +294,8 @@ export class Replica implements Store {
   }
 
   /**
-   * This machine was off since its last hello. Somebody may have vouched for that, so its VMs may run elsewhere by now. Together with other
-   * nodes from before it could be a majority again, and start them a second time (docs/explanation/never-twice.md, rule 20).
+   * This machine has been off since its last hello. An operator may have confirmed that, so its VMs may be running elsewhere. Together with
+   * other old nodes it could form a quorum again, and start them a second time (docs/explanation/never-twice.md, rule 20).
    */
   #checkExclusion(generation: number): void {
     const { boot } = this.#effects;
@@ -498,7 +498,7 @@ export class Replica implements Store {
       try {
         listener(change);
       } catch (thrown) {
-        // Other nodes write to the state. A row that made a listener throw would otherwise end every agent, again after each restart.
+        // Other nodes write to the state. A row that makes a listener throw would otherwise crash every agent, again after each restart.
         this.#effects.log.error("state listener failed", { stack: thrown instanceof Error ? thrown.stack : String(thrown) });
       }
     }

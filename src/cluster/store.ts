@@ -34,7 +34,7 @@ export interface ProposeOptions {
   actor: string;
   /** In a form of src/state/requests/deduplication.ts. Absent: a new one is made. */
   requestId?: string;
-  /** Given with a caller's own request id: a hash of who asked and of all that was asked. */
+  /** Accompanies a caller's own request ID: a hash of the caller and the whole request. */
   asked?: string;
   /** The IP address of the caller; absent: none. */
   via?: string;
@@ -57,7 +57,7 @@ export interface Leadership {
   leading: boolean;
   leaderNodeId: string | null;
   term: number;
-  /** How long no leader was heard, ms; 0 on the leader, Infinity if never. */
+  /** Time since a leader was last heard from, in ms; 0 on the leader, Infinity if never. */
   silentMs: number;
   /** How long ago the state was last known to have all committed entries, ms; 0 on the leader, Infinity if never. */
   ageMs: number;

@@ -1,7 +1,6 @@
 /**
- * What this node has noted for the audit log: logins, certificates, backups, refused calls. One line of JSON for each, readable by root only. When the
- * file is large enough it becomes the older half, and a new one begins, so callers can never fill the disk. Refusals have files of their own,
- * because anybody can cause them, and could push out the other notes.
+ * This node's local audit entries (logins, certificates, backups, denied calls) as JSON lines, readable only by root. Files are rotated
+ * once, so callers cannot fill the disk. Denials have their own files, because anyone can cause them and could push out other entries.
  */
 import { appendFile, chmod, mkdir, readFile, rename, stat } from "node:fs/promises";
 import { dirname } from "node:path";
@@ -9,12 +8,12 @@ import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { AuditEntry } from "../model/access/audit.ts";
 
-/** Of each half: some 20,000 notes. */
+/** Per file: about 20,000 entries. */
 const MAX_BYTES = 4 * 2 ** 20;
-/** The same refusal is written once in this time: a program that calls again and again would push out all others. */
+/** Identical denials are written once per window. Otherwise a client in a retry loop would push out all others. */
 const DEDUPE_WINDOW_MS = 60_000;
 const MAX_DEDUPE_KEYS = 1_000;
-/** Lines that wait for the disk; more are not kept. */
+/** Lines waiting to be written; further ones are dropped. */
 const MAX_QUEUED = 1_000;
 const DENIED_SUFFIX = ".refused";
 
@@ -22,7 +21,7 @@ export class AuditFile {
   readonly #path: string;
   readonly #log: Logger;
   readonly #maxBytes: number;
-  /** When each refusal was last written, by its text. */
+  /** When each denial was last written, keyed by its text. */
   readonly #lastDeniedMs = new Map<string, number>();
   #queue: AuditEntry[] = [];
   #writing: Promise<void> = Promise.resolve();
@@ -79,7 +78,7 @@ export class AuditFile {
   }
 }
 
-/** A crash may have cut a line off. */
+/** A crash may have truncated a line. */
 function parseEntry(line: string): AuditEntry[] {
   try {
     return [JSON.parse(line) as AuditEntry];

@@ -20,8 +20,8 @@ import { isSignedByCa } from "../raft/transport/generation.ts";
 import { openGrpcLinks } from "../raft/transport/grpc.ts";
 
 /**
- * Collecting this small heap takes 50 to 90 ms if V8's helper threads find free cores, and took up to 900 ms if they do not. Heartbeats and the
- * answers of followers must not wait that long. So nothing is collected with short elections, with a larger heap, or on a busy host.
+ * Collecting this small heap takes 50 to 90 ms when V8's helper threads have free cores, and up to 900 ms when they do not. Heartbeats
+ * cannot wait that long, so forced collection is skipped with short election timeouts, a larger heap, or a busy host.
  */
 const GC_MIN_ELECTION_MS = 1_000;
 const GC_MAX_HEAP_BYTES = 64 * 2 ** 20;
@@ -39,7 +39,7 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
   const main = mainPort(port);
   const log = createProcessLogger(config.logLevel, "consensus", { node: config.nodeId });
   try {
-    // Heartbeats wait for nobody.
+    // Heartbeats must not wait for other work.
     raiseThreadPriority();
   } catch (thrown) {
     log.debug("not permitted to raise the consensus thread's priority; running at normal priority", {
@@ -47,7 +47,7 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
     });
   }
   const fatal = (error: unknown): void => {
-    // Thrown outside of any promise. So it ends this thread with an error, and the main thread then ends the process.
+    // Thrown outside any promise, so that the thread fails and the main thread exits the process.
     setImmediate(() => {
       throw error;
     });
@@ -69,7 +69,7 @@ async function run(config: ConsensusConfig, port: MessagePort): Promise<void> {
     isSignedByCa,
     random: (limit) => random.below(limit),
     post: (message) => main.post(message),
-    // HTTP/2 first sends what it was given in this turn of the event loop.
+    // Let HTTP/2 first flush what was written in this turn of the event loop.
     soon: (run) => void setImmediate(run),
     onLeaderLost: () => deferOptimization(systemClock, FAILOVER_BOOST_MS),
     collectGarbage() {
@@ -96,7 +96,7 @@ function keeperLink(dataDir: string): KeeperLink {
 assert(parentPort !== null, "the consensus thread is started by the daemon only");
 const port = parentPort;
 run(workerData as ConsensusConfig, port).catch((thrown: unknown) => {
-  // An error loses its fault on the way to the main thread, so the fault is sent separately.
+  // An error loses its `fault` field when it crosses threads, so that is sent separately.
   const error = asRoostError(thrown);
   port.postMessage({ kind: "failed", message: error.message, hint: error.hint ?? "" } satisfies FromConsensus);
 });

@@ -38,21 +38,21 @@ import { recordAgent } from "./startup/pid-file.ts";
 
 export interface DaemonEffects {
   log: Logger;
-  /** The process must end now: a promise was broken, and the agent cannot repair this. */
+  /** Exits the process: an invariant was violated, and the agent cannot recover. */
   fatal(error: unknown): void;
-  /** Resolves when the agent has begun to stop, by a call or by `stop`. */
+  /** Called when the agent starts to stop, through the API or `stop`. */
   onStopping(): void;
 }
 
 export interface Daemon {
-  /** Resolves when the agent has said hello: the node may run VMs. */
+  /** Resolves when the agent has sent its hello and the node may run VMs. */
   ready: Promise<void>;
-  /** Resolves when the daemon was stopped by a call. */
+  /** Resolves when the daemon was stopped through the API. */
   stopped: Promise<void>;
   stop(): Promise<void>;
-  /** The same as `stop`, for a signal. First it does what its VMs need (exit-triggers.ts). */
+  /** Like `stop`, for a signal, but first takes care of the VMs (exit-triggers.ts). */
   stopOnSignal(): Promise<void>;
-  /** The agent has time now, so the consensus thread collects its garbage. */
+  /** Tells the consensus thread to collect garbage while the agent is idle. */
   collectGarbage(): void;
 }
 

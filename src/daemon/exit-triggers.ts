@@ -1,6 +1,6 @@
 /**
- * What ends the agent in addition to a call: the cluster is shut down, the node was removed, or a signal. Service managers send SIGTERM to
- * restart the agent, to stop it, and when the host shuts down, without saying which. Later they send SIGKILL, with systemd's defaults after 90 s.
+ * What stops the agent besides an API call: a cluster shutdown, removal of the node, or a signal. Service managers send the same SIGTERM for
+ * a restart, a stop and a host shutdown, followed by SIGKILL (after 90s by default in systemd).
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Agent } from "../agent/agent.ts";
@@ -21,8 +21,8 @@ export const LINGER_MS = 1_000;
 const LEADER_LINGER_MS = 3_000;
 
 /**
- * How long VMs under HA wait for another agent if the keeper may have got the signal, too. The keeper must end them before a service manager kills
- * it, because without a keeper the guardian resets the host. If the keeper has a unit of its own, `PARK_MS` is used.
+ * How long HA VMs wait for the next agent if the keeper may have been signaled too. The keeper must stop them before the service manager
+ * kills it, or the guardian resets the host. A keeper with its own unit uses `PARK_MS` instead.
  */
 export const RESTART_PARK_MS = 60_000;
 /** Without a quorum the park cannot be recorded. */
@@ -39,7 +39,7 @@ export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, 
   stopping.onStop(unwatch);
 }
 
-/** When the cluster has removed this node, its agent ends. So nothing on this host can touch a VM any more. */
+/** Stops the agent when its node is removed, so that nothing on this host can touch a VM afterwards. */
 export async function stopOnRemoval({ config, stopping }: PartContext, removed: Promise<void>, agent: Agent): Promise<void> {
   await removed;
   await updateIdentity(config.data, { removed: true });
@@ -47,7 +47,7 @@ export async function stopOnRemoval({ config, stopping }: PartContext, removed: 
   await stopping.stop();
 }
 
-/** Sees to the node's VMs, then stops the agent. */
+/** Parks or evacuates the node's VMs, then stops the agent. */
 export async function handleStopSignal({ config, identity, stopping, clock, log }: PartContext, store: Store, agent: Agent): Promise<void> {
   const park = async (durationMs: number): Promise<void> => {
     await agent.park(durationMs);
@@ -73,14 +73,14 @@ export interface ShutdownDeps {
   parkMs: number;
   store: Pick<Store, "view" | "subscribe">;
   park: (durationMs: number) => Promise<void>;
-  /** The host shuts down. */
+  /** Returns whether the host is shutting down. */
   checkHostShutdown: () => Promise<boolean>;
   endVms: HostShutdownDeps["stopVms"];
   clock: Clock;
   log: Logger;
 }
 
-/** To be awaited before the daemon stops after a signal. Does what is possible so that no VM suffers. Never throws. */
+/** Protects the VMs as far as possible before the daemon stops on a signal. Never throws. */
 export async function prepareShutdown({ nodeId, parkMs, store, park, checkHostShutdown, endVms, clock, log }: ShutdownDeps): Promise<void> {
   const held = (): string[] => [...(store.view().claimsByNode.get(nodeId) ?? [])];
   if (held().length === 0) return;

@@ -8,7 +8,7 @@ import type { Volume } from "../model/storage/volume.ts";
 import type { View } from "../model/view.ts";
 import type { FilePart } from "../storage/pool.ts";
 
-/** Throws `unavailable` if none answers now. */
+/** Throws `unavailable` if no such node is reachable. */
 export async function* readImage(
   view: View,
   tls: TlsIdentity,

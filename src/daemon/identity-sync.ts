@@ -1,23 +1,23 @@
-/** Keeps the identity file in step with the state, because a start reads this file before there is any state. */
+/** Keeps the identity file in sync with the state, because it is read at startup before the state is available. */
 import type { Store } from "../cluster/store.ts";
 import type { Identity } from "../cluster/joining/identity.ts";
 import type { View } from "../model/view.ts";
 
 type SyncedFields = Pick<Identity, "zone" | "labels" | "moved">;
 
-/** What must be changed in the identity; null: nothing. */
+/** Returns the changes that the identity needs, or null. */
 export function diffIdentity(identity: SyncedFields, view: View, nodeId: string): Partial<SyncedFields> | null {
   const me = view.nodes.get(nodeId);
   if (me === undefined) return null;
   const { zone, labels } = me;
-  // An operator has given the node another address. When the state has a new address too, the cluster has heard from the node.
+  // An operator has readdressed the node. Once the state has a new address too, the cluster has heard from it.
   const moved = (identity.moved ?? []).filter((one) => view.nodes.get(one.nodeId)?.peerAddress === one.insteadOf);
   const now = { zone, labels, ...(identity.moved === undefined ? {} : { moved }) };
   const before = { zone: identity.zone, labels: identity.labels, ...(identity.moved === undefined ? {} : { moved: identity.moved }) };
   return JSON.stringify(now) === JSON.stringify(before) ? null : now;
 }
 
-/** Returns the way to stop. */
+/** Returns a function that stops syncing. */
 export function syncIdentity(store: Store, identity: Identity, change: (changes: Partial<Identity>) => void): () => void {
   const { nodeId } = identity;
   let known: SyncedFields = identity;

@@ -22,7 +22,7 @@ export async function keeperMain(words: readonly string[]): Promise<number> {
   const claimMs = value("--claim");
   setProcessName("roost-keeper");
   try {
-    // On a busy host, too, it has only half a second to freeze VMs, and as long to end them.
+    // Even on a busy host, the keeper has only half a second to freeze VMs, and as long again to kill them.
     raiseThreadPriority();
   } catch (error) {
     log.info("failed to raise the keeper's priority", { reason: asRoostError(error).message });

@@ -1,15 +1,15 @@
-/** This node's part of getting another address while its agent runs. */
+/** Changes this node's address while its agent is running. */
 import type { Logger } from "../base/log.ts";
 import { SerialQueue } from "../base/async/serial-queue.ts";
 import { type Addresses, withNewAddress } from "../cluster/joining/addresses.ts";
 import type { LinkAddresses } from "../raft/transport/links.ts";
 
 interface ReaddressEffects {
-  /** Makes the API listen at these addresses and at no others. */
+  /** Makes the API listen on exactly these addresses. */
   listenApi: (addresses: readonly string[]) => Promise<void>;
-  /** Listens for other nodes there, and tells them the address. */
+  /** Listens for peers on the address, and announces it to them. */
   listenPeers: (place: LinkAddresses) => Promise<void>;
-  /** Stores the addresses on the disk, and for everything that uses them later. */
+  /** Saves the addresses to disk and updates everything that uses them. */
   save: (addresses: Addresses) => Promise<void>;
   log: Logger;
 }

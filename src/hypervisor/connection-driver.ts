@@ -1,10 +1,10 @@
 /**
- * The contract of drivers for network devices and backup managers, which have slots of their own. A node's worker (src/agent/jobs/worker.ts)
- * logs in once for each job. So `device.openSession` and `backup.openSession` limit the number of sessions. Every implementation passes
+ * The driver contract for network devices and backup managers, which have their own slots. A node's worker (src/agent/jobs/worker.ts) logs
+ * in once per job, so `device.openSession` and `backup.openSession` limit the number of sessions. Every implementation passes
  * test/contract/connection.ts.
  *
- * Rules: `apply` sets a state, so doing it again changes nothing more. `undo` takes back what this job has made, completely or partly, and succeeds
- * if there is nothing. Both throw soon after `signal` is given.
+ * Rules: `apply` is idempotent. `undo` rolls back whatever this job created, even partially, and succeeds if there is nothing. Both throw
+ * soon after `signal` aborts.
  */
 import type { JobName } from "../model/task/task.ts";
 
@@ -14,7 +14,7 @@ export interface ConnectionDriver {
   readonly name: string;
   /** Its name in settings: `nsx` in `nsx.device.openSession`. */
   readonly kind: string;
-  /** How many sessions it allows (null: it does not say), and whether it knows vdcs. */
+  /** Its session limit (null if unknown), and whether it supports vdcs. */
   readonly maxSessions: number | null;
   readonly vdcs: boolean;
   login(): Promise<ConnectionSession>;
@@ -30,7 +30,7 @@ export interface ConnectionSession {
 
 export interface ConnectionWork {
   job: JobName;
-  /** The task's id. It distinguishes what this job made from what others made for the same VM. */
+  /** The task ID, which distinguishes this job's objects from those that other jobs created for the same VM. */
   taskId: string;
   vmId: string;
   vmName: string;

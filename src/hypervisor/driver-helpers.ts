@@ -11,7 +11,7 @@ export function noSuchDomain(ref: DomainRef): RoostError {
   return new RoostError({ kind: "not-found", what: "domain", name: refKey(ref) });
 }
 
-/** The status of a domain that is defined and does not run. */
+/** The status of a domain that is defined but not running. */
 export function definedStatus({ vmId, generation, clusterId, name }: DomainSpec): DomainStatus {
   return { vmId, generation, clusterId, name, state: "defined" };
 }
@@ -30,7 +30,7 @@ export class SessionCounter {
     return this.used;
   }
 
-  /** Takes a place. The returned function gives it back, and further calls of it do nothing. Throws `exhausted` at the limit. */
+  /** Takes a slot and returns an idempotent function that releases it. Throws `exhausted` at the limit. */
   acquire(): () => void {
     if (this.used >= this.limit) {
       throw new RoostError({ kind: "exhausted", reason: `all ${this.limit} hypervisor sessions are in use` });

@@ -1,12 +1,12 @@
 /**
- * The contract of a hypervisor driver. A driver controls the hypervisor of one node, and knows nothing about claims, Raft or pools. It is
- * told what to run, and reports what runs. Every implementation passes the contract suite in test/contract/driver.ts.
+ * The hypervisor driver contract. A driver controls one node's hypervisor, and knows nothing about claims, Raft or pools. It is told what
+ * to run, and reports what is running. Every implementation passes the contract suite in test/contract/driver.ts.
  *
- * Rules that every driver keeps:
- * - `define` can be repeated with the same spec, never starts anything, and never marks a domain for autostart.
+ * Rules for every driver:
+ * - `define` is idempotent for the same spec, never starts anything, and never marks a domain for autostart.
  * - It lists and touches only domains that carry roost's mark for this cluster and this node, because two nodes may share a host.
- * - A call that may take long has a `signal` or a time limit, and fails with a `timeout` fault that names it.
- * - `capabilities().actions` does not list unsupported operations. If such an operation is called, it throws `unsupported`.
+ * - A call that may be slow has a `signal` or a timeout, and fails with a `timeout` error that names it.
+ * - `capabilities().actions` omits unsupported operations. Calling one throws `unsupported`.
  */
 import type { Duplex } from "node:stream";
 import type { Clock } from "../base/clock.ts";
@@ -28,32 +28,32 @@ export interface DriverContext {
   owns: OwnerFilter;
   clock: Clock;
   log: Logger;
-  /** Finds out whether guests get hardware virtualisation here, and caches the result in `path`. */
+  /** Probes whether guests get hardware virtualization here, and caches the result in `path`. */
   probe: (options: { path: string; emulatorPath: string; arch: string }) => Promise<ProbeResult>;
 }
 
 export interface Driver {
   /** Its name in the table (drivers.ts). */
   readonly kind: string;
-  /** They need no session, so that guests cannot use sessions up. Absent: this hypervisor has no way to them. */
+  /** These need no session, so that guests cannot exhaust the sessions. Absent if the hypervisor has no guest agents. */
   readonly guestAgents?: GuestAgents;
   /**
-   * Opens a session, which all operations need. Sessions are counted. Use `direct` while the hypervisor's daemon does not answer. Such a
-   * session works without the daemon: it lists domains as `unseen`, and can destroy and undefine them. Everything else fails with `unavailable`.
+   * Opens a session, which all operations require. Sessions are limited in number. Use `direct` while the hypervisor daemon is unresponsive:
+   * such a session lists domains as `unseen`, and can destroy and undefine them. Everything else fails with `unavailable`.
    */
   login(how?: "direct"): Promise<Session>;
   /**
-   * Why no domain can be started now; null: domains can be started. Never throws, and answers within seconds in any case. With `start` it tries to
-   * start an empty domain, which is ended at once.
+   * Returns why domains cannot be started now, or null. Never throws, and always returns within seconds. With `start`, it also starts an empty
+   * test domain and destroys it immediately.
    */
   check(how: "ask" | "start"): Promise<NotReadyReason | null>;
-  /** What this hypervisor is and can do. Found out by trying, and stored after the first time. */
+  /** The hypervisor's capabilities, probed once and then cached. */
   capabilities(): Promise<Capabilities>;
   /** Sessions in use now. */
   sessions(): number;
   /**
-   * Calls `listener` for each life-cycle change of a roost domain, also for changes that roost did not make, until the returned function is
-   * called. After a reconnect it sends `resync`, and the receiver must list again.
+   * Calls `listener` for each lifecycle change of a roost domain, including changes that roost did not cause, until the returned function is
+   * called. After a reconnect it sends `resync`, and the receiver must list the domains again.
    */
   watch(listener: (event: DomainEvent) => void): () => void;
   /**
@@ -70,24 +70,24 @@ export type Session = CoreSession & Consoles & Hotplug & LiveMigration & CpuPinn
 /** What every driver implements. */
 export interface CoreSession {
   list(): Promise<DomainStatus[]>;
-  /** Makes the domain known (configure). For libvirt's transient domains this only stores what the start needs. */
+  /** Defines the domain (configure). For libvirt's transient domains, this only stores what `start` needs. */
   define(spec: DomainSpec): Promise<void>;
-  /** Forgets a defined domain that does not run (unconfigure); no error if it is not there. */
+  /** Forgets a defined domain that is not running (unconfigure). Succeeds if there is none. */
   undefine(ref: DomainRef): Promise<void>;
   /** Starts the domain. With `paused` its CPUs do not run until `resume` (start paused, check the claim, resume). */
   start(ref: DomainRef, options: { paused: boolean }): Promise<void>;
-  /** Asks the guest to power off, and returns at once. `watch` reports when it has ended. */
+  /** Asks the guest to power off, and returns immediately. `watch` reports when it has stopped. */
   shutdown(ref: DomainRef): Promise<void>;
-  /** Ends the domain now. No error if it does not run. When this returns, nothing of the domain runs. */
+  /** Kills the domain. Succeeds if it is not running. When this returns, nothing of the domain is running. */
   destroy(ref: DomainRef): Promise<void>;
-  /** Asks the guest to reboot, and returns at once. Do not repeat it without need, because the guest would reboot again. */
+  /** Asks the guest to reboot, and returns immediately. Not idempotent. */
   reboot(ref: DomainRef): Promise<void>;
-  /** Resets the guest, like the reset button. Do not repeat it without need. */
+  /** Resets the guest, like the reset button. Not idempotent. */
   reset(ref: DomainRef): Promise<void>;
   pause(ref: DomainRef): Promise<void>;
   resume(ref: DomainRef): Promise<void>;
   state(ref: DomainRef): Promise<DomainStatus | null>;
-  /** The devices of a running domain that can come and go. A drive without a medium is not among them. */
+  /** The hot-pluggable devices of a running domain, excluding empty drives. */
   devices(ref: DomainRef): Promise<DomainDevices>;
   /** The machine type and PCI addresses of a running domain. Absent: this hypervisor has none. */
   layout?(ref: DomainRef): Promise<MachineLayout>;
@@ -108,59 +108,59 @@ export interface SessionParts {
 
 interface Consoles {
   /**
-   * The other end of the guest's serial line, for typing. Several may be open. The guest may wait until somebody takes what it prints, so read it;
-   * `serialLogPath` has all of it. Ends with the domain, not with the session. Throws `precondition` if the domain has no such line.
+   * Opens the guest's serial port for input. Several connections may be open. Drain the output, or the guest may block; `serialLogPath` has a
+   * full copy. It closes with the domain, not with the session. Throws `precondition` if the domain has no serial port.
    */
   openSerial(ref: DomainRef): Promise<Duplex>;
-  /** The guest's screen, keyboard and mouse, by the protocol of VNC (RFC 6143). Ends with the domain. Throws `precondition` without a screen. */
+  /** The guest's display, keyboard and mouse over VNC (RFC 6143). Closes with the domain. Throws `precondition` without a display. */
   openScreen(ref: DomainRef): Promise<Duplex>;
 }
 
 interface Hotplug {
   /**
-   * Gives a running domain a disk or a NIC. A cdrom is put into the domain's drive with this target, in place of what is in it. Throws
-   * `precondition` or `unsupported` if the domain can have the device only from its next start on.
+   * Hot plugs a disk or a NIC. A CD-ROM replaces the medium in the drive with the same target. Throws `precondition` or `unsupported` if the
+   * device can only be added at the next start.
    */
   plug(ref: DomainRef, device: Device): Promise<void>;
   /** Detaches a device or ejects a medium, if present, from a running domain. Throws `precondition` if the guest holds on to it. */
   unplug(ref: DomainRef, device: DeviceName): Promise<void>;
-  /** Makes a disk larger, which the guest sees at once; no effect if it is that large. */
+  /** Grows a disk online. Does nothing if it already has that size. */
   grow(ref: DomainRef, disk: { target: string; sizeBytes: number }): Promise<void>;
 }
 
 interface LiveMigration {
-  /** Begins to move a running domain away. The guest notices nothing yet. A domain has at most one migration at a time. */
+  /** Starts an outgoing migration, without affecting the guest yet. A domain has at most one migration at a time. */
   migrateOut(ref: DomainRef): Promise<OutgoingMigration>;
   /**
-   * Prepares for a domain that arrives from another node.
-   * @param spec has the generation that the domain will have here. Both sides use its volumes, which are shared and never made here.
+   * Prepares for an incoming migration.
+   * @param spec has the domain's generation on this node. Its volumes are shared with the source, and are never created here.
    * @param offer from the source's `OutgoingMigration`
    */
   migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration>;
 }
 
 interface CpuPinning {
-  /** From now on its vCPUs, `vcpus` of them, and the hypervisor's threads for it use only these logical CPUs. */
+  /** Restricts the domain's `vcpus` vCPUs and its emulator threads to these logical CPUs. */
   confine(ref: DomainRef, to: { vcpus: number; cpus: readonly number[] }): Promise<void>;
 }
 
 interface UsageStats {
-  /** What the running domains have used so far. One that is busy at this moment is left out. */
+  /** Cumulative usage of the running domains. Domains that are busy are omitted. */
   stats(): Promise<DomainStats[]>;
 }
 
 interface Adoption {
-  /** Domains on this host that no roost has made, running or not. */
+  /** Domains on this host that roost did not create, running or not. */
   listUnmanaged(): Promise<UnmanagedDomain[]>;
   /**
-   * What such a domain is, so that a VM can be made of it.
-   * @param name or id
-   * @throws RoostError `precondition` if it runs, or has more than its disks: a saved memory, snapshots
+   * Describes an unmanaged domain so that it can be imported.
+   * @param name its name or ID
+   * @throws RoostError `precondition` if it is running, or has a saved state or snapshots
    */
   describeUnmanaged(name: string): Promise<UnmanagedDefinition>;
 }
 
-/** A domain that belongs to no roost. */
+/** A domain that is not managed by roost, in any cluster. */
 export interface UnmanagedDomain {
   id: string;
   name: string;
@@ -179,38 +179,38 @@ export interface UnmanagedDefinition {
   isLocalTime: boolean;
   disks: (Pick<DiskAttachment, "target" | "bus" | "device" | "readonly"> & { path: string; format: "raw" | "qcow2" })[];
   nics: { mac: string; bridge: string; model: NicAttachment["model"] }[];
-  /** Parts that only this host has, for people: `its TPM`. */
+  /** Descriptions of the parts that tie it to this host, such as `its TPM`. */
   bound: string[];
-  /** Why roost cannot run it as it is, for people. */
+  /** Reasons why roost cannot run it as it is. */
   faults: string[];
-  /** What it will not have any more, for people. */
+  /** Descriptions of the parts that are not imported. */
   leftOut: string[];
   /** The hypervisor's own definition, for `DomainSpec.hardware`. */
   hardware: string;
 }
 
 /**
- * A live migration has two parts, and the driver on each node does its own. The messages between them are opaque bytes, and the hypervisors exchange
- * a stream of bytes. The caller transports both, and has checked which node is at the other end:
+ * A live migration has two sides, each handled by that node's driver. They exchange opaque messages, and the hypervisors exchange a byte
+ * stream. The caller transports both, and has authenticated the peer node:
  *
  *     source                          target
  *     migrateOut → offer         →    migrateIn → ticket, stream
  *     push(ticket, stream)       ⇄    stream
  *     receipt                    →    complete(receipt)
- *     (who may run is decided)
+ *     (the cluster decides the owner)
  *     destroy                         resume
  *
- * Until `push` has ended, an abort leaves the source's domain running and destroys the target's. After it both domains are paused and complete. They
- * stay so, whatever happens to drivers and daemons, until one of them is resumed and the other destroyed.
+ * Until `push` finishes, an abort leaves the source's domain running and destroys the target's. Afterwards both domains are paused and
+ * complete. They stay that way, whatever happens to drivers and daemons, until one is resumed and the other destroyed.
  */
 export interface OutgoingMigration {
   readonly offer: Uint8Array;
   /**
-   * Sends the domain's memory through `stream`. At the end the domain is paused here, and the returned receipt is for the other side's `complete`. If
-   * this fails, or `signal` is given, the domain runs on here. If libvirt cannot say how far it came, the domain is paused and needs `resume`.
+   * Sends the domain's memory through `stream`, leaves the domain paused, and returns the receipt for the target's `complete`. On failure or
+   * abort, the domain keeps running here. If libvirt cannot tell how far it got, the domain is paused and needs `resume`.
    */
   push(ticket: Uint8Array, stream: Duplex, options: PushOptions): Promise<Uint8Array>;
-  /** Gives the migration up, in any state. A domain that `push` has paused stays paused. */
+  /** Aborts the migration, in any state. A domain that `push` has paused stays paused. */
   close(): Promise<void>;
 }
 
@@ -220,15 +220,15 @@ export interface IncomingMigration {
   readonly stream: Duplex;
   /** Waits until the complete domain is here, paused. If this fails, nothing of it is left. */
   complete(receipt: Uint8Array): Promise<void>;
-  /** Ends an incoming domain that is not complete. A complete one stays as it is. */
+  /** Destroys an incomplete incoming domain. A complete one is left as it is. */
   close(): Promise<void>;
 }
 
 export interface PushOptions {
   signal: AbortSignal;
-  /** null: as fast as it goes. */
+  /** Null for no limit. */
   bandwidthMibPerSecond: number | null;
-  /** How long the guest may be paused for the last part. A busy guest is slowed down until this is enough. */
+  /** The maximum pause for the final transfer. A busy guest is throttled until that is enough. */
   downtimeMs: number;
   /** The generation that the domain has on the other node. */
   generation: number;
@@ -252,7 +252,7 @@ export interface DomainSpec extends DomainRef {
   clusterId: string;
   /** The node that runs it. Absent in old marks, which did not name the node. */
   nodeId?: string;
-  /** The VM's name, for people. The domain's own name is made from it, and is unique. */
+  /** The VM's display name. The domain's unique name is derived from it. */
   name: string;
   cpus: number;
   /** Divides `cpus`. Absent: the hypervisor's default, or the topology in `hardware`. */
@@ -273,26 +273,26 @@ export interface DomainSpec extends DomainRef {
   bootOrder?: readonly string[];
   /** The guest's hardware clock shows the node's local time; absent: UTC. */
   clock?: "local";
-  /** The guest is started by UEFI. Absent: by a BIOS, or it boots a kernel directly. */
+  /** UEFI firmware. If absent, the guest uses BIOS or boots a kernel directly. */
   firmware?: FirmwareSpec;
   /** The guest has a TPM 2.0 whose state is in this file on the node. Absent: none. */
   tpm?: { statePath: string };
-  /** The guest gets Hyper-V's interface and its clocks. Absent: it does not. */
+  /** Enables Hyper-V enlightenments and timers. */
   os?: "windows";
-  /** The guest gets a watchdog device: once it has started it and stops feeding it, the domain ends. Absent: none. */
+  /** Adds a watchdog device. If the guest arms it and then stops feeding it, the domain is destroyed. */
   watchdog?: true;
   /** The guest has a screen, a keyboard and a pointer (`openScreen`). Absent: none. */
   screen?: true;
-  /** Of an adopted VM: the definition that it had before. Its guest keeps that machine. Absent: the driver decides. */
+  /** For an imported VM: its original definition, whose virtual hardware it keeps. If absent, the driver decides. */
   hardware?: string;
   /** The file on the node to which the serial console is appended; null for none. */
   serialLogPath: string | null;
 }
 
 export type CpuPlacement =
-  /** Logical CPUs of its own: one for each vCPU, in their order. Its memory comes from this NUMA node, unless that is null. */
+  /** Dedicated logical CPUs, one per vCPU, in order. Memory comes from `numaNode`, unless that is null. */
   | { kind: "pinned"; cpus: number[]; numaNode: number | null }
-  /** It shares these CPUs with other VMs. The remaining ones belong to single VMs. */
+  /** CPUs that it shares with other VMs. The remaining ones are dedicated to pinned VMs. */
   | { kind: "shared"; cpus: number[] };
 
 /** Direct kernel boot; absolute paths on the node, made by the pool. */
@@ -302,13 +302,13 @@ export interface DirectBoot {
   cmdline: string;
 }
 
-/** `nvramPath`: the file on the node in which the firmware keeps its settings. */
+/** `nvramPath`: the file on the node that stores the firmware's variables. */
 export interface FirmwareSpec {
   kind: Firmware;
   nvramPath: string;
 }
 
-/** What of a VM the node's pools supply. */
+/** The parts of a VM that the node's pools provide. */
 export type Attachments = Pick<DomainSpec, "boot" | "disks" | "firmware" | "tpm">;
 
 /** How a disk is attached, as the pool says. */
@@ -325,10 +325,10 @@ export interface DiskAttachment {
 
 export interface NicAttachment {
   mac: string;
-  /** Null: the hypervisor lets the VM reach other networks, but nobody can reach the VM. */
+  /** Null for outbound-only user-mode networking. */
   bridge: string | null;
   model: "virtio" | "e1000" | "e1000e";
-  /** In a virtual network: the name of the VM's interface on the node, and the largest packet in bytes. Absent: the hypervisor's defaults. */
+  /** In a virtual network: the name of the VM's interface on the node, and its MTU. If absent, the hypervisor's defaults apply. */
   port?: string;
   mtu?: number;
 }
@@ -344,7 +344,7 @@ export interface DomainDevices {
   nics: Pick<NicAttachment, "mac" | "bridge" | "port">[];
 }
 
-/** `unseen`: the domain's process exists, but only the hypervisor's daemon could say more, and it does not answer. */
+/** `unseen`: the domain's process exists, but its state is unknown because the hypervisor daemon is unresponsive. */
 export type DomainState = "defined" | "running" | "paused" | "shutting-down" | "unseen" | "gone";
 
 export interface DomainStatus extends DomainRef {
@@ -353,23 +353,23 @@ export interface DomainStatus extends DomainRef {
   name: string;
   state: DomainState;
   /**
-   * Of a paused one: a migration stopped its CPUs, or a keeper did (src/hypervisor/process/freeze.ts), or a disk that failed, not somebody who wants them to stand still.
-   * `signal`, of one that runs as far as the hypervisor knows: somebody sent its process SIGSTOP.
+   * Set if something other than a user paused the domain: a migration, a keeper (src/hypervisor/process/freeze.ts) or an I/O error.
+   * `signal`: the hypervisor reports it as running, but its process received SIGSTOP.
    */
   stoppedBy?: "migration" | "freeze" | "signal" | DiskIoError;
 }
 
-/** Whether this agent may see and end the domains of a node on this host. It may for its own node, and for a node that was removed. */
+/** Whether this agent may see and destroy a node's domains on this host. True for its own node and for removed nodes. */
 export type OwnerFilter = (nodeId: string) => boolean;
 
 export interface DomainEnd {
   /**
-   * `shutdown`: the guest powered off, by itself or because this driver asked it to. `host`: something else on the host caused this, for example a
-   * shutdown of the host. It pressed the power button, or told the hypervisor's process to end. `destroyed`: somebody ended the domain at once.
-   * `crashed`: the hypervisor's process died, the guest's kernel panicked, or its watchdog ran out.
+   * `shutdown`: the guest powered off, on its own or at this driver's request. `host`: something else on the host, such as a host shutdown,
+   * pressed the power button or terminated the hypervisor process. `destroyed`: the domain was forced off. `crashed`: the hypervisor process
+   * died, the guest kernel panicked, or its watchdog expired.
    */
   cause: "shutdown" | "host" | "destroyed" | "crashed" | "unknown";
-  /** What is known beyond the cause, for people; may be empty. */
+  /** A human-readable detail; may be empty. */
   detail: string;
 }
 
@@ -403,12 +403,12 @@ export interface Capabilities {
   hypervisor: string;
   version: string;
   arch: string;
-  /** True only if a guest has really run with hardware virtualisation here. Otherwise guests are emulated. */
+  /** True only if a guest has actually run with hardware virtualization here. Otherwise guests are emulated. */
   hardwareAccelerated: boolean;
   cpus: number;
   memoryMib: number;
   cpuModel: string;
-  /** null: not found out. */
+  /** Null if unknown. */
   cpuTopology: CpuTopology | null;
   /** The CPU models and features that guests can have, sorted; null: not known. */
   cpuModels: string[] | null;
@@ -419,22 +419,22 @@ export interface Capabilities {
   diskBuses: DiskAttachment["bus"][];
   /** Sessions that may be open at once. */
   maxSessions: number;
-  /** The driver knows vdcs, so that a limit can apply to each of them. Absent: no. */
+  /** The driver supports vdcs, so limits can apply per vdc. */
   vdcs?: boolean;
-  /** The driver of a cloud, which also handles network devices over the same connection. Absent: no. */
+  /** A cloud driver that also handles network devices over the same connection. */
   devices?: boolean;
 }
 
 /**
- * Data with which the keeper can end a domain, without a driver: first through the hypervisor with a short time limit, then by killing the process.
- * The process is found by a string that only its command line contains.
+ * What the keeper needs to kill a domain without a driver: first through the hypervisor with a short timeout, then by signal. The process is
+ * found by a string that is unique to its command line.
  */
 export type KillRecipe = (
   | { kind: "libvirt"; socketPath: string; uri: string; uuid: string; processMark: string }
   | { kind: "file"; path: string; vmId: string; generation: number }
-  /** For a driver without `killRecipe`. The keeper tracks the domain, and only the agent can end it. */
+  /** For a driver without `killRecipe`. The keeper tracks the domain, but only the agent can stop it. */
   | { kind: "none"; vmId: string }
 ) & {
-  /** Paths of disks to which other nodes write next. The domain has gone only when its last writes to them have ended. Absent: none. */
+  /** Paths of disks that other nodes may write to next. The domain counts as gone only once its pending writes to them have completed. */
   disks?: readonly string[];
 };

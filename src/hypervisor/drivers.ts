@@ -9,7 +9,7 @@ import { FileDomainStore } from "./simulated/file-store.ts";
 import { SimulatedDriver } from "./simulated/driver.ts";
 
 interface DriverEntry {
-  /** The hypervisor need not answer yet, because the agent waits for it. */
+  /** The hypervisor need not be available yet, because the agent waits for it. */
   open(context: DriverContext): Driver;
   /** Why this host cannot run the driver's VMs yet, and what to do; null if it can. Absent: the driver needs nothing from the host. */
   checkHost?(config: NodeConfig): Promise<string | null>;

@@ -1,6 +1,6 @@
 /**
- * The contract for talking to the agents inside guests. A guest may answer anything, or nothing. So each call ends within seconds, and never
- * delays another operation of the hypervisor. The caller makes one call at a time for each domain.
+ * The guest agent contract. A guest may reply with anything or not at all, so each call times out within seconds and never delays other
+ * hypervisor operations. The caller makes one call at a time per domain.
  */
 import { RoostError } from "../base/errors.ts";
 import type { GuestAddress } from "../model/vm/guest-agent.ts";
@@ -11,15 +11,15 @@ interface Ref {
   generation: number;
 }
 
-/** All calls throw GuestAgentError if the guest is the reason. */
+/** All calls throw GuestAgentError for failures that the guest causes. */
 export interface GuestAgents {
-  /** Not checked. */
+  /** As reported by the guest, without validation. */
   addresses(ref: Ref): Promise<GuestAddress[]>;
-  /** To the time of this node. */
+  /** Sets the guest clock to this node's time. */
   setClock(ref: Ref): Promise<void>;
   setPassword(ref: Ref, user: string, password: string): Promise<void>;
   changeKeys(ref: Ref, user: string, change: { keys: string[]; remove: boolean }): Promise<void>;
-  /** The guest writes out its file systems, and holds back all further writes. */
+  /** Flushes and freezes the guest's file systems. */
   quiesce(ref: Ref): Promise<void>;
   /** False: nothing was quiesced. */
   unquiesce(ref: Ref): Promise<boolean>;
@@ -35,7 +35,7 @@ const FAILURES = {
 } as const;
 
 export class GuestAgentError extends RoostError {
-  /** Only with `absent` it is certain that nothing has reached the guest. */
+  /** Only `absent` guarantees that the request did not reach the guest. */
   readonly trouble: keyof typeof FAILURES;
 
   constructor(trouble: keyof typeof FAILURES, detail = "") {

@@ -1,4 +1,4 @@
-/** Builds a whole `Session` from less, so that callers need not ask which parts a driver has. */
+/** Builds a complete `Session` from a driver's parts, so that callers need not check which ones it has. */
 import { RoostError } from "../base/errors.ts";
 import type { CoreSession, DomainRef, DomainStatus, Session, SessionParts } from "./driver.ts";
 
@@ -29,7 +29,7 @@ export interface DirectHost {
   undefine(ref: DomainRef): void;
 }
 
-/** The session for the time in which the hypervisor's daemon does not answer (`Driver.login`). It uses only what the host itself can see and end. */
+/** The session to use while the hypervisor daemon is unresponsive (`Driver.login`). It relies only on the host's processes. */
 export function directSession(host: DirectHost, release: () => void): Session {
   const unavailable = (): Promise<never> =>
     Promise.reject(new RoostError({ kind: "unavailable", reason: "the hypervisor daemon is not responding" }));

@@ -1,4 +1,4 @@
-/** Checks a DomainSpec without a hypervisor and without files. Returns all faults together, each with its field. */
+/** Validates a DomainSpec without a hypervisor or files. Returns all validation errors together, each with its field. */
 import { RoostError, type Violation } from "../base/errors.ts";
 import type { DomainSpec } from "./driver.ts";
 
@@ -11,7 +11,7 @@ const TARGET = { virtio: ANY_TARGET, sata: ANY_TARGET, scsi: ANY_TARGET, ide: /^
 // oxlint-disable-next-line no-control-regex -- control characters are what it looks for
 const CONTROL = /[\u0000-\u001f\ufffe\uffff]/;
 
-/** Every fault of `spec`; empty if it is good. */
+/** Returns all validation errors of `spec`. */
 export function validateDomainSpec(spec: DomainSpec): Violation[] {
   const violations: Violation[] = [];
   const report = (field: string, message: string): void => void violations.push({ field, message });

@@ -1,17 +1,17 @@
-/** Takes the networks off a host on which roost is no more. */
+/** Removes the virtual networks from a host when roost is uninstalled. */
 import { readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { systemClock } from "../base/clock.ts";
 import { silentLogger } from "../base/log.ts";
 import { LinuxFabric } from "./linux.ts";
 
-/** A directory for each node of the host; made anew at each boot. */
+/** Has one directory per node on the host, and is cleared at boot. */
 export const RUN_DIR = "/run/roost";
 
 /** The interfaces of VMs in virtual networks (`tapName`). */
 const GUEST_PORT = /^rg[0-9a-f]{8}$/;
 
-/** What was done, for people. Networks on which VMs still run stay until the host's next boot, which takes them away in any case. */
+/** Returns messages about what was done. Networks with running VMs stay until the next boot, which removes them anyway. */
 export async function removeStaleNetworks(): Promise<string[]> {
   const nodes = await readdir(RUN_DIR).catch(() => []);
   if (nodes.length === 0) return [];

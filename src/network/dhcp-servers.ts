@@ -1,4 +1,4 @@
-/** Runs the DHCP and DNS servers of a node's networks, and tells them when leases change. */
+/** Runs the DHCP and DNS servers of a node's networks, and reloads them when leases change. */
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
@@ -14,14 +14,14 @@ import { interfaceNames } from "./interface-names.ts";
 export interface DhcpEffects {
   clock: Clock;
   log: Logger;
-  /** Words before each command, which lead into another network namespace; in tests only. */
+  /** Command prefix that enters another network namespace; in tests only. */
   enter: readonly string[];
 }
 
 interface Server {
   program: SupervisedProcess;
   files: ServerFiles;
-  /** MAC addresses by address, of all leases since its start. It remembers those of deleted VMs, too. */
+  /** MAC addresses by IP, for all leases since the server started, including those of deleted VMs. */
   given: Map<string, string>;
 }
 
@@ -31,20 +31,20 @@ export class DhcpServers {
   /** By the bridge that they serve. */
   readonly #servers = new Map<string, Server>();
 
-  /** @param dir the servers read their files there, as another user than root */
+  /** @param dir the servers read their files there, as a non-root user */
   constructor(dir: string, effects: DhcpEffects) {
     this.#dir = dir;
     this.#effects = effects;
   }
 
-  /** Each of these networks has its server, and no other has one. */
+  /** Runs a server for exactly these networks. */
   async serve(networks: readonly LocalNetwork[]): Promise<void> {
     const wanted = new Set(networks.map((network) => interfaceNames(network).bridge));
     for (const bridge of await this.#listBridges()) if (!wanted.has(bridge) && bridge !== GUARD_DIRECTORY) await this.#stop(bridge);
     for (const network of networks) await this.#serveOne(network);
   }
 
-  /** Why the network has no DHCP and DNS now, for people; null if it has. */
+  /** Returns why the network has no DHCP and DNS, or null. */
   getProblem(network: LocalNetwork): string | null {
     return this.#servers.get(interfaceNames(network).bridge)?.program.problem ?? null;
   }
@@ -80,7 +80,7 @@ export class DhcpServers {
   async #stop(bridge: string): Promise<void> {
     await this.#servers.get(bridge)?.program.stop();
     this.#servers.delete(bridge);
-    // One that an agent before this one has left.
+    // Left by a previous agent.
     await killStaleProcess(pidFilePath(join(this.#dir, bridge)));
     await rm(join(this.#dir, bridge), { recursive: true, force: true });
   }
@@ -94,13 +94,13 @@ export class DhcpServers {
     );
   }
 
-  /** Bridges that have a server, also one of an agent before this one. */
+  /** Bridges that have a server, including one left by a previous agent. */
   async #listBridges(): Promise<string[]> {
     return [...new Set([...this.#servers.keys(), ...(await readdir(this.#dir).catch(() => []))])];
   }
 }
 
-/** dnsmasq reads its options once. It also keeps in mind who has an address, and would refuse to give it to another MAC address. */
+/** dnsmasq reads its options only at startup. It also remembers leases, and would not reassign an address to another MAC address. */
 function needsRestart({ files, given }: Server, { options }: ServerFiles, { hosts }: LocalNetwork): boolean {
   return files.options !== options || hosts.some(({ ip, mac }) => (given.get(ip) ?? mac) !== mac);
 }

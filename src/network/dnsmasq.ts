@@ -1,6 +1,6 @@
 /**
- * One DHCP and DNS server for each network of a node: dnsmasq, which answers the VMs of this node from the cluster's leases. It runs on
- * while the agent is restarted. dnsmasq(8) explains the options.
+ * One dnsmasq per network on each node serves DHCP and DNS to that node's VMs from the cluster's leases. It keeps running across agent
+ * restarts. See dnsmasq(8) for the options.
  */
 import { formatIp } from "../model/network/ipv4.ts";
 import { DNS_DOMAIN } from "../model/network/network.ts";
@@ -8,32 +8,32 @@ import type { LocalNetwork } from "./fabric.ts";
 import { interfaceNames } from "./interface-names.ts";
 
 export interface ServerFiles {
-  /** The options; a change needs a new start. */
+  /** Changing these requires a restart. */
   options: string;
-  /** Which MAC address gets which address; read again at SIGHUP. */
+  /** Maps MAC addresses to IP addresses; reloaded on SIGHUP. */
   leases: string;
-  /** Which name has which address; read again at SIGHUP. */
+  /** Maps names to IP addresses; reloaded on SIGHUP. */
   names: string;
 }
 
-/** Texts of the files of a network's server in `dir`. Pure. */
+/** Returns the contents of the server's files in `dir`. Pure. */
 export function buildServerFiles(network: LocalNetwork, dir: string): ServerFiles {
   const { bridge } = interfaceNames(network);
   const { gateway, subnet, mtu, hosts } = network;
   const options = [
-    // Who starts it knows its process already.
+    // The parent already knows the pid.
     "pid-file=",
     `interface=${bridge}`,
     "except-interface=lo",
     "bind-interfaces",
-    // Leases never end: an address belongs to its VM. A MAC address that is not in the file gets no answer.
+    // Leases never expire, because an address belongs to its VM. Unknown MAC addresses get no reply.
     `dhcp-range=${subnet.split("/")[0]},static,${formatNetmask(network)},infinite`,
     `dhcp-hostsfile=${dir}/leases`,
     "dhcp-ignore=tag:!known",
-    // Else the host's log has lines for each VM of the cluster that is created. The agent tells its last words if it ends.
+    // Otherwise the host's log would get lines for every VM created in the cluster. The agent logs its last output if it exits.
     "log-facility=-",
     "quiet-dhcp",
-    // What was given out before means nothing: the cluster's state is the truth.
+    // Ignore earlier leases, because the cluster state is authoritative.
     "leasefile-ro",
     // An option without a value is not sent.
     `dhcp-option=option:router${gateway === null ? "" : `,${gateway}`}`,
@@ -64,7 +64,7 @@ function routedOptions({ gateway, dns }: LocalNetwork, dir: string): string[] {
   ];
 }
 
-/** The server has no address of the LAN. So it answers DHCP by broadcast, and VMs cannot ask it for names. */
+/** The server has no address on the LAN, so it replies to DHCP by broadcast, and cannot serve DNS. */
 function lanOptions(network: LocalNetwork): string[] {
   const { subnet, dns = [] } = network;
   return [

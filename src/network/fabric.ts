@@ -1,33 +1,33 @@
 /**
- * The contract of what makes virtual networks on a node. It is told everything that shall be there, compares that with what is there, and
- * changes the difference. So a call may be repeated at any time, and one without networks leaves nothing behind.
+ * The contract for implementing virtual networks on a node. A fabric gets the complete desired state, compares it with the actual state, and
+ * applies the difference. So calls are idempotent, and a call without networks leaves nothing behind.
  */
 import type { ComponentHealth } from "../model/health/component.ts";
 import type { ForwardedPort } from "../model/network/port-forward.ts";
 import type { InfrastructureGroup } from "../model/network/infrastructure.ts";
 import type { Lan } from "../model/network/network.ts";
 
-/** One network as this node shall have it. Addresses are IPv4 texts. */
+/** The desired state of one network on this node. Addresses are IPv4 strings. */
 export interface LocalNetwork {
   id: string;
   name: string;
-  /** Names of its interfaces, and its VXLAN id, follow from it. */
+  /** Determines its interface names and VXLAN ID. */
   number: number;
-  /** `10.200.0.0/16`, and its 16. */
+  /** The CIDR, such as `10.200.0.0/16`, and its prefix length. */
   subnet: string;
   prefix: number;
   mtu: number;
-  /** The same on every node. On a LAN: its router; null: it has none. */
+  /** The same on every node. On a LAN it is the LAN's router, or null. */
   gateway: string | null;
   /** Absent: the nodes are connected by VXLAN, and route for the VMs. */
   lan?: Lan;
-  /** On a LAN: the DNS servers of the VMs. Elsewhere: those that the node asks for them; absent: the host's. */
+  /** On a LAN, the VMs' DNS servers. Otherwise the upstream servers that the node forwards to, by default the host's. */
   dns?: readonly string[];
   /** Absent: none. */
   forwards?: readonly LocalForward[];
-  /** This node's own address, by which it reaches VMs on other nodes; null: none was left, or it is a LAN. */
+  /** This node's own address, used to reach VMs on other nodes. Null on a LAN, or if the subnet is full. */
   own: string | null;
-  /** All VMs of the network, wherever they run: what DHCP and DNS answer. Sorted by address. */
+  /** All VMs in the network, on any node, for DHCP and DNS. Sorted by address. */
   hosts: readonly LocalHost[];
 }
 
@@ -51,60 +51,60 @@ export interface RestrictedHosts {
 export interface LocalForward extends ForwardedPort {
   /** Of the VM, wherever it runs. */
   ip: string;
-  /** Whom the VM's firewalls let in at that port. The VM's own node cannot judge this, because it sees the forwarding node as the sender. */
+  /** The sources that the VM's firewalls allow on that port. Its own node cannot check this, because it only sees the forwarding node. */
   from: IngressRule["from"];
 }
 
 /** A NIC of a VM that this node runs or receives. */
 export interface GuestNic {
-  /** The interface on the node that the hypervisor makes for it. */
+  /** The tap interface that the hypervisor creates for it. */
   port: string;
   /** Of the network. */
   number: number;
   mac: string;
   ip: string;
-  /** What may begin to come in; null: everything. */
+  /** Allowed inbound connections; null allows all. */
   allow: readonly IngressRule[] | null;
 }
 
-/** Packets that may come to a VM. */
+/** Inbound traffic that may reach a VM. */
 export interface IngressRule {
   protocol: "tcp" | "udp" | "icmp" | "any";
   /** First and last port; null: all. */
   ports: readonly [first: number, last: number] | null;
-  /** Addresses, and blocks of them as `10.0.0.0/8`; null: from everybody. */
+  /** Addresses and CIDR blocks; null for any source. */
   from: readonly string[] | null;
 }
 
 export interface NodeNetworks {
   networks: readonly LocalNetwork[];
   nics: readonly GuestNic[];
-  /** By which the nodes reach each other: this node's address, and those of the others. */
+  /** The addresses at which the nodes reach each other. */
   underlay: { own: string; others: readonly string[] };
   /** An address in several groups counts as a node first, then as a pool server. This node's own addresses are restricted even if this is absent. */
   restricted?: readonly RestrictedHosts[];
-  /** Absent: VXLAN goes between the nodes as it is. */
+  /** If absent, VXLAN traffic between nodes is unencrypted. */
   tunnel?: Tunnel;
 }
 
 /** WireGuard between the nodes. A node's address in the tunnel follows from its peer id. */
 export interface Tunnel {
   peerId: number;
-  /** The other nodes that have told their public keys. */
+  /** The other nodes that have published their public keys. */
   peers: readonly { peerId: number; host: string; key: string }[];
 }
 
 export interface Fabric {
   readonly mode: "bridged" | "outgoing";
   /**
-   * Makes the node's networks as they shall be. A NIC that could not be given its rules stays closed.
-   * @param looksAnew the host is compared, too: others may have changed it. Else only what is wanted now and was not before is done.
-   * @returns by the network's id what is wrong with it, for people; networks that are as they shall be are not in it. Never throws.
+   * Applies the desired networks. A NIC whose rules could not be installed stays blocked.
+   * @param fullResync also compare with the host, which others may have changed. Otherwise only changes since the last call are applied.
+   * @returns problem messages by network ID; healthy networks are omitted. Never throws.
    */
-  apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>>;
+  apply(wanted: NodeNetworks, fullResync: boolean): Promise<ReadonlyMap<string, string>>;
   /** Calls back when another program may have changed what `apply` has made. Ends at the signal, or when it cannot watch. Never throws. */
   watch?(changed: () => void, signal: AbortSignal): Promise<void>;
-  /** By the network's id: what the last `apply` had to leave out, although VMs can use the network. */
+  /** By network ID: what the last `apply` had to skip, although VMs can use the network. */
   readonly warnings?: ReadonlyMap<string, string>;
   /** The node's public key, as of the last `apply`; undefined: it has no WireGuard. */
   readonly wireguardKey?: string | undefined;
@@ -113,8 +113,8 @@ export interface Fabric {
 }
 
 /**
- * For nodes that may make no bridges, or share their host's network with other nodes: the hypervisor gives each VM a way out, and nothing more.
- * Also for simulated VMs, which need nothing.
+ * For nodes that cannot create bridges, or that share their host's network with other nodes: each VM gets outbound access from the hypervisor
+ * and nothing else. Also for simulated VMs, which need no networking.
  */
 export const outboundOnlyFabric: Fabric = {
   mode: "outgoing",

@@ -65,9 +65,9 @@ export class FlushGuard {
   }
 }
 
-// Notices at once when another program changes the host's rules. `nft flush ruleset` takes NAT and the firewalls of all VMs away.
+// Detects changes to the host's rules by other programs. `nft flush ruleset` removes NAT and the firewalls of all VMs.
 
-/** Lines of one transaction come within this time, and a firewall that starts makes several transactions. */
+/** The lines of one transaction arrive within this time, and a starting firewall runs several transactions. */
 const SETTLE_MS = 100;
 
 /**
@@ -80,7 +80,7 @@ export async function watchRules(lines: AsyncIterable<string>, clock: Clock, cha
     const [, verb, table] = /^(add|delete) chain \S+ (\S+)/.exec(line) ?? [];
     // roost's own transactions delete its chains, too, and then add them again.
     if (table === "roost") areGone = verb === "delete";
-    // A line of another form says that events were lost.
+    // Any other line means that events were lost.
     else if (verb !== "add" || line.includes(" hook ")) isOthers = true;
     if (isWaiting) continue;
     isWaiting = true;

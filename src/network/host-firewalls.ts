@@ -1,6 +1,6 @@
 /**
- * Firewalls of the host that would drop what nodes and VMs send to it. Opening ports is the operator's decision, so roost only says how.
- * firewalld, ufw and iptables all keep their rules in nftables. So nftables is the only one that is asked.
+ * Detects host firewalls that would drop traffic from nodes and VMs. Opening ports is the operator's decision, so roost only says how.
+ * firewalld, ufw and iptables all store their rules in nftables, so only that is queried.
  */
 import { VXLAN_PORT, WIREGUARD_PORT } from "../model/network/port-forward.ts";
 import { DEFAULT_API_PORT } from "../base/host-port.ts";
@@ -10,21 +10,21 @@ export interface BlockingFirewall {
   do: string;
 }
 
-/** From the API's port to the web page's. */
+/** From the API port to the web UI port. */
 const TCP_PORTS = [DEFAULT_API_PORT, DEFAULT_API_PORT + 2];
 const UDP_PORTS = [VXLAN_PORT, WIREGUARD_PORT];
 
-/** @param nft runs nft with these words, and returns what it prints */
+/** @param nft runs nft with these arguments, and returns its output */
 export async function findBlockingFirewalls(nft: (...words: string[]) => Promise<string>): Promise<BlockingFirewall[]> {
   const found: BlockingFirewall[] = [];
   for (const [, table = "", chains = ""] of (await nft("list", "chains")).matchAll(/^table ((?:ip|inet) \S+) \{\n(.*?)^\}/gms)) {
     const dropping = [...chains.matchAll(/chain (\S+) \{\s*type filter hook (input|forward) .*policy drop;/g)]
       .map(([, chain = "", hook = ""]) => ({ chain, hook }))
-      // roost adds its rules to this chain of iptables by itself (host-settings.ts).
+      // roost adds its own rules to this iptables chain (host-settings.ts).
       .filter(({ chain }) => table !== "ip filter" || chain !== "FORWARD");
     if (dropping.length === 0 && table !== "inet firewalld") continue;
     const rules = await nft("--terse", "list", "table", ...table.split(" "));
-    // Nobody can tell from rules what they let pass. An operator who has named roost's interfaces in them has seen to it.
+    // What arbitrary rules allow cannot be determined. If they mention roost's interfaces, assume that the operator has handled it.
     if (rules.replaceAll(/chain (?:FORWARD|DOCKER-USER) \{.*?^\t\}/gms, "").includes('"roost')) continue;
     const [name, commands] = openPortsHint(table, dropping, rules);
     found.push({
@@ -42,7 +42,7 @@ function openPortsHint(
 ): [name: string, commands: string] {
   if (table === "inet firewalld") {
     const ports = [`${TCP_PORTS.join("-")}/tcp`, ...UDP_PORTS.map((port) => `${port}/udp`)].map((port) => `--add-port=${port}`).join(" ");
-    // libvirt's package brings this zone. It lets VMs pass the host, and use its DHCP, DNS and SSH.
+    // The libvirt package provides this zone. It forwards VM traffic and allows DHCP, DNS and SSH to the host.
     const zone = "--zone=libvirt --add-interface=roost+";
     return ["firewalld", `firewall-cmd --permanent ${ports}; firewall-cmd --permanent ${zone}; firewall-cmd --reload`];
   }

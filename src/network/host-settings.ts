@@ -1,6 +1,6 @@
 /**
- * What a host has to let through for virtual networks, as shell scripts: the kernel's settings, and the rules of other programs that would drop
- * packets of VMs. Each may run again at any time. Pure.
+ * Builds idempotent shell scripts that prepare a host for virtual networks: sysctls, and exceptions in other programs' rules that would drop
+ * VM traffic. Pure.
  */
 import type { LocalNetwork } from "./fabric.ts";
 import { interfaceNames } from "./interface-names.ts";
@@ -8,15 +8,15 @@ import { interfaceNames } from "./interface-names.ts";
 const SYSCTL_DIR = "/proc/sys/net";
 const FORWARDING = `${SYSCTL_DIR}/ipv4/ip_forward`;
 
-/** Rules for all bridges of roost: a name that ends in + is a beginning (iptables(8)). */
+/** Rules for all of roost's bridges. A trailing + matches any suffix (iptables(8)). */
 const ACCEPT_RULES = ["-i roost+ -j ACCEPT", "-o roost+ -j ACCEPT"];
 
-/** On its way to a LAN a packet also passes the host's bridge, where only the port tells that it is a VM's. */
+/** Traffic to a LAN also crosses the host's bridge, where only the port identifies it as a VM's. */
 const LAN_ACCEPT_RULES = ["in", "out"].map((way) => `-m physdev --physdev-is-bridged --physdev-${way} roost+ -j ACCEPT`);
 
 /**
- * Programs such as Docker and ufw drop what passes a host unless their own tables say otherwise, also between VMs on one bridge. Docker leaves
- * the chain DOCKER-USER to others. A host without iptables has no such rules.
+ * Docker, ufw and others drop forwarded traffic by default, even between VMs on the same bridge. Docker reserves the DOCKER-USER chain for
+ * exceptions. A host without iptables has no such rules.
  */
 const FIND_CHAIN = `chain=
 if command -v iptables > /dev/null; then
@@ -26,15 +26,15 @@ if command -v iptables > /dev/null; then
 fi
 `;
 
-/** @param notePath where is noted what the host had before. Prints the chain in which something had to be allowed. */
+/** The script prints the chain to which it had to add rules. @param notePath records the host's previous setting */
 export function hostSetupScript(networks: readonly LocalNetwork[], notePath: string): string {
   const settings = networks.flatMap((network) => {
     const { bridge, own, ownPort, vxlan, hostPort, uplink } = interfaceNames(network);
     const withAddress = [bridge, own, uplink].flatMap((name) => [
-      // Each address is answered by the interface that has it.
+      // Reply to ARP only on the interface that has the address.
       ["ipv4", name, "arp_ignore", 1],
       ["ipv4", name, "arp_announce", 2],
-      // VMs are reached by the node's own interface, and answer to the bridge.
+      // Routing is asymmetric: packets to VMs leave through the node's own interface, and replies arrive on the bridge.
       ["ipv4", name, "rp_filter", 2],
     ]);
     return [...withAddress, ...[bridge, own, ownPort, vxlan, hostPort, uplink].map((name) => ["ipv6", name, "disable_ipv6", 1])];
@@ -54,7 +54,7 @@ function ensureRule(rule: string): string {
   return `if [ -n "$chain" ] && ! iptables -w -C $chain ${rule} 2> /dev/null; then iptables -w -I $chain ${rule}; echo $chain; fi\n`;
 }
 
-/** After the last network has gone. A host that has other bridges by now needs its forwarding for them. */
+/** Runs after the last network is removed. Forwarding stays on if the host has other bridges by now. */
 export function hostRollbackScript(notePath: string): string {
   const forbid = [...ACCEPT_RULES, ...LAN_ACCEPT_RULES].map(
     (rule) => `[ -z "$chain" ] || iptables -w -D $chain ${rule} 2> /dev/null || :\n`,

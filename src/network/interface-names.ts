@@ -3,10 +3,10 @@ import { formatIp } from "../model/network/ipv4.ts";
 import { networkBridgeName } from "../model/network/network.ts";
 import type { LocalNetwork } from "./fabric.ts";
 
-/** The least VXLAN id that roost takes: other programs on the same hosts begin at 1 or 4096. */
+/** The lowest VXLAN ID that roost uses. Other software on the same hosts starts at 1 or 4096. */
 const FIRST_VXLAN_ID = 0x72_6f_00;
 
-/** 169.254.96.0. Link-local addresses (RFC 3927) are in nobody's way, and clouds use those from 169.254.169.0 on. */
+/** 169.254.96.0. Link-local addresses (RFC 3927) conflict with nothing, and clouds use those from 169.254.169.0 up. */
 const FIRST_SERVER_IP = 0xa9_fe_60_00;
 
 /** WireGuard's interface, for all networks. No network has the number 0. */
@@ -14,12 +14,12 @@ export const TUNNEL_INTERFACE = "roost0-wg";
 
 export interface InterfaceNames {
   bridge: string;
-  /** The way to the other nodes. */
+  /** The link to the other nodes. */
   vxlan: string;
-  /** The node's own place on the network: the interface that has its address, and its port on the bridge. */
+  /** The node's own attachment to the network: the interface with its address, and that interface's port on the bridge. */
   own: string;
   ownPort: string;
-  /** The way to a LAN: the port on the host's bridge, its other end, and the interface that adds the VLAN's tag. */
+  /** The link to a LAN: the port on the host's bridge, its veth peer, and the interface that adds the VLAN tag. */
   hostPort: string;
   uplink: string;
   vlan: string;

@@ -1,11 +1,11 @@
 /**
- * From the interfaces that a node has to those that it shall have: the commands in between. Pure.
+ * Computes the commands that turn a node's actual interfaces into the desired ones. Pure.
  *
  *     VMs ── bridge (gateway's address, the same on all nodes) ── VXLAN ── other nodes
  *                │
  *                └── port ═ own interface (this node's own address, and its route to the network)
  *
- * On a LAN, roost only adds a port to the host's bridge. The VMs have a bridge of their own, so that their DHCP stays off the LAN.
+ * On a LAN, roost only adds a port to the host's bridge. The VMs have their own bridge, so that their DHCP stays off the LAN.
  *
  *     VMs ── bridge ── (VLAN ──) uplink ═ port ── the host's bridge ── LAN
  */
@@ -14,7 +14,7 @@ import { type Lan, ipToMac, VXLAN_OVERHEAD_BYTES } from "../model/network/networ
 import type { GuestNic, LocalNetwork, NodeNetworks } from "./fabric.ts";
 import { bridgeAddress, interfaceNames, isManagedInterface, TUNNEL_INTERFACE, vxlanId } from "./interface-names.ts";
 
-/** An interface as `ip -json -details address` tells of it; only what is looked at here. */
+/** The relevant fields of an interface in `ip -json -details address`. */
 export interface Link {
   ifname: string;
   /** MAC address. */
@@ -22,7 +22,7 @@ export interface Link {
   ifalias?: string;
   mtu?: number;
   flags?: readonly string[];
-  /** The bridge whose port it is. */
+  /** The bridge that it is a port of. */
   master?: string;
   linkinfo?: { info_kind?: string; info_data?: { id?: number; local?: string; port?: number; vlan_filtering?: number } };
   addr_info?: readonly { family: string; local: string; prefixlen: number }[];
@@ -41,13 +41,13 @@ export interface LinkCommands {
   bridge: string[];
 }
 
-/** Frames to everybody, and to addresses that were not learned yet, go to the entries of this one. */
+/** Broadcasts and frames to unknown addresses are flooded to the entries of this address. */
 const FLOOD_MAC = "00:00:00:00:00:00";
 
-/** A bridge takes the lowest MAC address of its ports. With the highest there is, the host's bridge keeps the one that the LAN knows. */
+/** A bridge takes the lowest MAC address of its ports. Using the highest one lets the host's bridge keep the address that the LAN knows. */
 const HIGHEST_MAC = "fe:ff:ff:ff:ff:ff";
 
-/** All but `lanSteps`. */
+/** Plans everything except `lanSteps`. */
 export function planLinks(
   { networks, nics, underlay, tunnel }: NodeNetworks,
   links: readonly Link[],
@@ -57,7 +57,7 @@ export function planLinks(
   const wanted = new Set<string>(networks.flatMap((network) => listReusableLinks(network, there)));
   if (tunnel !== undefined) wanted.add(TUNNEL_INTERFACE);
   const steps: LinkCommands = { ip: [], bridge: [] };
-  // The other end of a pair goes with it, and so does a VLAN on that end.
+  // Deleting one end of a veth pair also deletes the other, and any VLAN on it.
   const isPairEnd = (name: string): boolean => /-(?:pt|up|vl)$/.test(name);
   for (const name of there.keys())
     if (isManagedInterface(name) && !wanted.has(name) && !isPairEnd(name)) steps.ip.push(`link delete dev ${name}`);
@@ -72,7 +72,7 @@ export function planLinks(
   return steps;
 }
 
-/** A network may have the number of a deleted one, whose interfaces lead elsewhere. */
+/** A network may reuse the number of a deleted one, whose interfaces are connected elsewhere. */
 function listReusableLinks(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {
   const { bridge, vxlan, own, hostPort } = interfaceNames(network);
   if (network.lan === undefined) return [bridge, vxlan, own];
@@ -96,9 +96,9 @@ function pairSteps(network: LocalNetwork, lan: Lan): string[] {
 }
 
 /**
- * Connects a network to its LAN. These steps change only interfaces of roost.
- * @param links as they are after `planLinks`
- * @returns a text if the host cannot have the LAN: why, for people
+ * Connects a network to its LAN. These steps change only roost's own interfaces.
+ * @param links the interfaces after `planLinks`
+ * @returns an error message if the host cannot join the LAN
  */
 export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]): LinkCommands | string {
   const there = new Map(links.map((link) => [link.ifname, link]));
@@ -127,7 +127,7 @@ export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]
   return { ip, bridge: isFiltered ? [`vlan add dev ${hostPort} vid ${lan.vlan}`] : [] };
 }
 
-/** Why the largest packets of the VMs cannot pass between this node and the others, for people; null if they can. */
+/** Returns a warning if the VMs' largest packets do not fit the underlay MTU, or null. */
 export function checkMtu({ lan, mtu }: LocalNetwork, { own, others }: NodeNetworks["underlay"], links: readonly Link[]): string | null {
   const nic = links.find(({ addr_info = [] }) => addr_info.some(({ local }) => local === own));
   const needed = mtu + VXLAN_OVERHEAD_BYTES;
@@ -187,7 +187,7 @@ function portSteps(name: string, found: Link | undefined, bridge: string): strin
   return found?.master === bridge ? [] : [`link set dev ${name} master ${bridge}`];
 }
 
-/** MTU, MAC address, and that it is up. A new interface has the first two already. */
+/** Sets the MTU and MAC address, and brings the link up. A new interface already has the first two. */
 function linkSettingSteps(name: string, found: Link | undefined, { mtu, mac }: { mtu: number; mac?: string }): string[] {
   return [
     ...(found !== undefined && found.mtu !== mtu ? [`link set dev ${name} mtu ${mtu}`] : []),
@@ -205,7 +205,7 @@ function addressSteps(name: string, found: Link | undefined, address: string, mo
   ];
 }
 
-/** Frames to everybody go to each other node; which node has a VM the bridge learns from what the VM sends. */
+/** Broadcasts are flooded to every other node. The bridge learns a VM's node from its traffic. */
 function floodSteps(
   network: LocalNetwork,
   { own, others }: NodeNetworks["underlay"],
@@ -225,7 +225,7 @@ function floodSteps(
   ];
 }
 
-/** The hypervisor puts NICs on the bridge. Those of a bridge that somebody took away are put on the new one. */
+/** The hypervisor attaches NICs to the bridge. If the bridge was deleted and recreated, they are reattached here. */
 function nicSteps(network: LocalNetwork, nics: readonly GuestNic[], there: ReadonlyMap<string, Link>): string[] {
   const { bridge } = interfaceNames(network);
   return nics.flatMap(({ port, number }) => {

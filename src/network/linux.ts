@@ -1,6 +1,6 @@
 /**
- * Virtual networks made of what Linux has: bridges, VXLAN, nftables, and dnsmasq. Needs root, and a network of the host's own: nodes that
- * share one would make each other's interfaces.
+ * Virtual networks built from Linux bridges, VXLAN, nftables and dnsmasq. Requires root, and a network namespace with no other node in it,
+ * because they would overwrite each other's interfaces.
  */
 import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
@@ -28,11 +28,11 @@ import { routeViaTunnel, Wireguard } from "./wireguard.ts";
 export interface LinuxEffects {
   clock: Clock;
   log: Logger;
-  /** Words before each command, which lead into another network namespace; in tests only. */
+  /** Command prefix that enters another network namespace; in tests only. */
   enter?: readonly string[];
 }
 
-/** All of them answer within milliseconds. */
+/** These commands normally finish within milliseconds. */
 const TIMEOUT_MS = 10_000;
 
 /** A host with a thousand VMs has as many interfaces, and `ip` prints 2 KiB about each. */
@@ -59,16 +59,16 @@ export class LinuxFabric implements Fabric {
   readonly #savedSettingsPath: string;
   readonly #log: Logger;
   readonly #clock: Clock;
-  /** The rules that nftables has taken last. */
+  /** The last ruleset that nftables accepted. */
   #rules = "";
   /** The NICs that these rules are for, each as JSON. */
   #filteredNics = new Set<string>();
-  /** What the host's own firewall needs, for people; empty: nothing. */
+  /** Warnings about the host's own firewall; empty if there are none. */
   #firewallWarnings = "";
-  /** What was made last, without fault; null: nothing, or it had one. */
+  /** The last configuration that was applied without errors, or null. */
   #applied: (AppliedNetworks & { text: string }) | null = null;
 
-  /** @param dir for notes, and for the files of the DHCP and DNS servers */
+  /** @param dir for state files, and for the files of the DHCP and DNS servers */
   constructor(dir: string, { clock, log, enter = [] }: LinuxEffects) {
     this.#enter = enter;
     this.#log = log;
@@ -88,15 +88,15 @@ export class LinuxFabric implements Fabric {
     return this.#servers.check();
   }
 
-  async apply(wanted: NodeNetworks, looksAnew: boolean): Promise<ReadonlyMap<string, string>> {
-    // VMs that come and go on other nodes are news for DHCP and DNS only.
+  async apply(wanted: NodeNetworks, fullResync: boolean): Promise<ReadonlyMap<string, string>> {
+    // VMs on other nodes affect only DHCP and DNS.
     const text = JSON.stringify(wanted, (key, value: unknown) => (key === "hosts" ? undefined : value));
     try {
-      if (looksAnew || this.#applied?.text !== text) {
+      if (fullResync || this.#applied?.text !== text) {
         this.#applied = null;
         this.#applied = { text, ...(await this.#configure(routeViaTunnel(wanted))) };
       }
-      if (looksAnew && wanted.networks.length > 0) await this.#checkFirewalls();
+      if (fullResync && wanted.networks.length > 0) await this.#checkFirewalls();
       if (this.#firewallWarnings !== "") for (const { id } of wanted.networks) this.warnings.set(id, this.#firewallWarnings);
       return await this.#serve(wanted, this.#applied);
     } catch (thrown) {
@@ -112,7 +112,7 @@ export class LinuxFabric implements Fabric {
   }
 
   async #checkFirewalls(): Promise<void> {
-    // A table may go while it is read. The next look comes soon.
+    // A table may disappear while it is being read. The next pass retries.
     const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(() => []);
     this.#firewallWarnings = closed.map((one) => `${one.what}; to fix this, run: ${one.do}`).join("; ");
   }
@@ -128,14 +128,14 @@ export class LinuxFabric implements Fabric {
     return problems;
   }
 
-  /** All but the servers. */
+  /** Configures everything except the DHCP and DNS servers. */
   async #configure(wanted: NodeNetworks): Promise<AppliedNetworks> {
     const problems = new Map<string, string>();
     const links = await this.#links();
     const areThere = new Set(links.map(({ ifname }) => ifname));
     const routes = parseRoutes(await this.#run(["cat", ROUTES_PATH]));
     for (const network of wanted.networks) {
-      // A route that came later must not take a network from VMs that run.
+      // A route that was added later must not take a network away from running VMs.
       const why = network.lan !== undefined || areThere.has(interfaceNames(network).bridge) ? null : checkRouteConflict(network, routes);
       if (why !== null) problems.set(network.id, why);
     }
@@ -144,7 +144,7 @@ export class LinuxFabric implements Fabric {
       const why = checkMtu(network, wanted.underlay, links);
       if (why !== null) this.warnings.set(network.id, why);
     }
-    // The rules come first: a NIC without any may send nothing, a bridge without any lets everything through.
+    // Rules come first: a NIC without rules can send nothing, but a bridge without rules passes everything.
     await this.#setRules(possible).catch(async (thrown: unknown) => {
       await this.#detachUnfiltered(possible, areThere);
       throw thrown;
@@ -159,7 +159,7 @@ export class LinuxFabric implements Fabric {
     return { ids: new Set(possible.networks.map(({ id }) => id)), problems };
   }
 
-  /** Without the forwards at whose ports programs of the host listen. */
+  /** Drops port forwards whose port is in use on the host. */
   async #withFreePorts(networks: readonly LocalNetwork[]): Promise<readonly LocalNetwork[]> {
     this.warnings.clear();
     if (networks.every(({ forwards }) => forwards === undefined)) return networks;
@@ -184,7 +184,7 @@ export class LinuxFabric implements Fabric {
     });
   }
 
-  /** Each by itself, so that one that fails keeps no other network from the node. */
+  /** One at a time, so that a failure does not affect other networks. */
   async #joinLans({ networks }: NodeNetworks, problems: Map<string, string>): Promise<void> {
     let links: Link[] | undefined;
     for (const network of networks) {
@@ -207,7 +207,7 @@ export class LinuxFabric implements Fabric {
     const rules = buildRuleset(wanted);
     if (rules === this.#rules) {
       const tables = await this.#run(["nft", "list", "tables"]);
-      // Firewalls of the host may take away all that is there when they start.
+      // Host firewalls may flush all rules when they start.
       const areThere = NFT_TABLES.every((table) => tables.includes(`table ${table}\n`));
       if (areThere || wanted.networks.length === 0) return;
       this.#filteredNics.clear();
@@ -217,7 +217,7 @@ export class LinuxFabric implements Fabric {
     this.#filteredNics = new Set(wanted.nics.map((nic) => JSON.stringify(nic)));
   }
 
-  /** Takes NICs off their bridges if their firewalls are not in force: older rules may let more in. `planLinks` puts them back. */
+  /** Detaches NICs whose firewall rules are not installed, because older rules may be more permissive. `planLinks` reattaches them. */
   async #detachUnfiltered({ nics }: NodeNetworks, areThere: ReadonlySet<string>): Promise<void> {
     const open = nics.filter((nic) => nic.allow !== null && areThere.has(nic.port) && !this.#filteredNics.has(JSON.stringify(nic)));
     await this.#runBatch({ ip: open.map(({ port }) => `link set dev ${port} nomaster`), bridge: [] });
@@ -253,16 +253,16 @@ export class LinuxFabric implements Fabric {
   }
 }
 
-/** A host that reaches these addresses elsewhere would be cut off from there. Null: it reaches them nowhere. */
+/** Using a subnet that the host already routes would cut it off from that network. Null if there is no conflict. */
 function checkRouteConflict({ subnet }: LocalNetwork, routes: readonly Route[]): string | null {
   const block = parseCidr(subnet);
   const rival = routes.find((route) => block !== null && rangesOverlap(route, block));
   return rival === undefined ? null : `${subnet} overlaps the route to ${formatRoute(rival)} via ${rival.interface} on this node`;
 }
 
-/** What went wrong, with what to do, for people. */
+/** Formats an error with its hint. */
 function describeProblem(thrown: unknown): string {
-  // The last line of nft only underlines a word. Its first two say what is wrong, and in which rule.
+  // nft's last line only underlines a token. The first two give the error and the rule.
   const [, why, rule] = /^\S+ Error: (.*)\n\s*(.{1,120})/m.exec(thrown instanceof ProgramError ? thrown.stderr : "") ?? [];
   if (why !== undefined) return `nftables rejected "${rule}": ${why}`;
   const { message, hint } = asRoostError(thrown);

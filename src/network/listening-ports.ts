@@ -1,4 +1,4 @@
-/** Which ports the host's own programs use. A forward must not take their connections. Pure. */
+/** Finds the ports in use on the host, so that port forwards do not hijack them. Pure. */
 import { isManagedInterface } from "./interface-names.ts";
 
 export const LIST_LISTENERS = ["ss", "--no-header", "--listening", "--numeric", "--tcp", "--udp"];

@@ -1,14 +1,14 @@
-/** Asks this host's kernel whether packets to an address go to a certain NIC. */
+/** Asks this host's kernel whether packets to an address go to a given NIC. */
 import { createSocket } from "node:dgram";
 import { setTimeout } from "node:timers/promises";
 import { runProgram } from "../base/process/run.ts";
 
 const MAX_ATTEMPTS = 5;
 const RETRY_MS = 200;
-/** RFC 863: what arrives there is thrown away. */
+/** The discard service (RFC 863). */
 const DISCARD_PORT = 9;
 
-/** Why packets to `ip` would not go to this NIC on this bridge, for people; null if they do. */
+/** Returns why packets to `ip` would not reach this NIC on this bridge, or null. */
 export async function checkNeighbor(ip: string, { bridge, mac }: { bridge: string; mac: string }): Promise<string | null> {
   const route = await queryFirst<{ type?: string; dev?: string; gateway?: string; via?: object }>(["route", "get", ip]);
   if (route?.type !== undefined) return `it is a ${route.type} address of the node`;
@@ -29,7 +29,7 @@ async function queryFirst<T>(words: readonly string[]): Promise<T | undefined> {
   return code === 0 ? (JSON.parse(stdout) as T[])[0] : undefined;
 }
 
-/** The kernel asks who has an address only when it has a packet for it. */
+/** The kernel sends an ARP request only when it has a packet for the address. */
 async function triggerArp(ip: string): Promise<void> {
   const socket = createSocket("udp4");
   await new Promise((resolve) => socket.on("error", resolve).send("", DISCARD_PORT, ip, resolve));

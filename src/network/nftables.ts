@@ -1,13 +1,13 @@
 /**
- * The rules of a node's networks as one text for `nft -f`, which takes all of it or nothing. Pure.
- * The interface of a VM that is not named here may send nothing: so a NIC is closed until its rules are there.
+ * Builds the ruleset of a node's networks for `nft -f`, which applies it atomically. Pure.
+ * A VM interface that is not listed can send nothing, so a NIC is blocked until its rules are installed.
  */
 import { VXLAN_PORT } from "../model/network/port-forward.ts";
 import { ipToMac } from "../model/network/network.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts } from "./fabric.ts";
 import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "./interface-names.ts";
 
-/** Linux asks from here on by default, others from 49152 (RFC 6335). */
+/** Linux's ephemeral range starts here by default, and others at 49152 (RFC 6335). */
 const FIRST_EPHEMERAL_PORT = 32_768;
 
 /** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
@@ -15,8 +15,8 @@ const WIREGUARD_OVERHEAD_BYTES = 80;
 const TCP_IP_BYTES = 40;
 
 /**
- * The mark of packets that the node itself sends to its VMs behind firewalls, as for `roost vm ssh`. An address would not do, because on a LAN anybody
- * can send by the node's. The number is "roos" in ASCII.
+ * Marks packets from the node itself to its firewalled VMs, as for `roost vm ssh`. Matching the source address is not enough, because anyone
+ * on a LAN can spoof it. The value is "roos" in ASCII.
  */
 const HOST_MARK = "0x726f6f73";
 
@@ -59,7 +59,7 @@ export function buildRuleset(wanted: NodeNetworks): string {
   return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}`;
 }
 
-/** What passes between the ports of the bridges. */
+/** Filters traffic between bridge ports. */
 function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null);
   const routed = networks.filter(({ lan }) => lan === undefined);
@@ -161,7 +161,7 @@ function mssClampRule(network: LocalNetwork): string {
   return `    oifname ${quote(interfaceNames(network).vxlan)} tcp flags & syn == syn tcp option maxseg size set ${size}\n`;
 }
 
-/** The VXLANs with these ids pass nowhere but in the tunnel, whatever their addresses and the host's routes are. */
+/** Confines these VXLANs to the tunnel, whatever their addresses and the host's routes are. */
 function tunnelChains(ids: string): string {
   const chain = (hook: string, name: string): string => `  chain tunnel_${hook} {
     type filter hook ${hook} priority -10; policy accept;
@@ -171,7 +171,7 @@ function tunnelChains(ids: string): string {
   return chain("input", "iifname") + chain("output", "oifname");
 }
 
-/** What may come to a VM behind a firewall. */
+/** Filters inbound traffic to a firewalled VM. */
 function guestChain({ port, allow }: GuestNic): string {
   const rules = (allow ?? []).filter(({ from }) => from === null || from.length > 0).map((passage) => `    ${ruleMatch(passage)}accept\n`);
   return `  set udp_${port} { ${UDP_FLOWS} }
@@ -195,7 +195,7 @@ function ruleMatch({ protocol, ports, from }: IngressRule): string {
   return `${source}${protocol === "icmp" ? "ip protocol icmp" : `${protocol} dport ${range}`} `;
 }
 
-/** What the node itself sends, gets and routes. */
+/** Filters traffic that the node sends, receives and routes. */
 function ipTable({ networks, nics, underlay, tunnel, restricted = [] }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
   const ids = networks.map((network) => String(vxlanId(network))).join(", ");

@@ -1,4 +1,4 @@
-/** The host's programs that networks are made with, and Debian's packages of them. */
+/** The host programs that networking requires, and their Debian packages. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 

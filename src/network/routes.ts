@@ -1,8 +1,8 @@
-/** Which addresses a host reaches elsewhere than in virtual networks. */
+/** Reads the host's routes outside of virtual networks. */
 import { cidrRange, formatIp, type IpRange } from "../model/network/ipv4.ts";
 import { isManagedInterface } from "./interface-names.ts";
 
-/** As the kernel tells of IPv4 routes, proc_pid_net(5). Its numbers are in the order of the host's bytes, of which all that roost knows are little-endian. */
+/** The kernel's IPv4 routes, proc_pid_net(5). Numbers are in host byte order, which is little-endian on all supported architectures. */
 export const ROUTES_PATH = "/proc/net/route";
 
 export interface Route extends IpRange {

@@ -1,4 +1,4 @@
-/** WireGuard below the VXLANs, for nodes whose network is not trusted. wg(8) explains its settings. */
+/** Encrypts VXLAN traffic with WireGuard, for untrusted networks. See wg(8) for its settings. */
 import { createPrivateKey, generateKeyPairSync } from "node:crypto";
 import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
@@ -31,7 +31,7 @@ export class Wireguard {
   readonly #run: Run;
   #keys: { secret: string; public: string } | undefined;
 
-  /** @param keyPath the private key outlives the agent there. wg reads its settings from a file beside it. */
+  /** @param keyPath stores the private key across agent restarts. wg's config file is written next to it. */
   constructor(keyPath: string, run: Run) {
     this.#keyPath = keyPath;
     this.#run = run;
@@ -41,7 +41,7 @@ export class Wireguard {
     return this.#keys?.public;
   }
 
-  /** Makes the node's key if the host has WireGuard. The others know it early, so that all can change to the tunnel at once. */
+  /** Generates the node's key if the host has WireGuard. Publishing it early lets all nodes switch to the tunnel at once. */
   async prepare(): Promise<void> {
     if (this.#keys !== undefined || !isInstalled("wg")) return;
     const pem = await readFile(this.#keyPath, "utf8").catch(() => this.#newKey());
@@ -49,7 +49,7 @@ export class Wireguard {
     this.#keys = { secret: Buffer.from(d, "base64url").toString("base64"), public: Buffer.from(x, "base64url").toString("base64") };
   }
 
-  /** @param mtu the largest of the networks. WireGuard sends in fragments what is too large for the wire, so VMs keep theirs. */
+  /** @param mtu the largest MTU of the networks. WireGuard fragments oversized packets, so VMs can keep theirs. */
   async connect(tunnel: Tunnel, mtu: number, links: readonly Link[]): Promise<void> {
     if (this.#keys === undefined) throw notInstalledError("wireguard-tools");
     const found = links.find(({ ifname }) => ifname === TUNNEL_INTERFACE);
@@ -71,7 +71,7 @@ export class Wireguard {
       await this.#run(["ip", "link", "add", "name", TUNNEL_INTERFACE, "type", "wireguard"]);
     } catch {
       if (!isInstalled("wireguard-go")) throw notInstalledError("wireguard-go");
-      // For kernels without WireGuard. In a session of its own it outlives the agent; it ends when its interface is deleted.
+      // For kernels without WireGuard. In its own session it outlives the agent, and it exits when its interface is deleted.
       await this.#run(["setsid", "--fork", "--wait", "wireguard-go", TUNNEL_INTERFACE]);
     }
   }

@@ -8,8 +8,8 @@ export class ByteWriter {
 
   /** @param reserve bytes to leave free at the front for the caller. */
   constructor(capacity: number, reserve = 0) {
-    // `allocUnsafe` does not zero the memory, and takes small buffers from Node's pool: an array with memory of its own is expensive to
-    // make and to collect.
+    // `allocUnsafe` skips zeroing and takes small buffers from Node's pool. An array with its own backing store is expensive to allocate
+    // and collect.
     this.buffer = Buffer.allocUnsafe(capacity + reserve);
     this.at = reserve;
   }

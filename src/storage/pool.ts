@@ -79,7 +79,7 @@ export interface AttachRequest {
   holder?: VolumeHolder;
 }
 
-/** Some bytes of a file on their way. */
+/** A chunk of a file in transit. */
 export interface FilePart {
   data: Uint8Array;
   /** Size of the whole file. */
@@ -88,12 +88,12 @@ export interface FilePart {
 
 export interface Downloads {
   /**
-   * Downloads the image at an `http` or `https` address, and returns where it is until `drop`. If an earlier call with this key was ended at any point,
-   * it goes on from there, as long as the server has the same data. The checksum is sha256 or sha512 in hex; null: none is known. Throws `invalid` if
-   * the data have another one or are no image; `exhausted` if they leave too little space; `unavailable`, `precondition`.
+   * Downloads the image at an HTTP or HTTPS URL and returns its location, which is valid until `drop`. An interrupted call with the same key is
+   * resumed if the file is unchanged on the server. The checksum is SHA-256 or SHA-512 in hex, or null. Throws `invalid` on a checksum mismatch
+   * or if the file is not an image; `exhausted` if it leaves too little space; `unavailable`; `precondition`.
    */
   get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation>;
-  /** The same for an image that `read` brings from another node, from this byte on. It must bring the same data each time. */
+  /** The same for an image that `read` streams from another node, starting at an offset. It must return the same data each time. */
   receive(
     key: string,
     from: { name: string; checksum: string | null; read: (from: number) => AsyncIterable<FilePart> },
@@ -103,11 +103,11 @@ export interface Downloads {
   drop(key: string): Promise<void>;
 }
 
-/** Images that users send to this node piece by piece, each under a name that its sender has chosen. */
+/** Images that users upload to this node in chunks, each under a name that the client chooses. */
 export interface Uploads {
   /**
-   * Adds a piece if it begins where the earlier ones end. Returns how many bytes are here now. Throws `invalid` if the first piece shows that this is no
-   * disk; `exhausted` if it would leave too little space.
+   * Appends a chunk if its offset matches the current size, and returns the new size. Throws `invalid` if the first chunk shows that this is
+   * not a disk image; `exhausted` if it would leave too little space.
    */
   add(name: string, piece: { offset: number; data: Uint8Array }): Promise<number>;
   /** Returns the path, valid until `drop`. Throws `precondition` on a wrong size, `invalid` on a wrong checksum or a non-disk file. */
@@ -117,19 +117,19 @@ export interface Uploads {
 }
 
 export interface OpenOptions {
-  /** Whose view this is; in marks, markers and names of unfinished files. */
+  /** The node that opens the pool. It appears in marks, markers and the names of temporary files. */
   nodeId: string;
   /**
-   * May make the directory (local pools) and write the marker where there is none. For a shared pool true on one node once, when it is
-   * created: a node that marks whatever directory it finds would hide that its mount is missing.
+   * Allows creating the directory (local pools) and writing a missing marker. For a shared pool, this is true only once, on one node: a node
+   * that marked whatever directory it found would hide a missing mount.
    */
   mayInitialise: boolean;
-  /** An operator said so: a marker of a node or pool that is no more is replaced. */
+  /** Set on an operator's request: replaces the marker of a node or pool that no longer exists. */
   takeOver?: boolean;
-  /** Who is in the cluster, by id; null for those who are not, or not any more. Absent: whoever is named in a marker is there. */
+  /** Returns a member's name by ID, or null for a non-member. If absent, any node named in a marker counts as a member. */
   nodeName?: (nodeId: string) => string | null;
   poolName?: (poolId: string) => string | null;
-  /** What the host lets the API reach. Absent: all of it, for tests. */
+  /** The host directories that the API may access. If absent, all are allowed, for tests. */
   folders?: HostDirs;
   /** The pool's files that the cluster has recorded as raw. Their content is not probed, because a guest may have written it. */
   rawFiles?: () => readonly RawFile[];
@@ -155,7 +155,7 @@ export interface ResolvedOpenOptions extends OpenOptions {
 
 /** A kind of pool. One line in the table of src/storage/drivers.ts makes it known to the API, the agents and the command line. */
 export interface PoolDriver {
-  /** For people: `files in a folder`. */
+  /** A short description, such as `files in a directory`. */
   about: string;
   /** By name, as in `roost pool create --set`. */
   settings: Readonly<Record<string, PoolSetting>>;
@@ -164,7 +164,7 @@ export interface PoolDriver {
 }
 
 export interface PoolSetting {
-  /** For people, with an example. */
+  /** A short description with an example. */
   about: string;
   isOptional?: true;
   /** A password or key. It is stored encrypted, never listed, and the driver reads it with `OpenOptions.secrets`. */
@@ -195,11 +195,11 @@ export interface CreateVolumeOptions extends CallOptions {
   /** Called now and then while a copy runs. The total is the space that the source takes. */
   progress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   /**
-   * Called when the volume is complete, just before it gets its name. If it throws, the volume is not made. The stamp identifies the volume as it was
-   * made: it differs from that of any other volume with this name, and changes when somebody writes to it.
+   * Called when the volume is complete, just before it gets its final name. If it throws, the volume is not created. The stamp differs from
+   * that of any other volume with this name, and changes on every write.
    */
   confirm?: ((stamp: string) => Promise<void>) | undefined;
-  /** For a copy in the format and size of its source: it is read back, and gets its name only if each byte is equal. */
+  /** For a copy with the source's format and size: read it back, and publish it only if every byte matches. */
   compare?: boolean;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Consoles for browsers: the stream of ConnectVm over a WebSocket. Binary messages are the console's bytes. Text messages are JSON, `{"status": "web on
- * n1"}`. A browser cannot say in a WebSocket's request what it wants, so it shows a ticket, which it has got with all rights checked.
+ * Browser consoles: the ConnectVm stream over a WebSocket. Binary messages carry console bytes, and text messages carry JSON such as
+ * `{"status": "web on n1"}`. A WebSocket handshake has no body, so the browser presents a ticket that was issued after a permission check.
  */
 import { on } from "node:events";
 import type { IncomingMessage } from "node:http";
@@ -16,7 +16,7 @@ import { API_PREFIX } from "./routes.ts";
 export const CONSOLE_PATH = `${API_PREFIX}/console`;
 
 const METHOD = "/roost.v1.ConsoleService/ConnectVm";
-/** Codes of the closing message. Later: the same may succeed when it is tried again. */
+/** WebSocket close codes. `later` means that a retry may succeed. */
 const CLOSE_CODE = { well: 1000, later: 1013, refused: 4000 } as const;
 const REAUTH_INTERVAL_MS = 1_000;
 /** RFC 6455, section 5.5. */
@@ -25,7 +25,7 @@ const MAX_REASON_BYTES = 123;
 const OPTIONS = { noServer: true, clientTracking: false, maxPayload: 256 * 1024, maxBufferedChunks: 1_024, closeTimeout: 2_000 };
 const upgrader = new WebSocketServer(OPTIONS);
 
-/** @param token of the session or user that the browser has shown */
+/** @param token the browser's session or API token */
 export function serveConsole(
   calls: ApiDispatcher,
   request: IncomingMessage,
@@ -50,7 +50,7 @@ async function relay(
   // After an illegal frame, `ws` closes the connection and delivers nothing more.
   browser.on("error", () => gone.abort()).once("close", () => gone.abort());
   const info = toCallInfo({ token, from, signal: gone.signal }, METHOD);
-  // Pauses the socket while the guest does not take its input.
+  // Applies backpressure while the guest is not reading its input.
   const messages = on(browser, "message", { close: ["close"], highWaterMark: 1 }) as AsyncIterableIterator<[Buffer]>;
   // A closed connection is noticed through `gone`, so a failed write needs no handling.
   const send = (message: Uint8Array | string): Promise<unknown> => new Promise((resolve) => browser.send(message, resolve));

@@ -1,4 +1,4 @@
-/** One HTTP request with its answer, whether it came by HTTP/1.1 or HTTP/2. */
+/** One HTTP request and its response, over HTTP/1.1 or HTTP/2. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
@@ -13,7 +13,7 @@ import type { RequestMemory } from "../base/rpc/request-memory.ts";
 import { formatBytes } from "../base/units.ts";
 
 const BODY_TIMEOUT_MS = 30_000;
-/** What a client can send before anybody reads it. */
+/** How much a client can send before the server reads anything. */
 const SMALL_BYTES = 64 * 1024;
 
 export interface Exchange {
@@ -22,21 +22,21 @@ export interface Exchange {
   url: URL;
   /** The caller's IP address. */
   from: string;
-  /** He has shown a token or session that is valid. */
+  /** The caller presented a valid token or session. */
   isKnown: boolean;
-  /** What he has shown; null: nothing. */
+  /** The token or session that the caller presented, valid or not. */
   token: string | null;
-  /** Aborted when the caller is gone. */
+  /** Aborted when the caller disconnects. */
   signal: AbortSignal;
-  /** For large requests. */
+  /** Memory budget for large requests. */
   memory: RequestMemory;
-  /** For large answers, until they are read. */
+  /** Quota for large responses that have not been read yet. */
   share: CallerQuota;
 }
 
 /**
- * Reads a large body only when there is memory for it.
- * @throws RoostError `invalid` if the body is larger than this caller may send, `exhausted` if he sends too many, `timeout` if it does not arrive
+ * Reads a large body only once memory is reserved for it.
+ * @throws RoostError `invalid` if the body exceeds this caller's limit, `exhausted` for too many at once, `timeout` if it does not arrive
  */
 export async function readBody(exchange: Exchange): Promise<Buffer> {
   const { request, isKnown } = exchange;
@@ -63,8 +63,8 @@ export async function readBody(exchange: Exchange): Promise<Buffer> {
 }
 
 /**
- * Reads a body of any length, in pieces of about this size. The sender waits while a piece is used. One who sends nothing for a while is cut off.
- * @throws RoostError `exhausted` if he sends too many bodies, `unavailable` if this one breaks off
+ * Reads a body of any length in chunks of about this size, with backpressure. Idle senders are disconnected.
+ * @throws RoostError `exhausted` for too many bodies at once, `unavailable` if this one is aborted
  */
 export async function* readChunks(exchange: Exchange, pieceBytes: number): AsyncGenerator<Buffer> {
   const { request } = exchange;
@@ -73,7 +73,7 @@ export async function* readChunks(exchange: Exchange, pieceBytes: number): Async
   const parts: Buffer[] = [];
   let bytes = 0;
   try {
-    // The connection has to stay if a piece is refused, so that the sender hears why.
+    // Keep the connection open if a chunk is rejected, so that the sender gets the error.
     for await (const part of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
       late.refresh();
       parts.push(part);
@@ -95,9 +95,9 @@ function tooLargeError(maxBytes: number): RoostError {
   return invalid("", `the request body is larger than ${formatBytes(maxBytes)}`);
 }
 
-/** Resolves when there is room. It is free again when the answer has ended. */
+/** Resolves once the memory is reserved. It is released when the response ends. */
 async function reserveMemory({ response, token, from, memory, signal }: Exchange, bytes: number): Promise<void> {
-  // Its answer has ended already, so nothing would free the room.
+  // The response has already ended, so nothing would release the memory.
   if (signal.aborted) throw unavailable("the request was aborted");
   await new Promise<void>((read, refuse) => {
     const request = { caller: token ?? from, bytes, aheadBytes: SMALL_BYTES, read };
@@ -106,10 +106,10 @@ async function reserveMemory({ response, token, from, memory, signal }: Exchange
   });
 }
 
-/** From this size on, an answer is compressed. */
+/** Responses of at least this size are compressed. */
 const MIN_COMPRESS_BYTES = 4_096;
 
-/** Does nothing if an answer has begun. Throws `exhausted` if the caller has too much unread already. */
+/** Does nothing if the response has already started. Throws `exhausted` if the caller has too much unread data. */
 export function sendJson(
   { request, response, share, signal }: Pick<Exchange, "request" | "response"> & Partial<Exchange>,
   status: number,
@@ -125,16 +125,16 @@ export function sendJson(
   if (body.length > CALLER_QUOTA.call && signal?.aborted === false && share?.hold(response, body.length) === false)
     throw quotaExceededError();
   if (body.length < MIN_COMPRESS_BYTES || !/\bgzip\b/.test(String(request.headers["accept-encoding"]))) return send(body);
-  // In another thread. The first level saves nearly as much as the others, in a third of the time.
+  // Runs off the main thread. Level 1 compresses nearly as well as higher levels in a third of the time.
   gzip(body, { level: 1 }, (error, zipped) => (error === null ? send(zipped, { "content-encoding": "gzip" }) : send(body)));
 }
 
-/** The same for the functions that answer gRPC. */
+/** Describes the request in the form that the gRPC handlers expect. */
 export function toCallInfo({ token, from, signal }: Pick<Exchange, "token" | "from" | "signal">, path: string): CallInfo {
   return { path, certificate: null, token, from, deadlineMs: Infinity, signal };
 }
 
-/** Calls a method of the API with the rights of whoever sent the request. */
+/** Calls an API method with the caller's permissions. */
 export async function callMethod<T>(calls: ApiDispatcher, exchange: Exchange, path: string, request: object): Promise<T> {
   const method = calls.methods.get(path);
   const info = toCallInfo(exchange, path);
@@ -147,18 +147,17 @@ export async function callMethod<T>(calls: ApiDispatcher, exchange: Exchange, pa
   }
 }
 
-/** True if the messages of the stream are pieces of a file. */
+/** True if the stream's messages are chunks of a file. */
 export function isFileStream({ fieldsArray: [first, ...others] }: protobuf.Type): boolean {
   return first?.name === "data" && first.type === "bytes" && others.length === 0;
 }
 
-/** The type of bytes as they are. */
 export const OCTET_STREAM = "application/octet-stream";
 
-/** The client sees by the end of the connection if the file is not complete. */
+/** If the transfer fails, the connection is aborted so that the client can tell that the file is incomplete. */
 export async function sendFile({ response }: Exchange, pieces: AsyncIterable<unknown>): Promise<void> {
   const iterator = (pieces as AsyncIterable<{ data: Uint8Array }>)[Symbol.asyncIterator]();
-  // What is refused is refused before anything is sent, with its own status.
+  // Read the first chunk before sending headers, so that an error gets its own status.
   const first = await iterator.next();
   response.writeHead(200, { "content-type": OCTET_STREAM, "cache-control": "no-store" });
   const bytes = async function* (): AsyncGenerator<Uint8Array> {

@@ -1,4 +1,4 @@
-/** What Prometheus reads. Each node is a target of its own. Tokens are shown only to voters, so one of them answers for a node that does not vote. */
+/** Prometheus endpoints. Each node is a separate target. Only voters accept tokens, so a voter serves the metrics of each non-voter. */
 import type { ApiDispatcher } from "../api/server.ts";
 import { notFound } from "../base/errors.ts";
 import type { Node__Output } from "../gen/roost/v1/node.ts";
@@ -28,7 +28,7 @@ export async function handleMetrics(calls: ApiDispatcher, exchange: Exchange): P
   exchange.response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" }).end(text);
 }
 
-/** Every voter gives the same list, so that Prometheus can ask several of them and has each target once. */
+/** Every voter returns the same list, so Prometheus can query several of them without duplicating targets. */
 export function listScrapeTargets(nodes: readonly TargetNode[]): { targets: string[]; labels: Record<string, string> }[] {
   const there = nodes.filter(({ state }) => state !== "removed" && state !== "joining");
   const voters = there.filter(({ role, state }) => role === "voter" && !UNREACHABLE_STATES.has(state));

@@ -1,4 +1,4 @@
-/** Describes the REST API for other programs (OpenAPI 3.1). All of it follows from src/api/methods.ts and from proto/ with its comments. */
+/** Generates the OpenAPI 3.1 description of the REST API from src/api/methods.ts and the commented files in proto/. */
 import protobuf from "protobufjs";
 import { METHODS, type MethodRule, supportsDryRun } from "../api/methods.ts";
 import { isRequiredField, parseAllowedValues } from "../base/rpc/field-rules.ts";
@@ -12,7 +12,7 @@ import { TUS_CONTENT_TYPE, TUS_VERSION } from "./tus.ts";
 
 type Schema = Record<string, unknown>;
 
-/** Schemas of messages by name. One is added when another refers to it. */
+/** Message schemas by name, added on first reference. */
 type Schemas = Map<string, Schema | null>;
 
 /** A response has every field, while a request may omit most. So a message has two schemas: `Disk` in responses, `DiskInput` in requests. */
@@ -60,7 +60,7 @@ export function buildOpenApi(): object {
   };
 }
 
-/** Only browsers need it, so it is no method of the API. */
+/** Only browsers need this route, so it is not an API method. */
 const SESSION_PATH = {
   post: {
     operationId: "BeginSession",

@@ -34,7 +34,7 @@ const TITLES: Record<ErrorInfo["kind"], string> = {
   internal: "Internal error",
 };
 
-/** An error for which a protocol demands another HTTP status than that of its kind. */
+/** An error for which a protocol requires a different HTTP status than its kind implies. */
 export class HttpError extends RoostError {
   readonly status: number;
 
@@ -44,9 +44,9 @@ export class HttpError extends RoostError {
   }
 }
 
-/** The address exists, but not for this HTTP method. */
+/** The path exists, but not for this HTTP method. */
 export class MethodNotAllowedError extends HttpError {
-  /** `GET, POST`: for the header that says so. */
+  /** The value of the Allow header, such as `GET, POST`. */
   readonly allow: string;
 
   constructor(verb: string | undefined, pathname: string, allow: string) {
@@ -62,7 +62,7 @@ export interface ProblemDetails {
   [member: string]: unknown;
 }
 
-/** @param isKnown false: nobody knows who the caller is, so that logging in may help */
+/** @param isKnown false if the caller is unauthenticated, so that logging in may help */
 export function toProblemDetails(error: RoostError, isKnown: boolean): ProblemDetails {
   const { fault, hint } = error;
   const { message: _message, ...all } = toDetail(fault, hint);

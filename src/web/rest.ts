@@ -1,6 +1,6 @@
 /**
- * The REST API. Each method of src/api/methods.ts that has an address there can be called at it, with JSON in place of protocol buffers. Rights,
- * checks and answers are those of gRPC, because the same functions answer.
+ * The REST API. Every method with a route in src/api/methods.ts is available with JSON instead of protocol buffers. The same handlers serve
+ * gRPC, so permissions, validation and responses are identical.
  */
 import type { ApiDispatcher } from "../api/server.ts";
 import { denied, invalid } from "../base/errors.ts";
@@ -47,22 +47,22 @@ function queryValues(query: URLSearchParams, key: string): string | string[] {
   return all.length === 1 ? (all[0] ?? "") : all;
 }
 
-/** Takes the mask out of the query, because it is no field of the request. */
+/** Removes the field mask from the query, because it is not a request field. */
 function takeMask(query: URLSearchParams, { response }: MethodTypes): FieldMask | null {
   const paths = query.getAll(FIELDS_PARAM);
   query.delete(FIELDS_PARAM);
   return paths.length === 0 ? null : parseFieldMask(response, paths.join(","));
 }
 
-/** It is in the address and not in a header, because a node that does not know it must refuse the call, and not carry it out. */
+/** A path prefix rather than a header, so that an older node rejects the call instead of executing it. */
 const DRY_RUN = `${API_PREFIX}/dry-run`;
 const DRY_RUN_METHOD = "/roost.v1.DryRunService/DryRun";
 const OPENAPI_PATH = `${API_PREFIX}/openapi.json`;
 
-/** Answers a request under `PREFIX`. Throws what the caller has to be told, as long as nothing was sent. */
+/** Serves a request under `API_PREFIX`. Until the response has started, errors are thrown for the caller to send. */
 export async function handleRest(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   if (exchange.url.pathname === OPENAPI_PATH) {
-    // Strangers could keep this process busy with it.
+    // Otherwise anonymous callers could use it to keep this process busy.
     if (!exchange.isKnown) throw denied("the API description requires authentication", "send a bearer token");
     return sendJson(exchange, 200, (await import("./openapi.ts")).buildOpenApi());
   }

@@ -1,4 +1,4 @@
-/** The addresses of the REST API, from the table of methods. */
+/** REST routes, derived from the method table. */
 import { type MethodRule, METHODS } from "../api/methods.ts";
 import { invalid, notFound } from "../base/errors.ts";
 import { MethodNotAllowedError } from "./problem-details.ts";
@@ -6,7 +6,7 @@ import { MethodNotAllowedError } from "./problem-details.ts";
 export const API_PREFIX = "/v1";
 
 export interface Route {
-  /** No other route has it. It is the name of the method, unless this is a second address. */
+  /** Unique among routes: the method name, unless this is an additional route. */
   name: string;
   verb: string;
   /** `["vms", "{vm}", "start"]` */
@@ -26,7 +26,7 @@ export const ROUTES: readonly Route[] = Object.entries(METHODS).flatMap(([servic
 
 export interface RouteMatch {
   route: Route;
-  /** Fields of the request that are in the address. */
+  /** Request fields taken from the path. */
   fields: Record<string, string>;
 }
 
@@ -37,7 +37,7 @@ export function findRoute(verb: string, pathname: string): RouteMatch {
     const fields = matchSegments(route, given);
     return fields === null ? [] : [{ route, fields }];
   });
-  // `/policies/lint` is also an address of a policy named lint, but only for other verbs.
+  // `/policies/lint` is also the path of a policy named lint, but only for other verbs.
   const found = here.find(({ route }) => route.verb === verb);
   if (found !== undefined) return found;
   const others = here.map(({ route }) => route.verb).join(", ");
@@ -65,7 +65,7 @@ function decodeSegment(text: string): string {
   }
 }
 
-/** The others have their fields in the query. */
+/** Other verbs take their fields from the query. */
 export function hasBody(verb: string): boolean {
   return verb === "POST" || verb === "PUT" || verb === "PATCH";
 }

@@ -1,6 +1,6 @@
 /**
- * Streams as server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). The cluster's events come in messages of one revision
- * each, with the revision as id. So a client that comes back with `Last-Event-ID`, also at another node, gets each event exactly once.
+ * Streams as server-sent events (https://html.spec.whatwg.org/multipage/server-sent-events.html). Each message holds the cluster events of
+ * one revision and uses it as its ID, so a client that reconnects to any node with `Last-Event-ID` gets each event exactly once.
  */
 import { once } from "node:events";
 import type protobuf from "protobufjs";
@@ -13,11 +13,11 @@ import { toProblemDetails } from "./problem-details.ts";
 
 export const EVENTS_PATH = "/roost.v1.ClusterService/WatchEvents";
 
-/** So often a client hears that the node is there, and how old its state is. */
+/** Interval of the keepalive, which also reports the age of the node's state. */
 const KEEPALIVE_MS = 2_000;
-/** A client that reads nothing for this long is cut off. */
+/** A client that reads nothing for this long is disconnected. */
 const WRITE_TIMEOUT_MS = 30_000;
-/** After a cut, browsers connect again after this time. */
+/** Reconnect delay for browsers. */
 const RETRY_MS = 500;
 
 interface Stream {
@@ -38,7 +38,7 @@ export async function sendEvents(calls: ApiDispatcher, exchange: Exchange, { pat
     path === EVENTS_PATH
       ? toRevisionMessages(answers as AsyncIterable<WatchEventsResponse>, type, resumeRevision(exchange) ?? 0)
       : toMessages(answers, type);
-  // What is refused is refused before anything is sent, with its own status.
+  // Read the first message before sending headers, so that an error gets its own status.
   const iterator = messages[Symbol.asyncIterator]();
   let next = await iterator.next();
   response.writeHead(200, { "content-type": "text/event-stream", "cache-control": "no-store" });
@@ -76,8 +76,8 @@ async function* toMessages(answers: AsyncIterable<unknown>, type: protobuf.Type)
 }
 
 /**
- * A bookmark follows after the last event of each page, so no revision waits for the next one.
- * @param from the first revision that the client wants. A node that is behind has only older ones, and their ids would lead the client back.
+ * A bookmark follows the last event of each page, so a revision is never held back until the next one.
+ * @param from the first revision that the client wants. A lagging node has only older ones, whose IDs would rewind the client.
  */
 async function* toRevisionMessages(
   answers: AsyncIterable<WatchEventsResponse>,
@@ -93,13 +93,13 @@ async function* toRevisionMessages(
       events = [];
     }
     if (event !== null) events.push(event);
-    // Without it, a client that sees few events would come back with a revision that is no longer kept.
+    // Without bookmarks, a client that sees few events would reconnect with a revision that is no longer retained.
     else if (bookmark + 1 >= from) yield { id: bookmark, event: "bookmark", data: { revision: bookmark } };
     else yield { event: "bookmark", data: { revision: bookmark } };
   }
 }
 
-/** @returns false if the caller is gone or reads nothing */
+/** @returns false if the caller has disconnected or is not reading */
 async function waitForDrain({ response, signal }: Exchange): Promise<boolean> {
   try {
     await once(response, "drain", { signal: AbortSignal.any([signal, AbortSignal.timeout(WRITE_TIMEOUT_MS)]) });

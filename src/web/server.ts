@@ -1,6 +1,6 @@
 /**
- * The port for browsers and for programs without gRPC: REST, the event stream, sessions and the files of the page, over HTTP/1.1 and HTTP/2. It
- * asks nobody for a certificate.
+ * The HTTPS listener for browsers and non-gRPC clients: REST, the event stream, sessions and the web UI, over HTTP/1.1 and HTTP/2. It never
+ * requests a client certificate.
  */
 import http2, { type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
 import type { IncomingMessage, ServerResponse } from "node:http";
@@ -24,7 +24,7 @@ import { API_PREFIX } from "./routes.ts";
 import { handleLogin, handleSession, LOGIN_PREFIX, PROVIDER_PATH, SESSION_PATH, extractToken } from "./session.ts";
 import { handleUpload, UPLOADS_PATH } from "./tus.ts";
 
-/** Streams at the same time on one connection. */
+/** Concurrent streams per connection. */
 const MAX_STREAMS = 128;
 const MAX_SESSION_MIB = 64;
 /** A connection on which nothing happens for this long is closed. */
@@ -44,7 +44,7 @@ const HEADERS = {
 
 export interface WebServer {
   /**
-   * Listens at these addresses, `host:port` each, and at no others. Returns the port of the first.
+   * Listens on exactly these `host:port` addresses, and returns the port of the first.
    * @throws RoostError `precondition` if one cannot be used
    */
   listenAt(addresses: readonly string[]): Promise<number>;
@@ -55,7 +55,7 @@ export interface WebServer {
 
 export interface WebOptions {
   identity: TlsIdentity;
-  /** Asked for each connection. If this node does not vote: the same port of nodes that do, `host:port` each. Otherwise null. */
+  /** Called for each connection. On a non-voter it returns the voters' web addresses as `host:port`; otherwise null. */
   proxyTargets: () => readonly string[] | null;
 }
 
@@ -90,12 +90,12 @@ export function createWebServer(calls: ApiDispatcher, { identity, proxyTargets }
     upgrade(calls, request as IncomingMessage, { socket, head }, shared).catch((thrown: unknown) => {
       const { status, detail } = toProblemDetails(asRoostError(thrown), false);
       socket.end(`HTTP/1.1 ${status} Refused\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n${detail}\n`);
-      // Nothing reads this socket any more, so it would never see the client close its side.
+      // Nothing reads this socket from here on, so it would never notice the client closing its side.
       socket.destroySoon();
     });
   });
   server.on("session", (session: ServerHttp2Session) => session.setTimeout(IDLE_TIMEOUT_MS, () => session.close()));
-  // A broken connection tells its requests itself.
+  // The requests on a broken connection get their own errors.
   server.on("sessionError", () => {});
   const listeners = new TcpListeners((socket) => {
     sockets.add(socket);
@@ -106,8 +106,8 @@ export function createWebServer(calls: ApiDispatcher, { identity, proxyTargets }
         server.emit("connection", socket);
         socket.resume();
       } else {
-        // The node that votes has the same limits. Until it answers, this may be a circle: after a change of the voters, two nodes can each believe that
-        // the other one votes. Then the connections of the circle fill the limits of strangers here, and end with them.
+        // The voter enforces the same limits. Until it responds, this may be a loop: after a membership change, two nodes can each take the
+        // other for a voter. The looping connections then hit the anonymous limits here, which breaks the loop.
         proxyToVoter(socket, voters, () => limits.release(socket));
       }
     });
@@ -126,18 +126,18 @@ export function createWebServer(calls: ApiDispatcher, { identity, proxyTargets }
   };
 }
 
-/** What all requests share. */
+/** State shared by all requests. */
 interface ServerState {
-  /** PEM, for clients that are to trust this port. */
+  /** The CA certificate in PEM, for clients that want to trust this listener. */
   ca: string;
   limits: ConnectionLimits;
-  /** How often strangers have asked for something, by their connection. */
+  /** Number of anonymous requests, by connection. */
   asked: WeakMap<object, number>;
-  /** Calls of strangers that are under way, by network. */
+  /** Anonymous calls in progress, by network. */
   running: Map<string, number>;
   memory: RequestMemory;
   shares: CallerQuotas;
-  /** Connections that count for a user's share. */
+  /** Connections that count against a user's quota. */
   admitted: WeakSet<object>;
 }
 
@@ -165,7 +165,7 @@ async function serve(calls: ApiDispatcher, request: IncomingMessage, response: S
   } catch (thrown) {
     if (thrown instanceof MethodNotAllowedError) response.setHeader("allow", thrown.allow);
     const problem = toProblemDetails(asRoostError(thrown), isKnown);
-    // Somebody reads this in the window of a browser.
+    // A person will read this in a browser window.
     if (request.headers.accept?.includes("text/html") === true) sendText(response, problem);
     else sendJson({ request, response }, problem.status, problem, "application/problem+json");
   }
@@ -175,7 +175,7 @@ function getConnection(request: IncomingMessage): http2.Http2Session | Socket {
   return (request as IncomingMessage & { stream?: ServerHttp2Stream }).stream?.session ?? request.socket;
 }
 
-/** The connection is a user's from now on, and no stranger's. False if his share is used up. */
+/** Counts the connection against a user's quota instead of the anonymous one. Returns false if that quota is exhausted. */
 function admit(request: IncomingMessage, share: CallerQuota, { admitted, limits }: ServerState): boolean {
   const connection = getConnection(request);
   if (admitted.has(connection)) return true;
@@ -185,7 +185,7 @@ function admit(request: IncomingMessage, share: CallerQuota, { admitted, limits 
   return true;
 }
 
-/** Ends the connection of a stranger who asks for more than a login can need. */
+/** Closes an anonymous connection that makes more requests than a login needs. */
 function exceedsAnonymousLimit(request: IncomingMessage, requestCounts: ServerState["asked"]): boolean {
   const connection = getConnection(request);
   const count = (requestCounts.get(connection) ?? 0) + 1;
@@ -200,7 +200,7 @@ function sendText(response: ServerResponse, { status, title, detail, hint = "" }
   response.end(`${title}\n\n${detail}\n${String(hint)}\n`);
 }
 
-/** A console. Pages of other sites can open a WebSocket, too, and the browser says only in `origin` that it was them. */
+/** Opens a console. Other sites can open WebSockets too, and only the `origin` header reveals that. */
 async function upgrade(
   calls: ApiDispatcher,
   request: IncomingMessage,
@@ -221,7 +221,7 @@ async function upgrade(
 
 type Handler = (calls: ApiDispatcher, exchange: Exchange) => Promise<void>;
 
-/** Null: the page. */
+/** Null for paths of the web UI. */
 function findHandler(pathname: string): Handler | null {
   if (pathname === SESSION_PATH) return handleSession;
   if (pathname === UPLOADS_PATH || pathname.startsWith(`${UPLOADS_PATH}/`)) return handleUpload;
@@ -234,14 +234,14 @@ async function dispatch(calls: ApiDispatcher, exchange: Exchange, { running, ca 
   const { pathname } = exchange.url;
   if (pathname === "/ca.pem") return void exchange.response.writeHead(200, { "content-type": "application/x-pem-file" }).end(ca);
   const answering = findHandler(pathname);
-  // Anybody may have the page, also by a link on another site: there is nothing of the cluster in it.
+  // The web UI's files hold no cluster data, so anyone may load them, even through a link on another site.
   if (answering === null) {
-    // The terminal makes its own styles. No other document may.
+    // The terminal injects inline styles. No other document may.
     if (pathname === "/console.html")
       exchange.response.setHeader("content-security-policy", contentSecurityPolicy("'self' 'unsafe-inline'"));
     return sendUiAsset(exchange);
   }
-  // The identity provider sends the browser there. What it brings is checked with the ticket.
+  // The identity provider redirects the browser there. The callback is verified against the ticket.
   if (pathname !== PROVIDER_PATH) rejectCrossOrigin(exchange);
   if (exchange.isKnown) return await answering(calls, exchange);
   const network = addressNetwork(exchange.from);
@@ -262,7 +262,7 @@ async function dispatch(calls: ApiDispatcher, exchange: Exchange, { running, ca 
 }
 
 /**
- * Refuses calls that pages of other sites make. Another port of the same host counts as another site, although browsers send it the cookie, too.
+ * Rejects cross-origin calls. Another port on the same host is a different origin, although browsers send it the cookie too.
  * @throws RoostError `denied`
  */
 function rejectCrossOrigin({ request: { headers }, url }: Pick<Exchange, "request" | "url">): void {

@@ -1,6 +1,6 @@
 /**
- * Sessions of browsers. The session that a login gives is in a cookie that no script can read, and that no other site can make the browser send.
- * Programs send theirs as `authorization: Bearer …` instead.
+ * Browser sessions. The session is stored in an HttpOnly, SameSite cookie, so scripts cannot read it and other sites cannot trigger it.
+ * Other clients send `authorization: Bearer …` instead.
  */
 import type { ApiDispatcher } from "../api/server.ts";
 import type { BeginProviderLoginResponse__Output, LoginResponse__Output } from "../gen/roost/v1/user.ts";
@@ -9,13 +9,13 @@ import { encodeRequest, parseBody, getMethodTypes } from "../base/rpc/json.ts";
 import { MethodNotAllowedError } from "./problem-details.ts";
 import { API_PREFIX } from "./routes.ts";
 
-/** Browsers accept a name with this beginning only from the host itself, over TLS and for all paths. */
+/** Browsers accept a cookie with this prefix only from the host itself, over TLS and for all paths. */
 const SESSION_COOKIE = "__Host-roost";
-/** What the browser keeps while its user logs in at the identity provider. */
+/** Holds the login state while the user is at the identity provider. */
 const TICKET_COOKIE = "__Host-roost-login";
 const COOKIE_ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
-/** What the caller has shown: a token of his own choice, else the cookie. */
+/** An explicit token takes precedence over the cookie. */
 export function extractToken({ authorization, cookie }: Partial<Record<"authorization" | "cookie", string | undefined>>): string | null {
   const [, bearer] = /^bearer +(\S{1,512})$/i.exec(authorization ?? "") ?? [];
   if (bearer !== undefined) return bearer;
@@ -53,7 +53,7 @@ export const LOGIN_PREFIX = "/login/";
 /** The identity provider sends the browser back to this address. */
 export const PROVIDER_PATH = `${LOGIN_PREFIX}provider`;
 
-/** Addresses that a browser is sent to, and that end at the page: the link of `roost ui`, and the login at the identity provider. */
+/** Login URLs that redirect to the web UI: the link from `roost ui`, and the identity provider flow. */
 export async function handleLogin(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   const { pathname, searchParams, href } = exchange.url;
   if (pathname !== PROVIDER_PATH) await startSession(calls, exchange, "UseLoginLink", { code: pathname.slice(LOGIN_PREFIX.length) });
@@ -71,7 +71,7 @@ async function redirectToProvider(calls: ApiDispatcher, exchange: Exchange): Pro
   const { url, ticket } = await call<BeginProviderLoginResponse__Output>(calls, withoutSession(exchange), "BeginProviderLogin", {
     redirectUri,
   });
-  // The provider's site sends the browser back, so a strict cookie would stay away.
+  // The redirect comes from the provider's site, so a SameSite=Strict cookie would not be sent.
   exchange.response.setHeader("set-cookie", `${TICKET_COOKIE}=${ticket}; Max-Age=600; Path=/; Secure; HttpOnly; SameSite=Lax`);
   redirect(exchange, url);
 }
@@ -80,7 +80,7 @@ function redirect({ response }: Exchange, location: string): void {
   response.writeHead(303, { location, "cache-control": "no-store" }).end();
 }
 
-/** Calls a method that begins a session, and puts the session into the cookie. Returns when it ends, wall clock, ms. */
+/** Calls a method that starts a session, and stores the session in the cookie. Returns its expiry in wall-clock ms. */
 async function startSession(calls: ApiDispatcher, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<number> {
   const { session, expiresAtMs } = await call<LoginResponse__Output>(calls, withoutSession(exchange), name, fields);
   exchange.response.setHeader(
@@ -90,7 +90,7 @@ async function startSession(calls: ApiDispatcher, exchange: Exchange, name: stri
   return expiresAtMs;
 }
 
-/** A browser that logs in again may still send a session that has ended. */
+/** A browser that logs in again may still send an expired session. */
 function withoutSession(exchange: Exchange): Exchange {
   return { ...exchange, token: null };
 }

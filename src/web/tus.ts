@@ -1,7 +1,7 @@
 /**
- * Uploads of images by the tus protocol 1.0 with its extension `creation` (https://tus.io/protocols/resumable-upload). The address of an upload
- * contains all that its client said at the beginning. So nothing is remembered here, and the upload goes on at any node and after any restart. The
- * address gives no right: each request calls `UploadImage` or `ImportImage` in the name of its sender.
+ * Image uploads over tus 1.0 with the `creation` extension (https://tus.io/protocols/resumable-upload). The upload URL encodes everything
+ * that the client sent initially, so the server is stateless and an upload can resume on any node or after a restart. The URL grants no
+ * access: each request calls `UploadImage` or `ImportImage` as its sender.
  */
 import type { ApiDispatcher } from "../api/server.ts";
 import { validateChecksum } from "../api/services/storage/volume-source.ts";
@@ -48,12 +48,12 @@ export async function handleUpload(calls: ApiDispatcher, exchange: Exchange): Pr
   const isDone = await isImported(calls, exchange, upload);
   const before = isDone ? upload.bytes : (await appendChunk(calls, exchange, upload)).receivedBytes;
   const received = verb === "PATCH" ? await receive(calls, exchange, upload, before) : before;
-  // Also for HEAD: the import may have failed after the last byte, and a client that hears of all bytes asks no more.
+  // This includes HEAD: the import may have failed after the last byte, and a client that sees a complete upload sends nothing more.
   if (received === upload.bytes && !isDone) response.setHeader("roost-task", await startImport(calls, exchange, upload));
   response.writeHead(verb === "PATCH" ? 204 : 200, { "upload-offset": received, "upload-length": upload.bytes }).end();
 }
 
-/** Refuses now what would be refused after the last byte, and chooses pool and node. */
+/** Validates up front what would otherwise fail after the last byte, and chooses the pool and node. */
 async function createUpload(calls: ApiDispatcher, exchange: Exchange): Promise<Upload> {
   const bytes = readLengthHeader(exchange, "Upload-Length");
   if (bytes === 0) throw invalid("Upload-Length", "expected an image, not an empty file");
@@ -66,7 +66,7 @@ async function createUpload(calls: ApiDispatcher, exchange: Exchange): Promise<U
   return { ...request, pool: place.pool, node: place.node };
 }
 
-/** Takes a body of any length. Returns how many bytes the node has then. */
+/** Accepts a body of any length. Returns the new upload offset. */
 async function receive(calls: ApiDispatcher, exchange: Exchange, upload: Upload, before: number): Promise<number> {
   const { headers } = exchange.request;
   if (headers["content-type"] !== TUS_CONTENT_TYPE) throw new HttpError(415, invalid("Content-Type", `expected ${TUS_CONTENT_TYPE}`));
@@ -93,7 +93,7 @@ async function receive(calls: ApiDispatcher, exchange: Exchange, upload: Upload,
   return offset;
 }
 
-/** Without a piece it only asks how much has arrived. */
+/** Without a chunk, it only queries the upload offset. */
 function appendChunk(
   calls: ApiDispatcher,
   exchange: Exchange,
@@ -103,13 +103,13 @@ function appendChunk(
   return callMethod(calls, exchange, `${SERVICE}/UploadImage`, { upload, image, pool, node, ...piece });
 }
 
-/** Returns the id of its task. */
+/** Returns the task ID. */
 async function startImport(calls: ApiDispatcher, exchange: Exchange, { upload, image, bytes, ...rest }: Upload): Promise<string> {
   const request = { name: image, source: `upload:${upload}/${bytes}`, ...rest };
   return (await callMethod<ImportImageResponse__Output>(calls, exchange, `${SERVICE}/ImportImage`, request)).taskId;
 }
 
-/** A client that has missed the last answer asks again. */
+/** A client that missed the final response asks again. */
 async function isImported(calls: ApiDispatcher, exchange: Exchange, { upload, image }: Upload): Promise<boolean> {
   try {
     return (await callMethod<GetImageResponse__Output>(calls, exchange, `${SERVICE}/GetImage`, { image })).upload === upload;
@@ -125,7 +125,7 @@ function readLengthHeader({ request }: Exchange, header: string): number {
   return Number(text);
 }
 
-/** `image ZGViaWFu,pool bmZz`. Clients add keys of their own, so unknown ones are no error. */
+/** Parses `image ZGViaWFu,pool bmZz`. Clients add their own keys, so unknown ones are ignored. */
 function parseMetadata({ request }: Exchange): Partial<Record<string, string>> {
   const pairs = String(request.headers["upload-metadata"] ?? "")
     .split(",")

@@ -1,4 +1,4 @@
-/** The files of the web page (src/ui). The build embeds them in the binary; when the sources run as they are, they are read from dist/. */
+/** The static files of the web UI (src/ui). The build embeds them in the binary; when running from source, they are read from dist/. */
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,21 +8,21 @@ import { notFound } from "../base/errors.ts";
 import type { Exchange } from "./exchange.ts";
 import { MethodNotAllowedError } from "./problem-details.ts";
 
-// Replaced by text at build time (scripts/bundle.ts); absent when the sources run as they are.
+// Substituted at build time (scripts/bundle.ts); absent when running from source.
 declare const __ROOST_VERSION__: string | undefined;
 
 export interface UiAsset {
   type: string;
-  /** Compressed by gzip: send it with `content-encoding: gzip`. Every browser can read that. */
+  /** Gzip-compressed; send it with `content-encoding: gzip`, which every browser supports. */
   body: Buffer;
   /** Changes with the contents. */
   etag: string;
 }
 
-/** Among the binary's assets and in dist/: all files by path, each compressed by gzip, in base64. Made by scripts/ui.ts. */
+/** A binary asset, also in dist/: all files by path, gzipped and base64-encoded. Built by scripts/ui.ts. */
 export const UI_BUNDLE = "ui.json";
 
-/** The licences of all packages in the binary. Only the build makes this file. */
+/** The licenses of all packages in the binary. Only the build generates this file. */
 export const LICENSES_PATH = "/licenses.txt";
 
 const CONTENT_TYPES: Readonly<Record<string, string>> = {
@@ -44,7 +44,7 @@ export function contentType(path: string): string {
 let cachedAssets: ReadonlyMap<string, UiAsset> | null = null;
 
 function loadAssets(): ReadonlyMap<string, UiAsset> {
-  // Read when the first browser comes, so that other agents need no memory for it.
+  // Loaded on the first request, so that agents that serve no browser do not spend memory on it.
   cachedAssets ??= new Map(
     Object.entries(JSON.parse(readBundle()) as Record<string, string>).map(([name, base64]) => [name, toAsset(name, base64)]),
   );
@@ -52,8 +52,8 @@ function loadAssets(): ReadonlyMap<string, UiAsset> {
 }
 
 /**
- * What to answer for a path outside of the API. Paths that are no file are places in the page, such as `/vms/web1`, and get index.html.
- * @throws RoostError `not-found` if the sources run as they are and the page was not built
+ * Returns the asset for a path outside the API. Paths that are not files are routes of the web UI, such as `/vms/web1`, and get index.html.
+ * @throws RoostError `not-found` when running from source without a built web UI
  */
 export function findUiAsset(path: string): UiAsset {
   const file = loadAssets().get(resolveAssetPath(loadAssets(), path));
@@ -78,14 +78,14 @@ export function readDocPages(): Map<string, string> {
   return pages;
 }
 
-/** @throws RoostError `not-found` if the sources run as they are: then each package has its licence in its own directory */
+/** @throws RoostError `not-found` when running from source, where each package has its license in its own directory */
 export function readLicenses(): string {
   const file = typeof __ROOST_VERSION__ === "undefined" ? undefined : loadAssets().get(LICENSES_PATH);
   if (file !== undefined) return gunzipSync(file.body).toString("utf8");
   throw notFound("file", LICENSES_PATH, "build it with `npm run build`; it is only included in the binary");
 }
 
-/** Answers with a file of the page. The browser keeps it, and asks each time whether it is still the same. */
+/** Sends a web UI file. The browser caches it and revalidates on each use. */
 export function sendUiAsset({ request, response, url }: Pick<Exchange, "request" | "response" | "url">): void {
   const { method = "" } = request;
   if (method !== "GET" && method !== "HEAD") throw new MethodNotAllowedError(method, url.pathname, "GET, HEAD");

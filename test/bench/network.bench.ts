@@ -35,9 +35,9 @@ async function reconcile(site: Site): Promise<void> {
     log.running(`v${log.state.vms.size}`, `n${node}`, { nics: [{ network: "inner", bridge: "", mac: "", model: "virtio" }] });
   for (let i = 0; i < LEASES; i++) add(1 + (i % NODES));
   const underlay = { own: "10.99.0.1", others: Array.from({ length: NODES - 1 }, (_, i) => `10.99.0.${i + 2}`) };
-  const pass = async (looksAnew: boolean): Promise<number> => {
+  const pass = async (fullResync: boolean): Promise<number> => {
     const startMs = performance.now();
-    const problems = await site.fabrics[0]!.apply({ ...desiredNetworks(log.state, "n1"), underlay }, looksAnew);
+    const problems = await site.fabrics[0]!.apply({ ...desiredNetworks(log.state, "n1"), underlay }, fullResync);
     if (problems.size > 0) throw new Error([...problems.values()].join("; "));
     return performance.now() - startMs;
   };

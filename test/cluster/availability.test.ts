@@ -34,7 +34,7 @@ t.test("elections are waited for, anything longer is refused", (t) => {
   availability.setReachable([2]);
   const refusal = availability.checkAvailable(nodes(), membership);
   t.match(refusal?.fault, { kind: "unavailable", reason: /no leader for 4s: nothing was changed/ });
-  t.match(refusal?.hint, /up: n1 \(this node\), n2; not reached: n3/);
+  t.match(refusal?.hint, /up: n1 \(this node\), n2; unreachable: n3/);
   availability.setLeaderKnown(true);
   t.equal(availability.checkAvailable(nodes(), membership), null);
   time.nowMs += 60_000;

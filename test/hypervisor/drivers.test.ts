@@ -49,8 +49,8 @@ t.test("what a host lacks is named, with the line that installs it", async (t) =
     on(),
     /missing libvirt and QEMU \(\/usr\/bin\/qemu-system-x86_64\)\n {2}On Debian or Ubuntu, run `apt install libvirt-daemon-system /,
   );
-  t.match(on("/usr/bin/qemu-system-x86_64"), /has no libvirt\n/);
-  t.match(on("/usr/sbin/libvirtd"), /has no QEMU/);
+  t.match(on("/usr/bin/qemu-system-x86_64"), /missing libvirt\n/);
+  t.match(on("/usr/sbin/libvirtd"), /missing QEMU/);
   t.equal(on("/usr/sbin/virtqemud", "/usr/bin/qemu-system-x86_64"), null, "its daemon may come later");
   t.equal(on("/run/libvirt/libvirt-sock", "/usr/bin/qemu-system-x86_64"), null, "a daemon whose program lies elsewhere");
   t.equal(await checkHypervisor(config({ driver: "simulated" })), null);

@@ -1,4 +1,4 @@
-/** One running guest, as its node deals with its guest agent. The agent gets one call at a time. */
+/** Manages the guest agent of one running VM. Calls to the guest agent are serialized. */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -10,11 +10,11 @@ import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Propose } from "../vms/status-reporter.ts";
 
-/** A guest is asked again after a tenth of the time in which nothing has happened, within these limits. */
+/** The poll interval is a tenth of the time since the last change, within these limits. */
 const POLL_MS = { least: 3_000, most: 60_000 };
-/** Each report is an entry of the cluster's log. A guest may cause a few at once, and then one in this time. */
+/** Each report is a Raft log entry, so a guest is limited to a small burst, and then one report per interval. */
 const REPORT_RATE = { atOnce: 5, everyMs: 600_000 };
-/** For so long after a pause the node tries to set the clock. */
+/** How long after a pause the node keeps trying to sync the guest clock. */
 const CLOCK_SYNC_WINDOW_MS = 600_000;
 const MAX_QUEUED = 3;
 
@@ -26,7 +26,7 @@ export interface GuestDeps {
   log: Logger;
 }
 
-/** What this process knows of the `quiesced` in the VM's row. */
+/** This process's local state for the `quiesced` field of the VM's row. */
 interface QuiesceHold {
   index: number;
   endsMs: number;
@@ -41,10 +41,10 @@ export class Guest {
   #queued = 0;
   #lastChangeMs: number;
   #nextPollMs: number;
-  /** From then on it may cause all of `REPORT_RATE.atOnce` again. */
+  /** When the full burst of `REPORT_RATE.atOnce` is available again. */
   #rateResetMs = -Infinity;
   #pauses: string;
-  /** When it was seen to stand still; null: its clock needs nothing. */
+  /** When the VM was seen paused; null if its clock needs no sync. */
   #clockStaleSinceMs: number | null = null;
   #hold: QuiesceHold | null = null;
   #unquiesceMs = -Infinity;
@@ -57,7 +57,7 @@ export class Guest {
     this.#pauses = pauseFingerprint(vm);
   }
 
-  /** Notes what has happened to the VM, and ends a quiesce whose time is over. Returns since when `poll` is due; null if it is not. */
+  /** Tracks changes to the VM and thaws an expired quiesce. Returns the time at which `poll` became due, or null. */
   update(vm: Vm): number | null {
     const nowMs = this.#nowMs;
     const pauses = pauseFingerprint(vm);
@@ -76,7 +76,7 @@ export class Guest {
     return null;
   }
 
-  /** Sets the guest's clock if it is late, and tells the cluster if its addresses have changed. Never throws. */
+  /** Syncs the guest clock if needed, and reports changed IP addresses. Never throws. */
   async poll(): Promise<void> {
     await this.#enqueue(async (vm) => {
       await this.#setClock(vm);
@@ -93,7 +93,7 @@ export class Guest {
     return this.#enqueue(() => this.#deps.agents.changeKeys(this.ref, user, change));
   }
 
-  /** Only while the VM's row asks for it, so that somebody ends it if this process does not. May be repeated. */
+  /** Idempotent. Only works while the VM's row requests it, so that the guest is thawed even if this process dies. */
   quiesce(): Promise<void> {
     return this.#enqueue(async (vm) => {
       const hold = this.#requireHold(vm);
@@ -102,7 +102,7 @@ export class Guest {
         await this.#deps.agents.quiesce(this.ref);
         hold.outcome = "quiesced";
       } catch (error) {
-        // A slow guest may still do it, so it is taken back.
+        // A slow guest may still complete the request, so it has to be undone.
         hold.outcome = "failed";
         hold.endsMs = this.#nowMs;
         if (error instanceof GuestAgentError && error.trouble === "absent") await this.#reportThaw(hold, "failed");
@@ -111,7 +111,7 @@ export class Guest {
     });
   }
 
-  /** Throws unless the file systems have stood still until now. */
+  /** Throws unless the file systems stayed frozen until now. */
   unquiesce(): Promise<void> {
     return this.#enqueue(async (vm) => {
       const hold = this.#requireHold(vm);
@@ -155,7 +155,7 @@ export class Guest {
       if (!(error instanceof GuestAgentError) || error.trouble !== "refused") throw error;
       log.warn("failed to synchronize the guest clock after a pause", { vm: name, reason: error.message });
     }
-    // It may have stood still again meanwhile.
+    // It may have been paused again in the meantime.
     if (this.#clockStaleSinceMs === lateMs) this.#clockStaleSinceMs = null;
   }
 
@@ -171,7 +171,7 @@ export class Guest {
     this.#lastChangeMs = this.#nowMs;
   }
 
-  /** Another node's clock has written the row. However wrong that is, the guest waits no longer than `forMs` from now. */
+  /** The row was written with another node's clock. However skewed that is, the guest waits at most `forMs` from now. */
   #getHold({ index, sinceMs, forMs }: QuiesceRequest): QuiesceHold {
     if (this.#hold?.index !== index) {
       const leftMs = Math.max(0, Math.min(forMs, sinceMs + forMs - this.#deps.clock.wallMs()));
@@ -197,7 +197,7 @@ export class Guest {
   }
 }
 
-/** A text that changes whenever the VM was frozen or paused. */
+/** A string that changes whenever the VM is frozen or paused. */
 function pauseFingerprint({ frozen, history }: Vm): string {
   return `${frozen?.endedMs} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
 }

@@ -1,11 +1,11 @@
-/** Looks after the guests of this node through their guest agents (docs/how-to/guests.md). Nothing else waits for this. */
+/** Manages this node's guests through their guest agents (docs/how-to/guests.md). Nothing else waits for it. */
 import { runEvery } from "../../base/clock.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { Guest, type GuestDeps, vmGoneError } from "./guest.ts";
 
 const POLL_MS = 1_000;
 const IDLE_MS = 5_000;
-/** Fewer than the hypervisor takes at a time, so that there is room for what users ask. */
+/** Below the hypervisor's own concurrency limit, to leave capacity for user requests. */
 const MAX_CONCURRENT_POLLS = 3;
 
 export class GuestManager {
@@ -53,7 +53,7 @@ export class GuestManager {
       const sinceMs = guest.update(vm);
       if (sinceMs !== null && !this.#polling.has(guest)) due.push({ guest, sinceMs });
     }
-    // Who has waited longest is first, so guests that hang cannot keep the others out.
+    // Longest wait first, so that hung guests cannot starve the others.
     for (const { guest } of due.toSorted((a, b) => a.sinceMs - b.sinceMs).slice(0, MAX_CONCURRENT_POLLS - this.#polling.size)) {
       this.#polling.add(guest);
       void guest.poll().then(() => {

@@ -18,7 +18,7 @@ async function callDriver({ task, job, drivers, signal, step, clock, log }: JobC
     await session[method]({ job: job.name, taskId: task.id, vmId: task.object.id, vmName: task.object.name, vdc: task.vdc, signal, step });
     return {};
   } finally {
-    // The driver keeps counting a session that does not end. The job's outcome does not depend on it.
+    // The driver keeps counting a session that fails to close. The job's outcome does not depend on it.
     await withTimeout(session.logout(), SESSION_TIMEOUT_MS, `logging out of ${pool} ${driver.name}`, clock).catch((thrown: unknown) =>
       log.warn("failed to close a session", { name: driver.name, reason: asRoostError(thrown).message }),
     );

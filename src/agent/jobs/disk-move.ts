@@ -81,7 +81,7 @@ export async function copyDisks(
   return copied;
 }
 
-/** Other files are made at the VM's next start, in whatever pool it has then. */
+/** Other files are created at the VM's next start, in whichever pool it has then. */
 function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
   return !isNvram(disk) && mayHoldData(view, vm, disk) && vm.givenUp?.includes(disk.target) !== true;
 }
@@ -93,14 +93,14 @@ function fileExistsError({ pool }: StoragePool, name: string): RoostError {
   );
 }
 
-/** Deletes the copies that the move of this generation has made. For a shared pool any node can do it. */
+/** Deletes the copies that this generation's move created. In a shared pool, any node can do this. */
 export async function deleteCopies(vmId: string, generation: number, pool: StoragePool, call: VolumeCall): Promise<void> {
   const { making = {} } = (await pool.marks.read(vmOwner(vmId), generation)) ?? {};
   for (const [name, stamp] of Object.entries(making))
     if (await pool.delete(name, { signal: call.signal, stamp })) call.step?.(STEPS.diskDeleted, `${pool.pool.name}/${name}`);
 }
 
-/** Deletes the VM's marks in a pool in which it has no disk. Nobody else would: a VM that is deleted is cleaned up only in the pools that it has then. */
+/** Deletes the VM's marks from a pool where it has no disk. Nothing else would: deleting a VM only cleans up its current pools. */
 export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool): Promise<void> {
   const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
   if (vm === undefined) return await pool.marks.remove(vmOwner(vmId), Number.MAX_SAFE_INTEGER);

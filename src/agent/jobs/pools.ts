@@ -1,4 +1,4 @@
-/** Keeps the cluster's pools open on this node, as the state names them. */
+/** Keeps the pools that the state lists open on this node. */
 import { mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
@@ -27,7 +27,7 @@ const PROVISIONED_TTL_MS = 60_000;
 interface Effects {
   /** The pools that this node had before its agent started. */
   known: KnownPools;
-  /** What the host lets the API reach. */
+  /** The host directories that the API may access. */
   folders: HostDirs;
   readSecrets?: (pool: Pool) => Promise<Record<string, string>>;
   clock: Clock;
@@ -72,7 +72,7 @@ export class PoolManager {
   /** Opens new pools, and forgets those that are gone. */
   refresh(): Promise<void> {
     const refreshed = this.#refreshing.then(() => this.#refresh());
-    // Told to this caller. The next one tries again.
+    // This caller gets the error. The next one retries.
     this.#refreshing = refreshed.catch(() => {});
     return refreshed;
   }
@@ -93,7 +93,7 @@ export class PoolManager {
     return await Promise.all((await this.listOpen()).map((pool) => this.#status(pool)));
   }
 
-  /** To sum up the reserved space, every volume must be read. So for a shared pool only one node does this, and seldom. */
+  /** Summing provisioned space reads every volume, so only one node does it for a shared pool, and rarely. */
   async #status(pool: StoragePool): Promise<PoolStatus> {
     const status = await pool.status();
     if (!status.available || (pool.pool.shared && !this.#isFirstNode())) return status;
@@ -171,7 +171,7 @@ export class PoolManager {
     return [...this.#store.view().vms.values()].some((vm) => written(vm) && listRequiredPools(vm.definition).includes(name));
   }
 
-  /** One of the nodes that answer and run VMs. It does the work that only one node shall do. */
+  /** Picks one of the reachable nodes that run VMs for work that only one node should do. */
   #isFirstNode(): boolean {
     const nodes = [...this.#store.view().nodes.values()].filter((node) => isResponsive(node) && node.witness !== true);
     return nodes.toSorted((a, b) => a.peerId - b.peerId)[0]?.id === this.#nodeId;
@@ -210,7 +210,7 @@ export class KnownPools {
     return new KnownPools(dir, new Map(await Promise.all(ids.map(read))));
   }
 
-  /** null: it was never here. */
+  /** Null if this node never had the pool. */
   takenOverAt(poolId: string): number | null {
     return this.#pools.get(poolId) ?? null;
   }

@@ -1,6 +1,6 @@
 /**
- * Jobs for volumes that belong to no VM, each beside its undo. All of them can be repeated after a crash at any point. The pool's mark has a
- * stamp of each volume that a job makes. So the undo deletes nothing that somebody else has put there, or has written to since.
+ * Jobs for standalone volumes, each next to its undo. All are idempotent across crashes. The pool's mark stamps each volume that a job
+ * creates, so the undo never deletes a file that someone else has created or modified since.
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -60,12 +60,12 @@ function findVolume({ task, view, pools }: Call): [Volume, StoragePool] {
 /** Only one task at a time works on such a volume, so its marks always have the same generation. */
 const GENERATION = 1;
 
-/** The end of the file's name says the format. Otherwise it stays as it was. */
+/** The file extension selects the format. Without a known one, the source's format is kept. */
 function formatFromName(file: string): VolumeFormat | null {
   return file.endsWith(".raw") ? "raw" : file.endsWith(".qcow2") ? "qcow2" : null;
 }
 
-/** Throws `exists` if there is a file of that name that this volume's task did not make. */
+/** Throws `exists` if a file with that name exists that this volume's task did not create. */
 async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeMetadata> {
   const { file } = volume;
   const source = formatSource(volume.source);
@@ -91,7 +91,7 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
   return await readMetadata(volume, pool, made, call);
 }
 
-/** The data of the volume, when all of them are on this node. */
+/** Returns the location of the volume's source once it is complete on this node. */
 async function fetchSource(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeLocation> {
   const { source, checksum = null } = volume;
   if (volume.copy === true || isUrlSource(source)) return await download(volume, pool, call);
@@ -103,7 +103,7 @@ async function fetchSource(volume: Volume, pool: StoragePool, call: Call): Promi
   return await pool.uploads.get(upload.name, { bytes: upload.bytes, checksum }, call);
 }
 
-/** Throws `conflict` if somebody has the volume open, because the copy would be of no single moment. */
+/** Throws `conflict` if the volume is open, because the copy would be inconsistent. */
 async function requireUnusedVolume(reference: string, call: Call): Promise<VolumeLocation> {
   const { pool: name, file } = parseVolumeReference(reference);
   const pool = call.pools.get(name);
@@ -111,14 +111,14 @@ async function requireUnusedVolume(reference: string, call: Call): Promise<Volum
   return await pool.attach(file, { format: null, exclusive: true }, call);
 }
 
-/** The volume has a copy, or is not made. */
+/** Called once the volume has its own copy, or is abandoned. */
 async function deleteStagedSource(volume: Volume, pool: StoragePool): Promise<void> {
   await pool.downloads?.drop(volumeMarkOwner(volume));
   const upload = volume.copy === true ? null : parseUploadSource(volume.source);
   if (upload !== null) await pool.uploads?.drop(upload.name);
 }
 
-/** After a crash it goes on where it stopped. */
+/** Resumes after a crash. */
 async function download(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeLocation> {
   if (pool.downloads === undefined) throw unsupportedError(pool.pool, "downloading");
   const { source: url, checksum = null, image = "" } = volume;
@@ -148,7 +148,7 @@ async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall
   await pool.marks.remove(owner, GENERATION);
 }
 
-/** Throws `conflict` while another program has the file open. */
+/** Throws `conflict` while another process has the file open. */
 async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
   const vmId = findLastVmId(volume);
   const { moveGeneration, generation = GENERATION } = volume;

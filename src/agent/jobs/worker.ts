@@ -26,10 +26,10 @@ interface Effects extends NodeServices {
   pools: () => Promise<Pools>;
 }
 
-/** What becomes of a job. */
+/** The outcome of a job. */
 type JobReport = Pick<Command<"task.answer">, "outcome" | "result">;
 
-/** A job under way. */
+/** A job in progress. */
 interface ActiveJob {
   task: Task;
   job: Job;
@@ -59,7 +59,7 @@ export class JobWorker {
     this.#poll();
   }
 
-  /** Logs out of the sessions. Jobs that are under way are not answered. */
+  /** Closes the sessions. Jobs in progress are not reported. */
   stop(): void {
     this.#running = false;
     this.#stop();
@@ -162,7 +162,7 @@ export class JobWorker {
         const key = { taskId: task.id, path: job.path, attempt: job.attempt };
         this.#store
           .propose({ type: "task.progress", ...key, nodeId: this.#nodeId, steps: [...steps], progress }, { actor: `node:${this.#nodeId}` })
-          // This is only information. The answer contains everything important.
+          // Progress is informational. The result contains everything that matters.
           .catch((thrown: unknown) => log.debug("failed to report job progress", { reason: asRoostError(thrown).message }));
       });
     };
@@ -170,7 +170,7 @@ export class JobWorker {
     return () => cancel();
   }
 
-  /** Repeats the answer until the cluster has it, or does not need it any more. */
+  /** Resends the result until the cluster has it or no longer needs it. */
   async #reportResult({ task, job, steps }: ActiveJob, report: JobReport): Promise<void> {
     const { path, attempt, generation } = job;
     const command = { type: "task.answer", taskId: task.id, path, attempt, nodeId: this.#nodeId, generation, ...report, steps } as const;

@@ -18,7 +18,7 @@ import type { Acknowledgement, VmGeneration } from "../../model/ha/heartbeat.ts"
 
 export type KeeperReply = { ok: true; deadlineMs: number } | { ok: false; reason: RejectReason; detail: string };
 
-/** The keeper's operations, as agents call them. Calls throw `unavailable` or `timeout`. A refusal is an answer, not an error. */
+/** The keeper's operations. Calls throw `unavailable` or `timeout`; a rejection is a normal response, not an error. */
 export interface Keeper {
   hello(rules: DeadlineRules): Promise<KeeperReply>;
   beat(): Promise<Beat>;
@@ -122,7 +122,7 @@ export class KeeperClient implements Keeper {
         this.#disconnect(`no response to ${request.op} within ${formatDurationExact(this.#timeoutMs)}`);
       }, this.#timeoutMs);
       this.#pending.set(id, { resolve, reject, timer });
-      // While the socket still connects, it keeps what is written to it.
+      // A socket that is still connecting buffers writes.
       (this.#socket ??= this.#connect()).write(`${JSON.stringify({ id, request })}\n`);
     });
   }
@@ -145,7 +145,7 @@ export class KeeperClient implements Keeper {
   #onFrame(value: unknown): void {
     const frame = value as ResponseFrame;
     const waiting = this.#pending.get(frame.id);
-    if (waiting === undefined) return; // the answer came after the time limit
+    if (waiting === undefined) return; // the response arrived after the timeout
     this.#pending.delete(frame.id);
     clearTimeout(waiting.timer);
     waiting.resolve(frame.answer);

@@ -1,11 +1,11 @@
 /**
- * The guardian resets the host when agent and keeper are both gone.
- * It runs outside their process tree. This file is the keeper's side of it.
+ * The guardian resets the host when both the agent and the keeper are gone. It runs outside their process tree; this file is the keeper's
+ * side of it.
  *
- * - `file`: the keeper writes the deadline to DIR/run/guardian. The node's init or a service manager polls the file and resets the host when an
- *   armed deadline is past, so it acts even if nobody here does anything. While it polls, it holds a lock on the file, which shows that it is
- *   there: the kernel releases the lock when the process ends, and unlike a written answer it waits for no disk.
- * - `watchdog`: the keeper pets a Linux watchdog device, but never so late that the device would act after the deadline (watchdog.ts).
+ * - `file`: the keeper writes the deadline to DIR/run/guardian. The node's init or a service manager polls the file and resets the host when
+ *   an armed deadline passes, without any help from roost. It shows its presence by holding a lock on the file: the kernel releases the lock
+ *   when the process exits, and unlike a written reply, a lock never waits for the disk.
+ * - `watchdog`: the keeper pets a Linux watchdog device, but never so late that the device would fire after the deadline (watchdog.ts).
  * - `none`: the node reports that it has no guardian, so the expiry of its claims proves nothing.
  */
 import { closeSync, fsyncSync, openSync, readdirSync, readFileSync, statSync, writeSync } from "node:fs";
@@ -32,7 +32,7 @@ export interface Guardian {
   /** Called every `petMs`. Absent if the guardian needs no petting. */
   pet?(): void;
   readonly petMs?: number;
-  /** The time-out of its device, if it is a watchdog. */
+  /** The device timeout, for a watchdog. */
   readonly watchdogMs?: number;
   close(): void;
 }
@@ -66,7 +66,7 @@ export function readFeed(path: string, bootId: string): Feed | null {
 export interface GuardianOptions {
   feedPath: string;
   bootId: string;
-  /** A watchdog with a longer time-out is not used. */
+  /** A watchdog with a longer timeout is not used. */
   maxTimeoutMs: number;
   /** What an earlier keeper of this boot told the guardian. */
   inherited: Feed;
@@ -104,7 +104,7 @@ export function openGuardian(kind: GuardianKind, options: GuardianOptions): Guar
   return { name: null, ...file };
 }
 
-/** True if a living process holds a flock on this file. */
+/** True if a live process holds a flock on this file. */
 export function isLocked(path: string): boolean {
   const file = statSync(path, { bigint: true });
   // A line looks like `1: FLOCK  ADVISORY  READ 812 fe:00:2212644 0 EOF`. On some file systems its device differs from the one that stat reports,
@@ -124,7 +124,7 @@ function hasFileOpen(pid: string, file: { dev: bigint; ino: bigint }): boolean {
       return open?.ino === file.ino && open.dev === file.dev;
     });
   } catch {
-    return false; // the process has ended or may not be inspected: do not count on it
+    return false; // the process has exited or cannot be inspected, so do not rely on it
   }
 }
 

@@ -30,9 +30,9 @@ const MAX_TRACKED_BEATS = 256;
 /** Dead generations that are remembered after they were unregistered. With more, the oldest is forgotten; the claim sets still leave it out. */
 const MAX_TOMBSTONES = 16_384;
 const KILL_RETRY_MS = 100;
-/** How often the keeper looks again for a generation that ran out, as long as it is registered: a start may have been under way. */
+/** How often the keeper rechecks an expired generation that is still registered, because a start may have been in progress. */
 const KILL_RECHECK_MS = 1_000;
-/** Freezing begins so much of the granted time before killing would, and never earlier than one kill lead. A thaw needs as much again. */
+/** Freezing starts this fraction of the granted time before killing would, and at most one kill lead before. A thaw needs as much again. */
 const FREEZE_LEAD_RATIO = 1 / 8;
 /** `unpark` is accepted only if at least this much acknowledged time is left before killing would begin. */
 const UNPARK_SLACK_MS = 500;
@@ -40,16 +40,16 @@ const UNPARK_SLACK_MS = 500;
 export interface TrackedVm extends Registration {
   phase: Phase;
   why: EndReason;
-  /** When the VM must be gone. The guardian's deadline is never later. Infinity for one that was frozen: nothing of it can write. */
+  /** When the VM must be gone. The guardian's deadline is never later. Infinity for a frozen VM, which cannot write. */
   dueMs: number;
   nextKillMs: number;
   killing: boolean;
   overdueTold: boolean;
-  /** The deadline before which a freeze was tried last. It is tried once for each deadline. */
+  /** The deadline for which a freeze was last attempted. There is one attempt per deadline. */
   triedMs: number;
   /** When the last freeze began. */
   frozenMs: number;
-  /** Its CPUs ran when the last freeze began, so a thaw lets them run again. */
+  /** Its CPUs were running when the last freeze started, so a thaw resumes them. */
   ran: boolean;
   pause?: Pause;
 }
@@ -58,17 +58,17 @@ export interface KeeperState {
   readonly bootId: string;
   readonly nonce: string;
   readonly killLeadMs: number;
-  /** The time-out of the guardian, if it is a watchdog; else 0. */
+  /** The watchdog timeout, or 0 for other guardians. */
   readonly watchdogMs: number;
-  /** VMs that are frozen at the deadline; the others are ended. */
+  /** VMs that are frozen at the deadline; the others are killed. */
   readonly freezable: ReadonlySet<string>;
-  /** A VM that was frozen for this long is ended: a restart is better than a thaw. */
+  /** A VM that has been frozen for this long is killed, because a restart is then better than a thaw. */
   readonly freezeMs: number;
   readonly seq: number;
   /** Newest of this keeper's heartbeats that was acknowledged. */
   readonly heard: number;
   readonly mints: ReadonlyMap<number, number>;
-  /** How long the last acknowledgement that granted time did so; 0 if there was none. */
+  /** The duration of the last grant; 0 if there was none. */
   readonly grantedMs: number;
   /** Deadline from the acknowledgements of this keeper's own heartbeats; 0 if there are none. */
   readonly ackedMs: number;
@@ -79,37 +79,37 @@ export interface KeeperState {
   readonly claimRevision: number;
   readonly claims: ReadonlyMap<string, number>;
   readonly vms: ReadonlyMap<string, TrackedVm>;
-  /** For each VM, the highest generation that ran out on this node. */
+  /** For each VM, the highest generation that expired on this node. */
   readonly dead: ReadonlyMap<string, number>;
   readonly settled: boolean;
   /** Deadline of the armed feed found at startup, or 0. Until `settled`, domains unknown to this keeper may be running. */
   readonly inheritedMs: number;
-  /** The agent has stopped. The keeper ends too, as soon as no VM here has a deadline. */
+  /** The agent has stopped. The keeper exits too, as soon as no VM here has a deadline. */
   readonly leaving: boolean;
-  /** What the guardian was told last. */
+  /** The last feed sent to the guardian. */
   readonly fed: Feed;
 }
 
-/** `armed`: the guardian resets the host at `deadlineMs`, unless it is told otherwise before. */
+/** `armed`: the guardian resets the host at `deadlineMs` unless it is fed again first. */
 export type Feed = { armed: false } | { armed: true; deadlineMs: number };
 
 export type KeeperInput =
   | { kind: "tick" }
   | { kind: "request"; request: KeeperRequest }
-  /** A kill has ended. `gone`: no process of the VM runs any more. */
+  /** A kill has finished. `gone`: no process of the VM is left. */
   | ({ kind: "killed"; gone: boolean } & VmGeneration)
-  /** What became of a `freeze`. */
+  /** The result of a `freeze`. */
   | ({ kind: "froze" } & FreezeResult & VmGeneration)
-  /** What became of a `thaw`. `frozen`: nothing was done, and it can be tried again. */
+  /** The result of a `thaw`. `frozen`: nothing was done, and it can be retried. */
   | ({ kind: "thawed"; outcome: "runs" | "frozen" | "failed" } & VmGeneration);
 
 export type KeeperEffect =
   | ({ kind: "kill"; recipe: KillRecipe } & VmGeneration)
   | { kind: "feed"; feed: Feed }
   | ({ kind: "freeze"; recipe: KillRecipe } & VmGeneration)
-  /** Only after the guardian took the feed of the same step. `run`: its CPUs are to run, too. */
+  /** Only after the guardian has accepted the feed of the same step. `run`: also resume its CPUs. */
   | ({ kind: "thaw"; recipe: KillRecipe; run: boolean } & VmGeneration)
-  /** The VM should be gone by now and is not: only the guardian can end it. For the log. */
+  /** The VM should be gone by now, and only the guardian can stop it. For logging. */
   | ({ kind: "overdue"; dueMs: number } & VmGeneration)
   | ({ kind: "fenced"; why: EndReason } & VmGeneration)
   | { kind: "exit" };
@@ -168,7 +168,7 @@ export function step(before: KeeperState, input: KeeperInput, nowMs: number): St
   if (input.kind === "froze") state = onFreezeResult(state, input);
   if (input.kind === "thawed") state = onThawResult(state, input, nowMs);
   if (input.kind === "request") {
-    // An agent that asks for more than a list relies on this keeper: stay.
+    // Any request other than a list means that an agent relies on this keeper, so stay.
     if (input.request.op !== "list") state = { ...state, leaving: false };
     ({ state, answer } = handle(state, input.request, nowMs));
   }
@@ -217,7 +217,7 @@ function freezeLeadMs({ killLeadMs, grantedMs }: KeeperState): number {
   return Math.min(killLeadMs, grantedMs * FREEZE_LEAD_RATIO);
 }
 
-/** Before killing would begin. So a freeze that fails leaves the whole time for killing. */
+/** Earlier than killing would start, so that a failed freeze leaves the full time for killing. */
 function freezeAtMs(state: KeeperState): number {
   return deadlineMs(state) - state.killLeadMs - freezeLeadMs(state);
 }
@@ -226,12 +226,12 @@ function canFreeze(state: KeeperState, vm: TrackedVm): boolean {
   return vm.phase === "live" && vm.deadline && state.freezable.has(vm.vmId) && vm.triedMs < deadlineMs(state);
 }
 
-/** Freezes the VMs whose time runs out, and marks those whose time has run out. Nothing that comes later revives the latter. */
+/** Freezes VMs that are about to expire, and marks expired ones for killing. No later input revives those. */
 function expireVms(before: KeeperState, nowMs: number): KeeperState {
   const due = deadlineMs(before);
   const isOver = (vm: TrackedVm): boolean => vm.phase === "frozen" && nowMs >= vm.frozenMs + before.freezeMs;
   const state = markForKill(before, isOver, "frozen-too-long", due, nowMs);
-  // A thaw cannot be called back, and a freeze that is not complete proves nothing.
+  // A thaw cannot be cancelled, and an incomplete freeze proves nothing.
   if (nowMs >= due - state.killLeadMs) return markForKill(state, (vm) => vm.deadline && vm.phase !== "frozen", "deadline", due, nowMs);
   if (nowMs < freezeAtMs(state)) return state;
   let vms: Map<string, TrackedVm> | null = null;
@@ -264,7 +264,7 @@ function markForKill(state: KeeperState, which: (vm: TrackedVm) => boolean, why:
 function onKillResult(state: KeeperState, result: VmGeneration & { gone: boolean }, nowMs: number): KeeperState {
   const vm = state.vms.get(result.vmId);
   if (vm === undefined || vm.generation !== result.generation || !vm.killing) return state;
-  // Once `gone`, a VM stays so. If a start that was under way brings it up afterwards, it is paused and is killed again, and needs no guardian.
+  // `gone` is final. If a start in progress creates the VM afterwards, it starts paused and is killed again, so it needs no guardian.
   const phase = result.gone ? "gone" : vm.phase;
   return withVm(state, { ...vm, phase, killing: false, nextKillMs: nowMs + (result.gone ? KILL_RECHECK_MS : KILL_RETRY_MS) });
 }
@@ -280,7 +280,7 @@ function onThawResult(state: KeeperState, result: KeeperInput & { kind: "thawed"
   if (vm === undefined || vm.generation !== result.generation || vm.phase !== "thawing") return state;
   switch (result.outcome) {
     case "runs":
-      // Whoever had paused it knows that it stands still.
+      // If the VM was already paused, the freeze was not a new pause.
       return withVm(state, { ...vm, phase: "live", ...(vm.ran ? { pause: { endedMs: nowMs, lastedMs: nowMs - vm.frozenMs } } : {}) });
     case "frozen":
       return withVm(state, { ...vm, phase: "frozen" });
@@ -372,14 +372,14 @@ function acknowledge(state: KeeperState, ack: Acknowledgement, nowMs: number): H
     const dueMs = Math.max(nowMs, deadlineMs(state));
     next = { ...state, claims, claimRevision: ack.claimRevision };
     next = markForKill(next, (vm) => vm.revision <= ack.claimRevision && claims.get(vm.vmId) !== vm.generation, "left-out", dueMs, nowMs);
-    // The state that the cluster continued from may be older than another node's run of the VM, which has written to its disks.
+    // The cluster may have recovered from a state that predates another node's run of the VM, which has written to its disks.
     const isOutdated = (vm: TrackedVm): boolean => vm.phase === "frozen" && isRecoveredSince(vm.revision, ack.claimRevision);
     next = markForKill(next, isOutdated, "recovered", dueMs, nowMs);
   }
   const heard = Math.max(next.heard, ack.seq);
   const grantedMs = ack.grantedMs > 0 ? ack.grantedMs : next.grantedMs;
   const untilMs = mintedAtMs + ack.grantedMs;
-  // A watchdog cannot be petted for a deadline that is nearer than its time-out. It would reset the host before the VMs are frozen.
+  // A watchdog cannot be petted for a deadline that is closer than its timeout. It would reset the host before the VMs are frozen.
   const isTooLate = state.watchdogMs > 0 && untilMs < nowMs + state.watchdogMs + WATCHDOG_PET_MS;
   return acceptWithDeadline({ ...next, heard, grantedMs, ackedMs: isTooLate ? next.ackedMs : Math.max(next.ackedMs, untilMs) });
 }
@@ -447,7 +447,7 @@ function park(state: KeeperState, { seq, durationMs }: { seq: number; durationMs
       "invalid",
       `parking for ${formatDurationExact(durationMs)} exceeds the limit of ${formatDurationExact(MAX_PARK_MS)}`,
     );
-  // The hello that followed may have ended this park in the cluster, although the agent passes it on only now.
+  // A later hello may have ended this park in the cluster, although the agent is only relaying it now.
   if (seq <= state.unparkedSeq) return reject(state, "unparked", `the node was unparked after heartbeat ${seq}`);
   // The cluster may have given them to other nodes since. Only an acknowledgement shows that it has not.
   if (nowMs >= deadlineMs(state) && [...state.vms.values()].some((vm) => vm.phase === "frozen"))
@@ -501,7 +501,7 @@ function deriveEffects(state: KeeperState, before: KeeperState, nowMs: number, e
   return isNew ? { ...acted, fed: feed } : acted;
 }
 
-/** False for one that is gone, or frozen, or that was frozen when its end was decided. */
+/** False if the VM is gone or frozen, or was frozen when it was marked for killing. */
 function mayBeRunning({ phase, dueMs }: TrackedVm): boolean {
   return phase !== "gone" && phase !== "frozen" && dueMs !== Infinity;
 }
@@ -519,7 +519,7 @@ function computeFeed(state: KeeperState): Feed {
   return armed ? { armed: true, deadlineMs: until } : { armed: false };
 }
 
-/** True if something here must end, which only this keeper ensures. VMs without a deadline run on without it. */
+/** True if this keeper still has a deadline to enforce. VMs without a deadline do not need it. */
 function isNeeded(state: KeeperState): boolean {
   return state.fed.armed || [...state.vms.values()].some((vm) => vm.phase === "dying" || vm.phase === "frozen");
 }

@@ -33,7 +33,7 @@ export interface KeeperEffects {
   domains?: DomainControl;
 }
 
-/** What a keeper does to domains. */
+/** The keeper's operations on domains. */
 export interface DomainControl {
   /** `again`: it was seen gone before. */
   kill(recipe: KillRecipe, again: boolean): Promise<boolean>;
@@ -46,7 +46,7 @@ const LIBVIRT_TIMEOUT_MS = 200;
 const KILL_TIMEOUT_MS = 2_000;
 /** A hung disk can block a freeze or thaw. That is safe: when acknowledged time runs out, the VM is killed regardless. */
 const FREEZE_TIMEOUT_MS = 30_000;
-/** Pause before the guardian is asked again to watch over a VM that could go on. */
+/** Delay before trying again to arm the guardian for a VM that is ready to thaw. */
 const THAW_RETRY_MS = 100;
 const MAX_CONNECTIONS = 32;
 /** Default of `ha.claimMs`. */
@@ -59,11 +59,11 @@ const MAX_SLEEP_MS = 250;
 const IDLE_SLEEP_MS = 1_000;
 
 export interface RunningKeeper {
-  /** Resolves when the agent has stopped and no VM with a deadline is left, or when another keeper took the socket and no VM is registered. */
+  /** Resolves when the agent has stopped and no VM has a deadline, or when another keeper took over the socket and no VM is registered. */
   done: Promise<void>;
-  /** Asks the keeper to end. It does so as soon as no VM here has a deadline. Until then it goes on and ends VMs whose time is over. */
+  /** Asks the keeper to exit once no VM here has a deadline. Until then it keeps enforcing deadlines. */
   shutdown(): void;
-  /** For tests: ends the keeper as SIGKILL would, without disarming the guardian. */
+  /** For tests: stops the keeper as SIGKILL would, without disarming the guardian. */
   abandon(): void;
 }
 
@@ -105,7 +105,7 @@ function ownStartTicks(): string {
 function createDomainControl(log: Logger): DomainControl {
   return {
     async kill(recipe, again) {
-      // To see that the VM has not come back, a look at /proc is enough. Ask libvirt only if it has.
+      // Checking /proc is enough to see that the VM has not reappeared. Involve libvirt only if it has.
       if (again && (await isGone(recipe))) return true;
       await kill(recipe, { libvirtTimeoutMs: LIBVIRT_TIMEOUT_MS, timeoutMs: KILL_TIMEOUT_MS, log });
       return true;
@@ -309,7 +309,7 @@ class Keeper {
     if (!this.#closed) this.#step({ kind: "froze", vmId, generation, ...result });
   }
 
-  /** Not without the guardian, which would have to end it if this keeper were gone. */
+  /** Requires an armed guardian, which must stop the VM if this keeper dies. */
   #thaw({ vmId, generation, recipe, run }: KeeperEffect & { kind: "thaw" }, isGuarded: boolean): void {
     const thawed = (outcome: "runs" | "frozen" | "failed"): void => {
       if (!this.#closed) this.#step({ kind: "thawed", vmId, generation, outcome });

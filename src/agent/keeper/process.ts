@@ -1,4 +1,4 @@
-/** The keeper as a process: where its files are, how it is found and started, and how one that hangs is killed. */
+/** Manages the keeper process: its files, finding and starting it, and killing a hung one. */
 import { mkdirSync, readFileSync } from "node:fs";
 import { createConnection } from "node:net";
 import { join } from "node:path";
@@ -16,7 +16,7 @@ export interface KeeperPaths {
   /** The file that the guardian reads (guardian.ts). */
   feed: string;
   log: string;
-  /** The keeper's records of VMs that ended (agent/runs/records.ts). */
+  /** The keeper's records of stopped VMs (agent/runs/records.ts). */
   runs: string;
 }
 
@@ -75,14 +75,14 @@ export function killStaleKeeper(dataDir: string, log: Logger): void {
 /** One malloc arena and a small thread pool save megabytes. Four threads suffice even if two hang. */
 const LOW_MEMORY_ENV = { MALLOC_ARENA_MAX: "1", UV_THREADPOOL_SIZE: "4", ...NO_EXTRA_CAS };
 
-/** Has the host's service manager run a command, with this beside its usual environment; resolves once it has started. */
+/** Runs a command under the host's service manager, with extra environment variables. Resolves once it has started. */
 export type ServiceRunner = (command: readonly string[], env: Readonly<Record<string, string>>) => Promise<DetachedProcess>;
 
 export interface SpawnOptions {
   dataDir: string;
   /** Program and arguments of `roost keeper …`. */
   command: readonly [string, ...string[]];
-  /** Absent: the keeper is a process that its parent has left. */
+  /** If absent, the keeper runs as a detached process. */
   asService?: ServiceRunner;
   timeoutMs: number;
   log: Logger;

@@ -42,7 +42,7 @@ export type KeeperRequest =
   /** Ends the park: only acknowledged time counts again. The agent proposes `node.hello` only after the keeper answered ok. */
   | { op: "unpark" }
   | { op: "list" }
-  /** The agent stops. The keeper ends once no VM with a deadline is left, unless an agent calls it before. */
+  /** The agent is stopping. The keeper exits once no VM has a deadline, unless an agent calls it first. */
   | { op: "shutdown" };
 
 export type RejectReason =
@@ -52,7 +52,7 @@ export type RejectReason =
   | "unknown-seq"
   /** The acknowledgement names a newer claim set without carrying it. */
   | "claims-missing"
-  /** This generation ran out here before. It stays dead. */
+  /** This generation has already expired on this node, and cannot be revived. */
   | "dead"
   /** The deadline is past, or so near that killing would begin at once. */
   | "expired"
@@ -63,9 +63,9 @@ export type RejectReason =
   /** Another generation of the VM is still registered. */
   | "busy"
   | "not-registered"
-  /** The VM stands still until time is acknowledged again. Ask again later. */
+  /** The VM is frozen until heartbeats are acknowledged again. Retry later. */
   | "frozen"
-  /** The VM is being killed and was not seen gone yet. */
+  /** The VM is being killed and has not exited yet. */
   | "not-gone"
   | "limit"
   /** The guardian's feed could not be written, and a VM may not run without it. */
@@ -73,16 +73,16 @@ export type RejectReason =
   | "invalid";
 
 /**
- * Without acknowledged time a VM goes from `live` to `freezing` to `frozen`: its CPUs stand, and its disks are released, so that nothing of it can
- * write. With time again it goes on by `thawing`. `halted`: its CPUs stand, but its disks could not be released. All that may run or write at the
- * deadline is `dying`, and then `gone`: no process of it was found at the last look.
+ * Without acknowledged time, a VM goes from `live` through `freezing` to `frozen`: its CPUs are paused and its disks released, so it cannot
+ * write. When time is granted again, it returns through `thawing`. `halted`: its CPUs are paused, but its disks could not be released. Any VM
+ * that could run or write at the deadline becomes `dying`, and then `gone` once no process of it is found.
  */
 export type Phase = "live" | "freezing" | "halted" | "frozen" | "thawing" | "dying" | "gone";
 
-/** Why a VM is ended. `not-thawed`: it could not go on after it had been frozen. `recovered`: the cluster was, while the VM was frozen. */
+/** Why a VM is killed. `not-thawed`: it could not be resumed after a freeze. `recovered`: the cluster was recovered while it was frozen. */
 export type EndReason = "" | "deadline" | "left-out" | "frozen-too-long" | "not-thawed" | "recovered";
 
-/** A VM stood still, frozen, and went on. */
+/** A period during which a VM was frozen. */
 export interface Pause {
   /** CLOCK_BOOTTIME, ms. */
   endedMs: number;
@@ -93,7 +93,7 @@ export interface RegisteredVm extends VmGeneration {
   deadline: boolean;
   phase: Phase;
   why: EndReason;
-  /** The last one of this generation; absent: none. */
+  /** This generation's most recent pause, if any. */
   pause?: Pause;
 }
 
@@ -112,9 +112,9 @@ export interface KeeperStatus {
   /** False from the keeper's start until the agent's `settled`. */
   settled: boolean;
   guardian: string | null;
-  /** The time-out of its watchdog; absent: it uses none. */
+  /** Its watchdog timeout; absent if it uses no watchdog. */
   watchdogMs?: number;
-  /** It can freeze VMs. Absent in older versions: it ends them. */
+  /** It can freeze VMs. Absent in older versions, which kill them instead. */
   freezes?: true;
   /** Its `KEEPER_VERSION`. Absent before version 1. */
   version?: number;
@@ -165,7 +165,7 @@ export function parseRequest(value: unknown): KeeperRequest | null {
     case "shutdown":
       return { op: value["op"] };
     case "hello": {
-      // An agent of an older version says only the first.
+      // Older agents send only the first field.
       const { killLeadMs, freezeMs = 0, freezable = [] } = value;
       if (!isCount(killLeadMs) || !isCount(freezeMs) || !Array.isArray(freezable) || !freezable.every(isString)) return null;
       return { op: "hello", killLeadMs, freezeMs, freezable };
@@ -206,7 +206,7 @@ export class LineReader {
     this.#onValue = take;
   }
 
-  /** Passes on every complete line. Returns what is wrong with the stream, or null. After a fault, close the stream. */
+  /** Emits every complete line. Returns a protocol error or null. After an error, close the stream. */
   push(chunk: Buffer): string | null {
     let rest = chunk;
     for (;;) {

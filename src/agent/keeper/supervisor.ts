@@ -11,11 +11,11 @@ import { KEEPER_VERSION, type KeeperStatus } from "./protocol.ts";
 export interface KeeperSupervisorDeps {
   nodeId: string;
   keeper: Keeper;
-  /** Starts or replaces the keeper's process; resolves when it answers. */
+  /** Starts or replaces the keeper process, and resolves when it responds. */
   ensureKeeper: () => Promise<void>;
   hypervisor: Hypervisor;
   view: () => View;
-  /** Makes the agent check all VMs: the keeper is new and knows less than before, or it has ended a VM. */
+  /** Makes the agent check all VMs, because the keeper is new and has lost its registrations, or has killed a VM. */
   requestReconcile: () => void;
   clock: Clock;
   log: Logger;
@@ -23,9 +23,9 @@ export interface KeeperSupervisorDeps {
 
 export class KeeperSupervisor {
   readonly #deps: KeeperSupervisorDeps;
-  /** The keeper's last answer, and when it was asked for. */
+  /** The keeper's last status, and when it was requested. */
   #last: { status: KeeperStatus; atMs: number } | null = null;
-  /** Nonce of the keeper that was told what to do at the deadline, and what it was told. */
+  /** The nonce of the last keeper that was configured, and the configuration that it was sent. */
   #configuredNonce = "";
   #restoring: Promise<void> | null = null;
 
@@ -33,7 +33,7 @@ export class KeeperSupervisor {
     this.#deps = deps;
   }
 
-  /** Asks the keeper for its status. Also tells it what to do at the deadline, if that is new to it. */
+  /** Returns the keeper's status, and sends it the deadline configuration if that has changed. */
   async status(): Promise<KeeperStatus> {
     const { keeper, view, clock } = this.#deps;
     const atMs = clock.monotonicMs();
@@ -48,14 +48,14 @@ export class KeeperSupervisor {
     return status;
   }
 
-  /** Checks that the keeper answers. If not, starts another one, and returns null. */
+  /** Checks that the keeper responds. If not, starts a new one and returns null. */
   async check(): Promise<KeeperStatus | null> {
     if (this.#restoring === null) {
       const before = this.#last?.status;
       try {
         const status = await this.status();
-        // A new keeper knows none of the domains. And VMs that the keeper has ended must be reported.
-        // One that was frozen and goes on is in the state before or in this one.
+        // A new keeper knows none of the domains, and VMs that the keeper killed must be reported. A VM that was frozen and thawed appears in
+        // the previous status or in this one.
         const changes = [...(before?.vms ?? []), ...status.vms].some((vm) => vm.phase !== "live");
         if (status.nonce !== before?.nonce || changes) this.#deps.requestReconcile();
         // An older keeper exits once no VM needs it, and the next check starts the current one.
@@ -83,7 +83,7 @@ export class KeeperSupervisor {
     }
   }
 
-  /** Ends the VMs with a deadline once the deadline is reached: without a keeper nothing renews it. */
+  /** Kills the VMs that have a deadline once it passes, because nothing renews it without a keeper. */
   async #enforceDeadline(): Promise<void> {
     const { clock, hypervisor, log } = this.#deps;
     const { cluster, vms } = this.#deps.view();

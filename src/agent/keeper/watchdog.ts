@@ -1,6 +1,6 @@
 /**
- * A Linux watchdog device as the guardian. The device resets the host one time-out after its last pet. These count as a pet (the kernel's
- * drivers/watchdog/watchdog_dev.c): opening it, writing to it, and closing it, also by the death of the process. A close right after a `V` stops it.
+ * A Linux watchdog device as the guardian. It resets the host one timeout after its last pet. Opening it, writing to it and closing it (even
+ * by process death) all count as a pet; see the kernel's drivers/watchdog/watchdog_dev.c. A close right after writing `V` disarms it.
  */
 import { closeSync, constants, openSync, readFileSync, writeSync } from "node:fs";
 import { asRoostError } from "../../base/errors.ts";
@@ -21,7 +21,7 @@ export interface WatchdogOptions {
   log: Logger;
 }
 
-/** The device's time-out, ms; null if its driver does not say it. The keeper cannot change it, because Node has no ioctl. */
+/** The device timeout in ms, or null if its driver does not report it. The keeper cannot change it, because Node has no ioctl. */
 export function readTimeoutMs(sysDir: string): number | null {
   const timeoutMs = Number(readAttribute(sysDir, "timeout")) * 1_000;
   return timeoutMs > 0 ? timeoutMs : null;
@@ -43,7 +43,7 @@ export class Watchdog {
   /** When the device resets the host without another pet; null while this keeper cannot rely on it. */
   #resetAtMs: number | null = null;
   #stopsAtClose = false;
-  /** The last trouble that was written to the log. */
+  /** The last problem that was logged. */
   #lastLogged = "";
 
   constructor(options: WatchdogOptions) {
@@ -64,11 +64,11 @@ export class Watchdog {
     const before = this.#feed;
     this.#options.file.feed(feed);
     this.#feed = feed;
-    // At once: when the last VM has gone just in time, the device is about to act.
+    // Pet immediately: if the last VM exited just in time, the device is about to fire.
     const isPetted = this.pet();
     if (isPetted || !feed.armed || this.#resetAtMs === null) return;
     if (before.armed && this.#resetAtMs <= feed.deadlineMs) return;
-    // Only a pet arms the device, because the last one was a `V`. One that is armed keeps the earlier deadline, so that no pet follows after it.
+    // Only a pet arms the device, because the last write was `V`. An armed device keeps the earlier deadline, so no pet follows it.
     if (!before.armed) this.feed(before);
     throw new Error(`the watchdog would fire at ${this.#resetAtMs}, after the deadline ${feed.deadlineMs}`);
   }
@@ -80,7 +80,7 @@ export class Watchdog {
     if (leftMs < 0 || this.#stopsAtClose) return false;
     this.#fd ??= this.#open();
     if (this.#fd === null) return false;
-    // While no VM needs the guardian, the end of this process stops the device.
+    // While no VM needs the guardian, the exit of this process disarms the device.
     writeSync(this.#fd, this.#feed.armed ? "\0" : "V");
     // This may be the last pet that is allowed. If the device stayed open, the death of this process would be a later one.
     const isLast = leftMs < 2 * WATCHDOG_PET_MS;

@@ -17,7 +17,7 @@ const MAX_QUEUED_MESSAGES = 16;
 
 const FRAME_KIND = { word: 0, bytes: 1, bytesEnd: 2 } as const;
 
-/** What each side says, in this order. `over` and `failed` may come at any time. */
+/** The messages of each side, in order. `over` and `failed` may come at any time. */
 export type WireMessage =
   | { say: "offer"; vmId: string; generation: number; offer: string }
   | { say: "ticket"; ticket: string }
@@ -29,7 +29,7 @@ export type WireMessage =
 export class MigrationWire {
   /** The bytes between the two hypervisors. */
   readonly body: Duplex;
-  /** Given when the other side has gone, or this one was closed. */
+  /** Aborted when either side closes the connection. */
   readonly closed: AbortSignal;
   readonly #stream: Duplex;
   readonly #closed = new AbortController();
@@ -46,7 +46,7 @@ export class MigrationWire {
       write: (chunk: Uint8Array, _encoding, done) => this.#writeFrame(FRAME_KIND.bytes, chunk, done),
       final: (done) => this.#writeFrame(FRAME_KIND.bytesEnd, new Uint8Array(0), done),
     });
-    this.body.on("error", () => {}); // told to whoever reads or writes
+    this.body.on("error", () => {}); // readers and writers get the error
     const lost = (reason: string): void => {
       if (this.closed.aborted) return;
       this.#closed.abort(new RoostError({ kind: "unavailable", reason }));
@@ -84,7 +84,7 @@ export class MigrationWire {
     if (!this.closed.aborted) this.#closed.abort(new RoostError({ kind: "unavailable", reason }));
     this.#wake();
     this.body.destroy();
-    // The last message must still be sent. If the other side does not take it, the connection is cut.
+    // Flush the last message. If the peer does not read it, the connection is destroyed.
     this.#stream.end();
     setTimeout(() => this.#stream.destroy(), 1_000).unref();
   }

@@ -1,4 +1,4 @@
-/** The source's part of a live migration: connects to the target's agent, and has the driver push the guest through this connection. */
+/** The source side of a live migration: connects to the target's agent, and has the driver send the guest over that connection. */
 import http2 from "node:http2";
 import type { IncomingHttpHeaders } from "node:http2";
 import { RoostError, asRoostError } from "../../base/errors.ts";
@@ -21,7 +21,7 @@ export interface SourceDeps {
   view(): View;
   identity(): TlsIdentity;
   serialLogPath(vm: Vm): string | null;
-  /** Proposes how far it is. */
+  /** Reports progress. */
   propose(command: Command<"task.progress">): Promise<unknown>;
   log: Logger;
 }
@@ -31,12 +31,12 @@ const PING_INTERVAL_MS = 1_000;
 const PING_TIMEOUT_MS = 5_000;
 /** How long the target may take until its hypervisor has received everything. */
 const COMPLETE_TIMEOUT_MS = 75_000;
-/** Least time between two reports of the progress, because each is an entry in the cluster's log. */
+/** Minimum time between progress reports, because each one is a Raft log entry. */
 const PROGRESS_INTERVAL_MS = 5_000;
 
 /**
- * Resolves when the domain is paused here and complete on the target. The target keeps it as long as the connection is open. `over` is called when
- * the cluster's state says which node has the VM. Throws if the migration failed; then nothing on the target could run.
+ * Resolves when the domain is paused here and complete on the target, which keeps it while the connection is open. Call `over` once the
+ * cluster state says which node owns the VM. Throws if the migration failed, in which case the target has nothing that could run.
  */
 export async function sendMigration(
   deps: SourceDeps,
@@ -88,7 +88,7 @@ export async function sendMigration(
       // A file may have been replaced during the transfer.
       await checkDisks();
       const path = deps.serialLogPath(vm);
-      // The guest is paused now, so this is all that it has printed here. A log that cannot be read is no reason to keep the guest.
+      // The guest is paused, so its console output here is complete. An unreadable log is no reason to fail the migration.
       const printed = path === null ? Buffer.alloc(0) : await readBacklog(path).catch(() => Buffer.alloc(0));
       wire.send({ say: "receipt", receipt: toBase64(receipt), printed: toBase64(printed) });
       await wire.receive("complete", COMPLETE_TIMEOUT_MS);
@@ -98,7 +98,7 @@ export async function sendMigration(
       await emigration.close();
     }
   } catch (error) {
-    // If the other side has sent a reason, it is better than the error of a closed stream.
+    // An error from the peer is more useful than that of a closed stream.
     const reply = wire.closed.aborted ? await wire.receive("complete", 100).catch((thrown: unknown) => asRoostError(thrown)) : null;
     over();
     if (late.aborted && !signal.aborted)
@@ -117,7 +117,7 @@ export function throttleProgress(nowMs: () => number, tell: (progress: PushProgr
   };
 }
 
-/** This is only information for people, and the migration does not depend on it. */
+/** Progress is informational; the migration does not depend on it. */
 function reportProgress(deps: SourceDeps, vmId: string, progress: JobProgress, log: Logger): void {
   const { nodeId } = deps;
   const { tasks, tasksByObject } = deps.view();
@@ -130,7 +130,7 @@ function reportProgress(deps: SourceDeps, vmId: string, progress: JobProgress, l
   });
 }
 
-/** A guest that writes makes more to send, so the percentage may fall. */
+/** A guest that dirties memory adds to the total, so the percentage may decrease. */
 function toJobProgress({ sentBytes, leftBytes }: PushProgress, target: string): JobProgress {
   return { what: `copying memory to ${target}`, done: sentBytes, total: sentBytes + leftBytes, unit: "bytes" };
 }

@@ -15,7 +15,7 @@ import { MigrationWire } from "./protocol.ts";
 
 export interface TargetDeps {
   nodeId: string;
-  /** Reads the row linearizably, because the call may be faster than the log. */
+  /** Reads linearizably, because the call may arrive before the log entry. */
   read(): Promise<View>;
   /** Runs `run` exclusively for the VM, or returns false if it is busy. Call `register` (with the keeper) before creating anything. */
   runExclusive(
@@ -64,13 +64,13 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
         try {
           await deps.nicsUp?.(vm, vm.definition.nics, () => session.devices(ref), ended);
           wire.send({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64") });
-          // QEMU sees from the data where they end, and may close the stream first. `complete` says whether everything has arrived.
+          // QEMU detects the end of the data itself, and may close the stream first. `complete` says whether everything has arrived.
           const carried = Promise.allSettled([
             pipeline(wire.body, immigration.stream, { end: true, signal: ended }),
             pipeline(immigration.stream, wire.body, { end: false, signal: ended }),
           ]);
           const { receipt, printed = "" } = await abortable(wire.receive("receipt", timeoutMs), ended);
-          // Before the guest prints here, so that a console goes on where it was.
+          // Written before the guest prints here, so that an open console continues where it left off.
           if (spec.serialLogPath !== null) {
             const before = Buffer.concat([Buffer.from(printed, "base64"), MIGRATED_BANNER]);
             await appendFile(spec.serialLogPath, before).catch((thrown: unknown) =>
@@ -80,7 +80,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
           await immigration.complete(Buffer.from(receipt, "base64"));
           wire.send({ say: "complete" });
           log.info("VM received; waiting for the handover");
-          // The VM's row says which node has it, and this ends the wait. If the source has gone, the next look finds out.
+          // The wait ends when the VM's row says which node owns it. If the source has failed, the next pass notices.
           if (!ended.aborted) await once(ended, "abort");
           await carried;
         } finally {

@@ -1,4 +1,4 @@
-/** Keeps this node's networks as the cluster's state says, and looks again from time to time: other programs change a host's network, too. */
+/** Reconciles this node's networks with the cluster state, and resyncs periodically, because other software also changes host networking. */
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -27,9 +27,9 @@ export interface NetworksDeps {
   log: Logger;
 }
 
-/** So often the host is looked at although the state says nothing new. */
+/** How often the host is checked even if the state has not changed. */
 const RESYNC_MS = 30_000;
-/** So long after something went wrong; twice as long each time that it is still wrong. */
+/** Initial retry delay after an error. It doubles with each failure. */
 const RETRY_MS = 2_000;
 const FIRST_LOOKUP_MS = 1_000;
 
@@ -54,12 +54,12 @@ export class NetworkReconciler {
   #statuses: NetworkStatus[] = [];
   /** Networks that were set up once. Later errors are reported but do not block VMs: in a failover, a degraded VM beats none. */
   readonly #usable = new Set<string>();
-  /** Addresses of hosts by name, as they were known last. */
+  /** The last known addresses of each host name. */
   readonly #addresses = new Map<string, string[]>();
   /** When each restricted host name was last looked up, in monotonic ms. */
   readonly #lookedUpMs = new Map<string, number>();
   readonly #unresolved = new Set<string>();
-  /** What was applied last, without fault; null: nothing, or it had one. */
+  /** The last configuration that was applied without errors, or null. */
   #applied: string | null = null;
   #running: Promise<void> | null = null;
   /** What each node last reported that affects this node's networks, by node id. */
@@ -67,7 +67,7 @@ export class NetworkReconciler {
   #ownKey: string | undefined;
   #retryMs = RETRY_MS;
   #dirty = false;
-  /** The next pass compares the host, too, even if the state says nothing new. */
+  /** The next pass also checks the host, even if the state has not changed. */
   #fullResync = false;
   readonly #stopping = new AbortController();
   #notifyChange = (): void => {};
@@ -78,12 +78,12 @@ export class NetworkReconciler {
     this.#deps = deps;
   }
 
-  /** Calls back when `statuses` or `wireguardKey` says something else. */
+  /** Calls the listener when `statuses` or `wireguardKey` changes. */
   onChange(listener: () => void): void {
     this.#notifyChange = listener;
   }
 
-  /** Resolves when the networks that the local state knows are there. From then on they follow the state. */
+  /** Resolves once the networks in the local state exist. From then on, they follow the state. */
   async start(): Promise<void> {
     this.#stop = this.#deps.store.subscribe((change) => {
       if (this.#hasNewReports(change) || change.events.some(isRelevant)) void this.#reconcile();
@@ -92,7 +92,7 @@ export class NetworkReconciler {
     await this.#reconcile();
   }
 
-  /** VMs keep their networks while no agent is there. */
+  /** VMs keep their networks while the agent is stopped. */
   async stop(): Promise<void> {
     this.#stopping.abort();
     this.#stop();
@@ -100,7 +100,7 @@ export class NetworkReconciler {
     await this.#running;
   }
 
-  /** Takes all of them off the host, after `stop`. */
+  /** Removes all networks from the host. Call it after `stop`. */
   async remove(): Promise<void> {
     await this.#deps.fabric.apply({ networks: [], nics: [], underlay: { own: "", others: [] } }, true);
   }
@@ -123,7 +123,7 @@ export class NetworkReconciler {
     });
   }
 
-  /** What is wrong, each with its network's name, for people. */
+  /** Problem messages, each prefixed with its network's name. */
   problems(): string[] {
     const { networks } = this.#deps.store.view();
     return this.#statuses.flatMap(({ networkId, problem }) =>
@@ -145,14 +145,14 @@ export class NetworkReconciler {
     return isNew;
   }
 
-  /** One pass at a time; what comes meanwhile is looked at in one more. */
+  /** Runs one pass at a time. Changes during a pass trigger one more. */
   async #reconcile(): Promise<void> {
     this.#dirty = true;
     await (this.#running ??= this.#reconcileLoop());
   }
 
   async #reconcileLoop(): Promise<void> {
-    // Whoever calls in this turn of the event loop finds it running.
+    // Coalesces all requests from this turn of the event loop.
     await Promise.resolve();
     while (this.#dirty && !this.#stopping.signal.aborted) {
       this.#dirty = false;
@@ -172,10 +172,10 @@ export class NetworkReconciler {
         : `VMs are not blocked from ${formatList(names)}: the name has no IPv4 address on this node; add it to DNS or /etc/hosts`;
     const ignored = describeIgnoredForwards(store.view(), nodeId);
     const text = JSON.stringify([wanted, [...ignored], unresolved]);
-    const looksAnew = this.#fullResync || this.#applied === null;
-    if (text === this.#applied && !looksAnew) return;
+    const fullResync = this.#fullResync || this.#applied === null;
+    if (text === this.#applied && !fullResync) return;
     this.#fullResync = false;
-    const problems = await fabric.apply(wanted, looksAnew);
+    const problems = await fabric.apply(wanted, fullResync);
     this.#applied = problems.size === 0 && unknown === "" ? text : null;
     const statuses = wanted.networks.map(({ id, own, lan }): NetworkStatus => {
       const problem =
@@ -197,9 +197,9 @@ export class NetworkReconciler {
     this.#notifyChange();
   }
 
-  /** Nodes are called by name or address; a name that nobody knows leaves its node out. */
+  /** Nodes have host names or IP addresses. A node whose name does not resolve is omitted. */
   async #resolveHosts(wanted: NodeNetworks): Promise<{ wanted: NodeNetworks; unknown: string }> {
-    // As long as a node joins, it is not in the state, and nothing is asked of it.
+    // A joining node is not in the state yet, and needs no networks.
     if (wanted.networks.length === 0) return { wanted: { ...wanted, underlay: { own: "", others: [] } }, unknown: "" };
     const unknown: string[] = [];
     const ipOf = async (host: string): Promise<string[]> => {

@@ -1,4 +1,4 @@
-/** Runs a NIC's script when the NIC comes up on this node. A definition only chooses among the programs of the host's owner. */
+/** Runs a NIC's script when the NIC comes up on this node. A definition can only choose among scripts that the host's owner installed. */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, type RoostError, precondition } from "../../base/errors.ts";

@@ -1,4 +1,4 @@
-/** What networks this node shall have, as the cluster's state says. Pure. */
+/** Computes this node's desired networks from the cluster state. Pure. */
 import { parseIp } from "../../model/network/ipv4.ts";
 import { type FirewallRule, listParsedRules, parseFirewallRule, splitRules } from "../../model/network/firewall.ts";
 import { findPortConflict, type ForwardedPort } from "../../model/network/port-forward.ts";
@@ -22,12 +22,12 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
 
-/** `underlay` are the addresses of the nodes, still as their operators wrote them: names too. */
+/** `underlay` holds the nodes' addresses as configured, so it may contain host names. */
 export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed");
   const me = nodes.find(({ id }) => id === nodeId);
   const hosts = nodes.filter((node) => node.witness !== true);
-  // A witness runs no VMs, and a node that was removed is no part of the cluster any more.
+  // Witnesses and removed nodes run no VMs.
   const networks = me === undefined || me.witness === true ? [] : [...view.networks.values()].toSorted((a, b) => a.number - b.number);
   const isEncrypted = me !== undefined && networks.length > 0 && resolveSettings(view.cluster)["network.encryption"] === "wireguard";
   const leases = Map.groupBy(view.leases.values(), ({ networkId }) => networkId);
@@ -73,7 +73,7 @@ function findLocalPortConflict(view: View, nodeId: string, forward: ForwardedPor
   return findPortConflict(forward, node === undefined ? [] : [node]);
 }
 
-/** 32 bytes in base64. A key goes into a file of settings, so nothing else is believed. */
+/** 32 bytes in base64. Keys are written to a config file, so nothing else is accepted. */
 const WIREGUARD_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/;
 
 function buildTunnel(me: Node, hosts: readonly Node[]): Tunnel {
@@ -147,19 +147,19 @@ function allowsForward({ protocol, ports }: IngressRule, forward: ForwardedPort)
   );
 }
 
-/** Of all VMs that run here, or are on their way. */
+/** The NICs of all VMs that are running on or moving to this node. */
 function listGuestNics(view: View, nodeId: string, networks: readonly Network[], hosts: readonly Node[]): GuestNic[] {
   const byName = new Map(networks.map((network) => [network.name, network]));
   const vms = [...(view.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => view.vms.get(id));
   const forwardsByIp = groupForwardsByIp(view);
   const nicsOf = (vm: Vm): GuestNic[] => {
     const allow = listIngressRules(view, vm);
-    // Also those that it is about to get, so that they are never without rules.
+    // Include NICs that are about to be added, so that they are never without rules.
     const nics = new Map(listDefinitions(vm).flatMap((definition) => definition.nics.map((nic) => [nic.ip, nic])));
     return [...nics.values()].flatMap(({ network: name = "", ip, mac }) => {
       const network = byName.get(name);
       if (network === undefined || ip === undefined) return [];
-      // What is forwarded comes from a node, which has judged the real sender already.
+      // Forwarded traffic comes from a node, which has already checked the original sender.
       const forwarded = (forwardsByIp.get(ip) ?? [])
         .filter((forward) => allow?.some((rule) => allowsForward(rule, forward)) === true)
         .map(({ protocol, vmPort }): IngressRule => ({
@@ -173,12 +173,12 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
   return vms.flatMap((vm) => (vm === undefined ? [] : nicsOf(vm)));
 }
 
-/** Null: the VM is behind no firewall. */
+/** Null if no firewall applies to the VM. */
 function listIngressRules(view: View, { definition }: Vm): IngressRule[] | null {
   return listParsedRules(view, definition)?.map((allowed) => toIngressRule(view, allowed, getVdcName(definition))) ?? null;
 }
 
-/** Labels stand for the addresses that VMs with them have now. Those of other tenants do not count, because a tenant chooses his labels himself. */
+/** Resolves labels to the current addresses of matching VMs. Other tenants' VMs do not count, because tenants choose their own labels. */
 function toIngressRule(view: View, { protocol, ports, from }: FirewallRule, vdc: string): IngressRule {
   if (from === null) return { protocol, ports, from };
   if ("block" in from) return { protocol, ports, from: [from.block] };

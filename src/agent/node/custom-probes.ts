@@ -12,7 +12,7 @@ import { checkTrustedFile, runProgram } from "../../base/process/run.ts";
 export interface ProbeResults {
   /** Sorted by key. */
   values: Record<string, string>;
-  /** For people, each with the file's name: `gpu: line 3 is not KEY=VALUE`. */
+  /** Messages that start with the file name: `gpu: line 3 is not KEY=VALUE`. */
   problems: string[];
 }
 

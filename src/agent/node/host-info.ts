@@ -1,4 +1,4 @@
-/** What this node is: the part of NodeInfo that needs no hypervisor. */
+/** The part of NodeInfo that does not need a hypervisor. */
 import { readdir, stat } from "node:fs/promises";
 import { cpus, machine, totalmem } from "node:os";
 import { join } from "node:path";

@@ -9,9 +9,9 @@ import type { Keeper } from "../keeper/client.ts";
 
 export interface InspectDeps {
   nodeId: string;
-  /** null: a witness, which has none. */
+  /** Null on a witness. */
   driver: Driver | null;
-  /** Why the hypervisor is known not to answer, so that it need not be asked. Null or absent: it is asked. */
+  /** Set if the hypervisor is known to be unresponsive, in which case it is not queried. */
   silence?: string | null;
   keeper: Pick<Keeper, "list">;
   pools: () => Promise<readonly StoragePool[]>;

@@ -3,14 +3,14 @@ import { readFile } from "node:fs/promises";
 import { cpus } from "node:os";
 
 export interface Load {
-  /** Memory that could be given to something new (MemAvailable, proc(5)). */
+  /** MemAvailable in proc(5). */
   freeMemoryMib: number;
   /** Mean over all CPUs since the last sample, 0 to 100. */
   cpuUsedPercent: number;
 }
 
 const CPU_STEP = 10;
-/** A step of memory is this part of the total. */
+/** Memory is reported in this many steps. */
 const MEMORY_STEPS = 16;
 
 interface CpuTimes {

@@ -36,7 +36,7 @@ export class NodeReporter {
     this.#deps = deps;
   }
 
-  /** The cluster does not expect this run of the node yet, and does not know what is left here from before. */
+  /** True until the cluster knows about this run of the agent and what earlier runs left behind. */
   get isDue(): boolean {
     return this.#due;
   }
@@ -53,12 +53,12 @@ export class NodeReporter {
   /** Sends the hello once all local VMs are registered and nothing stale remains. Returns false if the keeper is not ready for it. */
   async sendHello(node: Node): Promise<boolean> {
     const { keeper, propose, nodeInfo, log } = this.#deps;
-    // The node must give up a park before the cluster forgets it (docs/explanation/never-twice.md, rule 9). A node that was left out gets no time before it is
-    // accounted for. It reports the time that its keeper still has.
+    // The node must give up a park before the cluster forgets it (docs/explanation/never-twice.md, rule 9). An excluded node gets no time
+    // until it is accounted for, so it reports the time that its keeper has left.
     const reply = await keeper.unpark();
     if (!reply.ok && node.leftOut === undefined) return false;
     const info = await nodeInfo();
-    // The node cannot know how much time others than the present leader have granted.
+    // The node cannot know how much time earlier leaders granted.
     const held = node.leftOut === undefined ? {} : { heldMs: remainingHoldMs(await keeper.list()) };
     const who = { ...this.#options, afterRun: node.run ?? null };
     await propose({ type: "node.hello", ...who, info, parkRevision: node.parkRevision, ...held });
@@ -71,7 +71,7 @@ export class NodeReporter {
   /** Reports the node's information, if it changed. */
   async report(): Promise<void> {
     const report = this.#reporting.then(() => this.#report());
-    this.#reporting = report.catch(() => {}); // told to the caller
+    this.#reporting = report.catch(() => {}); // the caller gets the error
     await report;
   }
 
@@ -93,8 +93,8 @@ export class NodeReporter {
   }
 
   /**
-   * Commits a parked claim: the VMs go on if an agent is back within the duration. The node counts from a heartbeat that was made before the
-   * park was proposed. The leader counts from when it applied the park, so its time is never shorter.
+   * Commits a parked claim: the VMs keep running if an agent returns within the duration. The node counts from a heartbeat that predates the
+   * proposal, and the leader from when it applied the park, so the leader's time is never shorter.
    */
   async park(durationMs: number): Promise<void> {
     const { keeper, propose } = this.#deps;

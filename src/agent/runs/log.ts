@@ -12,14 +12,14 @@ import { parseRecord, type RunRecord } from "./records.ts";
 export interface RunLogOptions {
   path: string;
   log: Logger;
-  /** Size of each half. 4 MiB are about 20,000 runs. */
+  /** Size of each of the two files. 4 MiB holds about 20,000 runs. */
   maxBytes?: number;
   /** The runs that have not ended. A new file begins with them. */
   carryOver?: () => RunRecord[];
 }
 
 const MAX_BYTES = 4 * 2 ** 20;
-/** Most lines that wait for a disk that does not answer. Later lines are dropped and counted. */
+/** Maximum number of lines queued for a stuck disk. Further lines are dropped and counted. */
 const MAX_QUEUED = 10_000;
 const SYNC_TIMEOUT_MS = 1_000;
 
@@ -35,12 +35,12 @@ export class RunLog {
     this.#options = options;
   }
 
-  /** Written some time soon. */
+  /** Queues the record without waiting for the disk. */
   record(record: RunRecord): void {
     this.#add(record, () => {});
   }
 
-  /** Resolves when the record is on the disk, or the disk is too slow for this. */
+  /** Resolves when the record is durable, or after a timeout. */
   async sync(record: RunRecord): Promise<void> {
     const written = new Promise<void>((resolve) => this.#add(record, resolve));
     await withTimeout(written, SYNC_TIMEOUT_MS, "writing a run record").catch((thrown: unknown) =>
@@ -100,7 +100,7 @@ export class RunLog {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
       this.#file = await open(path, "a", 0o600);
       this.#bytes = (await this.#file.stat()).size;
-      // Ends a line that a crash has cut off.
+      // Terminates a line that a crash truncated.
       if (this.#bytes > 0) await this.#file.appendFile("\n");
     }
     if (this.#bytes > maxBytes) {
@@ -118,7 +118,7 @@ export class RunLog {
   }
 }
 
-/** Lines of a file and of the older half before it. */
+/** Reads a file and its rotated predecessor. */
 export async function readRecords(path: string): Promise<RunRecord[]> {
   const records: RunRecord[] = [];
   for (const file of [`${path}.1`, path]) {

@@ -29,7 +29,7 @@ export class RunRecorder {
   readonly #log: RunLog;
   /** By `VM generation`. */
   readonly #open = new Map<string, OpenRun>();
-  /** When runs ended, bootMs. Kept as long as a list that was made before may still arrive. */
+  /** When runs ended, in bootMs. Retained while an older domain list may still arrive. */
   readonly #endedAt = new Map<string, number>();
   /** VMs that were sent to another node. They are paused here, whatever a list says, until they are resumed. */
   readonly #migratedOut = new Set<string>();
@@ -41,7 +41,7 @@ export class RunRecorder {
     this.#log = new RunLog({ path: options.path, log: options.log, carryOver: () => [...this.#open.values()].map(({ begin }) => begin) });
   }
 
-  /** Reads what was running when the agent before this one ended, in the same boot. */
+  /** Loads the runs that were open when the previous agent exited, within the same boot. */
   static async open(options: RunRecorderOptions): Promise<RunRecorder> {
     const recorder = new RunRecorder(options);
     const now = recorder.now();
@@ -61,7 +61,7 @@ export class RunRecorder {
     return { bootId: clock.bootId, bootMs: clock.nowMs(), wallMs: wallMs() };
   }
 
-  /** All that is on record here. */
+  /** All runs recorded on this node. */
   async runs(): Promise<NodeRuns> {
     const sightings = new Map([...this.#open].flatMap(([key, { seenMs }]) => (seenMs === null ? [] : [[key, seenMs]])));
     return buildRuns([await this.#log.read(), await readRecords(this.#options.keeperPath)], this.now(), sightings);
@@ -126,7 +126,7 @@ export class RunRecorder {
     this.#migratedOut.delete(runKey(ref));
     const known = this.#open.get(runKey(ref));
     if (known !== undefined && known.pausedMs === null) return;
-    // Also if the VM only continues after a pause. Otherwise it would count as paused since then.
+    // Also when the VM merely resumes, or it would still count as paused.
     const arrived = this.#migratedIn.delete(runKey(ref)) ? ({ arrived: true } as const) : {};
     const record: RunRecord = { op: "begin", vmId: ref.vmId, generation: ref.generation, ...arrived, ...this.now() };
     this.#trackRun(ref, record).pausedMs = null;
@@ -136,7 +136,7 @@ export class RunRecorder {
   #onEvent(event: DomainEvent): void {
     if (event.kind === "resumed") {
       this.#migratedOut.delete(runKey(event));
-      // This agent did not start it: it migrated to here, or somebody resumed it by hand.
+      // This agent did not start it: it migrated here, or someone resumed it manually.
       if (!this.#open.has(runKey(event))) this.#trackRun(event, this.#write("begin", event));
       this.#markSeen(event);
     } else if (event.kind === "gone") this.#onEnd(event, event.detail === "" ? END_REASONS[event.cause] : event.detail);
@@ -148,14 +148,14 @@ export class RunRecorder {
     for (const domain of domains) {
       if (domain.clusterId !== this.#options.clusterId || domain.state === "defined" || domain.state === "gone") continue;
       there.add(runKey(domain));
-      // A list shows some moment after it was asked for. If the VM has ended since, that is newer.
+      // A list reflects some moment after it was requested. If the VM has stopped since then, that information is newer.
       const runs = domain.state !== "paused" && domain.state !== "unseen";
       if (runs && !this.#migratedOut.has(runKey(domain)) && (this.#endedAt.get(runKey(domain)) ?? -1) < requestedMs)
         this.#markSeen(domain, requestedMs);
     }
     for (const key of this.#migratedOut) if (!there.has(key)) this.#migratedOut.delete(key);
     for (const [key, atMs] of this.#endedAt) if (requestedMs - atMs > LIST_TIMEOUT_MS) this.#endedAt.delete(key);
-    // A VM that started while the list was made may be missing in it.
+    // A VM that started during the listing may be missing from it.
     for (const [key, run] of this.#open)
       if (!there.has(key) && Math.max(run.begin.bootMs, run.seenMs ?? 0) < requestedMs) this.#onEnd(run, "disappeared");
   }

@@ -43,9 +43,8 @@ export function parseRecord(line: string): RunRecord | null {
 }
 
 /**
- * Returns the ids of the VMs because of which the guardian reset the host in the boot before this one: the keeper could not end them, and never saw
- * them gone.
- * @param agent the agent's records, at least one of each boot
+ * Returns the IDs of the VMs that caused the guardian to reset the host in the previous boot: those that the keeper failed to kill.
+ * @param agent the agent's records, at least one per boot
  */
 export function listResetCauses(agent: readonly RunRecord[], keeper: readonly RunRecord[], bootId: string): string[] {
   const before = agent.findLast((record) => record.bootId !== bootId)?.bootId;
@@ -129,7 +128,7 @@ function applyRecord(building: Map<string, PartialRun>, record: RunRecord & { op
     building.set(key, one);
   }
   if (record.op === "begin") {
-    // The VM was taken back after it had been sent to another node, so its earlier end does not count.
+    // The migration was rolled back, so the VM's earlier end does not count.
     one.paused = null;
     one.ends = [];
   } else if (record.op === "runs") {

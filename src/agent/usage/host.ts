@@ -1,4 +1,4 @@
-/** What this host has used so far, as its kernel counts it (proc(5)). */
+/** This host's cumulative usage counters from the kernel (proc(5)). */
 import { readFile, readlink } from "node:fs/promises";
 import { cpus } from "node:os";
 import type { Counters } from "../../model/health/usage.ts";

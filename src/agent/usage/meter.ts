@@ -9,9 +9,9 @@ import type { UsageHistoryFile } from "./history-file.ts";
 import type { HostCounters } from "./host.ts";
 
 const STATS_TIMEOUT_MS = 4_000;
-/** A domain can be busy when it is asked. Its last values count for so many measurements. */
+/** A domain may be too busy to report. Its last values remain valid for this many intervals. */
 const STALE_INTERVALS = 2.4;
-/** VMs that do not run here any more and whose past is kept nevertheless. 14 KB each. */
+/** How many VMs that have left this node keep their history here. Each takes 14 KB. */
 const MAX_INACTIVE_SERIES = 1_000;
 /** The node's own series is saved under this key, and those of VMs under their ids. */
 const NODE_KEY = "node";
@@ -24,7 +24,7 @@ export interface UsageMeterDeps {
   /** null: a witness, which has no VMs. */
   driver: Pick<Driver, "login"> | null;
   readHost: () => Promise<HostCounters>;
-  /** How often to measure. Asked each time. */
+  /** The sampling interval, read before each sample. */
   intervalMs: () => number;
   clock: Clock;
   log: Logger;
@@ -97,7 +97,7 @@ export class UsageMeter implements UsageSource {
     return series?.since(fromMs, this.#deps.clock.wallMs()) ?? [];
   }
 
-  /** Does nothing while the last one is under way. */
+  /** Does nothing while the previous measurement is in progress. */
   async measure(): Promise<void> {
     if (this.#measuring) return;
     this.#measuring = true;
@@ -121,7 +121,7 @@ export class UsageMeter implements UsageSource {
       stats = await readStats(driver, clock);
       this.#isFailing = false;
     } catch (thrown) {
-      // What was true then is not now.
+      // The previous samples are stale.
       this.#vms = new Map();
       if (!this.#isFailing) log.debug("failed to read VM usage from the hypervisor", { reason: asRoostError(thrown).message });
       this.#isFailing = true;
@@ -158,7 +158,7 @@ export class UsageMeter implements UsageSource {
 async function readStats(driver: Pick<Driver, "login">, clock: Clock): Promise<DomainStats[]> {
   const coming = driver.login();
   const session = await withTimeout(coming, STATS_TIMEOUT_MS, "connecting to the hypervisor", clock).catch((thrown: unknown) => {
-    // A session that comes later must not stay open.
+    // Close a session that opens after the timeout.
     coming.then((late) => late.logout()).catch(() => {});
     throw thrown;
   });

@@ -7,7 +7,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 
-// Where the CPUs of a VM may run on its node.
+// CPU placement within a node.
 
 type ClaimsView = Pick<View, "vms" | "nodes" | "claimsByNode">;
 
@@ -50,7 +50,7 @@ interface CpuAffinity {
 
 export class CpuConfiner {
   readonly #deps: CpuConfinerDeps;
-  /** The CPUs that the hypervisor was told for each VM, by `VM generation`. */
+  /** The CPU set last applied to each VM, by `VM generation`. */
   readonly #applied = new Map<string, string>();
   /** False until a pinned VM was seen here. Until then no VM has been confined, so the hypervisor need not be asked. */
   #needed = false;
@@ -61,7 +61,7 @@ export class CpuConfiner {
     this.#deps = deps;
   }
 
-  /** Notes where the VMs are now. Changes are made in the background, and tried again at the next call. */
+  /** Applies the current placement in the background. Failures are retried on the next call. */
   update(view: View): void {
     if (this.#busy) {
       this.#dirty = view;
@@ -105,7 +105,7 @@ export class CpuConfiner {
         }
       });
     } catch (error) {
-      // The VM may have ended meanwhile. The next look finds what is left to do.
+      // The VM may have stopped in the meantime. The next pass handles whatever is left.
       this.#deps.log.warn("failed to move a VM off CPUs that are dedicated to other VMs", { reason: asRoostError(error).message });
     }
   }

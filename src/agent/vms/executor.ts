@@ -14,12 +14,12 @@ import type { Action, DispatchedJob, Plan } from "./plan.ts";
 
 export interface ExecutorDeps extends OperationDeps {
   log: Logger;
-  /** Called when a plan has ended: the VM must be looked at again. */
+  /** Called when a plan finishes, so that the VM is reconciled again. */
   onPlanDone(vmId: string): void;
 }
 
 export interface ExecutorOptions {
-  /** Plans carried out at once. */
+  /** Maximum number of concurrent plans. */
   parallel: number;
 }
 
@@ -28,7 +28,7 @@ const PROGRESS_INTERVAL_MS = 1_000;
 
 interface ActivePlan {
   plan: Plan;
-  /** Runs instead of the plan's actions, for work that a call of another agent began. */
+  /** Runs instead of the plan's actions, for work that another agent initiated. */
   run: ((tools: PlanContext) => Promise<void>) | null;
   abort: AbortController;
   /** The plan that replaces this one, and starts when this one has ended. */
@@ -38,7 +38,7 @@ interface ActivePlan {
 interface PlanContext {
   session: Session;
   signal: AbortSignal;
-  /** With the keeper. */
+  /** Registers the VM with the keeper. */
   register: () => Promise<void>;
 }
 
@@ -46,7 +46,7 @@ export class Executor {
   readonly #deps: ExecutorDeps;
   readonly #options: ExecutorOptions;
   readonly #active = new Map<string, ActivePlan>();
-  /** Plans that wait for a free place. There is at most one for each VM. */
+  /** Plans waiting for a free slot, at most one per VM. */
   readonly #queue = new Map<string, Plan>();
   #stopped = false;
   #idle: (() => void)[] = [];
@@ -56,20 +56,20 @@ export class Executor {
     this.#deps = deps;
   }
 
-  /** By VM: the plan that runs or waits. */
+  /** The running or queued plan of each VM. */
   get busy(): ReadonlyMap<string, Plan> {
     const plans = new Map(this.#queue);
     for (const [vmId, work] of this.#active) plans.set(vmId, work.next ?? work.plan);
     return plans;
   }
 
-  /** Takes a plan. The same plan for a VM that is already at work changes nothing. */
+  /** Submits a plan. Resubmitting the plan that a VM is already running has no effect. */
   submit(plan: Plan): void {
     if (this.#stopped) return;
     const work = this.#active.get(plan.vmId);
     if (work !== undefined) {
       if (work.plan.goal === plan.goal && work.plan.generation === plan.generation) return;
-      // Other plans are ignored. The VM is looked at again when the present plan ends.
+      // Other plans are ignored. The VM is reconciled again when the current plan finishes.
       if (plan.goal !== "end" && plan.goal !== "leftover" && plan.goal !== "cancel") return;
       work.next = plan;
       work.abort.abort(new RoostError({ kind: "conflict", reason: `superseded by ${plan.goal}` }));
@@ -88,20 +88,20 @@ export class Executor {
     return true;
   }
 
-  /** Ends work that is no longer wanted. The next look decides what follows. */
+  /** Aborts work that is no longer wanted. The next pass decides what follows. */
   interrupt(unwanted: (plan: Plan) => boolean): void {
     for (const work of this.#active.values()) {
       if (unwanted(work.plan)) work.abort.abort(new RoostError({ kind: "conflict", reason: `${work.plan.goal} is no longer needed` }));
     }
   }
 
-  /** The reason for the plan no longer exists. The next look finds what is left. */
+  /** Aborts a plan that has become obsolete. The next pass handles whatever is left. */
   drop(vmId: string, reason: string): void {
     if (this.#queue.delete(vmId)) this.#deps.onPlanDone(vmId);
     this.#active.get(vmId)?.abort.abort(new ClaimLostError({ kind: "conflict", reason }));
   }
 
-  /** Takes no more plans, aborts the present ones and waits for them. The VMs stay as they are. */
+  /** Stops accepting plans, aborts the current ones and waits for them. The VMs are left as they are. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#queue.clear();
@@ -143,7 +143,7 @@ export class Executor {
       if (plan.goal === "end") cache.delete(plan.vmId);
     } catch (error) {
       const reason = asRoostError(error).message;
-      // Each migration ends in this way on its source.
+      // This is how every migration ends on its source.
       if (work.abort.signal.aborted) log.info("plan aborted", { reason });
       else log.warn("plan failed", { reason });
       if (plan.job !== null && !work.abort.signal.aborted) {
@@ -170,13 +170,13 @@ export class Executor {
     for (const action of plan.actions) {
       try {
         work.abort.signal.throwIfAborted();
-        // The keeper now forgets why the VM ended. If the report fails, the next look makes it again from this memory.
+        // The keeper is about to forget why the VM stopped. If the report fails, the next pass resends it from the cache.
         if (action.op === "unregister" && last?.op === "report" && last.observed.kind === "gone")
           this.#deps.cache.entry(plan).gone = last.observed;
         await operations.run(action);
       } catch (error) {
         if (action.op === "push") return await this.#onMigrationFailed(work, operations, error, log);
-        // Another plan replaces this one, or the agent stops. The next plan, or the next agent, continues from what it finds.
+        // Another plan supersedes this one, or the agent is stopping. The next plan or agent continues from the actual state.
         if (work.abort.signal.aborted && !(error instanceof ClaimLostError)) throw error;
         log.warn("operation failed", { op: action.op, reason: asRoostError(error).message });
         await this.#onFailure(plan, action, operations, error);
@@ -192,11 +192,11 @@ export class Executor {
     if (!work.abort.signal.aborted) await operations.run({ op: "report", observed: { kind: "not-migrated", detail: message } });
   }
 
-  /** Decides what a failure means. Throws it again if the VM shall be planned again from what is found then. */
+  /** Handles a failed action. Rethrows if the VM should be planned again from its actual state. */
   async #onFailure(plan: Plan, action: Action, operations: Operations, error: unknown): Promise<void> {
     const { job, goal } = plan;
     if (goal !== "job" && goal !== "adopt") throw error;
-    // A VM that may not run here any more is ended at once, without waiting for the next look.
+    // A VM that may no longer run here is destroyed immediately, without waiting for the next pass.
     if (error instanceof ClaimLostError && job?.name === "power-on") await this.#tearDown(operations);
     if (error instanceof KeeperRejectedError && isFatal(error, action, goal)) {
       const cause = error.reply.reason === "limit" ? "failed" : "fenced";
@@ -210,11 +210,11 @@ export class Executor {
     await operations.run({ op: "answer", error: failure });
   }
 
-  /** Nothing of the VM may stay here, and the cluster is told. */
+  /** Removes everything of the VM from this node, and reports that to the cluster. */
   async #cleanUpAndReport(plan: Plan, operations: Operations, observed: VmObservation & { kind: "gone" }): Promise<void> {
     const { cache } = this.#deps;
     await this.#tearDown(operations);
-    // Kept until the cluster has the report. If this one fails, the next look makes it again.
+    // Cached until the cluster has the report, so that the next pass can resend it.
     cache.entry(plan).gone = observed;
     await operations.run({ op: "report", observed }, true);
     cache.delete(plan.vmId);
@@ -226,7 +226,7 @@ export class Executor {
     await operations.run({ op: "unregister" }, true);
   }
 
-  /** Reports the progress of a job while it takes long. Returns a function that stops this. */
+  /** Reports the progress of a long job. Returns a function that stops this. */
   #startProgressReports(plan: Plan, job: DispatchedJob, log: Logger): () => void {
     const { clock } = this.#deps;
     let stopped = false;
@@ -241,7 +241,7 @@ export class Executor {
     };
   }
 
-  /** This is only information, so a failed report does no harm. */
+  /** Progress is informational, so a failed report is harmless. */
   async #reportProgress(plan: Plan, job: DispatchedJob, log: Logger): Promise<void> {
     const { cache, reporter } = this.#deps;
     const record = cache.trackJob(plan, job);
@@ -258,15 +258,15 @@ export class Executor {
   }
 }
 
-/** True if the keeper will not accept the VM, now or later: the time of this generation is over, or the keeper has no room. */
+/** True if the keeper will never accept the VM: this generation has expired, or the keeper is at its limit. */
 function isFatal({ reply }: KeeperRejectedError, action: Action, goal: Plan["goal"]): boolean {
   if (action.op === "confirm" || goal === "adopt") return true;
   return action.op === "register" && (reply.reason === "dead" || reply.reason === "limit");
 }
 
-/** True if the same operation may succeed in a moment, because the cluster, the keeper or the hypervisor's daemon did not answer. */
+/** True if a retry may succeed, because the cluster, the keeper or the hypervisor daemon did not respond. */
 function isTransient(action: Action, error: unknown, acted: boolean): boolean {
-  // It is not known whether the guest runs. The next look finds out. An undo now could delete what the guest has written.
+  // The guest may be running; the next pass finds out. A rollback now could delete data that it has written.
   if (action.op === "resume" && error instanceof JobTimeoutError) return true;
   if (error instanceof JobTimeoutError || acted) return false;
   switch (action.op) {

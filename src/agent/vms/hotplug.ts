@@ -5,15 +5,15 @@ import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
 
 export interface DeviceChanges {
-  /** Targets of disks, and of drives whose medium is taken out. */
+  /** Targets of disks to remove, and of drives to eject. */
   removedDisks: string[];
   /** MAC addresses. */
   removedNics: string[];
   grownDisks: { target: string; sizeBytes: number }[];
-  /** Also media for a drive that the VM has. */
+  /** Includes media for existing drives. */
   addedDisks: DiskDefinition[];
   addedNics: NicAttachment[];
-  /** Targets of disks that are used in another way from the next start on. */
+  /** Targets of disks whose change takes effect at the next start. */
   left: string[];
 }
 

@@ -1,4 +1,4 @@
-/** The single operations of a plan, each with a time limit. They do not know the reason for the plan. */
+/** The individual operations of a plan, each with a timeout. They are independent of the plan's goal. */
 import { asRoostError, type ErrorInfo, isRetryable, RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Attachments, DiskAttachment, DomainRef, DomainSpec, Driver, NicAttachment, Session } from "../../hypervisor/driver.ts";
@@ -22,20 +22,20 @@ import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
 
-/** Prepares and deletes a VM's disks, with the help of the pools. All methods can be repeated. */
+/** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
 export interface VmVolumes {
   prepare(vm: Vm, call: VolumeCall & { only?: string }): Promise<Attachments>;
-  /** Deletes what was made under the VM's present generation. */
+  /** Deletes what the VM's current generation created. */
   rollbackPrepare(vm: Vm, call: VolumeCall): Promise<void>;
-  /** Deletes clones and swap, and never a disk that was not made for the VM. */
+  /** Deletes clones and swap, but never a disk that was not created for the VM. */
   clean(vm: Vm, call: VolumeCall): Promise<void>;
   /** Releases what `prepare` or `prepareIncoming` has set up on this node for the generation. Never throws. */
   detach(ref: DomainRef): Promise<void>;
-  /** Resolves when none of this node's writes to these files is under way any more. */
+  /** Resolves once this node has no writes in flight to these files. */
   waitForWrites(paths: readonly string[]): Promise<void>;
-  /** True if the VM's pools are available, and have room for what its guest writes. */
+  /** True if the VM's pools are available and have free space for its writes. */
   poolsHealthy(vm: Vm): Promise<boolean>;
-  /** Returns the disks of a VM that arrives by live migration. They are open on another node, and a missing one is never made. */
+  /** Returns the disks of an incoming live migration. They are open on another node, and a missing one is never created. */
   prepareIncoming(vm: Vm, signal: AbortSignal): Promise<Attachments>;
 }
 
@@ -73,10 +73,9 @@ const NOT_WHILE_RUNNING: ErrorInfo = { kind: "precondition", reason: "this canno
 /** Time limit for operations that belong to no job, or that must finish in any case. */
 export const SHORT_TIMEOUT_MS = 15_000;
 
-/** How long the hypervisor's daemon may take to end a domain. After that its process is killed without the daemon. */
+/** How long the hypervisor daemon may take to destroy a domain before its process is killed directly. */
 const DESTROY_TIMEOUT_MS = 5_000;
 
-/** A refusal of the keeper. */
 export class KeeperRejectedError extends RoostError {
   readonly reply: KeeperReply & { ok: false };
   constructor(reply: KeeperReply & { ok: false }) {
@@ -88,7 +87,7 @@ export class KeeperRejectedError extends RoostError {
 /** This node no longer has the claim for which the plan was made. */
 export class ClaimLostError extends RoostError {}
 
-/** The job's time is over. The message says which operation took so long. */
+/** The job timed out. The message names the operation that was running. */
 export class JobTimeoutError extends RoostError {}
 
 /** The limit in ms, or the rest of the job's time if that is less. */
@@ -99,14 +98,14 @@ export class Operations {
   readonly #plan: Plan;
   readonly #deps: OperationDeps;
   readonly #signal: AbortSignal;
-  /** Also a session that is still being opened. If the plan is replaced meanwhile, the session must still be closed. */
+  /** Includes a session that is still opening, which must be closed even if the plan is superseded first. */
   #session: Promise<Session> | null = null;
-  /** Stays open until the plan has ended. By its end the other side learns that nothing more will come. */
+  /** Stays open until the plan finishes. Closing it tells the peer that nothing more will come. */
   #migration: { over(): void } | null = null;
   #attachments: Attachments | null = null;
-  /** Disks for a VM that runs. */
+  /** Disks to hot plug. */
   #newDisks: DiskAttachment[] = [];
-  /** Targets and MAC addresses of devices that the VM gets or loses only when it starts again. */
+  /** Targets and MAC addresses of devices whose change has to wait for a restart. */
   readonly #skippedDevices = new Set<string>();
 
   constructor(plan: Plan, deps: OperationDeps, signal: AbortSignal) {
@@ -159,7 +158,7 @@ export class Operations {
         const vm = this.#deps.view().vms.get(ref.vmId);
         const deadline = this.#requireClaim().deadline || (vm !== undefined && hasDeadline(this.#deps.view(), vm, this.#deps.nodeId));
         const node = this.#deps.view().nodes.get(this.#deps.nodeId);
-        // At least 1. A keeper that does not know a claim set yet (revision 0) believes the agent until it gets the first one.
+        // At least 1. A keeper without a claim set (revision 0) trusts the agent until it receives one.
         const revision = Math.max(1, node?.claimRevision ?? 0);
         const recipe = { ...killRecipe(ref), disks: this.#sharedDisks() };
         await this.#callKeeper(keeper.register({ ...ref, revision, deadline, recipe }));
@@ -279,7 +278,7 @@ export class Operations {
     if (pending.length > 0) await this.#recordUnplugs(filterAttached(pending, await session.devices(ref)));
     for (const disk of grownDisks) await change(disk.target, STEPS.diskGrown, () => session.grow(ref, disk));
     for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }));
-    // One with the same address may still be there.
+    // Skip a NIC if one with the same MAC address could not be removed.
     for (const nic of addedNics.filter(({ mac }) => !this.#skippedDevices.has(mac)))
       await change(nic.mac, STEPS.plugged, () => this.#plugNic(session, nic));
   }
@@ -290,7 +289,7 @@ export class Operations {
     await reporter.pendingUnplugs(this.ref.vmId, this.ref.generation, devices);
   }
 
-  /** A NIC whose script fails is taken out again. */
+  /** A NIC whose script fails is unplugged again. */
   async #plugNic(session: Session, nic: NicAttachment): Promise<void> {
     const requested = this.#requireVm().plugging?.nics.filter(({ mac }) => mac === nic.mac) ?? [];
     await session.plug(this.ref, { nic });
@@ -311,7 +310,7 @@ export class Operations {
     return diffDevices(this.#requireVm(), await session.devices(this.ref), (nic) => toNicAttachment(view(), nodeId, nic));
   }
 
-  /** A device that cannot be changed now keeps no others from it. */
+  /** A device that cannot be changed now does not block the others. */
   async #tryOrSkip(name: string, work: () => Promise<void>): Promise<void> {
     try {
       await work();
@@ -323,7 +322,7 @@ export class Operations {
     }
   }
 
-  /** Ends the domain through the daemon, but does not wait for a daemon that does not answer in time. Returns true if there was a domain. */
+  /** Destroys the domain through the daemon, or directly if the daemon is too slow. Returns true if there was a domain. */
   async #destroy(limit: Timeout, signal: AbortSignal | null): Promise<boolean> {
     const { ref } = this;
     const end = async (session: Session): Promise<boolean> => {
@@ -357,7 +356,7 @@ export class Operations {
     try {
       return await opening;
     } catch (error) {
-      // The next operation tries anew.
+      // The next operation retries.
       if (this.#session === opening) this.#session = null;
       throw error;
     }
@@ -380,7 +379,7 @@ export class Operations {
     if (!reply.ok) throw new KeeperRejectedError(reply);
   }
 
-  /** What this node has of the VM in this generation: a claim, or an incoming one. */
+  /** This node's claim or incoming claim for this generation of the VM. */
   #requireClaim(): Claim {
     const { vmId, generation } = this.ref;
     const vm = this.#deps.view().vms.get(vmId);
@@ -405,7 +404,7 @@ export class Operations {
     return buildDomainSpec(vm, this.ref, this.#attachments, this.#deps);
   }
 
-  /** Waits until the limit, or until the signal is given. The work itself may go on; the next look finds its result. */
+  /** Waits until the timeout or the signal. The work itself may continue; the next pass picks up its result. */
   async #withTimeout<T>(what: string, limit: Timeout, signal: AbortSignal | null, run: () => Promise<T>): Promise<T> {
     const { clock, cache } = this.#deps;
     const { job } = this.#plan;
@@ -433,7 +432,7 @@ export class Operations {
   }
 }
 
-/** What the driver is told of a VM. */
+/** Builds the domain specification for the driver. */
 export function buildDomainSpec(
   vm: Vm,
   { vmId, generation }: DomainRef,
@@ -459,7 +458,7 @@ export function buildDomainSpec(
     ...(vm.definition.os === undefined ? {} : { os: vm.definition.os }),
     ...(vm.definition.watchdog === true ? { watchdog: true as const } : {}),
     memoryMib,
-    // Whoever gives a kernel has its output on the serial console. All others must see what the firmware and an installer show.
+    // A direct kernel boot prints to the serial console. Every other VM needs a display for its firmware and installer.
     ...(vm.definition.boot === null ? { screen: true as const } : {}),
     ...attachments,
     nics: nics.map((nic) => toNicAttachment(view(), nodeId, nic)),
@@ -468,7 +467,7 @@ export function buildDomainSpec(
   };
 }
 
-/** As the node has its network. */
+/** Resolves the NIC's network to this node's bridge. */
 function toNicAttachment(view: View, nodeId: string, { network: name, ip, mac, bridge, model }: NicDefinition): NicAttachment {
   const network = name === undefined ? null : findNetworkByName(view, name);
   if (network === null || ip === undefined) return { mac, bridge, model };

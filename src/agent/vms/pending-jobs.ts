@@ -1,4 +1,4 @@
-/** The jobs that wait for this node's answer, in the form that reconcile needs. */
+/** The jobs that are waiting for this node's result, in the form that the reconciler needs. */
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { isHypervisorJob, JOBS } from "../../model/task/definitions.ts";
 import { WORKERLESS_JOBS } from "../../model/task/flow.ts";
@@ -6,7 +6,7 @@ import { type HypervisorJob, isDispatched, type Job, type Task } from "../../mod
 import type { View } from "../../model/view.ts";
 import type { DispatchedJob } from "./plan.ts";
 
-/** Stands for a run of the agent that this state does not know. */
+/** Placeholder for an agent run that the recovered state does not know. */
 const PRE_RECOVERY_RUN = "before the recover";
 
 /** By VM. The tasks of an object run one after the other, and at most one job of a task at a time is for the hypervisor. */

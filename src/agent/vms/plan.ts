@@ -5,7 +5,7 @@ import type { Vm } from "../../model/vm/vm.ts";
 import type { VmObservation } from "../../state/vm/commands.ts";
 import type { RegisteredVm } from "../keeper/protocol.ts";
 
-/** The single operations. The executor does them in order, and stops at the first that fails. */
+/** The individual operations. The executor runs them in order, and stops at the first failure. */
 export type Action =
   | { op: "prepare-disks" }
   /** Registers the VM with the keeper, before anything of it may run. */
@@ -24,23 +24,23 @@ export type Action =
   | { op: "destroy" }
   | { op: "undefine" }
   | { op: "unregister" }
-  /** Makes the disks that a running VM gets. */
+  /** Creates the disks to hot plug into a running VM. */
   | { op: "prepare-devices" }
-  /** Gives a running VM disks and network cards, and takes away what it shall not have any more. */
+  /** Hot plugs and unplugs disks and NICs to match the definition. */
   | { op: "plug" }
-  /** Deletes what was made under this generation. */
+  /** Deletes what this generation created. */
   | { op: "clean-made" }
-  /** Deletes everything that was made for the VM. */
+  /** Deletes everything that was created for the VM. */
   | { op: "clean-disks" }
   /** Moves the VM to the node of its migration. Ends with the domain paused here and complete there, or fails. */
   | { op: "push" }
   | { op: "report"; observed: VmObservation }
-  /** Ends the plan's job. */
+  /** Reports the result of the plan's job. */
   | { op: "answer"; error: TaskError | null };
 
 /**
- * `end`, `leftover` and `cancel` replace any other work for the VM. If the keeper refuses an `adopt`, the domain is ended. If `emigrate` fails, the
- * migration is given up. `immigrate` is never planned here; a call of the source's agent begins it (migration/).
+ * `end`, `leftover` and `cancel` supersede any other work for the VM. If the keeper rejects an `adopt`, the domain is destroyed. If
+ * `emigrate` fails, the migration is aborted. `immigrate` is never planned here; the source's agent initiates it (migration/).
  */
 export type Goal = "job" | "cancel" | "adopt" | "settle" | "end" | "leftover" | "emigrate" | "immigrate";
 
@@ -54,7 +54,7 @@ export interface Plan {
   actions: Action[];
 }
 
-/** A job that waits for this node's answer, or its undo. A VM has at most one. */
+/** A job, or its undo, that is waiting for this node's result. A VM has at most one. */
 export interface DispatchedJob {
   key: JobKey;
   name: HypervisorJob;
@@ -63,27 +63,27 @@ export interface DispatchedJob {
   generation: number;
   /** The run of an agent that committed to act. */
   begunBy: string | null;
-  /** Its task is to end. */
+  /** Its task is being cancelled. */
   cancel: boolean;
   limitMs: number;
-  /** Where the limit is from. */
+  /** The setting that defines the limit. */
   setting: string;
 }
 
-/** What the agent remembers about a VM between two looks. It is lost at a restart, and safety does not depend on it. */
+/** What the agent caches about a VM between passes. It is lost on restart, and safety does not depend on it. */
 export interface VmCacheEntry {
   generation: number;
   /** How its domain ended, according to the driver's event. Kept until the cluster knows it. */
   gone: (VmObservation & { kind: "gone" }) | null;
   /** When the guest was last asked to power off, monotonic ms; null if it was not. */
   shutdownAskedMs: number | null;
-  /** This run of the agent has let the VM's CPUs run, or tried to. */
+  /** This run of the agent has resumed the VM's CPUs, or tried to. */
   resumed: boolean;
   /** The job that was worked on last. */
   job: JobCacheEntry | null;
-  /** After a temporary failure: no plan is begun before this time, monotonic ms. */
+  /** After a transient failure, no plan starts before this time (monotonic ms). */
   notBeforeMs: number;
-  /** Its domain has gone, and so have its last writes. */
+  /** Its domain is gone, and its pending writes have completed. */
   ended: boolean;
 }
 
@@ -94,9 +94,9 @@ export interface JobCacheEntry {
   sinceMs: number;
   /** An operation that must not be repeated was done, or tried. */
   acted: boolean;
-  /** It failed for good. Only the answer is missing. */
+  /** It failed permanently. Only the result remains to be reported. */
   failed: TaskError | null;
-  /** Why the last attempt failed, for people. Empty: no attempt failed. */
+  /** The error message of the last attempt; empty if none failed. */
   lastProblem: string;
 }
 
@@ -112,12 +112,12 @@ export interface ReconcileInput {
   fresh: boolean;
   /** Why no VM can be started here now; null: VMs can be started. */
   notReady: string | null;
-  /** VMs that must not wait for the hypervisor's daemon, because an operator said so. Absent: none. */
+  /** VMs that an operator has told not to wait for the hypervisor daemon. */
   givenUp?: ReadonlySet<string>;
   /** True if claims here have no deadline, because the keeper cannot kill the driver's VMs. */
   keeperCannotKill?: boolean;
   nowMs: number;
-  /** The VMs to look at: those with a claim, a job or a domain here, and those registered with the keeper. */
+  /** The VMs to reconcile: those with a claim, a job or a domain here, and those registered with the keeper. */
   vms: ReadonlyMap<string, Vm>;
   /** By VM. */
   jobs: ReadonlyMap<string, DispatchedJob>;
@@ -125,6 +125,6 @@ export interface ReconcileInput {
   domains: readonly DomainStatus[];
   registered: ReadonlyMap<string, RegisteredVm>;
   memory: ReadonlyMap<string, VmCacheEntry>;
-  /** VMs that were paused because of a disk whose pool works again. Absent: none. */
+  /** VMs that were paused by an I/O error, and whose pool has recovered. */
   helped?: ReadonlySet<string>;
 }

@@ -1,4 +1,4 @@
-/** What the agent remembers about VMs between two looks. Safety does not depend on it, and it is lost when the agent ends. */
+/** What the agent caches about VMs between passes. Safety does not depend on it, and it is lost when the agent exits. */
 import type { Clock } from "../../base/clock.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import { type JobProgress, type Step, TASK_LIMITS, type TaskError } from "../../model/task/task.ts";
@@ -6,7 +6,7 @@ import type { VmObservation } from "../../state/vm/commands.ts";
 import { jobId } from "./reconcile.ts";
 import type { DispatchedJob, JobCacheEntry, VmCacheEntry } from "./plan.ts";
 
-/** The pause after a temporary failure. It doubles with each failure in a row, from the first value to the last. */
+/** Backoff after a transient failure. It doubles with each consecutive failure, up to the maximum. */
 const RETRY_MIN_MS = 500;
 const RETRY_MAX_MS = 5_000;
 
@@ -85,7 +85,7 @@ export class ReconcileCache {
     this.trackJob(ref, job).failed = error;
   }
 
-  /** Leaves the VM alone for a while, longer each time. */
+  /** Backs off from the VM, for longer each time. */
   retryLater(ref: DomainRef): void {
     const memory = this.entry(ref);
     const pauseMs = Math.min(RETRY_MAX_MS, RETRY_MIN_MS * 2 ** memory.failures);
@@ -93,7 +93,7 @@ export class ReconcileCache {
     memory.notBeforeMs = this.#clock.monotonicMs() + pauseMs;
   }
 
-  /** Notes how a domain ended. The first reason counts. */
+  /** Records why a domain stopped. The first reason wins. */
   recordGone(ref: DomainRef, observed: VmObservation & { kind: "gone" }): void {
     this.entry(ref).gone ??= observed;
   }
@@ -103,7 +103,7 @@ export class ReconcileCache {
     return (this.#vms.get(vmId)?.notBeforeMs ?? 0) > this.#clock.monotonicMs();
   }
 
-  /** The reason for the pause no longer exists, or there is another way: look at the VMs at once. */
+  /** Clears all backoffs, because their cause is gone or can be bypassed. */
   retryNow(): void {
     for (const memory of this.#vms.values()) Object.assign(memory, { notBeforeMs: 0, failures: 0 });
   }
@@ -112,7 +112,7 @@ export class ReconcileCache {
     this.#vms.delete(vmId);
   }
 
-  /** Forgets everything about VMs that have neither a claim nor work here any more. */
+  /** Forgets VMs that no longer have a claim or work here. */
   prune(keep: (vmId: string, generation: number) => boolean): void {
     for (const [vmId, { generation }] of this.#vms) if (!keep(vmId, generation)) this.#vms.delete(vmId);
   }

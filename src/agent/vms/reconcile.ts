@@ -1,8 +1,7 @@
 /**
- * Works out what a node must do so that its hypervisor runs the VMs that its claims name, and its jobs get done. Pure:
- * claims, sent jobs, domains and the keeper's list go in, and at most one plan of operations for each VM comes out. It is called again after every
- * change and every finished plan. So it looks only at the present situation, never at the past. A job is a goal, and the parts that are done already
- * are not repeated. An event only means "look at this VM".
+ * Computes what a node must do so that its hypervisor runs the claimed VMs and its jobs complete. Pure: it takes claims, dispatched jobs,
+ * domains and the keeper's list, and returns at most one plan per VM. It is level-triggered: it runs after every change and every finished
+ * plan, and considers only the current state. A job is a goal, so steps that are already done are not repeated.
  */
 import type { DomainStatus } from "../../hypervisor/driver.ts";
 import { needsDeadline } from "../../model/ha/claim.ts";
@@ -23,7 +22,7 @@ export function jobId({ taskId, path, attempt }: JobKey): string {
   return `${taskId} ${path} ${attempt}`;
 }
 
-/** For people: `power-on`, `undo of configure`. */
+/** For messages: `power-on`, `rollback of configure`. */
 export function formatJob({ name, undo }: Pick<DispatchedJob, "name" | "undo">): string {
   return undo ? `rollback of ${name}` : name;
 }
@@ -34,14 +33,14 @@ export function reconcile(input: ReconcileInput): Plan[] {
   // Only domains with this cluster's id are ever touched.
   for (const domain of input.domains) {
     if (domain.clusterId !== input.clusterId || domain.state === "gone") continue;
-    // If a VM has several domains, one that runs counts more than a definition of another generation.
+    // If a VM has several domains, a running one takes precedence over a definition from another generation.
     if (domain.state !== "defined" || !domains.has(domain.vmId)) domains.set(domain.vmId, domain);
   }
   const vmIds = new Set([...input.vms.keys(), ...domains.keys(), ...input.registered.keys()]);
   return [...vmIds].flatMap((vmId) => planVm(vmId, domains.get(vmId) ?? null, input) ?? []);
 }
 
-/** The job that is being worked on although its task was told to end. Null if the work may go on. */
+/** Plans the cancellation of a job in progress. Null if the job should continue. */
 export function planCancel(vmId: string, job: DispatchedJob): Plan | null {
   if (!isCancelled(job)) return null;
   return { vmId, generation: job.generation, goal: "cancel", job, actions: [reportAction(CANCELLED)] };
@@ -52,14 +51,14 @@ export function isStillWanted(vm: Vm | null, nodeId: string, plan: { goal: Goal;
   const { migration } = vm ?? {};
   if (plan.goal === "immigrate") return migration?.phase === "incoming" && migration.claim.generation === plan.generation;
   if (plan.goal !== "emigrate") return true;
-  // After the hand-over the source only has to end its domain.
+  // After the handover, the source only has to destroy its domain.
   if (vm?.claim?.nodeId !== nodeId) return vm?.state === "migrating" && vm.claim !== null && migration === undefined;
   return migration?.phase === "incoming" && !vm.desired.deleted && !(vm.desired.power === "off" && vm.desired.how === "force");
 }
 
 /**
- * True if the plan ends a VM that the keeper does not know, because the keeper is new. Its domain may have gone already, but its last writes may still be
- * under way. As long as there is such a plan, also one that failed and waits, the keeper must not hear that it knows all.
+ * True if the plan stops a VM that a new keeper does not know. Its domain may already be gone while its last writes are still in flight. As
+ * long as such a plan exists, even one that is waiting to retry, the keeper must not be told that it knows all domains.
  */
 export function isUnguarded(plan: Plan, { registered, memory }: Pick<ReconcileInput, "registered" | "memory">): boolean {
   const remembered = memory.get(plan.vmId);
@@ -80,7 +79,7 @@ function isCancelled({ cancel, undo, name }: DispatchedJob): boolean {
   return cancel && !undo && JOBS[name].onFailure === "rollback" && JOBS[name].repeatable;
 }
 
-/** The reason if a job can only fail now; null: continue with it. */
+/** Returns the error if the job can no longer succeed, or null. */
 function findJobFailure(job: DispatchedJob, memory: VmCacheEntry | null, nowMs: number): TaskError | null {
   const worked = memory?.job?.id === jobId(job.key) ? memory.job : null;
   if (worked !== null && worked.failed !== null) return worked.failed;
@@ -130,9 +129,9 @@ interface VmContext {
   input: ReconcileInput;
 }
 
-/** No node has a claim. A node that reaches the VM's volumes deletes them. */
+/** No node has a claim. Any node that can access the VM's volumes deletes them. */
 function planUnclaimed(vm: Vm, job: DispatchedJob, memory: VmCacheEntry | null, nowMs: number): Plan | null {
-  // The VM was handed over since, during a reset. A reset can neither be undone nor passed on.
+  // The VM was handed over during a reset, which can be neither undone nor transferred.
   if (vm.claim !== null && !JOBS[job.name].repeatable) {
     const error = job.begunBy === null ? MIGRATED_ERROR : OUTCOME_UNKNOWN;
     return { vmId: vm.id, generation: job.generation, goal: "job", job, actions: [reportAction(error)] };
@@ -144,8 +143,8 @@ function planUnclaimed(vm: Vm, job: DispatchedJob, memory: VmCacheEntry | null, 
 }
 
 /**
- * The target of a live migration, without any work for it here. The connection to the source was lost, or never existed. What has arrived is
- * destroyed only when the cluster's state says that the migration was given up. Before that, the source may have handed the VM over.
+ * The target of a live migration with no active transfer: the connection to the source was lost or never opened. The received domain is
+ * destroyed only once the cluster state says that the migration was aborted. Until then, the source may have handed the VM over.
  */
 function planIncoming(
   vm: Vm,
@@ -163,7 +162,7 @@ function planIncoming(
     const detail = ended ? "its claim expired on the target node" : "";
     return plan("end", [...TEARDOWN, { op: "report", observed: { kind: "incoming-gone", detail } }]);
   }
-  if (domain === null && kept === null) return null; // the source has not come yet
+  if (domain === null && kept === null) return null; // the source has not connected yet
   return plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail: "the target lost its connection to the source" } }]);
 }
 
@@ -181,7 +180,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
     switch (vm.state) {
       case "prolog":
       case "boot":
-        // Only a job starts a VM, and only a job ends it.
+        // Only a job starts or stops a VM.
         return null;
       case "shutdown":
         return ended({ kind: "gone", cause: "shutdown", detail: "" });
@@ -262,7 +261,7 @@ function mayHaveRun(job: DispatchedJob, memory: VmCacheEntry | null, { run }: Re
 
 const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
 
-/** The start is given back, and the cluster tries it on another node. */
+/** Rejects the start, so that the cluster tries another node. */
 function startRejected(reason: string): VmObservation & { kind: "gone" } {
   return { kind: "gone", cause: "never-started", detail: reason };
 }
@@ -280,7 +279,7 @@ function cleanupActions({ begunBy }: DispatchedJob): Action[] {
 
 function startActions(job: DispatchedJob): Action[] {
   return [
-    // Again, because it is not stored where the disks are. Existing disks stay as they are.
+    // Repeated, because the attachments are not stored. Existing disks are left as they are.
     { op: "prepare-disks" },
     { op: "register" },
     ...(job.begunBy === null ? [{ op: "begin" } as const] : []),
@@ -292,7 +291,7 @@ function startActions(job: DispatchedJob): Action[] {
   ];
 }
 
-/** A domain that is there. */
+/** The states of a domain that has a process. */
 type LiveState = "running" | "paused" | "shutting-down" | "unseen" | "gone";
 
 /** There is a claim, and a domain of its generation. */
@@ -302,33 +301,33 @@ function planWithDomain(
   stoppedBy: DomainStatus["stoppedBy"],
 ): Plan | null {
   const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal, job, actions });
-  // What runs is registered before anything else: agent or keeper are new here.
+  // Register a running domain before anything else. This happens after an agent or keeper restart.
   if (kept === null || kept.generation !== claim.generation) {
     if (domain !== "paused" || stoppedBy !== "freeze") return { ...plan("adopt", [{ op: "register" }]), job: null };
-    // An earlier keeper froze it, and nobody knows when.
+    // An earlier keeper froze it at an unknown time.
     const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "the keeper exited while the VM was frozen" };
     return input.fresh ? { ...plan("end", [...TEARDOWN, { op: "report", observed }]), job: null } : null;
   }
   if (!input.fresh) return null;
-  // The keeper lets it go on, or ends it.
+  // The keeper thaws or kills it.
   if (kept.phase === "freezing" || kept.phase === "halted" || kept.phase === "frozen" || kept.phase === "thawing") return null;
-  // It has gone on since the hypervisor was asked.
+  // It was thawed after the hypervisor was queried.
   if (stoppedBy === "freeze" && kept.pause !== undefined) return null;
-  // The keeper ends the VM by itself, and tries until it has gone. It does no harm to help.
+  // The keeper kills the VM and retries until it is gone, but helping does no harm.
   if (kept.phase !== "live") return { ...plan("end", [{ op: "destroy" }]), job: null };
   if (job === null) {
     const { migration } = vm;
     if (migration?.phase === "incoming") {
       const giveUp = (detail: string): Plan => plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail } }]);
-      // The complete guest had arrived, but the source does not answer any more. Only the cluster's state can say whether the VM was handed over.
+      // The guest arrived completely, but the source is unresponsive. Only the cluster state can say whether the VM was handed over.
       const isReady = domain === "running" || (domain === "paused" && stoppedBy === undefined && shouldStayPaused(vm));
       if (stoppedBy === "signal") return giveUp("its QEMU process was stopped by a signal (SIGSTOP)");
       if (!isReady) return giveUp(input.notReady ?? "the agent on the source node restarted");
       const done: VmObservation = { kind: "handed-over", generation: migration.claim.generation };
       return plan("emigrate", [{ op: "push" }, { op: "report", observed: done }, ...TEARDOWN]);
     }
-    // The VM was handed over to this node, or stays with it after all. The claim decides who lets it run. Another node may still have its disks open
-    // for a moment. A transfer that was cancelled may still come to its end, and pause a VM that was seen running long ago.
+    // The VM was handed over to this node, or stays here after all. The claim decides who resumes it. Another node may briefly still have
+    // its disks open. A cancelled transfer may also complete late, and pause a VM that was last seen running.
     if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
       return plan("end", [
         ...TEARDOWN,
@@ -341,7 +340,7 @@ function planWithDomain(
     const goesOn = plan("settle", [{ op: "confirm" }, { op: "resume" }, { op: "report", observed: { kind: "running" } }]);
     if (domain === "paused" && (before === "migrating" || (before === "running" && stoppedBy === "migration"))) return goesOn;
     const trouble = typeof stoppedBy === "string" ? undefined : stoppedBy;
-    // Only VMs that were paused because of a disk. A VM that somebody has paused since then stays paused.
+    // Only resume VMs that an I/O error paused. One that a user has paused since then stays paused.
     if (domain === "paused" && trouble !== undefined && vm.diskTrouble !== undefined && input.helped?.has(vm.id) === true) return goesOn;
     const seen =
       stoppedBy === "signal" ? observeSigstop(vm) : (observeChange(vm, domain, trouble) ?? observeFreeze(vm, claim, domain, kept));
@@ -352,13 +351,13 @@ function planWithDomain(
   }
   if (domain === "unseen") return planWithoutDaemon({ vm, claim, kept, memory, job, input }, job);
   const failed = findJobFailure(job, memory, input.nowMs);
-  /** The plan for the job: only its answer if it is done or has failed, else the actions and then the answer. */
+  /** Plans the job: only the result if it is done or has failed, otherwise the actions followed by the result. */
   const unless = (done: boolean, actions: Action[]): Plan =>
     plan("job", done ? [reportAction(null)] : failed === null ? [...actions, reportAction(null)] : [reportAction(failed)]);
   const cpusRun: Action[] = [{ op: "confirm" }, { op: "resume" }];
   switch (job.name) {
     case "configure":
-      // Usually there is no domain during this job. If there is one, it ends before its disks are deleted.
+      // There is usually no domain during this job. If there is, destroy it before deleting its disks.
       return job.undo ? unless(false, [...TEARDOWN, ...cleanupActions(job)]) : unless(true, []);
     case "power-on":
       if (job.undo) return unless(false, [...TEARDOWN]);
@@ -394,7 +393,7 @@ function planWithDomain(
       const acted = memory?.job?.id === jobId(job.key) && memory.job.acted;
       if (failed !== null) return plan("job", [reportAction(failed)]);
       if (job.begunBy === null) return plan("job", [{ op: "begin" }, act, reportAction(null)]);
-      // Nobody can see from outside whether it happened, and doing it twice would do harm.
+      // Whether it happened is not observable, and doing it twice would be harmful.
       return plan("job", job.begunBy !== input.run || acted ? [reportAction(OUTCOME_UNKNOWN)] : [act, reportAction(null)]);
     }
     case "place":
@@ -404,7 +403,7 @@ function planWithDomain(
   }
 }
 
-/** The hypervisor's daemon does not answer. The VM can still be ended. Everything else waits for the daemon, within the job's time limit. */
+/** The hypervisor daemon is unresponsive. The VM can still be killed; everything else waits for the daemon until the job times out. */
 function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: DispatchedJob): Plan | null {
   const plan = (actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal: "job", job, actions });
   const gone = (observed: VmObservation): Plan => ({ ...plan([...TEARDOWN, { op: "report", observed }]), goal: "end", job: null });
@@ -430,24 +429,24 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
   return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: reason, hint } : failed)]);
 }
 
-/** `unknown` says nothing about the VM itself. The state before it says whether its CPUs shall run. */
+/** `unknown` says nothing about the VM itself. The previous state says whether its CPUs should be running. */
 function lastKnownState(vm: Vm): VmState {
   return vm.state === "unknown" ? (vm.history.findLast(({ state }) => state !== "unknown")?.state ?? "unknown") : vm.state;
 }
 
-/** News about a VM without a job that the cluster does not have yet; null: none. */
+/** Returns a change in a VM without a job that the cluster does not know about yet, or null. */
 function observeChange(vm: Vm, domain: LiveState, trouble?: DiskIoError): VmObservation | null {
   if (domain === "running") return vm.state === "paused" || vm.state === "unknown" || vm.state === "migrating" ? { kind: "running" } : null;
   if (domain !== "paused" || (vm.state !== "running" && vm.state !== "unknown")) return null;
   return { kind: "paused", ...(trouble === undefined ? {} : { trouble }) };
 }
 
-/** Somebody sent its process SIGSTOP: to the hypervisor's daemon it runs. */
+/** Its process received SIGSTOP, although the hypervisor daemon still reports it as running. */
 function observeSigstop(vm: Vm): VmObservation | null {
   return vm.state === "running" || vm.state === "unknown" ? { kind: "paused", signal: true } : null;
 }
 
-/** A pause that the cluster has not been told of. Guests notice shorter ones no more than a busy host. */
+/** A freeze that has not been reported yet. Very short ones are ignored, because to a guest they look like a busy host. */
 function observeFreeze(vm: Vm, { generation }: Claim, domain: LiveState, { pause }: RegisteredVm): VmObservation | null {
   if (domain !== "running" || pause === undefined || pause.lastedMs < MIN_REPORTED_PAUSE_MS) return null;
   return vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs ? null : { kind: "running", pause };

@@ -1,4 +1,4 @@
-/** Tells the cluster about this node's VMs and jobs, by commands in the node's name. */
+/** Reports this node's VMs and jobs to the cluster, by proposing commands as the node. */
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { JobProgress, Step, TaskError } from "../../model/task/task.ts";
@@ -6,15 +6,15 @@ import type { Command } from "../../state/commands.ts";
 import type { VmObservation } from "../../state/vm/commands.ts";
 import type { DispatchedJob } from "./plan.ts";
 
-/** Proposes in the node's name. Resolves when the local state has the change. */
+/** Proposes as the node. Resolves when the local state has the change. */
 export type Propose = (command: Command) => Promise<unknown>;
 
 /** Each resolves when the local state has the change. */
 export interface StatusReporter {
   report(vmId: string, generation: number, observed: VmObservation): Promise<void>;
-  /** This run of the agent is about to act for the job. Throws if the job does not belong to it any more. */
+  /** Commits that this agent run is about to act on the job. Throws if the job is no longer assigned to it. */
   begin(job: DispatchedJob): Promise<void>;
-  /** An answer that comes too late is not an error. `left`: devices that the VM gets or loses only when it starts again. */
+  /** A late result is not an error. `left`: devices whose change has to wait for a restart. */
   finish(job: DispatchedJob, error: TaskError | null, steps: Step[], left?: readonly string[]): Promise<void>;
   /** Throws unless the list is committed, because the guest must not be asked before that. */
   pendingUnplugs(vmId: string, generation: number, devices: readonly string[]): Promise<void>;
@@ -29,7 +29,7 @@ export function createStatusReporter(
   log: Logger,
 ): StatusReporter {
   const by = (): { nodeId: string; run: string; afterRun: string | null } => ({ nodeId, run, afterRun: afterRun() });
-  /** The row has changed since: the claim ended, or the task is finished. Nobody needs the report any more. */
+  /** Ignores a report that is obsolete because the claim has ended or the task has finished. */
   const unlessLate = async (what: string, command: Command): Promise<void> => {
     try {
       await propose(command);

@@ -1,4 +1,4 @@
-/** What the answering node notes for the audit log: refused calls, and those that matter though they change nothing in the cluster's state. */
+/** Audit entries that the serving node records locally: denied calls, and sensitive calls that do not change the cluster state. */
 import { X509Certificate } from "node:crypto";
 import { asRoostError } from "../../base/errors.ts";
 import { normalizeSerial } from "../../base/rpc/peer-certificate.ts";
@@ -9,22 +9,22 @@ import type { CallContext, ServerContext } from "../context.ts";
 import { actorName, type Identity } from "./authenticate.ts";
 import { findMethodRule } from "../methods.ts";
 
-/** The node's own file of notes. */
+/** The node's local audit file. */
 export interface LocalAuditLog {
   add(entry: AuditEntry): void;
   /** Oldest first. */
   read(): Promise<AuditEntry[]>;
 }
 
-/** Changes are in the cluster's own log. */
+/** Changes are not listed here, because the replicated audit log records them. */
 const AUDITED_METHODS: ReadonlySet<string> = new Set(["Login", "IssueCertificate", "DownloadStateBackup", "StopAgent", "UpgradeNode"]);
 
 type Method = (request: { user?: string }, context: CallContext) => unknown;
 
-/** Errors that have a note already. */
+/** Errors that are already audited. */
 const auditedErrors = new WeakSet<Error>();
 
-/** The service, whose methods leave a note where one is due. */
+/** Wraps a service so that its audited methods write an entry. */
 export function withAudit(methods: object): object {
   return Object.fromEntries(
     Object.entries(methods as Record<string, Method>).map(([name, method]) => [
@@ -41,14 +41,14 @@ function auditMethod(action: string, method: Method): Method {
     const note = (refused: string, done?: string): void =>
       addEntry(context, { actor: actorName(context.identity), from: context.from, action, subject, refused }, done);
     const answer = method(request, context);
-    // A stream is asked for now, and may take long.
+    // A stream may stay open for a long time, so record it when it starts.
     if (!(answer instanceof Promise)) {
       note("");
       return answer;
     }
     return answer.then(
       (value: unknown) => {
-        // Whoever begins the session notes it, whatever the way to log in.
+        // Logins are recorded where the session is created, for every login method.
         if (!isLogin) note("", certificateSerial(value as { certificate?: string }));
         return value;
       },
@@ -62,22 +62,22 @@ function auditMethod(action: string, method: Method): Method {
   };
 }
 
-/** By this number a single certificate is revoked. */
+/** The serial number is needed to revoke a single certificate. */
 function certificateSerial({ certificate }: { certificate?: string }): string | undefined {
   return certificate === undefined ? undefined : `serial ${normalizeSerial(new X509Certificate(certificate).serialNumber)}`;
 }
 
-/** A session begins. */
+/** Records the start of a session. */
 export function auditLogin(context: CallContext, name: string): void {
   addEntry(context, { actor: `user:${name}`, from: context.from, action: "Login", subject: name, refused: "" });
 }
 
-/** @param what the VM, and how it is reached */
+/** @param what the VM and the kind of connection */
 export function auditConnection(context: CallContext, what: string): void {
   addEntry(context, { actor: actorName(context.identity), from: context.from, action: "ConnectVm", subject: what, refused: "" });
 }
 
-/** Waits for the work, and notes how it has ended. A node that passes a user's call on has made the note itself. */
+/** Awaits the work and records its outcome. Calls forwarded by another node are audited there. */
 export async function auditOutcome(context: CallContext, what: { action: string; subject: string }, work: Promise<void>): Promise<void> {
   if (context.identity.kind === "node") return await work;
   const error = await work.then(() => null, asRoostError);
@@ -85,20 +85,20 @@ export async function auditOutcome(context: CallContext, what: { action: string;
   if (error !== null) throw error;
 }
 
-/** Only of users that there are: people type their password there by mistake. */
+/** Only names of existing users are logged, because people sometimes type their password into this field. */
 function existingUserName({ user = "" }: { user?: string }, { store }: CallContext): string {
   return findUserByName(store.view(), user)?.name ?? "";
 }
 
-/** A call that the caller has no right to. `identify` throws for a proof that is none. */
+/** Records a denied call. `identify` throws for invalid credentials. */
 export function auditDenial(context: ServerContext, info: CallInfo, error: Error, identify: (info: CallInfo) => Identity): void {
-  // Nodes read each other's clocks by asking for what is no method.
+  // Nodes read each other's clocks by calling a nonexistent method.
   if (auditedErrors.has(error) || findMethodRule(info.path) === undefined) return;
   let actor = info.certificate === null ? "anonymous" : `certificate:${info.certificate.name}`;
   try {
     actor = actorName(identify(info));
   } catch {
-    // What was shown is no proof: that is the refusal.
+    // Invalid credentials are the reason for this denial.
   }
   addEntry(context, { actor, from: info.from, action: info.path.split("/")[2] ?? info.path, subject: "", refused: error.message });
 }

@@ -1,4 +1,4 @@
-/** Finds out who calls, from the certificate that TLS has verified, or from a token. */
+/** Identifies the caller from a TLS-verified certificate or a token. */
 import { createHash } from "node:crypto";
 import { denied, RoostError } from "../../base/errors.ts";
 import type { CallInfo, ClientCertificate } from "../../base/rpc/grpc-call.ts";
@@ -15,19 +15,19 @@ export interface UserIdentity {
   kind: "user";
   /** `alice`, or `root@n1` for root of a node. */
   name: string;
-  /** The roles that count for this call. */
+  /** The roles that apply to this call. */
   grants: Grants;
-  /** When the certificate, token or session of the call ends, wall clock, ms; Infinity: never. */
+  /** When the call's certificate, token or session expires, in wall-clock ms; Infinity if never. */
   endsMs: number;
-  /** He has logged in with his password. Only because of this, what he issues may last longer than his session. */
+  /** The user logged in with a password. Only then may credentials that they issue outlive their session. */
   hasPassword?: true;
-  /** He calls with a session. `recent`: he logged in a few minutes ago at most. */
+  /** Set if the call uses a session. `recent`: the login was at most a few minutes ago. */
   session?: "recent" | "old";
   /** Identifies the session, so that it can be ended. */
   sessionId?: string;
-  /** The name of the token, if he has used one. */
+  /** The name of the API token, if one was used. */
   token?: string;
-  /** Of the methods that change something, the token allows only these. */
+  /** The only mutating methods that the token allows. */
   only?: readonly string[];
 }
 
@@ -43,7 +43,7 @@ export function actorName(identity: Identity): string {
   }
 }
 
-/** Whoever can open the socket of a node also owns its data directory. So he is an admin. */
+/** Anyone who can open a node's socket also owns its data directory, so they are an admin. */
 export function localRootIdentity(view: View, nodeId: string): UserIdentity {
   const name = rootUserName(view.nodes.get(nodeId)?.name ?? nodeId);
   return { kind: "user", name, grants: { role: "admin" }, endsMs: Infinity };
@@ -54,14 +54,14 @@ export function isHostRoot(identity: Identity): boolean {
   return identity.kind === "user" && isRoot(identity.name) && identity.token === undefined && identity.session === undefined;
 }
 
-/** As long as there are no users, everybody with a certificate is an admin. The last admin cannot be deleted, so this is never true again later. */
+/** Until the first user exists, every certificate holder is an admin. The last admin cannot be deleted, so that state never returns. */
 export function hasUsers({ users }: View): boolean {
   return users !== undefined && users.size > 0;
 }
 
 /** Throws `denied` for an invalid or expired certificate or token. `at` is the serving node and its wall clock. */
 export function authenticate({ certificate, token }: Pick<CallInfo, "certificate" | "token">, view: View, at: AuthContext): Identity {
-  // If a caller sends both, the token counts, because he sends it on purpose.
+  // If both are present, the token wins, because it is sent deliberately.
   if (token !== null) return authenticateToken(token, view, at);
   return certificate === null ? { kind: "anonymous" } : authenticateCertificate(certificate, view, at);
 }
@@ -69,7 +69,7 @@ export function authenticate({ certificate, token }: Pick<CallInfo, "certificate
 export interface AuthContext {
   nodeId: string;
   nowMs: number;
-  /** Reads the key of the sessions, if this node may. */
+  /** Provides the session key, if this node can read secrets. */
   vault: Vault;
 }
 
@@ -77,7 +77,7 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   const subject = parseCommonName(name);
   if (subject === null) throw denied("the certificate does not belong to a user or node of this cluster");
   if (subject.kind === "node") return subject;
-  // TLS looks at the end only when a connection begins, and a connection can stay for ever.
+  // TLS checks expiry only during the handshake, and a connection can stay open indefinitely.
   if (endsMs <= nowMs) throw denied(`the certificate of ${subject.name} has expired`, "issue a new one with `roost context issue`");
   const made = parseCertificateUnit(unit);
   if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
@@ -93,7 +93,7 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   return { kind: "user", name: user.name, grants: user.grants, endsMs };
 }
 
-/** What a user's certificate contains in addition to his name: the revision at which it was made. For root of a node it is the node's id. */
+/** What a user certificate holds besides the name: the revision at which it was issued, or the node ID for a node's root. */
 export function formatCertificateUnit(made: number | { nodeId: string }): string {
   return typeof made === "number" ? `revision ${made}` : `root of ${made.nodeId}`;
 }
@@ -137,7 +137,7 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
   const user: User | undefined = view.users.get(userId);
   const hash = hashTokenSecret(secret);
   const token = user !== undefined && isActive(user) ? user.tokens.find((one) => one.secretHash === hash) : undefined;
-  // The same answer for tokens that never existed, were revoked, or have ended.
+  // Unknown, revoked and expired tokens all get the same error.
   if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)
     throw denied("the token is unknown, revoked or expired", "create a new one with `roost user token create`");
   const { name, expiresAtMs, only } = token;
@@ -151,7 +151,7 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
   };
 }
 
-/** How long after a login its session may do what changes who has access (`proof` in src/api/methods.ts). */
+/** How long after login a session may change access (`proof` in src/api/methods.ts). */
 export const RECENT_LOGIN_MS = 15 * 60_000;
 
 /** Returns the user of a session whose signature was already verified. Throws `denied` if it is null, expired or revoked. */
@@ -167,7 +167,7 @@ export function resumeSession(session: Session | null, view: View, nowMs: number
   const user = "name" in of ? findUserByName(view, of.name) : view.users.get(of.userId);
   if (user === undefined || session.revision < user.credentialsSince) throw over();
   if (session.revision < (user.sessionsSince ?? 0) && sessionId !== user.keptSession) throw over();
-  // With a link it would be enough to have his certificate for a moment.
+  // Link sessions do not count, because brief access to the user's certificate is enough to get one.
   const hasPassword = "userId" in of && of.byLink !== true && user.passwordHash !== undefined;
   return { kind: "user", name: user.name, grants: user.grants, ...shown, ...(hasPassword ? { hasPassword } : {}) };
 }

@@ -1,4 +1,4 @@
-/** What callers may do. src/api/methods.ts says what each method needs. */
+/** Authorization checks. src/api/methods.ts declares what each method requires. */
 import { MIGRATION_METHOD } from "../../agent/migration/protocol.ts";
 import { denied, invalid, type RoostError } from "../../base/errors.ts";
 import { findInvisibleChars } from "../../base/text/sanitize.ts";
@@ -18,7 +18,7 @@ export function isPublicMethod(path: string): boolean {
   return findMethodRule(path)?.open === true;
 }
 
-/** Throws `denied` with the right that is missing. `path` is the gRPC method, `/roost.v1.VmService/CreateVm`. */
+/** Throws `denied`, naming the missing role. `path` is the gRPC method, such as `/roost.v1.VmService/CreateVm`. */
 export function authorize(identity: Identity, path: string, view: View): void {
   if (isPublicMethod(path)) return;
   switch (identity.kind) {
@@ -107,7 +107,7 @@ export function requireRole(identity: Identity, view: View, needed: { right: Rol
   throw permissionError(identity, view, needed);
 }
 
-/** The refusal. It says which right is missing, and who can give it. */
+/** The error names the missing role and who can grant it. */
 function permissionError(identity: Identity, view: View, { right, scope, what }: { right: Role; scope: Scope; what: string }): RoostError {
   if (identity.kind !== "user") return denied(`${what} requires a user with the ${right} role`);
   const { name, token, grants } = identity;

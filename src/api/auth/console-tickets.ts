@@ -4,17 +4,17 @@ import type { ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
 
 const TICKET_TTL_MS = 30_000;
 const TICKET_BYTES = 32;
-/** Limit for what callers can make this process remember. */
+/** Bounds the memory that callers can occupy. */
 const MAX_TICKETS = 1_000;
 
 interface Ticket {
-  /** Who may use it. */
+  /** The only caller who may redeem it. */
   actor: string;
   target: ConsoleTarget__Output;
   endsMs: number;
 }
 
-/** By its text, the oldest first. */
+/** Keyed by ticket text, oldest first. */
 const tickets = new Map<string, Ticket>();
 
 interface Effects {
@@ -35,7 +35,7 @@ export function issueTicket(
   return { ticket, expiresAtMs };
 }
 
-/** What the ticket is for. It is used up, whoever shows it. Throws `denied` if it is not good. */
+/** Returns the ticket's target. Any attempt consumes the ticket. Throws `denied` if it is invalid. */
 export function redeemTicket({ nowMs }: Effects, actor: string, text: string): ConsoleTarget__Output {
   const ticket = tickets.get(text);
   tickets.delete(text);

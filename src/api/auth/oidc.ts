@@ -1,10 +1,10 @@
-/** Logging in at an identity provider (OpenID Connect): authorization code with PKCE, state and nonce, by the library openid-client. */
+/** OpenID Connect login with openid-client: the authorization code flow with PKCE, state and nonce. */
 import { getCACertificates, setDefaultCACertificates } from "node:tls";
 import type { Configuration } from "openid-client";
 import { RoostError } from "../../base/errors.ts";
 import type { OidcClaims, Provider } from "../../model/access/identity-provider.ts";
 
-/** What must be the same at the end of a login as at its beginning. The caller keeps it between `beginOidcLogin` and `exchangeCode`. */
+/** Values that must match between the start and end of a login. The caller holds them between `beginOidcLogin` and `exchangeCode`. */
 export interface OidcChecks {
   state: string;
   nonce: string;
@@ -14,15 +14,15 @@ export interface OidcChecks {
 
 const TIMEOUT_S = 10;
 const DISCOVERY_TTL_MS = 3_600_000;
-/** Strangers can cause calls to the provider. So only this many run at the same time. */
+/** Unauthenticated callers can trigger requests to the provider, so their concurrency is limited. */
 const MAX_CONCURRENT = 8;
 
-/** The last answer to a discovery. */
+/** The most recent discovery result. */
 let cachedDiscovery: { of: string; atMs: number; configuration: Promise<Configuration> } | null = null;
 let activeCalls = 0;
 let trustsHost = false;
 
-/** Returns the URL that the user must open in a browser. @param secret of the client; absent: it is a public client */
+/** Returns the URL that the user must open in a browser. @param secret the client secret; absent for a public client */
 export async function beginOidcLogin(
   provider: Provider,
   secret: string | undefined,
@@ -74,7 +74,7 @@ async function discover(provider: Provider, secret: string | undefined): Promise
   if (cachedDiscovery === null || cachedDiscovery.of !== of || Date.now() - cachedDiscovery.atMs > DISCOVERY_TTL_MS) {
     const client = await import("openid-client");
     const issuer = new URL(provider.issuer);
-    // Without TLS somebody on the network could pose as the provider. On one machine, for tests, there is no network.
+    // Without TLS, an attacker on the network could impersonate the provider. Loopback is exempt, for tests.
     const execute = issuer.protocol === "http:" && isLoopbackUrl(issuer) ? [client.allowInsecureRequests] : [];
     const authentication = secret === undefined ? client.None() : client.ClientSecretPost(secret);
     const configuration = client.discovery(issuer, provider.clientId, undefined, authentication, { execute, timeout: TIMEOUT_S });
@@ -94,7 +94,7 @@ export function isLoopbackUrl({ hostname }: URL): boolean {
 async function callProvider<T>(provider: Provider, ask: () => Promise<T>): Promise<T> {
   if (activeCalls >= MAX_CONCURRENT)
     throw new RoostError({ kind: "exhausted", reason: "too many logins in progress" }, "try again in a moment");
-  // Many companies have a CA of their own for the provider's certificate. The host knows it, Node does not.
+  // Providers often use a corporate CA, which the host trusts but Node's bundled list does not include.
   if (!trustsHost) setDefaultCACertificates([...getCACertificates("default"), ...getCACertificates("system")]);
   trustsHost = true;
   activeCalls += 1;

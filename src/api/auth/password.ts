@@ -9,7 +9,7 @@ const COST = { memory: 19_456, passes: 2, parallelism: 1 };
 const SALT_BYTES = 16;
 const HASH_BYTES = 32;
 
-/** Strangers can cause hashes to be computed. So only one is computed at a time, and only this many may wait. */
+/** Unauthenticated callers can trigger hashing, so hashes run one at a time, with a bounded queue. */
 const MAX_QUEUED = 64;
 
 const derive = promisify(argon2);
@@ -22,7 +22,7 @@ async function deriveHash(password: string, salt: Buffer, { memory, passes, para
   return await derive("argon2id", { message: password.normalize("NFKC"), nonce: salt, memory, passes, parallelism, tagLength });
 }
 
-/** Does work that computes a hash, after that of all callers before. */
+/** Runs hashing work after all earlier callers. */
 export async function enqueueHashing<T>(work: () => Promise<T>): Promise<T> {
   if (queued >= MAX_QUEUED)
     throw new RoostError({ kind: "exhausted", reason: "too many password checks in progress" }, "try again in a moment");

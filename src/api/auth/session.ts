@@ -6,11 +6,11 @@ import type { View } from "../../model/view.ts";
 
 export interface Session {
   /**
-   * The id of the user, or of the node whose root it is. It is the name if the cluster had no users when the session began. `byLink`: the user has
-   * shown a certificate or session instead of his password.
+   * The ID of the user, or of the node for its root; just a name if the cluster had no users when the session started. `byLink`: the user
+   * authenticated with a certificate or session instead of a password.
    */
   of: { userId: string; byLink?: true } | { rootOf: string } | { name: string };
-  /** The revision of the state when the session began. A revocation after it ends the session. */
+  /** The state revision at login. Any later revocation invalidates the session. */
   revision: number;
   /** Wall clock, ms. */
   endsMs: number;
@@ -18,7 +18,7 @@ export interface Session {
 
 const HOUR_MS = 3_600_000;
 
-/** How long a session lasts, ms. Without a user, as for root, there is no way to end all sessions at once, so those are short. */
+/** Session lifetime in ms. Sessions without a user, such as root's, cannot be revoked all at once, so they are short. */
 export function sessionTtlMs(of: Session["of"]): number {
   return "userId" in of ? 12 * HOUR_MS : 2 * HOUR_MS;
 }
@@ -34,12 +34,12 @@ export function isSessionToken(token: string): boolean {
   return token.startsWith(`${PREFIX}.`);
 }
 
-/** Signs what a caller keeps for the cluster between two calls. It is valid until `endsMs`. */
+/** Signs a value that the client holds between two calls. It is valid until `endsMs`. */
 export function signValue(value: object, endsMs: number, key: Buffer): string {
   return appendSignature(`roost-signed.${Buffer.from(JSON.stringify(value)).toString("base64url")}.${endsMs}`, key);
 }
 
-/** Null if no voter has signed the text, or if its time is over. */
+/** Returns null unless a voter signed the text and it has not expired. */
 export function verifySigned(text: string, nowMs: number, key: Buffer): unknown {
   const [, value, endsMs] = /^roost-signed\.([A-Za-z0-9_-]+)\.(\d{1,16})$/.exec(verifiedPayload(text, key)) ?? [];
   if (value === undefined || Number(endsMs) <= nowMs) return null;
@@ -61,7 +61,7 @@ function formatOwner(of: Session["of"]): string {
   return `${of.byLink === true ? "link@" : ""}${of.userId}`;
 }
 
-/** Null unless a voter of this cluster has made it. Does not check whether the session is still valid. */
+/** Returns null unless a voter of this cluster issued the token. Does not check whether the session is still valid. */
 export function decodeSession(token: string, key: Buffer): Session | null {
   const payload = verifiedPayload(token, key);
   return isSessionToken(payload) ? parseSessionId(payload.slice(PREFIX.length + 1)) : null;
@@ -85,7 +85,7 @@ function appendSignature(payload: string, key: Buffer): string {
   return `${payload}.${computeSignature(payload, key).toString("base64url")}`;
 }
 
-/** What was signed; empty unless this key has signed it. */
+/** Returns the payload, or an empty string if the signature does not match the key. */
 function verifiedPayload(text: string, key: Buffer): string {
   const [, payload = "", signed = ""] = /^(.+)\.([A-Za-z0-9_-]{43})$/.exec(text) ?? [];
   return payload !== "" && timingSafeEqual(Buffer.from(signed, "base64url"), computeSignature(payload, key)) ? payload : "";
@@ -95,7 +95,7 @@ function computeSignature(payload: string, key: Buffer): Buffer {
   return createHmac("sha256", key).update(payload).digest();
 }
 
-/** The last key, and the CA key from which it was made. */
+/** The most recent key, and the CA key that it was derived from. */
 let cachedKey: { caKey: string; key: Buffer } | null = null;
 
 /** Derived from the CA's private key, so CA rotation ends all sessions. Throws `precondition` on a non-voter, which lacks that key. */

@@ -1,4 +1,4 @@
-/** Finds the user that a request means, checks who may change him, and limits how long something that he gets may last. */
+/** Resolves the user in a request, checks who may modify them, and caps the lifetime of their credentials. */
 import { denied, invalid, notFound, RoostError } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { formatDuration } from "../../base/units.ts";
@@ -14,7 +14,7 @@ export function requireUserCaller({ identity }: CallContext): UserIdentity {
   throw denied("only users can do this");
 }
 
-/** Finds a user by name or id. With an empty `text` it is the caller himself. */
+/** Finds a user by name or ID. An empty `text` means the caller. */
 export function findUser(view: View, text: string, caller: UserIdentity): User {
   const wanted = text === "" ? caller.name : text;
   const user = view.users.get(view.userIdByName.get(wanted) ?? wanted);
@@ -24,14 +24,14 @@ export function findUser(view: View, text: string, caller: UserIdentity): User {
   throw notFound("user", wanted, `${hint}${didYouMean(wanted, names)}`);
 }
 
-/** True for an admin of the cluster, or of every vdc in which the user has a role. If the user has no role, only an admin of the cluster counts. */
+/** True for a cluster admin, or an admin of every vdc in which the user has a role. Only cluster admins manage users without roles. */
 export function canAdminister({ grants }: UserIdentity, user: User): boolean {
   if (hasRole(grants, "admin", null)) return true;
   const vdcs = Object.keys(user.grants.vdcs ?? {});
   return user.grants.role === undefined && vdcs.length > 0 && vdcs.every((vdc) => hasRole(grants, "admin", vdc));
 }
 
-/** @throws RoostError `denied` unless the user is the caller himself, or the caller administers him */
+/** @throws RoostError `denied` unless the caller is that user or can administer them */
 export function requireSelfOrAdmin(context: CallContext, view: View, user: User, what: string): void {
   const caller = requireUserCaller(context);
   if (caller.name !== user.name && !canAdminister(caller, user)) requireRole(caller, view, { right: "admin", scope: null, what });
@@ -52,13 +52,13 @@ export function computeExpiryMs(context: CallContext, requestedMs: number, usual
 
 const SHORT_LIVED_MS = 86_400_000;
 
-/** True if the caller's certificate or token ends within a day. It was probably lent for one job. */
+/** True if the caller's certificate or token expires within a day, which suggests that it was issued for a single job. */
 export function isShortLived(context: CallContext): boolean {
   const { session, endsMs } = requireUserCaller(context);
   return session === undefined && endsMs - context.nowMs() <= SHORT_LIVED_MS;
 }
 
-/** For ways to log in that have no end. Throws `denied` if the caller's own access ends within a day. */
+/** Guards login methods that never expire. Throws `denied` if the caller's own credential expires within a day. */
 export function requireLongLived(context: CallContext, what: string): void {
   if (!isShortLived(context)) return;
   throw denied(
@@ -67,11 +67,11 @@ export function requireLongLived(context: CallContext, what: string): void {
   );
 }
 
-/** The user for whom a certificate is made, and what it says about him. With an empty `text` it is the caller himself. */
+/** Returns the subject of a new user certificate. An empty `text` means the caller. */
 export function certificateSubject(context: CallContext, view: View, text: string): { kind: "user"; name: string; unit: string } {
   const caller = requireUserCaller(context);
   if (text === "" && isRoot(caller.name)) {
-    // With it one can upgrade nodes, which a session must not do (src/api/methods.ts).
+    // This certificate can upgrade nodes, which a session must not be able to do (src/api/methods.ts).
     requireStrongAuth(caller, `issuing a certificate for ${caller.name}`, "certificate");
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw new RoostError({

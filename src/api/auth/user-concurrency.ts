@@ -1,21 +1,21 @@
 /** Admits each user's calls a few at a time so that one user cannot starve others. caller-memory-quota.ts bounds the queue. */
 import { unavailable } from "../../base/errors.ts";
 
-/** Calls of one user that are under way at the same time. */
+/** Concurrent calls per user. */
 export const MAX_CALLS_PER_USER = 4;
-/** A call that takes longer waits for a quorum or for another node. That costs the main thread nothing, so the user's next call may begin. */
+/** A slower call is waiting for quorum or another node. It no longer loads the main thread, so the user's next call may start. */
 const SLOT_TIMEOUT_MS = 10;
 
 interface UserQueue {
   running: number;
-  /** The oldest first. */
+  /** Oldest first. */
   waiting: Set<() => void>;
 }
 
 export class UserConcurrencyLimiter {
   readonly #queues = new Map<string, UserQueue>();
 
-  /** @param call its signal is aborted when the caller is gone; then the work is left out */
+  /** @param call its signal aborts when the caller disconnects, in which case the work is skipped */
   async run<T>(user: string, call: { readonly signal: AbortSignal }, work: () => Promise<T>): Promise<T> {
     const line = this.#queues.get(user) ?? { running: 0, waiting: new Set() };
     this.#queues.set(user, line);
@@ -23,7 +23,7 @@ export class UserConcurrencyLimiter {
     else await waitForSlot(line, call.signal);
     let isOver = false;
     const end = (): void => {
-      // Before the next call begins, the main thread reads what others have sent.
+      // Let the main thread read other users' requests before the next call starts.
       if (!isOver) setImmediate(() => this.#release(user, line));
       isOver = true;
     };

@@ -1,6 +1,6 @@
 /**
- * Limits what callers see and change if they have rights only in some vdcs. Services need not know about this. They get a store that contains
- * nothing else, and each change is checked by the vdcs that it concerns.
+ * Tenant isolation for callers who have roles only in some vdcs. Services are unaware of it: they get a filtered store, and each change is
+ * checked against the vdcs that it affects.
  */
 import type { Store } from "../../cluster/store.ts";
 import { hasRole, listVdcsWithRole } from "../../model/access/rbac.ts";
@@ -24,14 +24,14 @@ import type { Identity, UserIdentity } from "./authenticate.ts";
 
 /** Null: the caller sees all vdcs. */
 export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
-  // Methods for nodes and strangers always concern the whole cluster.
+  // Methods for nodes and anonymous callers are always cluster-wide.
   if (identity.kind !== "user" || hasRole(identity.grants, "viewer", null)) return null;
   return new Set(listVdcsWithRole(identity.grants, "viewer"));
 }
 
 /**
- * The store as the caller sees it. `propose` throws `denied` for a change that he may not make.
- * @param what what the caller does, for the message
+ * The store as the caller sees it. `propose` throws `denied` for changes that they may not make.
+ * @param what describes the action in error messages
  */
 export function scopeStore(store: Store, identity: Identity, what: string): Store {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null)) return store;
@@ -49,7 +49,7 @@ export function scopeStore(store: Store, identity: Identity, what: string): Stor
         listener({
           events,
           changedIds,
-          // Most listeners look only at the ids, and there is a change with each write.
+          // Computed lazily: every write produces a change, and most listeners only need the IDs.
           get view() {
             return seen(view);
           },
@@ -170,7 +170,7 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     case "volume.import": {
       const { source, vdc } = command.volume;
       const from = parseCaptureSource(source);
-      // Any other source may be a file of a host. Images of the vdc `default` are for all.
+      // Any other source may be a file on a host. Images in the `default` vdc are public.
       if (from === null) return [null];
       return [
         ...findVolumes(view, from.reference).map((volume) => volume.vdc),
@@ -211,8 +211,8 @@ function listResourceVdcs(view: View, command: Command<"resource.create" | "reso
 }
 
 /**
- * Throws `denied` unless the caller may make this change. The service of the users checks its commands itself, because every user may change some
- * things about himself.
+ * Throws `denied` unless the caller may make this change. The user service checks its own commands, because every user may change some of
+ * their own attributes.
  */
 export function requireInVdcs(identity: Identity, callerView: View, { command, what }: { command: Command; what: string }): void {
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || /^(?:user|session)\./.test(command.type)) return;
@@ -228,7 +228,7 @@ export function requireInVdcs(identity: Identity, callerView: View, { command, w
   }
 }
 
-/** A firewall follows a VM to its new name, and forgets the old one, which may have been meant for another VM. So a rename changes the firewall. */
+/** A rename also updates the firewalls that name the VM, and drops the old name, which may have been meant for another VM. */
 function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, definition }: Command<"vm.change">): void {
   const before = view.vms.get(vmId)?.definition.name ?? definition.name;
   if (before === definition.name) return;
@@ -236,11 +236,11 @@ function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, defini
     requireRole(identity, view, { right: "operator", scope: null, what: "renaming a VM to or from a name that a firewall refers to" });
 }
 
-/** What VMs would get by the command. */
+/** The VM definitions that the command would introduce. */
 function requestedDefinitions(view: View, command: Command): VmDefinition[] {
   if (command.type === "vm.create") return command.vms.map(({ definition }) => definition);
   if (command.type === "vm.replace-disks") {
-    // They are copied anew, and the name of their source may be another tenant's by now.
+    // The disks are copied again, and the source name may belong to another tenant by now.
     const definition = view.vms.get(command.vmId)?.definition;
     return definition === undefined
       ? []
@@ -257,7 +257,7 @@ function requestedDefinitions(view: View, command: Command): VmDefinition[] {
   return command.type === "vm.change" ? [addedByChange(view, command)] : [];
 }
 
-/** What the change gives to the VM. What it has already was allowed to whoever gave it that. */
+/** What the change adds to the VM. Its existing parts were authorized when they were added. */
 function addedByChange(view: View, { vmId, definition }: Command<"vm.change">): VmDefinition {
   const vm = view.vms.get(vmId);
   const present = vm === undefined ? [] : listDefinitions(vm);
@@ -276,8 +276,8 @@ function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinitio
 }
 
 /**
- * On a bridge of the hosts a VM can take any address, also that of a VM of another vdc, and roost filters nothing there. Virtual networks let
- * each VM send by its own addresses only. On a LAN that holds, too, but a VM could ask for the MAC address of any machine there.
+ * roost does not filter host bridges, so a VM there can spoof any address, including another tenant's. Virtual networks have anti-spoofing
+ * rules. So do LAN networks, but there a VM could request the MAC address of any machine on the LAN.
  */
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
   for (const { network, bridge, script } of nics) {
@@ -290,16 +290,16 @@ function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinit
 }
 
 /**
- * A disk that is copied from a volume of another vdc, or uses it in place, would show its data. A guest that writes to an image in place would change
- * the VMs that others make from it.
+ * Copying or attaching another vdc's volume would expose its data. Writing to an image in place would affect the VMs that others create
+ * from it.
  */
 function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmDefinition, writers: Writers): void {
   const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];
   for (const reference of named) {
     if (reference === null || reference === undefined) continue;
     const volumes = findVolumes(view, reference);
-    // A file without a row is an image that somebody has put into the pool, unless it has a name that roost gives. Then it is what a VM has left
-    // behind, or what another tenant may make later.
+    // A file without a row is a manually added image, unless it has a generated name. In that case it is a leftover of a VM, or a name
+    // that another tenant may get later.
     const isStray = volumes.every(({ inPlace }) => inPlace === true) && isReservedFileName(reference.slice(reference.lastIndexOf("/") + 1));
     const owners = [...volumes.filter((volume) => !isPublicImage(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
     for (const scope of isStray && owners.length === 0 ? [null] : owners)
@@ -312,7 +312,7 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
       requireRole(identity, view, { right: "operator", scope: null, what: `attaching ${volumeReference(attached)}` });
     if (disk.source === null || isOwnDisk(disk) || disk.readonly) continue;
     const volumes = findVolumes(view, disk.source);
-    // The first bytes of an image say its format. A guest could make them a qcow2 header that names any file of the host.
+    // An image's format is detected from its first bytes. A guest could write a qcow2 header there that references any file on the host.
     const scopes =
       volumes.length === 0 ? [null] : volumes.map((volume) => (isPublicImage(volume) || volume.image !== undefined ? null : volume.vdc));
     const what = `writing directly to ${disk.source} (clone: false without readonly: true)`;
@@ -320,7 +320,7 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
   }
 }
 
-/** By `POOL/FILE`, the vdcs whose VMs write to a file in place, as adopted VMs do. Such a file has their data, and is no image for all. */
+/** The vdcs whose VMs write to a file in place (as imported VMs do), by `POOL/FILE`. Such a file holds their data and is not public. */
 type Writers = ReadonlyMap<string, readonly string[]>;
 
 function indexWriters(view: View): Writers {
@@ -337,7 +337,7 @@ function findVolumes(view: View, reference: string): Volume[] {
   return [...view.volumes.values()].filter((volume) => volumeReference(volume) === reference);
 }
 
-/** True for an image that was made neither with a VM nor for a tenant's vdc. */
+/** True for an image that was not created with a VM or for a tenant's vdc. */
 function isPublicImage({ vdc, vmId, lastVmId, inPlace, file }: Volume): boolean {
   return vmId === null && lastVmId === undefined && !isGeneratedFileName(file) && (vdc === DEFAULT_VDC || inPlace === true);
 }

@@ -1,4 +1,4 @@
-/** Turns rows into messages. Only this file and its neighbours know the types of the protocol. */
+/** Converts rows to API messages. Only this directory knows the protocol types. */
 import { failoverBudgetMs } from "../../ha/failover-budget.ts";
 import { quiescedUntilMs, listDisplayAddresses } from "../../model/vm/guest-agent.ts";
 import { hasRole } from "../../model/access/rbac.ts";
@@ -29,7 +29,7 @@ export function nodeName(view: View, nodeId: string | null): string {
   return nodeId === null ? "" : (view.nodes.get(nodeId)?.name ?? nodeId);
 }
 
-/** Replaces the ids of nodes in texts of rows: `by node:00000003-…` becomes `by node:n2`. */
+/** Replaces node IDs in stored text with names: `by node:00000003-…` becomes `by node:n2`. */
 export function resolveNodeNames(view: View, text: string): string {
   return text.replace(
     /\b((?:node|leader)[: ])([0-9a-f]{8}-[0-9a-f-]{27})\b/g,
@@ -52,7 +52,7 @@ function toNic(nic: NicDefinition): NicDefinition {
   return nic.network === undefined ? nic : { ...nic, bridge: "" };
 }
 
-/** What is left to the cluster's setting is not said. */
+/** Omits values that fall back to the cluster's setting. */
 function toHa({ onQuorumLoss, ...ha }: HaDefinition): HaMessage {
   return { ...ha, onQuorumLoss: onQuorumLoss === "stop" ? "" : onQuorumLoss };
 }
@@ -68,7 +68,7 @@ export function toDefinition(definition: VmDefinition, withSecrets: boolean): No
   };
 }
 
-/** Without the devices that the VM is about to get or lose. */
+/** Excludes devices that are about to be hot plugged or unplugged. */
 function listRestartPending(view: View, { id, definition, nextDefinition }: Vm): string[] {
   if (nextDefinition === undefined) return [];
   const isPlugging = (view.tasksByObject.get(id) ?? []).some((taskId) => view.tasks.get(taskId)?.action === "reconfigure");
@@ -87,7 +87,7 @@ function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnp
   ];
 }
 
-/** @param reader sees passwords and files of the guest only if he is an operator where the VM is */
+/** @param reader sees the guest's passwords and files only as an operator in the VM's vdc */
 export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
   const { vdc = DEFAULT_VDC } = vm.definition;
   const isOperator = reader.kind === "user" && hasRole(reader.grants, "operator", vdc);
@@ -129,9 +129,9 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
 }
 
 /**
- * @param usage sums over the view
- * @param leaderId as the answering node knows it
- * @param whole includes the long lists
+ * @param usage totals for the view
+ * @param leaderId as known to the serving node
+ * @param whole include the long lists
  */
 export function toNode(view: View, node: Node, usage: Usage, leaderId: string | null, whole = false): NodeMessage {
   const used = nodeUsage(usage, node.id);
@@ -188,7 +188,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     cpuFeatures: whole ? (info?.cpuFeatures ?? []) : [],
     values: info?.values ?? {},
     probeProblems: info?.probeProblems ?? [],
-    // For a node that is not ready its state already says why.
+    // The state of a node that is not ready already gives the reason.
     problems: [...(info?.notReady === undefined || node.state === "not-ready" ? [] : [info.notReady.why]), ...(info?.problems ?? [])],
     ...(info?.freeMemoryMib === undefined ? {} : { freeMemoryMib: info.freeMemoryMib }),
     ...(info?.cpuUsedPercent === undefined ? {} : { cpuUsedPercent: info.cpuUsedPercent }),
@@ -223,7 +223,7 @@ export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<R
   };
 }
 
-/** The limit for one kind of driver. If it is reset, the general limit applies. Null: there is no such key. */
+/** The limit for one driver type, which falls back to the general limit when reset. Null for an unknown key. */
 export function toLimit(view: View, key: string): SettingMessage | null {
   const known = parseLimitKey(key);
   if (known === null) return null;
@@ -243,9 +243,9 @@ export function toLimit(view: View, key: string): SettingMessage | null {
 export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMessage | null {
   const failover = vm.failover;
   if (failover === null) return null;
-  // A node that has released the VM holds no locks of its disks.
+  // A node that released the VM holds no locks on its disks.
   const locked = failover.proof.kind === "release" ? null : findStaleLock(view, vm.definition, failover.fromNodeId);
-  // Infinity: the disks stay locked until the node is back. No time limit can include that.
+  // Infinity means that the disks stay locked until the node returns, which no time estimate can cover.
   const lockedMs = locked === null || locked.ms === Infinity ? 0 : locked.ms;
   return {
     vmId: vm.id,

@@ -1,4 +1,4 @@
-/** Turns the scheduler's answers into messages, with names instead of ids, and absent fields instead of null. */
+/** Converts scheduler results to API messages, with names instead of IDs and absent fields instead of null. */
 import type { View } from "../../model/view.ts";
 import type { VmExplanation } from "../../placing/explain.ts";
 import type { ReplayResult } from "../../placing/replay.ts";

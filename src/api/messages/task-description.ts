@@ -36,7 +36,7 @@ export interface TaskDescription {
   followedBy: string;
 }
 
-/** A node that does not answer, so that its work is not known. */
+/** Node states in which the outcome of its jobs is unknown. */
 const UNREACHABLE_STATES: ReadonlySet<Node["state"]> = new Set<Node["state"]>(["unreachable", "fenced", "removed"]);
 
 const ACTION_VERBS: Partial<Record<TaskAction, string>> = {
@@ -52,7 +52,7 @@ export function describeTask(view: View, task: Task, nowMs: number): TaskDescrip
   return { waits, summary: summarize(view, task, waits, nowMs), advice: listAdvice(view, task, waits, followedBy), followedBy };
 }
 
-/** What is so when a job is undone. */
+/** The effect of rolling back each job. */
 const UNDO_LABELS: Partial<Record<JobName, string>> = {
   place: "claim released",
   configure: "new disks deleted",
@@ -63,7 +63,7 @@ const UNDO_LABELS: Partial<Record<JobName, string>> = {
   unpause: "VM paused again",
 };
 
-/** The node to which a job would be sent that never was. */
+/** The node that an undispatched job would go to. */
 function targetNodeId(view: View, task: Task, job: Job): string | null {
   return getJobTarget(findTaskVm(view, task), task, job)?.nodeId ?? null;
 }
@@ -156,7 +156,7 @@ function slotWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: n
   for (const pool of getPoolViews(view, nowMs)) {
     const at = pool.waiting.findIndex(same);
     if (at < 0) continue;
-    // While a slot is free, the first job waits for no other.
+    // If a slot is free, the first job in the queue is not waiting for any other.
     if (at === 0 && pool.holders.length < pool.limit) return null;
     const share = pool.vdc === "" ? "" : `, vdc ${pool.vdc}`;
     const text = `position ${at + 1} of ${pool.waiting.length} in the queue for ${pool.connection}${share} (${pool.holders.length} of ${formatCount(pool.limit, "slot")} in use)`;
@@ -165,7 +165,7 @@ function slotWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: n
   return null;
 }
 
-/** A job that is not sent because its node does not answer. */
+/** The wait of a job that cannot be dispatched because its node is unreachable. */
 function unreachableTargetWaits(view: View, task: Task, job: Job, wait: WaitFactory, nowMs: number): Wait[] | null {
   const target = getJobTarget(findTaskVm(view, task), task, job);
   const node = target === null ? undefined : view.nodes.get(target.nodeId);
@@ -191,7 +191,7 @@ function unreachableWaits(node: Node, job: Job, wait: WaitFactory, nowMs: number
   return wait("node", `${node.name} has been ${node.state} for ${since}; ${what}`);
 }
 
-/** `configure on n2`. */
+/** For example `configure on n2`. */
 function jobLabel(view: View, job: Job): string {
   return `${job.name}${job.nodeId === null ? "" : ` on ${nodeName(view, job.nodeId)}`}`;
 }
@@ -253,7 +253,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
   }
 }
 
-/** What is left of what has no undo. */
+/** Describes what remains after jobs that have no rollback. */
 function describeLeftovers(view: View, task: Task): string {
   if (task.action === "move-disks") return "The VM still uses its original disks. Separate tasks delete any copies.";
   const job = findMigrationJob(task);

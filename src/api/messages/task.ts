@@ -1,4 +1,4 @@
-/** Rows of tasks as messages. */
+/** Converts task rows to API messages. */
 import { getSettings } from "../../model/placement/constraints.ts";
 import type { Job, Task, TaskError } from "../../model/task/task.ts";
 import { JOBS } from "../../model/task/definitions.ts";

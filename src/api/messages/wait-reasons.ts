@@ -7,7 +7,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { nodeName } from "./convert.ts";
 
-/** Empty if it waits for nothing. `nowMs`: wall clock. */
+/** Returns a phrase that follows "waiting for", or "" if the node is not waiting. `nowMs` is wall-clock time. */
 export function describeNodeWait(view: View, node: Node, nowMs: number): string {
   if (node.state === "removed") return "";
   if (node.leftOut !== undefined) return checkExpirable(node) ?? "";

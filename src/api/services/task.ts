@@ -43,7 +43,7 @@ function resolveVmId(view: View, text: string): string {
   return findVm(view, text).id;
 }
 
-/** Converts the values to the declared types where it can. The applier refuses the rest, and unknown jobs. */
+/** Converts values to their declared types where possible. The applier rejects the rest, and unknown jobs. */
 function parseParams(job: string, given: Readonly<Record<string, string>>): object {
   if (!isVmJob(job)) return {};
   const declared = listParams(VM_JOBS[job]);
@@ -71,7 +71,7 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
         (vmId === null || task.object.id === vmId) &&
         (nodeId === null || task.jobs.some((job) => job.nodeId === nodeId)),
     );
-    // The newest first. The numbers fall from page to page, so new tasks do not move the others.
+    // Newest first. Numbers decrease from page to page, so new tasks do not shift later pages.
     const part = paginate(rows, (task) => -task.number, request);
     const nowMs = context.nowMs();
     return { tasks: part.rows.map((task) => toTask(view, task, nowMs)), nextPageToken: part.nextPageToken, read: info };
@@ -127,7 +127,7 @@ const KINDS: readonly PoolView["kind"][] = ["compute", "device", "backup"];
 export const limitService: ServiceMethods<"LimitService", CallContext> = {
   async ListLimits(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    // Sorted by the names that people know, not by the ids in the keys.
+    // Sorted by display name, not by the IDs in the keys.
     const nameOf = ({ kind, connection, vdc }: PoolView): string => [KINDS.indexOf(kind), connection, vdc].join("\n");
     const pools = listSlotPools(view, context.nowMs()).toSorted((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
     return { pools: pools.map(toPool), read: info };

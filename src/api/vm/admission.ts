@@ -1,4 +1,4 @@
-/** Checks of definitions that VMs are to get, beside what the definitions alone show (src/model/vm/validate.ts). */
+/** Admission checks for VM definitions that need the cluster state. src/model/vm/validate.ts checks the definitions themselves. */
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { groupNicsByMac } from "../../model/network/mac.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -9,13 +9,13 @@ import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
 import { checkFeatureLevel } from "../../state/feature-levels.ts";
 import type { CallContext } from "../context.ts";
 
-/** A VM that is to be created, or changed. */
+/** A VM that is being created or updated. */
 export interface VmCandidate {
   id: string;
   definition: VmDefinition;
 }
 
-/** Refuses fields that some node's program does not know yet. */
+/** Rejects fields that some node's version does not support yet. */
 export function requireLevels(view: View, candidates: readonly VmCandidate[]): void {
   for (const { definition } of candidates)
     for (const { key, level } of listGatedFields(definition)) {
@@ -25,8 +25,8 @@ export function requireLevels(view: View, candidates: readonly VmCandidate[]): v
 }
 
 /**
- * Two VMs in the same network cannot have the same MAC address. If the VMs cannot reach each other, it is allowed, with a warning.
- * @param done what has become of the request if they have
+ * Two VMs on the same network cannot share a MAC address. On separate networks it only causes a warning.
+ * @param done the hint for the error, which says that nothing was changed
  * @returns warnings
  */
 export function checkMacs(view: View, candidates: readonly VmCandidate[], done: string): string[] {
@@ -50,7 +50,7 @@ export function checkMacs(view: View, candidates: readonly VmCandidate[], done: 
   return warnings;
 }
 
-/** If the name of a bridge is wrong, the VM waits for ever. If the bridge is made later, it does not. So this is a warning. */
+/** A misspelled bridge leaves the VM pending forever. But the bridge may be created later, so this is only a warning. */
 export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[]): string[] {
   const known = new Set([...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.bridges ?? []))));
   const there = known.size === 0 ? "no node has any bridges" : `available bridges: ${[...known].toSorted().join(", ")}`;

@@ -1,13 +1,12 @@
-/** Who looks at the consoles of this node's VMs, so that people who type into the same one know of each other. */
+/** Tracks the viewers of this node's consoles, so that people who share one know about each other. */
 import type { ConnectVmResponse } from "../../gen/roost/v1/console.ts";
 
 interface Viewer {
   name: string;
-  /** Given when somebody has come or gone. */
+  /** Resolved when a viewer joins or leaves. */
   news: PromiseWithResolvers<null>;
 }
 
-/** By VM. */
 const viewersByVm = new Map<string, Set<Viewer>>();
 
 /** Interleaves a VM's console output with its location (`web1 on n2`) and other viewers, initially and on every change. */
@@ -43,7 +42,7 @@ export async function* withViewerUpdates(
     all.delete(self);
     if (all.size === 0) viewersByVm.delete(vmId);
     tell();
-    // It ends with the caller's signal, so nobody waits for it here.
+    // The caller's signal ends it, so there is no need to wait.
     void sent.return(undefined);
   }
 }

@@ -1,4 +1,4 @@
-/** The dry run of a create: the nodes that would get the VMs check their disks. */
+/** Dry run of a VM create: the nodes that would run the VMs check their disks. */
 import { asRoostError, type Violation } from "../../base/errors.ts";
 import type { Node } from "../../model/node/node.ts";
 import { groupImageCopies } from "../../model/storage/image.ts";
@@ -9,17 +9,17 @@ import type { State } from "../../state/state.ts";
 import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import type { Command } from "../../state/commands.ts";
 
-/** If a node does not answer, the results of the others must still be shown. */
+/** An unresponsive node must not hide the results of the others. */
 const NODE_TIMEOUT_MS = 5_000;
 
 export interface CreatePlan {
-  /** As they would be right after the scheduler's first plan: with a claim, or with the reasons why they wait. */
+  /** The VMs after the scheduler's first plan, each with a claim or the reasons why it is pending. */
   vms: Vm[];
   /** A copy of the state that contains them. */
   state: State;
   /** For each VM, in the order of the request. */
   faults: Violation[][];
-  /** What could not be checked, for people. */
+  /** Messages about what could not be checked. */
   unknown: string[];
 }
 
@@ -28,7 +28,7 @@ export async function planCreate(context: CallContext, state: State, command: Co
   const vms = command.vms.flatMap(({ id }) => state.vms.get(id) ?? []);
   const faults: Violation[][] = vms.map(() => []);
   const unknown: string[] = [];
-  // A VM that would wait has no node yet. The answering node at least knows the pools that it sees.
+  // A VM that would be pending has no node. The serving node can at least check the pools that it sees.
   const byNode = Map.groupBy(
     vms.map((vm, i) => ({ vm, i })).filter(({ vm }) => vm.definition.disks.length > 0 || vm.definition.boot !== null),
     ({ vm }) => vm.claim?.nodeId ?? context.nodeId,
@@ -53,14 +53,13 @@ export async function planCreate(context: CallContext, state: State, command: Co
   return { vms, state, faults, unknown: unknown.toSorted() };
 }
 
-/** A node lacks an image that still arrives, or that only other nodes have. That is no fault, because the VM's start waits for it. */
+/** An image that is still being imported, or is only on other nodes, is not an error: the VM's start waits for it. */
 function ignorePendingImages(view: View, nodeId: string, { disks }: VmDefinition, violations: readonly Violation[] = []): Violation[] {
   const isHere = (copy: Volume): boolean => copy.state === "ready" && (copy.nodeId ?? nodeId) === nodeId;
   const toCome = [...groupImageCopies(view).values()].flatMap((copies) => (copies.some(isHere) ? [] : copies.map(volumeReference)));
   return violations.filter(({ field }) => !disks.some(({ source }, i) => field === `disks[${i}].source` && toCome.includes(source ?? "")));
 }
 
-/** What that node sees of the disks of such VMs. */
 export async function checkDisksOnNode(context: CallContext, node: Node, definitions: readonly VmDefinition[]): Promise<Violation[][]> {
   if (node.id === context.nodeId) return await context.hooks.checkDisks(definitions, context.signal);
   const limits = { timeoutMs: Math.min(NODE_TIMEOUT_MS, timeLeftMs(context)), signal: context.signal };
@@ -68,14 +67,14 @@ export async function checkDisksOnNode(context: CallContext, node: Node, definit
   return answer.vms.map(({ violations }) => violations);
 }
 
-/** The creation of VMs does not wait longer for a slow pool. What is wrong with a disk then shows when the VM starts. */
+/** Creating VMs waits this long for a slow pool. After that, disk errors surface when the VM starts. */
 const PRECHECK_TIMEOUT_MS = 3_000;
 /** VMs of one request are mostly alike. */
 const MAX_PRECHECKED = 16;
 
 /**
- * What the answering node sees at once of disks that could be prepared nowhere: a source that does not exist, or a disk smaller than its source.
- * Returns faults for each definition, in their order. Only pools count that this node sees as every other one does.
+ * Quickly detects disks that no node could prepare: a missing source, or a disk that is smaller than its source. Returns errors for each
+ * definition, in order. Only checks pools that look the same from every node.
  */
 export async function precheckDisks(
   context: CallContext,

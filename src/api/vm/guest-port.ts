@@ -13,12 +13,12 @@ export function hasNoLease({ definition: { nics } }: Vm): boolean {
   return nics.length > 0 && nics.every(({ ip }) => ip === undefined);
 }
 
-/** Throws `precondition` with the reason if this node does not reach the guest's port. */
+/** Throws `precondition` if this node cannot reach the guest's port. */
 export async function connectToGuest(view: View, nodeId: string, vm: Vm, port: number): Promise<Socket> {
   return await (hasNoLease(vm) ? dialReportedAddress(vm, port) : dial(vm, getGuestAddress(view, nodeId, vm), port));
 }
 
-/** A guest could name the address of a node, or of any other machine. So an address counts only if it leads to the VM's own NIC. */
+/** A guest could report the address of a node or any other machine, so an address is trusted only if it resolves to the VM's own NIC. */
 async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
   const { name, nics } = vm.definition;
   let reason = `${name} is on a host bridge, and no guest agent has reported its IP address`;
@@ -29,7 +29,7 @@ async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
     reason = `${name} reports the address ${ip}, but ${before ?? "another machine is using it"}`;
     if (before !== null) continue;
     const socket = await dial(vm, ip, port);
-    // What the kernel knew may have been old.
+    // The kernel's neighbor entry may have been stale.
     if ((await checkNeighbor(ip, nic).catch(String)) === null) return socket;
     socket.destroy();
   }
@@ -57,7 +57,7 @@ function getGuestAddress(view: View, nodeId: string, { definition: { name, nics 
   });
 }
 
-/** Throws `precondition` if the guest does not take the connection. */
+/** Throws `precondition` if the guest does not accept the connection. */
 function dial({ definition: { name } }: Vm, host: string, port: number): Promise<Socket> {
   if (port < 1 || port > 65_535) throw invalid("door.port", `expected 1 to 65535, not ${port}`);
   return new Promise((resolve, reject) => {

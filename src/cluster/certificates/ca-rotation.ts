@@ -1,4 +1,4 @@
-/** Replaces the cluster's CA step by step, and says who is not there yet (docs/design/020-secrets.md). */
+/** Rotates the cluster's CA in phases, and reports which nodes are lagging (docs/design/020-secrets.md). */
 import { listExcludedNodes, type Node } from "../../model/node/node.ts";
 import { CA_KEY, NEXT_CA_KEY } from "../../model/cluster/keyring.ts";
 import type { View } from "../../model/view.ts";
@@ -8,14 +8,14 @@ import type { LeaderService } from "../leadership.ts";
 import type { Store } from "../store.ts";
 import { sealSecret, type Vault } from "../secrets/vault.ts";
 
-/** `trust`: nodes learn to trust the next CA. `issue`: they get certificates of it, and the one of before is still trusted. */
+/** `trust`: nodes learn to trust the new CA. `issue`: they get certificates from it, while the previous CA is still trusted. */
 export interface CaRotation {
   phase: "trust" | "issue";
-  /** Nodes that have not done what the phase is for, by peer id. */
+  /** Nodes that have not completed the current phase, sorted by peer ID. */
   missing: Node[];
 }
 
-/** null: the CA is not being replaced. */
+/** Null if no rotation is in progress. */
 export function getCaRotation(view: Pick<View, "cluster" | "nodes">): CaRotation | null {
   const { cluster, nodes } = view;
   if (cluster === null || (cluster.nextCa === undefined && cluster.formerCa === undefined)) return null;
@@ -39,7 +39,7 @@ export function buildCaIssueCommand(view: View, vault: Vault): Command<"ca.issue
   return { type: "ca.issue", certificate, key: sealSecret(cluster, { place: CA_KEY, text }) };
 }
 
-/** The leader goes on once all nodes trust the next CA. The last step is an operator's: users need new certificates before. */
+/** The leader advances once all nodes trust the new CA. An operator finishes the rotation, because users need new certificates first. */
 export function caService(store: Store, vault: Vault): LeaderService {
   return {
     name: "ca-rotator",

@@ -14,7 +14,7 @@ import { defaultSettings } from "../../model/settings.ts";
 
 export { createKeyAndRequest } from "../../base/crypto/certificate-request.ts";
 
-/** The CA is valid from this long before it is made, so that nodes whose clocks differ a little accept it. */
+/** The CA is backdated by this much, so that nodes with slightly skewed clocks accept it. */
 const BACKDATE_MS = 10 * 60_000;
 const DAY_MS = 86_400_000;
 export const CA_TTL_MS = 20 * 365 * DAY_MS;
@@ -27,7 +27,7 @@ export interface Ca {
   keyPem: string;
 }
 
-/** Whose certificate it is. Stored as its common name; `unit`, what else the cluster has to know of a user's, as its organizational unit. */
+/** The certificate's owner, stored as its common name. `unit` holds extra data about a user, stored as its organizational unit. */
 export type CertificateSubject = { kind: "node"; nodeId: string } | { kind: "user"; name: string; unit?: string };
 
 export function commonName(subject: CertificateSubject): string {
@@ -67,7 +67,7 @@ export async function createCa(options: { clusterId: string; nowMs: number; seri
 
 export interface IssueOptions {
   subject: CertificateSubject;
-  /** Further names of a node: IP addresses and DNS names that people may use for it. */
+  /** Additional IP addresses and DNS names of a node. */
   names?: string[];
   nowMs: number;
   ttlMs: number;
@@ -75,8 +75,8 @@ export interface IssueOptions {
 }
 
 /**
- * Signs the public key of a request. Nothing else is taken from the request: subject, names and uses are decided here.
- * @throws RoostError `invalid` on field certificate_request if it is no request, is not signed by its own key, or has another kind of key.
+ * Signs the public key of a request. Nothing else is taken from the request: subject, names and key usages are decided here.
+ * @throws RoostError `invalid` on field certificate_request if it is malformed, is not self-signed, or has the wrong key type.
  */
 export async function issueCertificate(ca: Ca, requestPem: string, options: IssueOptions): Promise<string> {
   const publicKey = await readRequest(requestPem);
@@ -106,7 +106,7 @@ export async function issueCertificate(ca: Ca, requestPem: string, options: Issu
     serialNumber: formatSerial(options.serial),
     subject: [{ CN: [commonName(options.subject)] }, ...unit],
     issuer: caCertificate.subjectName,
-    // Not the present time: if this node's clock is ahead, nobody else would accept the certificate yet.
+    // Not the current time: if this node's clock is ahead, other nodes would not accept the certificate yet.
     notBefore: caCertificate.notBefore,
     notAfter: new Date(Math.min(options.nowMs + options.ttlMs, caCertificate.notAfter.getTime())),
     publicKey,
@@ -155,7 +155,7 @@ export function derToPem(der: Uint8Array): string {
   return normalizePem(new x509.X509Certificate(new Uint8Array(der)).toString("pem"));
 }
 
-/** When a certificate ends, wall clock, ms; of a chain, its first certificate. */
+/** A certificate's expiry in wall-clock ms. For a chain, that of its first certificate. */
 export function expiresAtMs(certificatePem: string): number {
   return new X509Certificate(certificatePem).validToDate.getTime();
 }
@@ -186,7 +186,7 @@ function isIp(name: string): boolean {
   return /^\d+\.\d+\.\d+\.\d+$/.test(name) || name.includes(":");
 }
 
-/** False for a name with a star, which would stand for other hosts too. */
+/** False for a wildcard name, which would also match other hosts. */
 function isHost(name: string): boolean {
   return /^[\w.:-]+$/.test(name);
 }

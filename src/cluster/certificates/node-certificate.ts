@@ -9,7 +9,7 @@ export class NodeCertificate {
   readonly #dataDir: string;
   readonly #listeners: ((tls: TlsIdentity) => void)[] = [];
   #tls: TlsIdentity;
-  /** Of the CA of before, while that is trusted; null: there is none. */
+  /** The certificate from the previous CA, while that is still trusted. */
   #previous: Pick<TlsIdentity, "cert" | "key"> | null;
   /** Resolves when the change under way is stored. */
   #pendingWrite: Promise<void> = Promise.resolve();
@@ -20,17 +20,17 @@ export class NodeCertificate {
     this.#previous = formerTls;
   }
 
-  /** The present one. Ask again for each new connection. */
+  /** The current identity. Read it again for each new connection. */
   get tls(): TlsIdentity {
     return this.#tls;
   }
 
-  /** What the API shows. While the CA is being replaced, users know only the one of before. */
+  /** The identity that the API serves. During a CA rotation, users know only the previous CA. */
   get served(): TlsIdentity {
     return { ...this.#tls, ...this.#previous };
   }
 
-  /** For parts that listen with it. Connections that stand go on with the certificate that they were made with. */
+  /** For listeners. Existing connections keep the certificate that they were opened with. */
   onChange(listener: (tls: TlsIdentity) => void): void {
     this.#listeners.push(listener);
   }
@@ -59,8 +59,8 @@ export class NodeCertificate {
 }
 
 /**
- * The CAs with the one that signed this certificate. After the node was away, its own state may not know that one yet: without it the node could not
- * connect to anybody who tells it.
+ * Adds this certificate's issuer to the CAs. After being offline, the node's own state may not know that CA yet, and without it the node
+ * could not connect to anyone to catch up.
  */
 function withIssuer(cas: string, { ca, cert }: TlsIdentity): string {
   const certificate = new X509Certificate(cert);

@@ -24,7 +24,7 @@ export interface RenewalDeps {
   nodeId: string;
   store: Pick<Store, "view" | "subscribe">;
   vault: Vault;
-  /** The present one. */
+  /** The current identity. */
   identity: () => TlsIdentity;
   /** Stores the new key and certificate together, then hands them to all parts that use them. */
   install: (identity: TlsIdentity, cluster: Cluster) => Promise<void>;
@@ -35,7 +35,7 @@ export interface RenewalDeps {
 
 /** Bounds of the remaining lifetime share at which a certificate is renewed. Each node picks its own, to stagger renewals. */
 const RENEW_RATIO = { least: 0.25, most: 0.4 } as const;
-/** Longest time between two looks. The wall clock may be set at any time, and no timer notices that. */
+/** Maximum time between checks. The wall clock can be set at any time, which timers do not notice. */
 const CHECK_INTERVAL_MS = 3_600_000;
 const RETRY_MS = 1_000;
 
@@ -52,12 +52,12 @@ export class CertificateRenewer {
   #unsubscribe = (): void => {};
   #running = false;
   #busy = false;
-  /** Something changed since the last look began. */
+  /** Something changed since the last check started. */
   #dirty = false;
   #retryMs = RETRY_MS;
   /** The address for which the certificate was reissued early. That happens once per address, even if it still does not match. */
   #reissuedFor = "";
-  /** A certificate and the CA that signed it, as it was found last. */
+  /** The last certificate and CA that were found to match. */
   #matching = "";
 
   constructor(deps: RenewalDeps) {
@@ -67,7 +67,7 @@ export class CertificateRenewer {
   start(): void {
     const { nodeId, store } = this.#deps;
     this.#running = true;
-    // Look again when the node's row changes, because it may have been let in again, and when there is another CA.
+    // Check again when the node's row changes, because it may have been readmitted, and when the CA changes.
     let ca = store.view().cluster?.caCertificate;
     this.#unsubscribe = store.subscribe(({ view, changedIds }) => {
       if (!changedIds.has(nodeId) && view.cluster?.caCertificate === ca) return;
@@ -114,7 +114,7 @@ export class CertificateRenewer {
     return this.#matching === pair;
   }
 
-  /** Returns when to look again, in ms. */
+  /** Returns the delay until the next check, in ms. */
   async #renewIfDue(): Promise<number> {
     const { nodeId, store, vault, identity, install, newSecret, clock, log } = this.#deps;
     const view = store.view();
@@ -130,7 +130,7 @@ export class CertificateRenewer {
     const isMisnamed = host !== "" && host !== this.#reissuedFor && !matchesHost(identity().cert, host);
     const isOfFormerCa = !this.#isIssuedBy(identity().cert, cluster.caCertificate);
     const leftMs = isMisnamed || isOfFormerCa ? 0 : renewAtMs(nodeId, endsMs, lifeMs) - nowMs;
-    // No certificate outlives the CA, so renewing one that ends with it gains nothing.
+    // No certificate outlives the CA, so renewing one that expires with it gains nothing.
     if (leftMs > 0 || (endsMs >= expiresAtMs(cluster.caCertificate) && !isOfFormerCa)) return leftMs > 0 ? leftMs : CHECK_INTERVAL_MS;
     const renewed = await newIdentity({ view, cluster, vault, own: identity() }, me, { nowMs, serial: newSecret(16) });
     await install(renewed, cluster);

@@ -1,6 +1,6 @@
 /**
- * Certificates for nodes that are in the cluster already (docs/design/017-certificates.md). Whoever can read the CA's key signs for itself. Any other
- * node asks a voter, and shows who it is by the key of its present certificate. So an ended certificate can be renewed as well.
+ * Certificates for existing members (docs/design/017-certificates.md). A node that can read the CA key signs its own. Any other node asks a
+ * voter, and proves its identity with the key of its current certificate, so even an expired certificate can be renewed.
  */
 import { createSign, createVerify, X509Certificate } from "node:crypto";
 import { invalid, denied } from "../../base/errors.ts";
@@ -38,7 +38,7 @@ export function subjectAltNames({ name, apiAddress, peerAddress }: Pick<Node, "n
   return [parseAddress(apiAddress)?.host ?? "", parseAddress(peerAddress)?.host ?? "", name];
 }
 
-/** Makes a new key for the node that asks, and gets a certificate for it. */
+/** Generates a new key for the node, and gets a certificate for it. */
 export async function newIdentity(
   { view, cluster, vault, own }: { view: View; cluster: Cluster; vault: Vault; own: TlsIdentity },
   me: Node,
@@ -51,7 +51,7 @@ export async function newIdentity(
   return { ca: caCertificate, cert: buildChain(certificate, caCertificate), key: keyPem };
 }
 
-/** Signs for a node that is known to be who it says. */
+/** Signs a certificate for an authenticated node. */
 export async function signNodeCertificate(
   node: Node,
   requestPem: string,
@@ -70,7 +70,7 @@ export async function signNodeCertificate(
 
 async function requestFromVoter(view: View, own: TlsIdentity, certificateRequest: string): Promise<SignedCertificate> {
   const voters = [...view.nodes.values()].filter(({ role }) => role === "voter").toSorted((a, b) => a.peerId - b.peerId);
-  // Without its certificate: if that has ended, the connection would be refused.
+  // Connect without the client certificate, because an expired one would be rejected.
   const client = createClient({
     endpoints: voters.map(({ apiAddress }) => apiAddress),
     tls: { ca: own.ca },
@@ -86,8 +86,8 @@ async function requestFromVoter(view: View, own: TlsIdentity, certificateRequest
 }
 
 /**
- * Signs for another node, which asked by `requestFromVoter`.
- * @throws RoostError `denied` unless it is a node of this cluster that is heard of
+ * Signs a certificate for another node that called `requestFromVoter`.
+ * @throws RoostError `denied` unless it is a reachable member of this cluster
  */
 export async function handleSigningRequest(
   { certificateRequest, certificate, signature }: { certificateRequest: string; certificate: string; signature: Uint8Array },
@@ -104,7 +104,7 @@ export async function handleSigningRequest(
   const isItsKey = createVerify("sha256").update(certificateRequest).verify(shown.publicKey, signature);
   const node = nodeId === null || !isItsKey ? undefined : state.view.nodes.get(nodeId);
   if (node === undefined) throw denied("only cluster nodes can request a node certificate");
-  // One that was away past the end of its certificate has to show a token first. Until it was heard, nobody can tell.
+  // A node whose certificate expired while it was offline must present a token first. That is unknown until it has been heard from.
   if (!isResponsive(node) || node.lapsed !== undefined)
     throw denied(
       `cannot issue a certificate for node ${node.name}: ${node.lapsed === undefined ? `it is ${node.state}` : "its previous certificate expired while it was offline"}`,

@@ -1,6 +1,6 @@
 /**
- * The nodes' addresses: what the state says, unless the node itself says otherwise. The state learns a node's new address through the log,
- * and the log must reach the node first. So a node's own word is used until the state's address changes.
+ * Peer addresses: the state's, unless the node itself has announced another. The state learns a new address through the log, but the log must
+ * reach the node first. So an announced address is used until the state's address changes.
  */
 import type { Peer } from "../../raft/transport/links.ts";
 
@@ -13,7 +13,7 @@ export interface AddressOverride {
 
 export class AddressBook {
   readonly #overrides = new Map<string, AddressOverride>();
-  /** Nodes that did not answer at the address that they told; they are tried at the state's address. */
+  /** Nodes that did not respond at their announced address. They are tried at the state's address. */
   readonly #unreachable = new Set<string>();
 
   constructor(moved: readonly AddressOverride[]) {
@@ -21,7 +21,7 @@ export class AddressBook {
   }
 
   /**
-   * The node itself told its address.
+   * Records the address that a node announced.
    * @param peer the node as the state has it.
    */
   learn(peer: Peer, address: string): void {
@@ -31,8 +31,8 @@ export class AddressBook {
   }
 
   /**
-   * To be called when a link to the node broke or could not be opened. The address that a node told may be wrong: a copy of its data
-   * directory on another host speaks in its name. So both addresses are tried in turn. Returns true if the other one is next.
+   * Call this when a link to the node broke or could not be opened. An announced address may be wrong, because a clone of the node's data
+   * directory on another host has the same identity. So both addresses are tried in turn. Returns true if the other one is next.
    */
   markUnreachable(nodeId: string): boolean {
     if (!this.#overrides.has(nodeId)) return false;

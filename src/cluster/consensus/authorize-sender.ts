@@ -1,4 +1,4 @@
-/** Checks what a node may send. A node speaks for itself only, whatever its messages claim. */
+/** Authorizes peer messages. A node may only act as itself, whatever its messages claim. */
 import type { Entry, Message } from "../../raft/core/types.ts";
 import type { Peer } from "../../raft/transport/links.ts";
 import { MAX_COMMAND_BYTES, decodeEnvelope } from "../../state/codec.ts";
@@ -7,19 +7,19 @@ import { isKnownCommand } from "../../state/feature-levels.ts";
 import { isOtherNodesRequest } from "../../state/requests/deduplication.ts";
 
 /**
- * Returns why the message must be dropped, in words for the log; null if it is all right.
+ * Returns a log message if the message must be dropped, or null.
  * @throws RoostError `damaged` if a proposal in it cannot be decoded.
  */
 export function checkSender(from: Peer, message: Message): string | null {
   if (message.from !== from.peerId) return "dropped a message with a forged sender";
-  // Every node may ask, peer or not. But a question with a term would raise everybody's term, and one without an entry crashes its reader.
+  // Any node may query the leader. But a query with a term would raise everyone's term, and one without an entry would crash the reader.
   if (isLeaderQuery(message) && (message.term !== 0 || message.entries.length === 0)) return "dropped a malformed leader query";
   if (message.type === "propose" && !message.entries.every((entry) => canPropose(from, entry)))
     return "dropped a proposal that the peer is not authorized to make";
   return null;
 }
 
-/** Whether this is a question to the leader, which any node may send. */
+/** Whether this is a query to the leader, which any node may send. */
 export function isLeaderQuery({ type }: Message): boolean {
   return type === "propose" || type === "read-index";
 }

@@ -1,6 +1,6 @@
 /**
- * Elects a new leader at once when the old leader's process has evidently ended, without waiting for the election timeout. The voters take
- * turns, a moment apart, to ask for votes. If this fails, the core's own election timeout still applies. docs/design/016-leader-crash.md.
+ * Elects a new leader immediately when the old leader's process has evidently exited, without waiting for the election timeout. The voters
+ * campaign in staggered turns. If that fails, the core's own election timeout still applies. See docs/design/016-leader-crash.md.
  */
 import type { Clock } from "../../base/clock.ts";
 import type { RaftNode } from "../../raft/core/node.ts";
@@ -11,7 +11,7 @@ export interface FastElectionEffects {
   peerId: number;
   clock: Clock;
   lifetime: TimerGroup;
-  /** Time between two voters' turns, one tick: more than a question to the others and their answers take. */
+  /** Time between two voters' turns: one tick, which exceeds a pre-vote round trip. */
   gapMs: number;
   /** The voters take turns for this long. */
   electionMs: number;
@@ -35,7 +35,7 @@ export class FastElection {
   #endMs = -Infinity;
   #slotMs = 0;
   #cancelCampaign: () => void = () => {};
-  /** This peer gives way to another that asked at the same time: it ignores the votes that it is promised. */
+  /** This peer yields to another that campaigned at the same time, and ignores the pre-votes that it was granted. */
   #yields = false;
   /** Another voter's pre-vote that came while this peer still believed in the old leader, so that the core refused to answer. */
   #earlyPreVote: { question: Message; atMs: number } | null = null;
@@ -44,7 +44,7 @@ export class FastElection {
     this.#effects = effects;
   }
 
-  /** The peer's address refuses connections: its process has ended. If that is wrong, the next message from it counts again. */
+  /** The peer's address refuses connections, so its process has exited. If that is wrong, its next message corrects it. */
   onPeerGone(peerId: number): void {
     const { clock, electionMs, gapMs, onLeaderLost, node, voters } = this.#effects;
     if (node.soft.role !== "follower" || node.soft.lead !== peerId) return;
@@ -59,11 +59,11 @@ export class FastElection {
     this.#scheduleCampaign(rank * gapMs);
     const early = this.#earlyPreVote;
     this.#earlyPreVote = null;
-    // Answer a voter that noticed the end a moment sooner, so that it need not ask again.
+    // Answer a voter that noticed the failure slightly earlier, so that it need not ask again.
     if (early !== null && clock.monotonicMs() - early.atMs < gapMs && this.onReceive(early.question)) node.step(early.question);
   }
 
-  /** To be called with each incoming message. Returns false if it must be dropped. */
+  /** Call this with each incoming message. Returns false if it must be dropped. */
   onReceive(m: Message): boolean {
     if (m.type === "pre-vote" && this.#effects.node.soft.lead !== NONE)
       this.#earlyPreVote = { question: m, atMs: this.#effects.clock.monotonicMs() };
@@ -71,12 +71,12 @@ export class FastElection {
     if (m.type === "pre-vote-reply") return m.reject || !this.#yields;
     const { clock, gapMs } = this.#effects;
     const waitMs = this.#slotMs - clock.monotonicMs();
-    // Another voter asks: wait with the own turn until it has its answers.
+    // Another voter is campaigning, so delay this peer's turn until that one has its replies.
     if (m.type === "pre-vote" && waitMs < gapMs) this.#scheduleCampaign(gapMs);
     return true;
   }
 
-  /** To be called with each outgoing message. */
+  /** Call this with each outgoing message. */
   onSend({ type, reject, to }: Message): void {
     if (type !== "pre-vote-reply" || !this.#isActive) return;
     const { gapMs, node, peerId } = this.#effects;
@@ -87,7 +87,7 @@ export class FastElection {
     else this.#scheduleCampaign(this.#order.filter((id) => id !== to).indexOf(peerId) * gapMs);
   }
 
-  /** Whether the turns go on. They end when there is a leader, when a real vote has raised the term, or after an election time. */
+  /** Whether turns are still being taken. They stop when there is a leader, a real vote raises the term, or an election timeout passes. */
   get #isActive(): boolean {
     const { clock, node } = this.#effects;
     return node.soft.lead === NONE && node.term === this.#term && clock.monotonicMs() < this.#endMs;

@@ -54,7 +54,7 @@ export function encodeFrame(frame: PeerFrame): Uint8Array {
   }
 }
 
-/** @throws RoostError `damaged` on anything that is no frame. */
+/** @throws RoostError `damaged` for anything that is not a valid frame. */
 export function decodeFrame(bytes: Uint8Array): PeerFrame {
   const body = bytes.subarray(1);
   switch (bytes[0]) {

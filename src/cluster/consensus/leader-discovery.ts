@@ -1,7 +1,7 @@
 /**
- * A peer that hears no leader asks other nodes. Their answers tell it which of its own entries are committed, and whether it was taken out
- * of the membership meanwhile, which nobody would tell it unasked. A peer also asks when a node that it does not know as a peer sends it
- * Raft messages. docs/design/006-voters-and-followers.md.
+ * A peer without a leader queries other nodes. Their replies tell it which of its entries are committed, and whether it has been removed from
+ * the membership, which it would otherwise never learn. It also queries when it gets Raft messages from a node that it does not know as a
+ * peer. See docs/design/006-voters-and-followers.md.
  */
 import type { Clock } from "../../base/clock.ts";
 import { isPeer } from "../../model/cluster/membership.ts";
@@ -11,9 +11,9 @@ import type { ApplyPipeline } from "./log/applier.ts";
 import type { LeaderHint } from "./followers/messages.ts";
 import type { VoterTrust } from "./voter-trust.ts";
 
-/** In election times without a leader: when a peer begins to ask. */
+/** A peer starts querying after this many election timeouts without a leader. */
 const START_AFTER_ELECTIONS = 2;
-/** How many nodes outside the own membership are asked at once. */
+/** How many nodes outside this peer's membership are queried at once. */
 const MAX_FANOUT = 8;
 
 export interface LeaderDiscoveryEffects {
@@ -40,7 +40,7 @@ export class LeaderDiscovery {
   }
 
   /**
-   * To be called with each tick.
+   * Call this with each tick.
    *
    * @param heardMs when the leader was last heard, monotonic ms. `lead` is not enough: a learner never campaigns, so its core keeps its
    *   last leader for ever, even if a newer leader has removed the learner and no longer talks to it.

@@ -1,8 +1,7 @@
 /**
- * Appends on their way to other peers. What somebody waits for is sent at once. The rest is held for a moment and sent together, because
- * waking a host up costs more than the work itself. Two kinds are held: appends without entries, which only tell the commit index, and
- * entries for voters that are too slow to matter for the majority. Raft allows any message to be late or lost, so this breaks no promise.
- * Gain and cost: docs/design/018-append-batching.md.
+ * Outgoing appends. Those that someone is waiting for are sent immediately. The rest are briefly held and batched, because waking a host
+ * costs more than the work itself. Two kinds are held: empty appends, which only carry the commit index, and entries for voters that are too
+ * slow to matter for quorum. Raft tolerates late or lost messages, so this is safe. See docs/design/018-append-batching.md for measurements.
  */
 import type { Message } from "../../raft/core/types.ts";
 import type { TimerGroup } from "./thread/effects.ts";
@@ -13,7 +12,7 @@ const MAX_DELAY_MS = 50;
 const URGENT_WINDOW_MS = 50;
 /** If entries are not committed this long after they were added (at most twice that), every voter is needed: send what is held. */
 const COMMIT_DELAY_MS = 10;
-/** How often the slow voters are determined anew. */
+/** How often the slow voters are reselected. */
 const RESELECT_MS = 1_000;
 /** An append with more entries than this is not held. */
 const MAX_HELD_ENTRIES = 4;

@@ -98,7 +98,7 @@ export class RaftPeer {
   /** A new leader's appends, held until its term is on disk. Bounded: one per peer and heartbeat, until a stalled disk deposes it. */
   readonly #earlyAppends: Message[] = [];
   readonly #checkpointSender: CheckpointSender;
-  /** When each peer last said something, monotonic ms. Kept while this peer leads, for one term. */
+  /** When each peer was last heard from, in monotonic ms. Tracked per term while this peer is the leader. */
   readonly #lastContactMs = new Map<number, number>();
   #heardTerm = 0;
   readonly #disk: DiskMonitor;
@@ -148,7 +148,7 @@ export class RaftPeer {
     this.#rounds = new QuorumRounds((context) => this.#node.readIndex(context), random(2 ** 20));
     const over = (): boolean => this.#lifetime.stopped;
     const failed = (thrown: unknown): void => {
-      // Writes under way when the log closes are refused: nobody waits for them any more.
+      // Writes in progress fail when the log closes, and nothing is waiting for them.
       if (!over()) effects.fatal(thrown);
     };
     this.#outbox = new Outbox({
@@ -378,8 +378,8 @@ export class RaftPeer {
     const refusal = checkSender(from, message);
     if (refusal !== null) return this.#effects.log.warn(refusal, { from: from.nodeId, claimed: message.from });
     const isAsking = isLeaderQuery(message);
-    // Only a leader takes questions. The core would forward this one under the asking node's name, and a leader refuses messages under
-    // another's name. The asking node will soon hear who leads.
+    // Only a leader accepts queries. The core would forward this one under the sender's name, and the leader would reject that as forged.
+    // The sender will soon learn who the leader is.
     if (isAsking && this.leadingTerm === 0) return;
     if (!isAsking && !this.#leaderDiscovery.accepts(from, message)) return;
     if (message.type === "append" || message.type === "heartbeat" || message.type === "checkpoint")

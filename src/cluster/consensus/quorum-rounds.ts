@@ -1,10 +1,10 @@
 /**
- * Quorum rounds, each shared by all callers that wait. A caller joins the next round, and one round at a time is under way. When a round
- * ends, the leader is known to have still led after all its callers had asked (ReadIndex, thesis 6.4).
+ * Quorum rounds, each shared by all waiting callers. A caller joins the next round, and only one round is in flight at a time. A completed
+ * round proves that the leader was still the leader after all of its callers had asked (ReadIndex, thesis 6.4).
  */
 import { RoostError } from "../../base/errors.ts";
 
-/** Limit of the callers that wait; beyond it asking fails at once. */
+/** Maximum number of waiting callers. Further ones fail immediately. */
 const MAX_WAITERS = 100_000;
 
 /** A round that has not ended after this (lost message, new leader) is started again with all its callers. */

@@ -17,9 +17,9 @@ export function resolveAddresses(listen: { host: string; port: number }, adverti
 }
 
 /**
- * Returns a node's addresses after it moved. It listens at the new address if it listened at the old one. A node that listens on all of the
- * host's addresses, or behind an address translation, goes on doing so.
- * @param text host, or host:port; without a port the node keeps its own.
+ * Returns a node's addresses after a readdress. It listens on the new address if it listened on the old one. A node that listens on a
+ * wildcard address, or is behind NAT, keeps doing so.
+ * @param text host, or host:port; without a port, the node keeps its current one.
  * @throws RoostError `invalid` on field `address`.
  */
 export function withNewAddress(now: Addresses, text: string): Addresses {

@@ -1,4 +1,4 @@
-/** Gives a data directory its identity: founds a cluster of one node, or joins one with a token. */
+/** Gives a data directory its identity, by creating a single-node cluster or joining one with a token. */
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { hostname, networkInterfaces } from "node:os";
@@ -36,9 +36,9 @@ export async function requirePortsFree(config: NodeConfig): Promise<void> {
 }
 
 /**
- * Makes a new cluster with this node as its only voter. Writes nothing but the node's key.
- * @param keyOf makes the key of the node with that id
- * @param recovery public key of the recovery key; undefined: there is none yet
+ * Creates a cluster with this node as its only voter. Writes nothing but the node key.
+ * @param keyOf creates the key of the node with that ID
+ * @param recovery the public half of the recovery key, if there is one yet
  */
 export async function bootstrapCluster(
   config: NodeConfig,
@@ -74,7 +74,7 @@ export async function bootstrapCluster(
   };
 }
 
-/** Joins a cluster. Writes nothing. The node is no part of the cluster until it confirms (src/daemon/startup/confirm-join.ts). */
+/** Joins a cluster without writing anything. The node is not a member until it confirms (src/daemon/startup/confirm-join.ts). */
 export async function joinByToken(config: NodeConfig, token: string, witness = false): Promise<Identity> {
   const place = resolveNodeAttributes(config);
   const { name, zone, labels, apiAddress, peerAddress } = place;

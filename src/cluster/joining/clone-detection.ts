@@ -1,6 +1,6 @@
 /**
- * A data directory that was copied to another host, or came there with a cloned disk, is the same node a second time. Both would speak in
- * one name: votes and heartbeats of the one would count for the other.
+ * A data directory that was copied to another host, or arrived on a cloned disk, duplicates a node. Both would use the same identity, so the
+ * votes and heartbeats of one would count for the other.
  */
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
@@ -13,8 +13,8 @@ import { splitListen } from "../../base/host-port.ts";
 const PROBE_TIMEOUT_MS = 1_500;
 
 /**
- * To be asked while no agent of this directory runs: then whoever answers as this node, where it is known, is another host.
- * @throws RoostError `precondition` if somebody does
+ * Call this while no agent is running for this directory. Anything that then responds as this node at its address is another host.
+ * @throws RoostError `precondition` if something does
  */
 export async function requireNotCloned(identity: Identity, dataDir: string): Promise<void> {
   const { name, nodeId, apiAddress } = identity;
@@ -31,7 +31,7 @@ export async function requireNotCloned(identity: Identity, dataDir: string): Pro
   );
 }
 
-/** The id of the node that listens at this one's address; null if nobody of the cluster does. */
+/** The ID of the node that listens on this one's address; null if no cluster member does. */
 async function probeOwnAddress({ apiAddress, tls: { ca, cert, key } }: Identity): Promise<string | null> {
   return await new Promise((resolve) => {
     const socket = connect({ ...splitListen(apiAddress), ca, cert, key, ALPNProtocols: ["h2"], rejectUnauthorized: false });

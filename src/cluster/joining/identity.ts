@@ -1,4 +1,4 @@
-/** This node's identity, made once and kept in DATA/identity.json, which only its owner can read. */
+/** This node's identity, created once and stored in DATA/identity.json, which only its owner can read. */
 import { chmod, mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeDurably } from "../../base/files/atomic-write.ts";
@@ -15,9 +15,9 @@ export interface Identity {
   peerId: number;
   /** The cluster generation that the node belongs to. If there is a state, its value is newer. Absent: 1. */
   generation?: number;
-  /** The generation of the cluster that went on without this node while it was off. Until it rejoins, it talks to no node of its own generation. */
+  /** The cluster generation that excluded this node while it was off. Until it rejoins, it talks to no node of its own generation. */
   leftOut?: number;
-  /** The cluster has removed this node for good. Only `roost join` uses the data directory again, for a new node. */
+  /** The node was permanently removed. Only `roost join` reuses the data directory, for a new node. */
   removed?: true;
   name: string;
   zone: string;
@@ -27,16 +27,16 @@ export interface Identity {
   peerListen: string;
   apiAddress: string;
   peerAddress: string;
-  /** Other nodes whose address differs from the state's, as an operator said. The state learns it once they have spoken. */
+  /** Operator-provided addresses of other nodes that differ from the state's. The state learns them once those nodes connect. */
   moved?: AddressOverride[];
   tls: TlsIdentity;
-  /** While the CA is being replaced: the certificate of the CA of before, and its key. The API goes on showing it to users. */
+  /** During a CA rotation: the certificate from the previous CA, and its key. The API keeps serving it to users. */
   formerTls?: Pick<TlsIdentity, "cert" | "key"> | null;
   /** Nodes that were known when this one joined. Later the state knows them. */
   peers: Peer[];
   /** The CA's key, sealed, and who can open it. Only on the node that founds the cluster, and only until the state has both. */
   founding: { caKey: string; keyring?: Keyring } | null;
-  /** Raft index before which this directory has no secrets in clear text any more, as older programs wrote them. */
+  /** The Raft index up to which plaintext secrets from older versions have been purged from this directory. */
   purgedBefore?: number;
   /** This node votes and runs no VMs. */
   witness?: boolean;
@@ -47,8 +47,8 @@ export interface Identity {
 const FILE = "identity.json";
 
 /**
- * Returns null if the data directory has no identity: the node is in no cluster.
- * @throws RoostError `precondition` if the file cannot be read, `damaged` if it is no identity.
+ * Returns null if the data directory has no identity, which means that the node is in no cluster.
+ * @throws RoostError `precondition` if the file cannot be read, `damaged` if it is not a valid identity.
  */
 export async function loadIdentity(dataDir: string): Promise<Identity | null> {
   const path = join(dataDir, FILE);
@@ -105,6 +105,6 @@ export function updateIdentity(dataDir: string, changes: Partial<Identity>): Pro
 
 /** Deletes what an unfinished join wrote, so that the data directory can join again. */
 export async function deleteJoinFiles(dataDir: string): Promise<void> {
-  // Delete the identity last: as long as it is there, the rest is known to be of an unfinished join.
+  // Delete the identity last: as long as it exists, the rest is known to belong to an unfinished join.
   for (const name of ["state", "raft", "raft.acked", FILE]) await rm(join(dataDir, name), { recursive: true, force: true });
 }

@@ -12,12 +12,12 @@ import { parseToken } from "./tokens.ts";
 
 export interface JoinOptions {
   name: string;
-  /** `host:port` under which others reach this node. */
+  /** This node's advertised `host:port`. */
   apiAddress: string;
   peerAddress: string;
   zone: string;
   labels: Record<string, string>;
-  /** The node shall vote and run no VMs. */
+  /** The node votes but runs no VMs. */
   witness?: boolean;
   /** Time limit of the whole join, ms. */
   timeoutMs: number;
@@ -85,7 +85,7 @@ export async function joinCluster(tokenText: string, options: JoinOptions): Prom
   }
 }
 
-/** To be called when the node has stored its identity and serves. From then on it is a node of the cluster. Safe to repeat. */
+/** Call this when the node has stored its identity and serves. From then on it is a node of the cluster. Safe to repeat. */
 export async function confirmJoin(identity: NodeIdentity, limits: { timeoutMs: number; signal?: AbortSignal }): Promise<void> {
   const client = createClient({ endpoints: identity.endpoints, tls: identity.tls });
   try {
@@ -110,7 +110,7 @@ export async function findJoinTarget(addresses: string[], wanted: string, deadli
     }
     const ca = shown.find((der) => fingerprint(der) === wanted);
     if (ca !== undefined) return { address, ca: derToPem(ca) };
-    // Do not skip an address that answers with another CA: somebody may be posing as the cluster.
+    // Do not skip an address that presents a different CA, because someone may be impersonating the cluster.
     throw new RoostError(
       { kind: "denied", reason: `${address} does not belong to this token's cluster: its CA fingerprint does not match` },
       "check which host is at that address, and get a new token with `roost token create`",

@@ -31,7 +31,7 @@ export function joiningService(replica: Replica, clock: Clock): LeaderService {
       }
       const peers = replica.membership();
       for (const node of view.nodes.values()) {
-        // A node that was left out by a recover is not removed until somebody says what became of it. The others go on meanwhile.
+        // A node that was excluded from a recovery is not removed until an operator accounts for it. Other removals continue.
         if (node.removing === undefined || node.leftOut !== undefined || node.state === "removed" || isPeer(peers, node.peerId)) continue;
         await replica.propose({ type: "node.removed", nodeId: node.id }, { actor: "leader", term });
       }

@@ -1,4 +1,4 @@
-/** Puts backups off this host: into a directory that is mounted there, or by a command of the host's administrator. */
+/** Stores backups off this host, in a mounted directory or through an administrator's command. */
 import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { syncDir } from "../../base/files/atomic-write.ts";
@@ -8,27 +8,26 @@ import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
 import type { TableSnapshot } from "./digest.ts";
 
 /**
- * Which of a cluster's backups stay in a directory: the newest ones, then the last one of each of the newest days, and of each of the
- * newest months. Days without a backup do not count. So nothing is deleted as long as no new backups come. `period`: how much of
- * `2026-12-23T…` names it.
+ * The retention policy for a directory: keep the newest backups, then the last one of each recent day and each recent month. Days without a
+ * backup do not count, so nothing is deleted while no new backups arrive. `period` is the length of the `2026-12-23T…` prefix that names it.
  */
 const RETENTION = [
   { count: 24, period: Infinity },
   { count: 30, period: "2026-12-23".length },
   { count: 12, period: "2026-12".length },
 ] as const;
-/** A part of a file that no node can still be writing. */
+/** A partial file of this age cannot still be in use by any node. */
 const ABANDONED_MS = 24 * 3_600_000;
 const COMMAND_TIMEOUT_MS = 15 * 60_000;
 
 export interface StateBackupTarget {
-  /** For people. A command may contain a password, so it is not shown. */
+  /** The display name. A command is not shown, because it may contain a password. */
   name: string;
   /** Resolves with the backup's size in bytes when it is there. */
   put: (head: StateBackupHeader, tables: readonly TableSnapshot[]) => Promise<number>;
 }
 
-/** What is on its way to a command. If the agent ends meanwhile, the next one deletes it (`deleteStagedBackup`). */
+/** Where a backup is staged for a command. If the agent dies, the next one deletes it (`deleteStagedBackup`). */
 const stagingPath = (data: string): string => join(data, "outgoing-backup");
 
 /** Deletes a copy of the state that an agent has left here when it was killed. */
@@ -92,7 +91,7 @@ export function listExpiredBackups(times: readonly string[]): string[] {
   return newestFirst.filter((time) => !kept.has(time));
 }
 
-/** If the share is not mounted, its directory is there nevertheless, on the disk that a backup is to survive. */
+/** An unmounted share still has its directory, on the very disk that the backup is meant to outlive. */
 async function requireMount(dir: string, data: string): Promise<void> {
   const [place, ...here] = await Promise.all([dir, "/", data].map((path) => stat(path))).catch((thrown: Error) => {
     throw new RoostError({ kind: "precondition", reason: thrown.message });
@@ -120,7 +119,7 @@ async function writeBackupFile(path: string, head: StateBackupHeader, tables: re
   return bytes;
 }
 
-/** Names in the order of their times. */
+/** Names sort chronologically. */
 function backupFileName(head: StateBackupHeader): string {
   return `${backupFilePrefix(head)}${new Date(head.createdAtMs).toISOString().slice(0, 19).replaceAll(":", "")}Z-${head.index}.backup`;
 }

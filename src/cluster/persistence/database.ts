@@ -30,7 +30,7 @@ export interface StateDatabase extends RowReader {
    * taken from the iterable one by one, possibly over several turns of the event loop.
    */
   batch(operations: Iterable<Operation>, options: { sync: boolean }): Promise<void>;
-  /** Writes the files anew, without what was overwritten or deleted. Other writes go on meanwhile. */
+  /** Rewrites the files without overwritten or deleted data. Other writes continue. */
   rewrite(): Promise<void>;
   /** Deletes a range, not atomically. */
   clear(range: KeyRange): Promise<void>;
@@ -47,11 +47,11 @@ export function corruptStateError(path: string, detail: string, cause?: unknown)
   );
 }
 
-/** No key sorts before or after these, and neither is ever there. */
+/** Sentinels that sort before and after every key. Neither is ever stored. */
 const FIRST_KEY = "!";
 const LAST_KEY = "~";
 
-/** Limit for reading ahead. It costs memory, and main-thread time at one go. */
+/** Read-ahead limit. It bounds both memory and uninterrupted main-thread time. */
 const READ_AHEAD_BYTES = 128 * 1024;
 
 /** Rows to write before other work gets a turn. They take the main thread about a millisecond. */

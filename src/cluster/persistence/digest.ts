@@ -18,7 +18,7 @@ import { blankWording } from "../../state/wording.ts";
 const SLICE_MS = 4;
 /** Pause between two slices. */
 const PAUSE_MS = 2;
-/** Rows between two looks at the clock. */
+/** Rows between clock checks. */
 const CLOCK_CHECK_ROWS = 32;
 
 export interface TableSnapshot extends RowsSnapshot<unknown> {
@@ -29,7 +29,7 @@ export function snapshotTables(state: State): TableSnapshot[] {
   return tablesAtLevel(clusterLevel(state)).map((table) => ({ table, ...state.table(table).snapshot() }));
 }
 
-/** Answers `digest.ask` for this replica. A newer question ends the work for an older one. */
+/** Answers `digest.ask` for this replica. A newer request cancels an older one. */
 export class DigestReporter {
   readonly #nodeId: string;
   readonly #effects: { store: Pick<Store, "propose">; clock: Clock; log: Logger };

@@ -1,4 +1,4 @@
-/** Reads a checkpoint's rows into a new state, no faster than the host has room for. */
+/** Loads a checkpoint's rows into a new state, throttled so as not to overload the host. */
 import type { Clock } from "../../base/clock.ts";
 import { BandwidthLimiter } from "../../base/async/transfer-rate.ts";
 import { getSettings } from "../../model/placement/constraints.ts";

@@ -1,7 +1,7 @@
 /**
- * Lets one node go on alone from a given state, for `cluster recover` and `state restore`. The result is the state with a
- * `cluster.recover` applied, at a higher index and term than any before. The node's log begins anew there when it starts (openRaftLog), and
- * all other nodes get the state as a checkpoint.
+ * Lets one node continue alone from a given state, for `cluster recover` and `state restore`. The result is that state with a
+ * `cluster.recover` applied, at a higher index and term than any before. The node's log restarts there (openRaftLog), and all other nodes get
+ * the state as a checkpoint.
  */
 import { RoostError } from "../../base/errors.ts";
 import { newId } from "../../base/ids.ts";

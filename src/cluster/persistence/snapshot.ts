@@ -1,6 +1,6 @@
 /**
- * The state at one index, cut into the chunks of a checkpoint, while the real state goes on. It is read from a snapshot of the database,
- * not from memory: there the rows are bytes already, and a chunk costs the main thread about a millisecond.
+ * The state at one index, split into checkpoint chunks while the live state moves on. It is read from a database snapshot rather than from
+ * memory, because those rows are already serialized, so a chunk costs the main thread only about a millisecond.
  */
 import { crc32 } from "node:zlib";
 import { asRoostError, invalid, RoostError, unavailable } from "../../base/errors.ts";
@@ -108,13 +108,13 @@ export class StateSnapshot {
   }
 }
 
-/** A read error of the disk is no proof of damaged data: it may pass. */
+/** A read error may be transient, so it does not prove that the data is corrupt. */
 function toReadError(path: string, thrown: unknown): unknown {
   const isOther = thrown instanceof RoostError || levelErrorCode(thrown) === "LEVEL_IO_ERROR";
   return isOther ? thrown : corruptStateError(path, levelErrorMessage(thrown), thrown);
 }
 
-// Frozen states that other nodes are fetching, chunk by chunk. The consensus thread says when one is not needed any more.
+// Snapshots that other nodes are fetching chunk by chunk. The consensus thread says when one is no longer needed.
 
 /** `chunk` null: there are no more, or `error` says why it could not be read. */
 export interface ChunkResult {
@@ -129,7 +129,7 @@ export class CheckpointRegistry {
     this.#snapshots.set(id, state);
   }
 
-  /** @throws RoostError `damaged` if rows on this disk are: this node must not go on with them */
+  /** @throws RoostError `damaged` if rows on this disk are corrupt, in which case this node must stop */
   async read(id: string, number: number): Promise<ChunkResult> {
     try {
       const state = this.#snapshots.get(id);

@@ -16,7 +16,7 @@ export interface StateBackupHeader {
   clusterId: string;
   name: string;
   generation: number;
-  /** The cluster's level. A program of a lower level does not know everything in the state. */
+  /** The cluster's feature level. A version with a lower level does not understand everything in the state. */
   level: number;
   index: number;
   term: number;

@@ -30,7 +30,7 @@ import {
 } from "./state-rows.ts";
 import { corruptStateError, type Operation, wrapLevelDb, type StateDatabase } from "./database.ts";
 
-/** Limit of what waits for the disk. Beyond it the replica reports no further batch as applied until there is room. */
+/** Limit of unwritten data. Above it, the replica stops reporting batches as applied until the disk catches up. */
 const MAX_BACKLOG_BYTES = 64 * 2 ** 20;
 
 /** Small, because rows are read once from start to end, at the agent's start and for checkpoints, and not again. */
@@ -187,7 +187,7 @@ export class StateDb {
     this.#clear(before);
   }
 
-  /** Freezes the present state, to be read in slices while the real one goes on. It holds disk space until it is closed. */
+  /** Takes a snapshot that can be read in slices while the live state moves on. It holds disk space until it is closed. */
   async snapshot(): Promise<StateSnapshot> {
     await this.#waitForWrites();
     this.#throwIfFailed();
@@ -219,7 +219,7 @@ export class StateDb {
     await this.#db.close();
   }
 
-  /** The error of the first write that failed, null if none did. After it the process must not go on. */
+  /** The first write error, or null. After one, the process must exit. */
   get failure(): unknown {
     return this.#failure;
   }
@@ -249,14 +249,14 @@ export class StateDb {
     return await this.#discardPartial();
   }
 
-  /** There are rows, but no valid half: slices of a new node's first checkpoint, which it did not live to install. Deletes them. */
+  /** Deletes rows without a valid half: slices of a new node's first checkpoint, whose install was interrupted. */
   async #discardPartial(): Promise<null> {
     for (const half of ["a", "b"] as const) {
       const position = `${half}!${POSITION_KEY}`;
       for await (const [key] of this.#db.iterator({ gte: position, lt: `${position}\0` }))
         throw new Error(`found key ${JSON.stringify(key)}, but no record of the active half`);
       await this.#db.clear(halfRange(half)).catch((thrown: unknown) => {
-        // This is no damage: the disk may only be full.
+        // This is not corruption: the disk may just be full.
         throw writeError(this.#path, thrown);
       });
     }

@@ -1,6 +1,6 @@
 /**
- * The node's own key, to which the cluster seals the key of its secrets once the node votes. It lies outside the data directory, so that a
- * copy of that directory opens nothing. Where the host has a TPM, the file is sealed by it.
+ * The node key, to which the cluster encrypts its secrets key once the node is a voter. It is stored outside the data directory, so that a
+ * copy of that directory cannot be decrypted. If the host has a TPM, the file is sealed with it.
  */
 import { chmod, mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -16,7 +16,7 @@ function keyDir(env: Environment): string {
   return join(env["ROOST_ETC"] ?? "/etc/roost", "keys");
 }
 
-/** Reads the node's key. Makes one if there is none: the voters share their key with it again. */
+/** Reads the node key, or generates one if it is missing. The voters then share the cluster key with it again. */
 export async function loadOrCreateNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair> {
   return (await loadNodeKey(nodeId, env, tpm)) ?? (await rotateNodeKey(nodeId, env, tpm));
 }
@@ -52,8 +52,8 @@ async function unsealKey(nodeId: string, path: string, sealed: string, tpm: Tpm)
 }
 
 /**
- * Has the TPM seal the file of the node's key, if it is in clear text. The file is replaced only after the TPM has opened the new text again.
- * @returns false if it was sealed before
+ * Seals the node key file with the TPM, if it is in plaintext. The file is replaced only after a successful test unseal.
+ * @returns false if it was already sealed
  */
 export async function sealNodeKey(nodeId: string, env: Environment, tpm: Tpm): Promise<boolean> {
   const path = join(keyDir(env), nodeId);
@@ -64,13 +64,13 @@ export async function sealNodeKey(nodeId: string, env: Environment, tpm: Tpm): P
   await tpm.cacheSecret(nodeId, sealed, text);
   await using before = await open(path, "r+");
   await writeDurably(path, `${sealed}\n`);
-  // The file of before has no name any more, but its blocks would still have the key.
+  // The old file is unlinked, but its blocks would still contain the key.
   await before.write(Buffer.alloc((await before.stat()).size), { position: 0 });
   await before.sync();
   return true;
 }
 
-/** Puts a new key in the place of the node's key. Nothing that was sealed to the old one can be opened any more. */
+/** Replaces the node key. Anything that was encrypted to the old one becomes unreadable. */
 export async function rotateNodeKey(nodeId: string, env: Environment, tpm: Tpm = HOST_TPM): Promise<KeyPair> {
   const dir = keyDir(env);
   const pair = newKeyPair();

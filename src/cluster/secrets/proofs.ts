@@ -6,9 +6,9 @@ import { voterStatement } from "../consensus/voter-trust.ts";
 import type { Store } from "../store.ts";
 import type { Vault } from "./vault.ts";
 
-// Signs that the cluster was recovered or restored, for nodes that come back from before (docs/design/022-recovery-proof.md).
+// Proves that the cluster was recovered or restored, for nodes that return from an earlier generation (docs/design/022-recovery-proof.md).
 
-/** Undefined if this node cannot read the CA's key, or if there is nothing to prove because no generation was before this one. */
+/** Undefined if this node cannot read the CA key, or if this is the first generation and there is nothing to prove. */
 export function signGeneration(view: View, vault: Vault): string | undefined {
   const { cluster } = view;
   if (cluster === null || cluster.generation === 1 || !vault.canRead(view)) return undefined;
@@ -16,8 +16,8 @@ export function signGeneration(view: View, vault: Vault): string | undefined {
 }
 
 /**
- * Waits until this node can read the CA's key: it may begin to vote, or an operator may use the recovery key. Returns a function that ends the waiting.
- * @param tell called once at most
+ * Waits until this node can read the CA key, by becoming a voter or through the recovery key. Returns a function that cancels the wait.
+ * @param tell called at most once
  */
 export function whenProofAvailable(store: Pick<Store, "subscribe">, vault: Vault, tell: (proof: string) => void): () => void {
   const stop = store.subscribe(({ view }) => {

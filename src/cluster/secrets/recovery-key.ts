@@ -1,6 +1,6 @@
 /**
- * The recovery key: opens the secrets of a backup when all voters are lost. Only its public half is in the state. The text is shown once, to
- * be written down: 64 hexadecimal digits in groups, because nobody takes one of these for another.
+ * The recovery key decrypts a backup's secrets when all voters are lost. Only its public half is in the state. It is shown once, to be written
+ * down, as 64 hexadecimal digits in groups, because those are hard to confuse.
  */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { type KeyPair, deriveKeyPair, newKeyPair } from "../../base/crypto/hpke.ts";
@@ -17,9 +17,9 @@ export function newRecoveryKey(): { publicKey: string; text: string } {
 }
 
 /**
- * The key of the cluster's secrets.
- * @param text the recovery key as it was shown; spaces and dashes do not matter
- * @throws RoostError `invalid` if it is no such key, or not the one of this state
+ * Returns the cluster's secrets key.
+ * @param text the recovery key as it was shown; spaces and dashes are ignored
+ * @throws RoostError `invalid` if it is malformed, or does not match this state
  */
 export function openRecovery(cluster: Cluster, text: string): KeyPair {
   const copy = cluster.keyring?.recovery;

@@ -8,7 +8,7 @@ import type { LeaderService } from "../leadership.ts";
 import type { Replica } from "../replica.ts";
 import { wrapClusterKey, buildResealCommand, type Vault } from "./vault.ts";
 
-/** Voters that answer and can read the cluster's secrets. */
+/** Reachable voters that can read the cluster's secrets. */
 export function listKeyHolders({ cluster, nodes }: Pick<View, "cluster" | "nodes">): Node[] {
   const copies = cluster?.keyring?.copies ?? {};
   return [...nodes.values()].filter(
@@ -48,7 +48,7 @@ export function secretsService(
       const by = { actor: "leader", term };
       const voters = [...view.nodes.values()].filter(({ role }) => role === "voter");
       const holders = new Map(voters.flatMap(({ id, info }) => (info?.publicKey === undefined ? [] : [[id, info.publicKey] as const])));
-      // A new key must not be without the copy of a voter that has not said its own key yet, as after a restore: it may be the only one.
+      // Do not rotate while a voter has not published its node key yet, as after a restore. It may be the only voter, and would get no copy.
       const isWhole = holders.size === voters.length;
       const { keyring } = cluster;
       if (keyring === undefined) {

@@ -1,7 +1,7 @@
 /**
- * Seals the node's key by the host's TPM2, so that a stolen disk does not open it. It is not bound to PCRs, which change with each update
- * of the firmware. tpm2-tools does it and not systemd-creds: what systemd seals before version 256 counts each power cut as a wrong password, and
- * after some of them the TPM opens nothing for hours.
+ * Seals the node key with the host's TPM2, so that a stolen disk does not reveal it. It is not bound to PCRs, which change with each firmware
+ * update. This uses tpm2-tools rather than systemd-creds: with systemd before version 256, each power cut counts as a failed authentication,
+ * and a few of those lock the TPM for hours.
  */
 import { existsSync } from "node:fs";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
@@ -15,7 +15,7 @@ const DEVICE = "/dev/tpmrm0";
 /** `noda`: power cuts do not lock these keys. */
 const PARENT_ATTRIBUTES = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|noda|restricted|decrypt";
 const SEALED_ATTRIBUTES = "fixedtpm|fixedparent|userwithauth|noda";
-/** For each program. A TPM is slow, and others may use it. */
+/** Per command. A TPM is slow, and may be shared. */
 const TIMEOUT_MS = 30_000;
 const FORMAT = /^tpm2 ([\w+/=]+) ([\w+/=]+)$/;
 
@@ -28,8 +28,8 @@ export class Tpm {
   readonly #runDir: string;
 
   /**
-   * @param tcti where tpm2-tools find the TPM, as their option `--tcti` says it
-   * @param runDir is emptied when the host starts
+   * @param tcti the `--tcti` option of tpm2-tools, which selects the TPM
+   * @param runDir a directory that is cleared at boot
    */
   constructor(tcti: string, runDir: string) {
     this.#tcti = tcti;
@@ -84,7 +84,7 @@ export class Tpm {
     return join(this.#runDir, nodeId, "key");
   }
 
-  /** The parent key is made anew each time: a TPM makes the same one until somebody clears it. */
+  /** The parent key is regenerated each time. A TPM derives the same one until it is cleared. */
   async #withParent<T>(use: (parent: string, dir: string) => Promise<T>): Promise<T> {
     const dir = await mkdtemp(join(tmpdir(), "roost-tpm-"));
     try {
@@ -111,7 +111,7 @@ export class Tpm {
   }
 }
 
-/** With it, files that were sealed can be opened. */
+/** Used to unseal existing files. */
 export const HOST_TPM = new Tpm(`device:${DEVICE}`, RUN_DIR);
 
 /** Null if the host has none. */

@@ -1,4 +1,4 @@
-/** Seals and opens the secrets of the replicated state on one node. Any node seals; only a voter opens (docs/design/020-secrets.md). */
+/** Encrypts and decrypts the secrets in the replicated state. Any node can encrypt; only voters can decrypt (docs/design/020-secrets.md). */
 import { RoostError } from "../../base/errors.ts";
 import { type KeyPair, deriveKeyPair, newKeyPair, openSealed, sealTo } from "../../base/crypto/hpke.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -22,7 +22,7 @@ import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Ca } from "../certificates/ca.ts";
 
-/** What of the state the secrets and their keys are in. */
+/** The parts of the state that hold secrets and their keys. */
 type VaultView = Pick<View, "cluster" | "nodes" | "fencing" | "users" | "provider" | "index">;
 
 export class Vault {
@@ -68,7 +68,7 @@ export class Vault {
     return { certificatePem: cluster.caCertificate, keyPem: this.open(view, { place: CA_KEY, text: cluster.caKey }) };
   }
 
-  /** A power device as its agent needs it. */
+  /** Returns a fence device with its secrets decrypted. */
   openDevice(view: VaultView, nodeId: string, device: FenceDevice): FenceDevice {
     return mapDeviceSecrets(device, (option, text) => this.open(view, { place: fencingSecretPath(nodeId, device.name, option), text }));
   }
@@ -90,11 +90,11 @@ export class Vault {
   }
 }
 
-/** Of what is sealed: a secret to the cluster's key, and that key to a node's or the recovery key. */
+/** Encryption context labels: for a secret under the cluster key, and for that key under a node key or the recovery key. */
 const SECRET_LABEL = "roost secret";
 const CLUSTER_KEY_LABEL = "roost cluster key";
 
-/** The secret as it may stand in a command. In the clear, while the cluster has programs that know no keyring. */
+/** Encrypts a secret for use in a command. It stays in plaintext while some nodes are too old to support a keyring. */
 export function sealSecret(cluster: { keyring?: Keyring } | null, { place, text }: Secret): string {
   const publicKey = cluster?.keyring?.publicKey;
   return publicKey === undefined ? text : formatSealed(publicKey, sealTo(publicKey, text, { use: SECRET_LABEL, place }));
@@ -113,7 +113,7 @@ function mapDeviceSecrets(device: FenceDevice, replace: (option: string, text: s
   };
 }
 
-/** The cluster's private key for somebody. */
+/** Encrypts the cluster's private key to one holder. */
 export function wrapClusterKey(publicKey: string, { privateKey }: KeyPair, clusterId: string): KeyCopy {
   return { publicKey, sealed: sealTo(publicKey, privateKey, { use: CLUSTER_KEY_LABEL, place: clusterId }) };
 }
@@ -123,7 +123,7 @@ export function unwrapClusterKey(holder: KeyPair, copy: KeyCopy, clusterId: stri
   return deriveKeyPair(openSealed(holder, copy.sealed, { use: CLUSTER_KEY_LABEL, place: clusterId }));
 }
 
-/** A new key for all who may have it. @param holders public keys by node id */
+/** Generates a cluster key, with a copy for each holder. @param holders public keys by node ID */
 export function newKeyring(
   clusterId: string,
   holders: ReadonlyMap<string, string>,

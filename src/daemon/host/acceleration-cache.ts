@@ -6,7 +6,7 @@ import { probeAcceleration, type ProbeResult } from "../../hypervisor/libvirt/kv
 import type { Logger } from "../../base/log.ts";
 
 export interface ProbeCacheOptions {
-  /** File of the answer. */
+  /** The cache file. */
   path: string;
   emulatorPath: string;
   arch: string;
@@ -38,7 +38,7 @@ export async function probeAccelerationCached(
   return result;
 }
 
-/** Null if there is none, or it is too old or cannot be read. Then the test is repeated. */
+/** Returns null if the cache is missing, expired or unreadable, in which case the probe runs again. */
 async function readCache(path: string, nowMs: number): Promise<CachedProbe | null> {
   try {
     const ageMs = nowMs - (await stat(path)).mtimeMs;

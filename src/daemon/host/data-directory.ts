@@ -23,7 +23,7 @@ function markPath(data: string, env: Environment): string {
   return join(env["ROOST_ETC"] ?? "/etc/roost", "nodes", `${encodeURIComponent(data)}.json`);
 }
 
-/** If it cannot be written, the node runs nevertheless. */
+/** The node starts even if the mark cannot be written. */
 export async function markHost(data: string, { name, clusterId }: Identity, env: Environment, log: Logger): Promise<void> {
   const path = markPath(data, env);
   try {
@@ -45,9 +45,9 @@ export async function markHost(data: string, { name, clusterId }: Identity, env:
 }
 
 /**
- * Called before an empty directory gets a new node.
- * @param anew the user clearly wants a new node, so only a missing disk is a reason to refuse
- * @throws RoostError `precondition` if the directory should have a node
+ * Called before a new node is created in an empty directory.
+ * @param anew the user explicitly wants a new node, so only a missing disk is an error
+ * @throws RoostError `precondition` if the directory should contain a node
  */
 export async function requireDataDirPresent(data: string, env: Environment, { anew }: { anew: boolean }): Promise<void> {
   const path = markPath(data, env);
@@ -90,7 +90,7 @@ async function listMountPoints(): Promise<string[]> {
     .map((point) => point.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8))));
 }
 
-// Who may enter a node's data directory. QEMU runs as a user of its own, and must reach the pools in it and nothing else.
+// Data directory permissions. QEMU runs as its own user, and must be able to reach the pools there but nothing else.
 
 /**
  * Makes everything but the pools private, then lets other users traverse the directory. Call it once the databases are open,
@@ -104,7 +104,7 @@ export async function setDataDirPermissions(data: string): Promise<void> {
     try {
       await chmod(path, (await stat(path)).mode & 0o700);
     } catch (error) {
-      // A file that was being written has its final name by now.
+      // A temporary file may have been renamed in the meantime.
       if (errorCode(error) !== "ENOENT") throw error;
     }
   }

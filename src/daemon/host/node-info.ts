@@ -28,23 +28,23 @@ export interface NodeInfoSources {
   bootId: string;
   certificateEndsMs: number;
   cas: NonNullable<NodeInfo["cas"]>;
-  /** Of the node's own key. */
+  /** The public half of the node key. */
   publicKey: string;
   connections: readonly NodeConnection[];
-  /** What the keeper reports, not what the option says. A watchdog that is too slow does not count, and neither does a file that no program reads. */
+  /** The actual guardian, as the keeper reports it. A watchdog that is too slow, or a feed file that nothing reads, does not count. */
   keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs" | "freezes">>;
-  /** The option. */
+  /** The value of `--guardian`. */
   wantedGuardian: string;
   diskStuck: boolean;
-  /** What is wrong with other parts of the agent. */
+  /** Problems reported by other parts of the agent. */
   problems: Iterable<string>;
-  /** The address at which others look for this node, if the host does not have it any more; null: it has. */
+  /** The node's advertised address if the host no longer has it; otherwise null. */
   lostAddress: string | null;
   notReady: NotReadyReason | null;
   /** The last report about this node; null: none yet. */
   before: NodeInfo | null;
   resetFor: readonly string[];
-  /** Whether a VM of this id is in the cluster. One that was adopted and never started since is still a domain of libvirt's own. */
+  /** Whether the cluster has a VM with this ID. An imported VM remains a plain libvirt domain until its first start. */
   isAdopted: (id: string) => boolean;
 }
 
@@ -64,14 +64,14 @@ const HYPERVISOR_FIELDS = [
   "actions",
 ] as const satisfies (keyof NodeInfo)[];
 
-/** What not every driver can do, and others want to know, sorted. */
+/** Optional driver capabilities that other nodes need to know about, sorted. */
 const REPORTED_ACTIONS = ["freeze", "migrate", "snapshot", "suspend"] as const;
 
 type HypervisorInfo = Pick<NodeInfo, (typeof HYPERVISOR_FIELDS)[number]>;
 
 export async function collectNodeInfo(informants: NodeInfoSources): Promise<NodeInfo> {
   const { config, driver, pools, probes, load, bootId, connections, wantedGuardian } = informants;
-  // If the hypervisor does not answer, its earlier information is kept.
+  // If the hypervisor is unresponsive, keep its previous information.
   const capabilities = informants.notReady?.blind === true ? null : await driver.capabilities();
   const memoryMib = parseMemoryOption(config.memory);
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
@@ -129,7 +129,7 @@ function listHostAddresses(): string[] {
   return [...new Set(ips)].toSorted().slice(0, MAX_NODE_ADDRESSES);
 }
 
-/** More than these are not told: the whole list is sent with each report. */
+/** The list is capped because every report includes all of it. */
 const MAX_UNMANAGED_VMS = 500;
 
 async function listUnmanagedVms({ driver, isAdopted }: NodeInfoSources): Promise<UnmanagedVm[]> {
@@ -142,7 +142,7 @@ async function listUnmanagedVms({ driver, isAdopted }: NodeInfoSources): Promise
   }
 }
 
-/** @param freezes a keeper of an older version cannot, whatever the driver can */
+/** @param freezes false for an older keeper, which cannot freeze VMs even if the driver can */
 function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, freezes: boolean): HypervisorInfo {
   const { cpuTopology, cpuModels, cpuFeatures } = capabilities;
   return {
@@ -152,7 +152,7 @@ function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: No
     ...(capabilities.devices === true ? { devices: true } : {}),
     hardwareAccelerated: capabilities.hardwareAccelerated,
     arch: capabilities.arch,
-    // Placements count in CPUs that the driver can give.
+    // Placement counts the CPUs that the driver can provide.
     cpus: runsOnHost(kind) ? host.cpus : capabilities.cpus,
     ...(cpuTopology === null ? {} : { cpuTopology }),
     ...(cpuModels === null ? {} : { cpuModels }),

@@ -1,4 +1,4 @@
-/** Problems that prevent this host from being a good node, each with what to do, before anything runs on it. */
+/** Preflight checks: problems that make this host unfit as a node, each with a fix. */
 import { accessSync, constants, existsSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
@@ -17,31 +17,31 @@ import { splitListen } from "../../base/host-port.ts";
 
 export interface HostFinding {
   code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network" | "firewall";
-  /** `error`: it cannot be a node, or run VMs, like this. */
+  /** `error`: the host cannot be a node, or cannot run VMs, until this is fixed. */
   severity: "error" | "warning";
   what: string;
   do: string;
 }
 
-/** What was seen of the host. */
+/** Facts collected from the host. */
 export interface HostInspection {
-  /** As `checkHypervisor` says it. */
+  /** The result of `checkHypervisor`. */
   hypervisor: string | null;
   kvm: "usable" | "denied" | "missing";
-  /** null: nothing on this host knows. */
+  /** Null if unknown. */
   clockSynchronized: boolean | null;
-  /** Why a new node could not be made here: because of its name, or its address. */
+  /** Why the host's name or address is unsuitable for a new node. */
   nameProblem: string | null;
   addressProblem: string | null;
-  /** The address at which others know this host's node, if the host does not have it any more; null if all is well. */
+  /** The node's advertised address if the host no longer has it; otherwise null. */
   formerAddress: { name: string; host: string } | null;
   addresses: string[];
   /** Free space of the file system with the data directory, or where it will be. */
   freeBytes: number;
   hasGuardian: boolean;
-  /** libvirt's virtlogd cuts the logs of serial consoles. True also where there is no libvirt. */
+  /** libvirt's virtlogd rotates serial console logs. Also true if libvirt is not used. */
   hasVirtlogd: boolean;
-  /** Packages without which there are no virtual networks here. */
+  /** Missing packages that virtual networks require. */
   missingForNetworks: string[];
   closedFirewalls: BlockingFirewall[];
 }
@@ -145,7 +145,7 @@ export function resolveGuardian({ guardian }: Pick<NodeConfig, "guardian">): str
   return guardian === "auto" ? (existsSync("/dev/watchdog") ? "watchdog" : "none") : guardian;
 }
 
-/** If it is a name instead of an address, it may lead anywhere. */
+/** Host names are not checked, because they may resolve to anything. */
 export function findStaleAddress(
   { name, apiAddress }: Pick<Identity, "name" | "apiAddress">,
   own: readonly string[],
@@ -155,7 +155,7 @@ export function findStaleAddress(
   return !isAddress || host.startsWith("127.") || own.includes(host) ? null : { name, host };
 }
 
-/** Notices when the host loses the address at which its node is known. If the host never had that address, it is translated to this host (NAT). */
+/** Detects when the host loses the node's advertised address. If the host never had it, NAT is assumed. */
 export class AddressMonitor {
   #wasAssigned = "";
 
@@ -205,7 +205,7 @@ async function clockState(): Promise<boolean | null> {
   return word === "yes" ? true : word === "no" ? false : null;
 }
 
-/** None if nft is missing, or if this is not root. */
+/** Returns nothing if nft is missing or the process is not root. */
 export async function inspectHostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<BlockingFirewall[]> {
   if (!runsOnHost(driver)) return [];
   const nft = async (...words: string[]): Promise<string> =>

@@ -9,26 +9,26 @@ import type { View } from "../../model/view.ts";
 export interface HostShutdownDeps {
   nodeId: string;
   store: Pick<Store, "view" | "subscribe">;
-  /** Asks the guests that run here to power off, or ends them at once. Returns how many there were. */
+  /** Shuts down or destroys the local guests, and returns their number. */
   stopVms: (how: "shutdown" | "destroy") => Promise<number>;
   clock: Clock;
   log: Logger;
 }
 
-/** With `leave`: how long the host's service manager may take to end the VMs. */
+/** With `leave`: how long the host's service manager may take to stop the VMs. */
 export const EXTERNAL_STOP_MS = 60_000;
-/** If VMs can move, the leader moves them within this time. This includes another try after a failed migration. */
+/** The leader starts any possible migration within this time, including a retry after a failed one. */
 const MIGRATION_GRACE_MS = 5_000;
 /** A guest may have ignored its power button because it was still booting. It is asked again after this time. */
 const SHUTDOWN_RETRY_MS = 15_000;
-/** How long the cluster may take to hear that VMs have ended. If all hosts shut down together, it soon has no majority. */
+/** How long to keep reporting stopped VMs. If all hosts shut down together, quorum is soon lost. */
 const REPORT_TIMEOUT_MS = 10_000;
 
-/** Resolves when the node has no VMs any more, or its time is over. Never throws. */
+/** Resolves when the node has no VMs left, or on timeout. Never throws. */
 export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostShutdownDeps): Promise<void> {
   const held = (): number => store.view().claimsByNode.get(nodeId)?.size ?? 0;
   const { "host.onShutdown": how, "host.shutdownLimitMs": limitMs } = resolveSettings(store.view().cluster);
-  /** False if the time ended first. */
+  /** Resolves to false on timeout. */
   const emptied = (withinMs: number): Promise<boolean> => waitForCondition(() => held() === 0, withinMs, store, clock);
   const end = (what: "shutdown" | "destroy"): Promise<number> =>
     stopVms(what).catch((thrown: unknown) => {
@@ -45,7 +45,7 @@ export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostS
   if (how === "migrate") {
     log.info("host is shutting down; migrating its VMs", { vms: held(), limitMs });
     const endMs = clock.monotonicMs() + limitMs;
-    // While VMs move, or one has just left, others may follow.
+    // While a VM is migrating or has just left, others may follow.
     for (let left = -1; held() > 0 && clock.monotonicMs() < endMs && (left !== held() || hasMigrations(store.view(), nodeId));) {
       left = held();
       await waitForCondition(() => held() < left && !hasMigrations(store.view(), nodeId), MIGRATION_GRACE_MS, store, clock);
@@ -66,7 +66,7 @@ function hasMigrations(view: View, nodeId: string): boolean {
   return [...(view.claimsByNode.get(nodeId) ?? [])].some((vmId) => view.vms.get(vmId)?.migration !== undefined);
 }
 
-/** Resolves with true as soon as the condition is met, with false if this does not happen in time. */
+/** Resolves to true as soon as the condition holds, or to false on timeout. */
 async function waitForCondition(
   condition: () => boolean,
   withinMs: number,

@@ -41,9 +41,9 @@ export interface AgentPart {
   agent: Agent;
   pools: PoolManager;
   folders: HostDirs;
-  /** What is wrong with other parts of the agent, for people, by the part's name. The node's next report has it. */
+  /** Problem messages from other parts of the agent, by part name. They are included in the node's next report. */
   troubles: Map<string, string>;
-  /** Names this run of the agent. */
+  /** Identifies this run of the agent. */
   run: string;
   /** Reports the node's current info. `what` names the change for the log. */
   report(what: string): Promise<void>;
@@ -130,7 +130,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       log,
     },
   );
-  /** Tells the cluster what the node has, if that changed. */
+  /** Reports the node's info if it has changed. */
   const report = async (what: string): Promise<void> => {
     await agent
       .reportInfo()
@@ -178,9 +178,9 @@ function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Repli
 }
 
 interface DiskSources {
-  /** Resolves when the node has what the VM's disks are copied from. */
+  /** Resolves when the node has the source images of the VM's disks. */
   waitForImages: (vm: Vm, signal: AbortSignal | undefined) => Promise<void>;
-  /** Makes the disk from which a VM learns its name and addresses; null: the VM gets none. */
+  /** Creates the VM's cloud-init seed disk; null if it needs none. */
   createSeed: (vm: Vm) => Promise<DiskAttachment | null>;
 }
 
@@ -243,11 +243,11 @@ function reportPools({ clock, log }: PartContext, { replica, pools, ready, repor
   };
 }
 
-/** Deletes the seeds of VMs that do not exist any more. Returns a function that stops this. */
+/** Deletes the seeds of VMs that no longer exist. Returns a function that stops this. */
 function pruneSeeds(replica: Replica, seeds: SeedStore, ready: Promise<void>): () => void {
   let isReady = false;
   const forget = (): void => void seeds.prune(() => replica.view());
-  // Before that the state may not have all VMs that run here.
+  // Until then, the state may lack some VMs that are running here.
   void ready.then(() => {
     isReady = true;
     forget();
@@ -257,7 +257,7 @@ function pruneSeeds(replica: Replica, seeds: SeedStore, ready: Promise<void>): (
   });
 }
 
-/** Lets other nodes record that this node's disk does not answer, because it cannot write this down itself. Returns a function that stops this. */
+/** Has other nodes record that this node's disk is stuck, since it cannot write that itself. Returns a function that stops this. */
 function reportStuckDisk(replica: Replica, report: () => void): () => void {
   let known = false;
   return replica.subscribe(() => {

@@ -1,4 +1,4 @@
-/** Alerts. The leader sends them, or each voter if there is none. */
+/** Alerts. The leader sends them; without a leader, each voter does. */
 import { watchForLeader } from "../../alerts/no-leader.ts";
 import { sendNotification } from "../../alerts/send.ts";
 import { alertsService } from "../../alerts/service.ts";
@@ -14,7 +14,7 @@ export function startAlerts({ vault, stopping, components, clock, log }: PartCon
   const { store, hooks, nodeId, newId } = server;
   const ending = new AbortController();
   stopping.onStop(() => ending.abort());
-  /** As if root of this node had called. */
+  /** A call context with the permissions of this node's root. */
   const call = (): CallContext => ({
     ...server,
     identity: localRootIdentity(store.view(), nodeId),

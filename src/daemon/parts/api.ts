@@ -1,4 +1,4 @@
-/** The API, and what its services may do on this node. */
+/** Starts the API and provides the hooks through which its services act on this node. */
 import { join } from "node:path";
 import { sendNotification } from "../../alerts/send.ts";
 import type { UsageSource } from "../../agent/usage/meter.ts";
@@ -35,7 +35,7 @@ import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 import { openWeb, webAddress } from "./web.ts";
 
-/** Calls another node for a user. */
+/** For calls that are forwarded to another node. */
 const CONNECT_TIMEOUT_MS = 2_000;
 
 export interface ApiDeps {

@@ -1,4 +1,4 @@
-/** Renews the node's own certificate while the agent runs. Nobody restarts for that. */
+/** Renews the node's certificate while the agent runs, without a restart. */
 import { asRoostError } from "../../base/errors.ts";
 import { newSecret } from "../../base/ids.ts";
 import { CertificateRenewer } from "../../cluster/certificates/renewal.ts";
@@ -8,7 +8,7 @@ import type { PartContext } from "./context.ts";
 
 const RETRY_MS = 5_000;
 
-/** @param ready resolves when the cluster has heard this node: only then it is known whether the node has to show a token first */
+/** @param ready resolves when the cluster has heard from this node; only then is it known whether the node needs a token first */
 export function startCertificateRenewal(context: PartContext, store: Store, ready: Promise<void>): void {
   const { identity, certificate, vault, stopping, clock, log } = context;
   const renewal = new CertificateRenewer({

@@ -1,4 +1,4 @@
-/** Consensus in a thread of its own, and the replica. The replica is the main thread's part. All other parts read and change the state through it. */
+/** Starts the consensus thread and the replica, its main-thread counterpart. All other parts access the state through the replica. */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { commitDuration, fsyncDuration } from "../../api/latency.ts";
@@ -21,7 +21,7 @@ import type { PartContext } from "./context.ts";
 import { checkRaft } from "./health-checks.ts";
 import type { LoadedState } from "./state.ts";
 
-/** Of Raft's clock. */
+/** In Raft ticks. */
 const HEARTBEAT_TICKS = 1;
 
 /** Consensus needs little; a small heap keeps its garbage collections short. */
@@ -33,13 +33,13 @@ export interface Consensus {
   start(): Promise<void>;
   /** Listens for peers on the address and announces it. Throws `precondition` if an address is unusable. */
   listenPeers(place: LinkAddresses): Promise<void>;
-  /** Resolves when other nodes say that the cluster has removed this one. */
+  /** Resolves when other nodes report that this one was removed. */
   removed: Promise<void>;
-  /** The agent has time now, so the thread collects its garbage. */
+  /** Tells the thread to collect garbage while the agent is idle. */
   collectGarbage(): void;
 }
 
-/** The thread begins to read its log at once. */
+/** The thread starts reading its log immediately. */
 export async function openConsensus(context: PartContext, loaded: LoadedState, bootId: string): Promise<Consensus> {
   const { config, identity, certificate, stopping, clock, log, fatal } = context;
   const inboxPath = join(config.data, "checkpoints");
@@ -54,7 +54,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     db: loaded.db,
     async *readCheckpoint(path) {
       yield* readCheckpointFile(path);
-      // The state has these rows now. A copy here would only take memory, and keep rows that the state has deleted.
+      // The state now has these rows. Keeping a copy would waste memory, and retain rows that the state later deletes.
       await rm(path, { force: true });
     },
     clock,
@@ -127,7 +127,7 @@ function consensusConfig(
   };
 }
 
-/** The cluster's first command. From then on the state has the CA's key, and the identity file does not have it any more. */
+/** Proposes the cluster's first command, which moves the CA key from the identity file into the state. */
 async function initCluster(
   { config, identity, log }: PartContext,
   secrets: NonNullable<Identity["founding"]>,

@@ -12,17 +12,17 @@ import type { Lifecycle } from "./shutdown.ts";
 
 export interface PartContext {
   config: NodeConfig;
-  /** As it was when the agent started. The present certificate is `certificate.tls`. */
+  /** As of the agent's start. The current certificate is `certificate.tls`. */
   identity: Identity;
   certificate: NodeCertificate;
   vault: Vault;
-  /** Here a part says how it ends, and can ask for the end of the whole agent. */
+  /** Parts register their cleanup here, and can stop the whole agent. */
   stopping: Lifecycle;
   /** Where a part registers its health check for `roost status --components`. */
   components: ComponentRegistry;
   clock: Clock;
   log: Logger;
-  /** Ends the process now: a promise was broken, and the agent cannot repair this. */
+  /** Exits the process: an invariant was violated, and the agent cannot recover. */
   fatal: (error: unknown) => void;
 }
 

@@ -8,7 +8,7 @@ import { FenceExecutor } from "../../ha/fence-executor.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";
 import type { PartContext } from "./context.ts";
 
-/** A program in the data directory is preferred to the host's own. */
+/** A fence agent in the data directory takes precedence over the host's. */
 const fenceAgentDirs = (dataDir: string): string[] => [join(dataDir, "fence-agents"), "/usr/local/sbin", "/usr/sbin"];
 
 export function startFencing({ config, identity, vault, stopping, clock, log }: PartContext, store: Store): void {

@@ -4,7 +4,7 @@ import type { Store } from "../../cluster/store.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
 import type { PartContext } from "./context.ts";
 
-/** Does not wait for the cluster, because a quiesced guest must go on without a quorum, too. Null: the driver reaches no guest agents. */
+/** Does not wait for the cluster, because a quiesced guest must thaw even without quorum. Null if the driver has no guest agents. */
 export function startGuests(
   { identity: { nodeId }, stopping, clock, log }: PartContext,
   store: Store,

@@ -1,4 +1,4 @@
-/** The hypervisor's driver, and the recorder that notes which VMs run here. */
+/** The hypervisor driver, and the recorder of VM runs. */
 import { join } from "node:path";
 import type { BootClock } from "../../agent/keeper/boot-clock.ts";
 import { keeperPaths } from "../../agent/keeper/process.ts";
@@ -14,17 +14,17 @@ import type { PartContext } from "./context.ts";
 
 export interface HypervisorPart {
   driver: Driver;
-  /** This node's own records of runs. */
+  /** This node's run records. */
   runs(): Promise<NodeRuns>;
-  /** The VMs because of which the guardian reset this host before its present boot. */
+  /** The VMs that caused the guardian to reset this host before the current boot. */
   resetFor: readonly string[];
 }
 
-/** The hypervisor need not answer yet, because the agent waits for it. */
+/** The hypervisor need not be available yet, because the agent waits for it. */
 export async function openHypervisor(context: PartContext, store: Store, bootClock: BootClock): Promise<HypervisorPart> {
   const { config, identity, stopping, clock, log } = context;
   const { nodeId, clusterId } = identity;
-  // If a removed node has left VMs running here, only this agent can end them.
+  // If a removed node left VMs running here, only this agent can stop them.
   const owns = (id: string): boolean => id === nodeId || store.view().nodes.get(id)?.state === "removed";
   const driverLog = log.child("driver");
   const driver = openDriver({

@@ -1,4 +1,4 @@
-/** This node's keeper: a process of its own that holds the claims' deadlines and ends VMs when they pass, whatever happens to the agent. */
+/** This node's keeper: a separate process that enforces claim deadlines by stopping VMs, whatever happens to the agent. */
 import { KeeperClient } from "../../agent/keeper/client.ts";
 import { parseGuardian } from "../../agent/keeper/guardian.ts";
 import { type ServiceRunner, ensureKeeper } from "../../agent/keeper/process.ts";
@@ -15,13 +15,13 @@ const START_TIMEOUT_MS = 10_000;
 
 export interface KeeperPart {
   client: KeeperClient;
-  /** The guardian that it was told to use: the option, not whether it acts. */
+  /** The configured guardian, which is not necessarily active. */
   guardian: string;
-  /** Starts or replaces the process; resolves when it answers. */
+  /** Starts or replaces the process, and resolves when it responds. */
   ensure(): Promise<void>;
 }
 
-/** @param view the state as the agent before left it */
+/** @param view the state as the previous agent left it */
 export async function startKeeper({ config, stopping, components, log }: PartContext, { cluster }: View): Promise<KeeperPart> {
   const guardian = resolveGuardian(config);
   if (parseGuardian(guardian) === null) throw invalid("--guardian", `unknown guardian ${guardian}`);
@@ -33,7 +33,7 @@ export async function startKeeper({ config, stopping, components, log }: PartCon
     config.data,
     "--guardian",
     guardian,
-    // A new cluster's is the keeper's own default.
+    // A new cluster uses the keeper's default.
     ...(cluster === null ? [] : ["--claim", String(cluster.settings["ha.claimMs"])]),
   ];
   const { ROOST_LOG_FORMAT: format } = process.env;
@@ -46,7 +46,7 @@ export async function startKeeper({ config, stopping, components, log }: PartCon
   await ensure();
   components.add("keeper", () => checkKeeper(client));
   stopping.onStop(async () => {
-    // It stays as long as VMs under HA run here. One that does not answer keeps nobody from ending.
+    // The keeper stays as long as HA VMs run here. An unresponsive one must not block the agent's exit.
     await client.shutdown().catch((thrown: unknown) => log.warn("keeper is not responding", { reason: asRoostError(thrown).message }));
     client.close();
   });

@@ -1,4 +1,4 @@
-/** The services of the leader. Every node has them, but they work only while it leads. */
+/** The leader's services. Every node has them, but they are active only while it is the leader. */
 import { newId } from "../../base/ids.ts";
 import { joiningService } from "../../cluster/joining/service.ts";
 import { runWhileLeading } from "../../cluster/leadership.ts";

@@ -33,7 +33,7 @@ export async function startNetworks(context: PartContext, store: Store, removed:
     await networks.stop();
     if (isRemoved) await networks.remove();
   });
-  // Programs that hang must not keep the agent from its VMs.
+  // A hung network tool must not keep the agent from managing its VMs.
   await withTimeout(networks.start(), START_TIMEOUT_MS, "setting up networks", clock).catch((thrown: unknown) =>
     log.warn("starting without waiting for networks", { reason: asRoostError(thrown).message }),
   );
@@ -53,13 +53,13 @@ async function createFabric(context: PartContext): Promise<Fabric> {
   return new LinuxFabric(join(publicDir(context), "networks"), { clock, log: log.child("networks") });
 }
 
-/** In a container even root may lack the right. */
+/** In a container, even root may lack the capability. */
 function canCreateBridges(): boolean {
   const [, rights = "0"] = /^CapEff:\s*(\w+)/m.exec(readFileSync("/proc/self/status", "utf8")) ?? [];
   return process.getuid?.() === 0 && (BigInt(`0x${rights}`) & CAP_NET_ADMIN) !== 0n;
 }
 
-/** Nodes on the same host, to try roost, share the networks. */
+/** Trial nodes on the same host share their networks. */
 async function isLoopback(address: string): Promise<boolean> {
   const [ip = ""] = await resolveHost(splitListen(address).host).catch(() => []);
   return ip.startsWith("127.");

@@ -1,4 +1,4 @@
-/** Protects what a thief could read on this node's disk: the node's own key, and secrets that older programs have left in clear text. */
+/** Protects secrets at rest on this node's disk: the node key, and plaintext secrets left by older versions. */
 import { asRoostError } from "../../base/errors.ts";
 import { updateIdentity } from "../../cluster/joining/identity.ts";
 import { loadOrCreateNodeKey, rotateNodeKey, sealNodeKey } from "../../cluster/secrets/node-key.ts";
@@ -42,14 +42,14 @@ export function maintainNodeKey(
       log.warn("failed to seal the node key with the host's TPM; it remains unencrypted on disk", { reason, hint });
     }
   };
-  // A TPM can break or be cleared. Without a recovery key, the file may be all that opens the secrets, so it stays in clear text.
+  // A TPM can fail or be cleared. Without a recovery key, this file may be the only way to decrypt the secrets, so it stays unsealed.
   const isToSeal = ({ cluster }: View): boolean =>
     cluster?.keyring?.recovery !== undefined && cluster.keyring.copies[nodeId]?.publicKey === vault.own.publicKey;
-  /** The public key of the pair that was sealed, or could not be. */
+  /** The public key of the last pair that this node tried to seal. */
   let tried = "";
-  // One after the other, because both write the file of the key.
+  // Serialized, because both write the key file.
   let writing = Promise.resolve();
-  // The node may have stopped voting while its agent was off. Then its old key may still open secrets on this disk.
+  // The node may have been demoted while its agent was stopped, and its old key may still decrypt secrets on this disk.
   let mayHaveKey = true;
   const look = (view: View): void => {
     if (tpm !== null && tried !== vault.own.publicKey && isToSeal(view)) {
@@ -66,7 +66,7 @@ export function maintainNodeKey(
   look(store.view());
 }
 
-/** Older programs wrote secrets in clear text. When all are sealed, nothing of that may be left in the files of log and state. */
+/** Older versions stored secrets in plaintext. Once all are encrypted, no trace of them may remain in the log and state files. */
 export function purgeClearText({ config, identity, stopping, clock, log }: PartContext, replica: Replica): void {
   let purgedBefore = identity.purgedBefore ?? 0;
   let isBusy = false;

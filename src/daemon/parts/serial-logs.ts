@@ -1,4 +1,4 @@
-/** What guests print on their serial consoles. */
+/** Serial console logs of guests. */
 import { join } from "node:path";
 import { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
 import type { Store } from "../../cluster/store.ts";

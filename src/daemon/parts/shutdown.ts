@@ -1,4 +1,4 @@
-/** How the agent ends: once, even if several parts ask for it, and part by part. VMs keep running. */
+/** Stops the agent part by part, and only once even if several parts request it. VMs keep running. */
 import type { Clock } from "../../base/clock.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
 import { asRoostError } from "../../base/errors.ts";
@@ -8,7 +8,7 @@ import { recordAgent } from "../startup/pid-file.ts";
 export interface LifecycleEffects {
   clock: Clock;
   log: Logger;
-  /** Called when the end begins. */
+  /** Called when shutdown starts. */
   onStopping(): void;
   fatal(error: unknown): void;
 }
@@ -20,7 +20,7 @@ export class Lifecycle {
   #stopping: Promise<void> | null = null;
   #recorded: Promise<void> | null = null;
   #resolveStopped: () => void = () => {};
-  /** Resolves when all parts have ended. */
+  /** Resolves when all parts have stopped. */
   readonly stopped = new Promise<void>((resolve) => (this.#resolveStopped = resolve));
 
   constructor(config: NodeConfig, effects: LifecycleEffects) {
@@ -37,7 +37,7 @@ export class Lifecycle {
     this.#cleanups.defer(end);
   }
 
-  /** Ends all parts. Further calls wait for the same end. */
+  /** Stops all parts. Further calls wait for the same shutdown. */
   stop(): Promise<void> {
     this.#stopping ??= this.#stop();
     return this.#stopping;
@@ -57,7 +57,7 @@ export class Lifecycle {
     this.#resolveStopped();
   }
 
-  /** Only once: while the file is being rewritten, `roost up` would take this agent for a running one that it does not know. */
+  /** Only once: while the file is being rewritten, `roost up` would mistake this agent for an unknown running one. */
   async #recordStopping(): Promise<void> {
     await (this.#recorded ??= recordAgent(this.#config, "ending").catch((thrown: unknown) =>
       this.#effects.log.warn("cannot write to the data directory", { reason: asRoostError(thrown).message }),

@@ -1,4 +1,4 @@
-/** Backs the cluster's own state up, off this host, if the node's options say where to. */
+/** Backs up the cluster state off this host, if the node has a backup target. */
 import { asRoostError } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
 import { openStateBackupTarget, deleteStagedBackup } from "../../cluster/persistence/backup-target.ts";
@@ -17,7 +17,7 @@ export function startStateBackups({ config, identity, stopping, clock, log }: Pa
   let cancel = (): void => {};
 
   const backUp = async (): Promise<void> => {
-    // Both are of the same index, because nothing is applied in between.
+    // Both are at the same index, because nothing is applied in between.
     const view = replica.view();
     const tables = replica.snapshotTables();
     const { cluster, index, term } = view;
@@ -36,7 +36,7 @@ export function startStateBackups({ config, identity, stopping, clock, log }: Pa
     let nextMs = CHECK_INTERVAL_MS;
     const view = replica.view();
     const { leading, ageMs } = replica.leadership();
-    // An old state is no backup of the present one.
+    // A stale state would not be a backup of the current one.
     const isFresh = ageMs < CHECK_INTERVAL_MS;
     if (isFresh && isStateBackupDue(view, { nodeId, leading }, clock.wallMs())) {
       try {
@@ -55,7 +55,7 @@ export function startStateBackups({ config, identity, stopping, clock, log }: Pa
   };
   stopping.onStop(() => cancel());
   const begin = async (): Promise<void> => {
-    // Also if this node makes no backups any more.
+    // Even if this node no longer takes backups.
     await deleteStagedBackup(config.data).catch((thrown: unknown) =>
       log.warn("failed to delete a temporary state backup", { reason: asRoostError(thrown).message }),
     );

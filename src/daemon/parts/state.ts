@@ -15,7 +15,7 @@ export interface LoadedState {
   db: StateDb;
   state: State;
   position: Position;
-  /** This start founds the cluster. */
+  /** This start creates the cluster. */
   bootstrap: boolean;
 }
 
@@ -33,7 +33,7 @@ export async function loadState({ config, identity }: PartContext): Promise<Load
       "it contains files from two clusters; restore a matching set, or move the data directory aside and join again with a new token",
     );
   }
-  // Only a rejoin writes a generation there before the state has it. So a rejoin was not finished, and the node would continue in the old generation.
+  // Only a rejoin writes a generation there before the state has it. So a rejoin is unfinished, and the node would resume the old one.
   const { generation = 1 } = identity;
   if (cluster !== null && generation > cluster.generation) {
     throw precondition(

@@ -1,4 +1,4 @@
-/** Measures what this host and its VMs use. */
+/** Measures the resource usage of this host and its VMs. */
 import { join } from "node:path";
 import { UsageHistoryFile } from "../../agent/usage/history-file.ts";
 import { readHostCounters } from "../../agent/usage/host.ts";

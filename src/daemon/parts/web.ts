@@ -1,4 +1,4 @@
-/** The port for browsers and REST (src/web), beside the one of the API. */
+/** The listener for the web UI and REST (src/web), on a port next to the API's. */
 import { readFileSync, unwatchFile, watchFile } from "node:fs";
 import { createSecureContext } from "node:tls";
 import type { ApiDispatcher } from "../../api/server.ts";
@@ -12,9 +12,9 @@ import { createWebServer } from "../../web/server.ts";
 import type { PartContext } from "./context.ts";
 import { joinHostPort, splitListen, webPort } from "../../base/host-port.ts";
 
-/** How often the file of the certificate is looked at. */
+/** How often the certificate file is checked for changes. */
 const CERT_POLL_MS = 60_000;
-/** How often a port is tried that another program has. */
+/** How often to retry a port that is in use. */
 const RETRY_MS = 10_000;
 
 type WebContext = Pick<PartContext, "config" | "identity" | "certificate" | "stopping" | "clock" | "log">;
@@ -24,7 +24,7 @@ export function webAddress(apiAddress: string): string {
   return joinHostPort(host, webPort(port));
 }
 
-/** Null if this node votes. The leader is the first, because it is there for certain. */
+/** Null if this node is a voter. The leader comes first, because it is known to be up. */
 function voterAddresses({ nodes }: View, nodeId: string, leaderNodeId: string | null): string[] | null {
   if (nodes.get(nodeId)?.role === "voter") return null;
   return [...nodes.values()]
@@ -33,7 +33,7 @@ function voterAddresses({ nodes }: View, nodeId: string, leaderNodeId: string | 
     .map(({ apiAddress }) => webAddress(apiAddress));
 }
 
-/** With a file that cannot be used, browsers get the node's own certificate. */
+/** If the file is unusable, browsers get the node's own certificate. */
 function loadWebCertificate(file: string, log: Logger): Partial<TlsIdentity> {
   try {
     const pem = readFileSync(file, "utf8");
@@ -48,7 +48,7 @@ function loadWebCertificate(file: string, log: Logger): Partial<TlsIdentity> {
 
 export interface WebDeps {
   calls: ApiDispatcher;
-  /** What is wrong with the port is told here. */
+  /** Listener errors are reported here. */
   troubles: Map<string, string>;
 }
 

@@ -1,4 +1,4 @@
-/** `roost install` and `roost uninstall`: this one file as the host's service, without a package. */
+/** `roost install` and `roost uninstall`: set up this binary as a system service, without a package. */
 import { chmod, copyFile, mkdir, readFile, rename, rm, rmdir, writeFile } from "node:fs/promises";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -11,14 +11,14 @@ import { ADMIN_UNIT_DIR, isSystemdBooted, systemctl } from "./systemd.ts";
 import { AGENT_UNIT, agentUnit, KEEPER_UNIT, SERVICE_DATA_DIR, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "./units.ts";
 
 export const INSTALL_PATH = "/usr/local/bin/roost";
-/** Of the Debian package. */
+/** Where the Debian package installs the binary. */
 export const PACKAGE_PATH = "/usr/bin/roost";
 const AGENT_UNIT_PATH = join(ADMIN_UNIT_DIR, AGENT_UNIT);
 /** Not beside the agent's unit, because `systemctl mask` needs that place. */
 const WATCHDOG_UNIT_PATH = join("/usr/local/lib/systemd/system", WATCHDOG_UNIT);
 const ETC = "/etc/roost";
 
-/** Each line of the answers says what was done or left unchanged, for people. */
+/** Returns one message for each thing that was done or left unchanged. */
 export async function install(): Promise<string[]> {
   requireRoot();
   requireSystemd();
@@ -58,7 +58,7 @@ async function nextStep(): Promise<string> {
   return "switch to this version with `roost down && roost up`; VMs keep running";
 }
 
-/** @param onlyNetworks for the Debian package, which sees to the rest itself */
+/** @param onlyNetworks for the Debian package, which removes the rest itself */
 export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Promise<string[]> {
   requireRoot();
   if (onlyNetworks) return await removeStaleNetworks();
@@ -82,7 +82,7 @@ export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Pr
     await rm(file);
     messages.push(`${file}: deleted`);
   }
-  // They stay if something else is in them.
+  // Directories that are not empty are left in place.
   for (const dir of [dirname(WATCHDOG_UNIT_PATH), dirname(dirname(WATCHDOG_UNIT_PATH))]) await rmdir(dir).catch(() => {});
   await systemctl("daemon-reload");
   return [...messages, ...(await listLeftovers())];

@@ -1,4 +1,4 @@
-/** The logs of this node's agent and keeper: the journal's, where they are services of the host, else two files. */
+/** The agent and keeper logs: in the journal if they run as system services, otherwise in two files. */
 import { join } from "node:path";
 import { keeperPaths } from "../../agent/keeper/process.ts";
 import { runEvery } from "../../base/clock.ts";
@@ -10,7 +10,7 @@ import type { PartContext } from "../parts/context.ts";
 import { isService } from "./systemd.ts";
 import { AGENT_UNIT, KEEPER_UNIT } from "./units.ts";
 
-/** With the end of the part before, each has twice as much. */
+/** Including its rotated predecessor, each log takes twice this much. */
 const MAX_LOG_BYTES = 16 * 1024 * 1024;
 const ROTATE_INTERVAL_MS = 60_000;
 
@@ -18,10 +18,10 @@ export function agentLogPath({ data }: Pick<NodeConfig, "data">): string {
   return join(data, "log", "agent.log");
 }
 
-/** Keeps the two files short while this agent runs. The journal has limits of its own. */
+/** Rotates the two files while this agent runs. The journal has its own limits. */
 export function startLogRotation({ config, stopping, clock }: PartContext): void {
   const cut = (): void => {
-    // One that is not there, or cannot be read, will be told of by who writes to it.
+    // A missing or unreadable log is reported by the process that writes it.
     for (const path of [agentLogPath(config), keeperPaths(config.data).log]) rotateFile(path, MAX_LOG_BYTES).catch(() => {});
   };
   cut();

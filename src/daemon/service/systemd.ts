@@ -9,7 +9,7 @@ import { AGENT_UNIT, SERVICE_DATA_DIR } from "./units.ts";
 export const ADMIN_UNIT_DIR = "/etc/systemd/system";
 const UNIT_DIRS = [ADMIN_UNIT_DIR, "/usr/lib/systemd/system", "/lib/systemd/system"];
 const QUERY_TIMEOUT_MS = 2_000;
-/** If VMs under HA run here, the cluster must record a restart of the agent before it stops. */
+/** With HA VMs on this node, the cluster must record the agent's restart before the agent stops. */
 const JOB_TIMEOUT_MS = 90_000;
 
 /** True if systemd runs this host. In the lab, or in a container without systemd, it does not. */
@@ -32,7 +32,7 @@ export async function mainPid(unit: string): Promise<number> {
   return Number(await systemctl("show", "--property=MainPID", "--value", unit));
 }
 
-/** The last lines that the unit has printed since then; empty if the journal cannot be read. */
+/** The unit's last log lines since that time; empty if the journal is unreadable. */
 export async function unitOutput(unit: string, sinceMs: number): Promise<string> {
   const words = [`--unit=${unit}`, `--since=@${sinceMs / 1_000}`, "--lines=100", "--output=cat", "--no-pager"];
   return await runProgram("journalctl", words, { timeoutMs: JOB_TIMEOUT_MS }).then(
@@ -44,7 +44,7 @@ export async function unitOutput(unit: string, sinceMs: number): Promise<string>
 /** Stops a unit, and kills its process if that takes longer. The unit's own time limit may be many minutes. */
 export async function stopUnit(unit: string, limitMs: number): Promise<void> {
   await runProgram("systemctl", ["stop", unit], { timeoutMs: limitMs }).catch(async () => {
-    // It may have ended just now.
+    // It may have just exited.
     await systemctl("kill", "--kill-who=main", "--signal=KILL", unit).catch(() => "");
     await systemctl("stop", unit);
   });
@@ -62,9 +62,9 @@ export async function isHostShuttingDown(program = "systemctl", mark?: string): 
 }
 
 /**
- * Starts a command as a service of its own, so that it continues when the agent's service ends. When the host shuts down, it ends after the agent.
- * When memory runs out, the kernel kills all other processes first.
- * @param env what the command needs in addition to systemd's environment
+ * Starts a command as its own service, so that it outlives the agent's. On host shutdown it stops after the agent, and the OOM killer picks
+ * it last.
+ * @param env added to systemd's environment
  */
 export async function startUnit(name: string, command: readonly string[], env: Readonly<Record<string, string>>): Promise<DetachedProcess> {
   const properties = [`Before=${AGENT_UNIT}`, "RefuseManualStop=yes", "OOMScoreAdjust=-1000", "TimeoutStopSec=90"];
@@ -77,6 +77,6 @@ export async function startUnit(name: string, command: readonly string[], env: R
   ];
   const variables = Object.entries(env).map(([key, value]) => `--setenv=${key}=${value}`);
   await runProgram("systemd-run", [...words, ...variables, "--", ...command], { what: `starting ${name}`, timeoutMs: JOB_TIMEOUT_MS });
-  // systemd knows whether it has ended. The caller sees that it does not answer.
+  // Only systemd knows whether it has exited. The caller notices that it does not respond.
   return { exitReason: () => null };
 }

@@ -1,4 +1,4 @@
-/** The texts of systemd's units for a host. The Debian package and `roost install` write the same ones. */
+/** The systemd units, shared by the Debian package and `roost install`. */
 
 import { daemonEnvironment } from "../../base/process/environment.ts";
 
@@ -9,7 +9,7 @@ export const WATCHDOG_UNIT = "roost-watchdog.service";
 /** The data directory of the node that the host's service runs. */
 export const SERVICE_DATA_DIR = "/var/lib/roost";
 
-/** How long the agent may take to stop. While the host shuts down, it first does what its VMs need (setting host.shutdownLimitMs). */
+/** How long the agent may take to stop. On host shutdown, it first handles its VMs (setting host.shutdownLimitMs). */
 const STOP_TIMEOUT = "20min";
 
 /** @param program path of the installed binary */
@@ -48,8 +48,8 @@ WantedBy=multi-user.target
 }
 
 /**
- * The watchdog must reset the host within 3 s, because an HA claim lasts no longer (setting ha.claimMs). Devices begin with 30 to 60 s. One that
- * cannot be stopped once it was opened (nowayout) is left alone: it would reset the host if roost did not start.
+ * The watchdog must reset the host within 3s, because an HA claim lasts no longer (setting ha.claimMs). Devices default to 30 to 60s. One
+ * that cannot be disarmed once opened (nowayout) is left alone, because it would reset the host if roost failed to start.
  */
 export const WATCHDOG_UNIT_TEXT = `[Unit]
 Description=3-second watchdog for roost (hardware device or softdog)

@@ -1,4 +1,4 @@
-/** `roost join --abandon`: somebody typed `roost up` on a host that was to join another cluster. So the host gives up its own, if that is empty. */
+/** `roost join --abandon`: deletes the empty cluster that a mistaken `roost up` created, so that the host can join another. */
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { type NodeConfig, socketPath } from "../../model/node/config.ts";
@@ -32,7 +32,7 @@ export function otherClusterError({ name, clusterName }: Identity): RoostError {
 export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: Identity, confirm: ConfirmAbandon): Promise<void> {
   const client = createClient({ endpoints: [socketPath(config.data)] });
   try {
-    // It needs no quorum to learn that there are other nodes. A node that is alone is its own quorum.
+    // Learning that there are other nodes needs no quorum. A single node is its own quorum.
     const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, LIMITS);
     const refuse = (what: string, names: readonly string[], hint: string): void => {
       if (names.length === 0) return;
@@ -75,7 +75,7 @@ async function fetchState(client: RpcClient, data: string): Promise<State> {
   }
 }
 
-/** Tables that roost fills by itself, and the cluster's own row. */
+/** Tables that roost fills automatically, and the cluster's own row. */
 const INTERNAL_TABLES: ReadonlySet<TableName> = new Set(["cluster", "nodes", "tasks", "history", "leases", "alerts", "backups"]);
 /** For tables whose name would not be clear to a user. */
 const LABELS: Partial<Record<TableName, string>> = {
@@ -109,7 +109,7 @@ function listChangedSettings({ cluster }: State): string[] {
   ];
 }
 
-/** The other cluster has a pool `default` of its own, and would not take a directory that is marked as this one's. */
+/** The other cluster has its own `default` pool, and would reject a directory that is marked as this one's. */
 export async function unmarkDefaultPool({ data }: NodeConfig): Promise<void> {
   await rm(join(defaultPoolPath({ data }), MARKER_NAME), { force: true });
 }

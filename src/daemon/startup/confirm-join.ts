@@ -1,4 +1,4 @@
-/** The last step of a join: the node serves, and tells the cluster so. The daemon does this itself, so it is done even after a crash in between. */
+/** The last step of a join: the node confirms that it is serving. The daemon does this itself, so that it also happens after a crash. */
 import { asRoostError, precondition } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { confirmJoin } from "../../cluster/joining/join.ts";

@@ -1,4 +1,4 @@
-/** The network `default` of a new cluster, in a range in which its first host reaches nothing else. */
+/** Builds a new cluster's `default` network, in a subnet that does not overlap the first host's routes. */
 import { readFile } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import { newId } from "../../base/ids.ts";
@@ -18,7 +18,7 @@ export async function buildDefaultNetwork(peerAddress: string, log: Logger): Pro
   return { id: newId(), name: DEFAULT_NETWORK, ...range, mtu: await overlayMtu(splitListen(peerAddress).host) };
 }
 
-/** The largest packet that fits into those of the interface with this address, together with VXLAN's own bytes. */
+/** The MTU of the interface with this address, minus the VXLAN overhead. */
 async function overlayMtu(address: string): Promise<number> {
   const found = Object.entries(networkInterfaces()).find(([, addresses]) => addresses?.some((one) => one.address === address));
   const mtu = Number(await readFile(`/sys/class/net/${found?.[0] ?? ""}/mtu`, "utf8").catch(() => ""));

@@ -12,7 +12,7 @@ import { agentLogPath } from "../service/logs.ts";
 import { isService, mainPid, systemctl, unitOutput } from "../service/systemd.ts";
 import { AGENT_UNIT } from "../service/units.ts";
 
-/** How long a detached agent may take to answer. If it takes longer, its log says why. */
+/** How long a detached agent may take to respond. */
 const START_TIMEOUT_MS = 30_000;
 const CALL_TIMEOUT_MS = 2_000;
 
@@ -45,7 +45,7 @@ async function startService(config: NodeConfig): Promise<void> {
   await systemctl("start", AGENT_UNIT).catch(async (thrown: unknown) => {
     throw await failure(`failed to start (${asRoostError(thrown).message})`);
   });
-  // systemd starts an agent that fails again at once. So the process tells more than the unit's state.
+  // systemd restarts a failed agent immediately, so the pid reveals more than the unit's state.
   const pid = await mainPid(AGENT_UNIT);
   await waitUntil("starting the agent", logLocation(config), async () => {
     if (await isServing(config)) return true;
@@ -54,7 +54,7 @@ async function startService(config: NodeConfig): Promise<void> {
   });
 }
 
-/** The last message of a command is its error. After a crash there is none. @param lastMessage what the agent has printed */
+/** A failed command prints its error last; a crashed one prints none. @param lastMessage the agent's output */
 function exitError(ended: string, lastMessage: string, log: string): RoostError {
   const [, why = ""] = /^error: (.*)$/m.exec(lastMessage) ?? [];
   const [, hint = ""] = /^hint: (.*)$/m.exec(lastMessage) ?? [];
@@ -67,7 +67,7 @@ async function detach(program: readonly [string, ...string[]], config: NodeConfi
   const logPath = logLocation(config);
   const logged = await stat(logPath).then(
     ({ size }) => size,
-    () => 0, // it begins now
+    () => 0, // no log yet
   );
   const words = ["daemon", ...toFlags(config), ...(configFile === null ? [] : ["--config", configFile])];
   const agent = startDetached([...program, ...words], { logPath, env: daemonEnvironment(process.env) });
@@ -91,7 +91,7 @@ export async function isServing(config: Pick<NodeConfig, "data">): Promise<boole
     .finally(() => client.close());
 }
 
-/** Resolves when the cluster relies on the node: with null if it may run VMs, otherwise with its state and the reason, for people. */
+/** Resolves once the cluster has registered the node: to null if it may run VMs, otherwise to its state and the reason. */
 export async function waitForNodeReady(config: NodeConfig, nodeId: string): Promise<string | null> {
   let notReady: string | null = null;
   const client = createClient({ endpoints: [socketPath(config.data)] });

@@ -16,9 +16,9 @@ import {
   savedOptionsPath,
 } from "../../model/node/config.ts";
 
-// Options of a start that have no effect: those that were fixed when the node was made, and those that a running agent cannot change.
+// Flags that have no effect: those that were fixed when the node was created, and those that a running agent cannot change.
 
-/** `runs`: its agent runs, so it can be told to move. */
+/** `runs`: the agent is running, so it can be readdressed online. */
 function changeHint(key: IdentityKey, given: string, { name, apiAddress }: Identity, runs: boolean): string {
   if (key === "name") return `keep the name ${name}; a node cannot be renamed`;
   if (key === "zone") return `change the zone with \`roost node zone ${name} ${given}\``;
@@ -29,7 +29,7 @@ function changeHint(key: IdentityKey, given: string, { name, apiAddress }: Ident
   return `change the address of ${name} with \`${command}\``;
 }
 
-/** Returns a line for each flag that an existing node does not take. A flag with the present value is left out. */
+/** Returns a violation for each flag that an existing node ignores, unless the flag repeats the current value. */
 export function listIgnoredFlags(identity: Identity, flags: Partial<NodeConfig>, runs: boolean): Violation[] {
   const isAt = (given: string, own: string): boolean => {
     const [one, other] = [splitListen(given), splitListen(own)];
@@ -80,7 +80,7 @@ export async function loadSavedOptions(data: string): Promise<Record<string, unk
     const value: unknown = JSON.parse(text);
     if (typeof value === "object" && value !== null && !Array.isArray(value)) return value as Record<string, unknown>;
   } catch {
-    // below
+    // Reported below.
   }
   throw new RoostError({ kind: "damaged", what: path }, "delete the file and pass this node's options again");
 }

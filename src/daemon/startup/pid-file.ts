@@ -6,9 +6,9 @@ import { readStartTicks } from "../../base/process/start-time.ts";
 
 export interface RunningAgent {
   pid: number;
-  /** Identifies the process together with the pid, because pids are used again. */
+  /** Identifies the process together with the pid, because pids are reused. */
   startTicks: string | null;
-  /** `ending`: it was told to stop, but still answers for a moment. */
+  /** `ending`: it is stopping, but still responds for a moment. */
   phase: "running" | "ending";
   options: NodeConfig;
 }
@@ -23,14 +23,14 @@ export async function recordAgent(options: NodeConfig, phase: RunningAgent["phas
   await writeFile(path, JSON.stringify({ pid, startTicks: readStartTicks(pid), phase, options } satisfies RunningAgent), { mode: 0o600 });
 }
 
-/** null if none runs. */
+/** Returns null if no agent is running. */
 export async function findRunningAgent(data: string): Promise<RunningAgent | null> {
   const text = await readFile(agentFilePath(data), "utf8").catch(() => "null");
   let noted: RunningAgent | null;
   try {
     noted = JSON.parse(text) as RunningAgent | null;
   } catch {
-    return null; // cut short by a crash of the host: that agent has ended
+    return null; // truncated by a host crash, so that agent is gone
   }
   return noted !== null && noted.startTicks !== null && readStartTicks(noted.pid) === noted.startTicks ? noted : null;
 }

@@ -1,4 +1,4 @@
-/** `roost join` on a node that was away past the end of its certificate: the same node comes back. */
+/** `roost join` on a node whose certificate expired while it was offline: readmits the same node. */
 import { type NodeConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, denied, precondition } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/client.ts";
@@ -8,7 +8,7 @@ import { findJoinTarget } from "../../cluster/joining/join.ts";
 import type { Identity } from "../../cluster/joining/identity.ts";
 import { isJoinToken, parseToken, type JoinTokenPayload } from "../../cluster/joining/tokens.ts";
 
-/** How long the daemon may take to serve, find the cluster, and be heard by the leader. */
+/** How long the daemon may take to start serving, find the cluster and reach the leader. */
 const TIMEOUT_MS = 60_000;
 const CALL_TIMEOUT_MS = 5_000;
 const RETRY_MS = 200;
@@ -16,7 +16,7 @@ const RETRY_MS = 200;
 /** Returns the token if this node needs readmission. Throws for any other existing node, which needs no token. */
 export function parseReadmitToken(config: NodeConfig, { name, clusterId, tls }: Identity, text: string, nowMs: number): JoinTokenPayload {
   const isGood = expiresAtMs(tls.cert) > nowMs;
-  // Also if the text is no token: then this is not what is wrong with it.
+  // Even if the text is not a token, because the real problem is that the node needs none.
   if (isGood && !(isJoinToken(text) && hasDifferentCa(tls, parseToken(text)))) {
     throw precondition(
       `${config.data} already belongs to node ${name} of cluster ${clusterId}`,
@@ -26,7 +26,7 @@ export function parseReadmitToken(config: NodeConfig, { name, clusterId, tls }: 
   return parseToken(text);
 }
 
-/** True: the cluster has replaced its CA while the node was away, or the token is another cluster's. */
+/** True if the cluster rotated its CA while the node was offline, or the token is for another cluster. */
 export function hasDifferentCa(tls: TlsIdentity, { caFingerprint }: JoinTokenPayload): boolean {
   return issuerFingerprint(tls) !== caFingerprint;
 }
@@ -60,7 +60,7 @@ export async function readmit(config: NodeConfig, token: JoinTokenPayload): Prom
         return;
       } catch (thrown) {
         const { kind } = asRoostError(thrown).fault;
-        // It needs no token any more.
+        // An earlier attempt succeeded, so the node no longer needs a token.
         if (kind === "precondition" && isAnswerLost) return;
         isAnswerLost ||= kind === "timeout";
         if ((kind !== "unavailable" && kind !== "timeout") || Date.now() > endMs) throw thrown;

@@ -51,11 +51,11 @@ export interface StartOptions {
 const SETTLE_TIMEOUT_MS = 15_000;
 const SETTLE_POLL_MS = 100;
 const RESTART_DELAY_MS = 2_000;
-/** How long a starting node is asked whether the cluster has removed it. */
+/** How long to watch a starting node for a report that it was removed. */
 const REMOVAL_CHECK_MS = 1_500;
-/** Each file operation on a mount that hangs takes a thread of libuv's pool, and LevelDB needs threads too. */
+/** Each file operation on a hung mount occupies a libuv thread, and LevelDB needs threads too. */
 const FILE_THREADS = "16";
-/** Time limit for the end of the daemon, from when it has begun to stop. */
+/** How long the daemon may take to exit once it is stopping. */
 const STOP_TIMEOUT_MS = 15_000;
 
 const CERT_EXPIRED_MESSAGE =
@@ -99,22 +99,22 @@ async function waitForBootstrap(config: NodeConfig): Promise<void> {
   const founder = await loadIdentity(config.data);
   if (founder === null) return;
   const notReady = await waitForNodeReady(config, founder.nodeId).catch(() => "not ready yet");
-  // A missing hypervisor was told of before.
+  // A missing hypervisor was already reported.
   if (notReady !== null && (await checkHypervisor(config)) === null)
     process.stderr.write(`warning: the node is ${notReady}\n  see the log: ${logLocation(config)}\n`);
 }
 
 /**
  * Returns true if there is nothing to start.
- * @throws RoostError `invalid` for flags that would have no effect; `precondition` if an agent runs and does not answer, or if another one shall run
- * in the foreground
+ * @throws RoostError `invalid` for flags that would have no effect; `precondition` if the running agent is unresponsive, or if a second one
+ * is requested in the foreground
  */
 async function isAlreadyRunning(config: NodeConfig, known: Identity, { flags, foreground }: StartOptions): Promise<boolean> {
   const { running, answers } = await waitForStableAgent(config);
   const runs = running !== null || answers;
   const violations = listIgnoredFlags(known, flags, runs);
   if (foreground && !runs) {
-    // A service manager starts this at boot. An option that was right once must not prevent the start.
+    // A service manager runs this at boot. An option that used to be valid must not prevent the start.
     for (const { field, message } of violations) process.stderr.write(`warning: ignoring ${field}: it ${message}\n`);
     return false;
   }
@@ -131,7 +131,7 @@ async function isAlreadyRunning(config: NodeConfig, known: Identity, { flags, fo
   return true;
 }
 
-/** An agent that is starting or ending gets time for it, because `roost down && roost up` is a restart. */
+/** Waits for an agent that is starting or stopping, because `roost down && roost up` is the way to restart. */
 async function waitForStableAgent(config: NodeConfig): Promise<{ running: RunningAgent | null; answers: boolean }> {
   for (const endMs = Date.now() + SETTLE_TIMEOUT_MS; ;) {
     const running = await findRunningAgent(config.data);
@@ -182,7 +182,7 @@ export async function joinWithToken(
   return 0;
 }
 
-/** The daemon may be running already. A node that was away runs its VMs, but gets no new ones before it has the token. */
+/** The daemon may already be running. A lapsed node keeps running its VMs, but gets no new ones until it presents the token. */
 async function readmitNode(config: NodeConfig, kept: SavedOptions, options: StartOptions, known: Identity, text: string): Promise<number> {
   const token = parseReadmitToken(config, known, text, Date.now());
   if (hasDifferentCa(known.tls, token)) return await readmitWithNewCa(config, kept, options, known, token);
@@ -202,7 +202,7 @@ async function readmitNode(config: NodeConfig, kept: SavedOptions, options: Star
   return 0;
 }
 
-/** The cluster has replaced its CA while this node was away: neither would take the other for one of the cluster. */
+/** The cluster rotated its CA while this node was offline, so neither side trusts the other. */
 async function readmitWithNewCa(
   config: NodeConfig,
   kept: SavedOptions,
@@ -229,13 +229,13 @@ export async function daemon(options: StartOptions): Promise<number> {
   try {
     return await runForeground(values, null, "started");
   } catch (thrown) {
-    // The service restarts a crashed agent at once. If the agent can never start, this would take a whole CPU.
+    // systemd restarts a crashed agent immediately, so one that can never start would spin and use a whole CPU.
     if (isService(values)) await new Promise((resolve) => setTimeout(resolve, RESTART_DELAY_MS));
     throw thrown;
   }
 }
 
-/** @param kept the options are stored when the node runs with them; null: the caller stores them */
+/** @param kept options to save once the node is running with them; null if the caller saves them */
 async function runForeground(config: NodeConfig, kept: SavedOptions | null, how: "founded" | "joined" | "started"): Promise<number> {
   setProcessName("roost");
   const log = createProcessLogger(config.logLevel as LogLevel);
@@ -243,7 +243,7 @@ async function runForeground(config: NodeConfig, kept: SavedOptions | null, how:
   if (identity === null)
     throw precondition(`no node is set up in ${config.data}`, "create a cluster with `roost up`, or join one with `roost join`");
   if (identity.removed === true) throw nodeRemovedError(identity.name, "as reported by other nodes");
-  // Delete only what this very start has made. The cluster may have accepted the node, and rely on its log.
+  // Delete only what this start created. The cluster may have accepted the node, and may rely on its log.
   const isBegun = existsSync(join(config.data, "raft"));
   let running: Daemon;
   try {
@@ -256,7 +256,7 @@ async function runForeground(config: NodeConfig, kept: SavedOptions | null, how:
   let isEnding = false;
   const end = (signal: NodeJS.Signals): void => {
     log.info("signal", { signal });
-    // No promise depends on an orderly end.
+    // No guarantee depends on a clean exit.
     if (isEnding) exitNow(0);
     isEnding = true;
     running.stopOnSignal().catch((thrown: unknown) => fatal(log, thrown));
@@ -284,10 +284,10 @@ async function runForeground(config: NodeConfig, kept: SavedOptions | null, how:
   return 0;
 }
 
-/** A start that fails may have started the keeper already. The keeper stays only as long as VMs under HA run here. */
+/** A failed start may have started the keeper already. The keeper stays only as long as HA VMs run here. */
 async function stopKeeper(data: string): Promise<void> {
   const keeper = new KeeperClient({ dataDir: data });
-  await keeper.shutdown().catch(() => undefined); // there is none, or it hangs: the next start sees to that
+  await keeper.shutdown().catch(() => undefined); // absent or hung: the next start deals with it
   keeper.close();
 }
 
@@ -296,7 +296,7 @@ function isUnconfirmed(identity: Identity): boolean {
   return identity.joining !== null && identity.joining.again !== true;
 }
 
-/** Ends the process after a limited time, even if something hangs, such as a call on a dead mount or an open connection. */
+/** Exits after a timeout even if something hangs, such as a call on a dead mount or an open connection. */
 function scheduleForcedExit(log: Logger): void {
   const timer = setTimeout(() => {
     log.warn("shutdown timed out; exiting anyway", { afterMs: STOP_TIMEOUT_MS });
@@ -342,7 +342,7 @@ function rejectNonServiceFlags(config: NodeConfig, { flags, configFile, foregrou
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "or run the agent in this shell with `--foreground`");
 }
 
-/** If there is a state without an identity, half of a node is missing. Do not make a new cluster over it. */
+/** A state without an identity means that part of a node is missing. Do not create a new cluster on top of it. */
 function requireNoLeftovers(dataDir: string): void {
   for (const name of ["state", "raft"]) {
     if (existsSync(join(dataDir, name))) {
@@ -396,7 +396,7 @@ async function warnIfNoHypervisor(config: NodeConfig): Promise<void> {
     process.stderr.write("warning: this node will not start automatically at boot\n  run `roost install` to set up the service\n");
 }
 
-/** Before the agent starts: behind a firewall a node never gets ready. */
+/** Runs before the agent starts, because a node behind a firewall never becomes ready. */
 async function warnAboutFirewalls(config: NodeConfig): Promise<void> {
   for (const closed of await inspectHostFirewalls(config)) process.stderr.write(`warning: ${closed.what}\n  ${closed.do}\n`);
 }
@@ -410,7 +410,7 @@ async function warnAboutHost(config: NodeConfig): Promise<void> {
   for (const finding of urgent) process.stderr.write(`warning: ${finding.what}\n  ${finding.do}\n`);
 }
 
-/** `roost doctor` on a host whose agent does not run. */
+/** `roost doctor` on a host whose agent is not running. */
 export async function checkHost(flags: StartOptions["flags"]): Promise<HostFinding[]> {
   const { values } = await loadConfig({ flags, configFile: null, foreground: false });
   return hostFindings(await inspectHost(values));

@@ -1,4 +1,4 @@
-/** A file with a version of roost: the program itself, or the Debian package that contains it. */
+/** A roost release file: either the binary itself, or the Debian package that contains it. */
 import { createHash } from "node:crypto";
 import { createReadStream } from "node:fs";
 import { mkdtemp, open, rm, symlink } from "node:fs/promises";
@@ -7,16 +7,16 @@ import { invalid, RoostError } from "../../base/errors.ts";
 import { runProgram } from "../../base/process/run.ts";
 
 export interface ProgramVersion {
-  /** For people: `0.1.0 (abcdef0)`. */
+  /** Display form: `0.1.0 (abcdef0)`. */
   text: string;
   /** The feature level that it can apply. */
   level: number;
 }
 
 export interface ProgramFile extends ProgramVersion, AsyncDisposable {
-  /** Path of the program, which is unpacked if it came in a package. */
+  /** Path of the binary, unpacked if it came in a package. */
   program: string;
-  /** Path of the package for apt-get; null if the file is the program itself. */
+  /** Path of the package for apt-get; null for a standalone binary. */
   package: string | null;
 }
 
@@ -30,13 +30,12 @@ export interface FileToSend {
 
 const VERSION_TIMEOUT_MS = 20_000;
 const UNPACK_TIMEOUT_MS = 120_000;
-/** How a Debian package begins. */
 const DEB_MAGIC = "!<arch>\n";
-/** How the names of directories with unpacked packages begin. */
+/** Name prefix of the directories that packages are unpacked into. */
 export const UNPACK_PREFIX = "unpacked-";
 const PATH_IN_PACKAGE = "usr/bin/roost";
 
-/** @param dir a package is unpacked in there; what was unpacked is deleted when the result is disposed of */
+/** @param dir where a package is unpacked; the unpacked files are deleted when the result is disposed */
 export async function openProgramFile(path: string, dir: string): Promise<ProgramFile> {
   if (!(await isPackage(path)))
     return { program: path, package: null, ...(await readProgramVersion(path)), [Symbol.asyncDispose]: () => Promise.resolve() };
@@ -49,7 +48,7 @@ export async function openProgramFile(path: string, dir: string): Promise<Progra
       package: "dpkg",
     });
     const program = join(unpacked, PATH_IN_PACKAGE);
-    // apt-get refuses files with another ending. One that came from another node has its checksum as its name.
+    // apt-get requires the .deb extension, but an uploaded file is named after its checksum.
     const named = join(unpacked, "roost.deb");
     await symlink(resolve(path), named);
     return { program, package: named, ...(await readProgramVersion(program)), [Symbol.asyncDispose]: dispose };
@@ -59,7 +58,7 @@ export async function openProgramFile(path: string, dir: string): Promise<Progra
   }
 }
 
-/** Asks a program for its version. @throws RoostError `invalid` if it is no roost for this machine */
+/** Runs a binary to get its version. @throws RoostError `invalid` if it is not a roost binary for this machine */
 export async function readProgramVersion(program: string): Promise<ProgramVersion> {
   const { stdout } = await runProgram(program, ["version", "-o", "json"], { timeoutMs: VERSION_TIMEOUT_MS }).catch((thrown: unknown) => {
     throw invalid(program, `is not a roost binary that runs on this machine: ${(thrown as Error).message}`);
@@ -68,7 +67,7 @@ export async function readProgramVersion(program: string): Promise<ProgramVersio
     const reported = JSON.parse(stdout) as { version: string; commit: string; level: number };
     if (Number.isInteger(reported.level)) return { text: `${reported.version} (${reported.commit})`, level: reported.level };
   } catch {
-    // below
+    // Reported below.
   }
   throw invalid(program, "is not a roost binary, or is too old to report its feature level");
 }
@@ -91,7 +90,7 @@ async function isPackage(path: string): Promise<boolean> {
   }
 }
 
-/** A file that is sent in parts. The caller must close it. */
+/** Opens a file for a chunked upload. The caller must close it. */
 export async function openToSend(path: string): Promise<FileToSend> {
   const sha256 = await sha256File(path).catch((thrown: unknown) => {
     throw new RoostError({ kind: "not-found", what: "file", name: path }, undefined, { cause: thrown });

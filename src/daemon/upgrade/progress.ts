@@ -1,4 +1,4 @@
-/** How far the last upgrade of this node is: DATA/upgrade/last.json. Agents come and go meanwhile. */
+/** Progress of this node's last upgrade, stored in DATA/upgrade/last.json so that it survives agent restarts. */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { UpgradeState } from "../../api/context.ts";
@@ -8,17 +8,17 @@ import { readStartTicks } from "../../base/process/start-time.ts";
 
 interface UpgradeRecord {
   state: UpgradeState;
-  /** The process that does it. */
+  /** The process that performs the upgrade. */
   pid: number;
   startTicks: string | null;
   /** Absent until the upgrade begins to change something. */
   job?: UpgradeJob;
 }
 
-/** What somebody must know to finish the upgrade. */
+/** What another process needs to finish the upgrade. */
 export interface UpgradeJob {
   node: string;
-  /** Path of the program that the node runs. */
+  /** Path of the node's binary. */
   program: string;
   /** Options of the agent that ran when the upgrade began, and its process. */
   config: NodeConfig;
@@ -37,14 +37,14 @@ export async function recordUpgrade(
   return state;
 }
 
-/** An upgrade whose process is gone before its end; null if there is none. */
+/** Returns an unfinished upgrade whose process has exited, or null. */
 export async function findInterruptedUpgrade(data: string): Promise<{ state: UpgradeState; job: UpgradeJob } | null> {
   const note = await readRecord(data);
   if (note?.job === undefined || note.state.phase !== "running" || isAlive(note)) return null;
   return { state: note.state, job: note.job };
 }
 
-/** null: there was none. */
+/** Null if the node was never upgraded. */
 export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
   const note = await readRecord(data);
   if (note === null || note.state.phase !== "running" || isAlive(note)) return note?.state ?? null;
@@ -52,7 +52,7 @@ export async function lastUpgrade(data: string): Promise<UpgradeState | null> {
   return { ...note.state, phase: "failed", reason: "the upgrade was interrupted", hint };
 }
 
-/** Whether another process upgrades this node now. */
+/** Whether another process is upgrading this node. */
 export async function isUpgradeRunning(data: string): Promise<boolean> {
   const note = await readRecord(data);
   return note !== null && note.state.phase === "running" && note.pid !== process.pid && isAlive(note);

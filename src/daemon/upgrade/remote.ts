@@ -1,4 +1,4 @@
-/** Upgrades that somebody orders from another node: the file arrives in parts, and a process of its own then does what `roost upgrade` does. */
+/** Upgrades requested from another node: the file arrives in chunks, then a separate process does what `roost upgrade` does. */
 import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { UpgradesHook } from "../../api/context.ts";
@@ -75,14 +75,14 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
   };
 }
 
-/** Deletes the file if it has another checksum, so that it can be sent again. */
+/** Deletes the file on a checksum mismatch, so that it can be uploaded again. */
 async function requireChecksum(path: string, sha256: string): Promise<void> {
   if ((await sha256File(path)) === sha256) return;
   await rm(path);
   throw new RoostError({ kind: "damaged", what: "the uploaded binary" }, "upload it again");
 }
 
-/** 0: there is none. */
+/** 0 if the file does not exist. */
 async function fileSize(path: string): Promise<number> {
   return await stat(path).then(
     ({ size }) => size,

@@ -12,7 +12,7 @@ import { waitForAgentExit, executablePath, startOrRollBack, waitForUpgradedAgent
 
 const POLL_MS = 200;
 
-/** Resolves when the process with this pid is gone, and an agent runs. @param pid of the upgrade */
+/** Resolves once the process has exited and an agent is running. @param pid the upgrade process */
 export async function superviseUpgrade(data: string, pid: number): Promise<void> {
   const began = readStartTicks(pid);
   while (began !== null && readStartTicks(pid) === began) await sleep(POLL_MS);
@@ -43,7 +43,7 @@ export async function superviseUpgrade(data: string, pid: number): Promise<void>
 
 async function finish(state: { from: string; to: string }, job: UpgradeJob): Promise<void> {
   const { config, program, agentPid } = job;
-  // It may have been told to stop, or not yet.
+  // The old agent may not have been stopped yet.
   if ((await findRunningAgent(config.data))?.pid === agentPid) await waitForAgentExit(config).catch(() => {});
   if ((await findRunningAgent(config.data))?.pid === agentPid) return;
   await startOrRollBack(state, job, async () => {

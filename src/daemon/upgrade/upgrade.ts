@@ -1,4 +1,4 @@
-/** Gives this host's node another version of roost. VMs keep running. If the new version does not get ready, the earlier one is restored. */
+/** Upgrades this host's node while its VMs keep running. Rolls back if the new version does not become ready. */
 import { chmod, copyFile, mkdir, readlink, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { UpgradeState } from "../../api/context.ts";
@@ -21,10 +21,10 @@ import { openProgramFile, type ProgramFile, sha256File, readProgramVersion } fro
 
 export interface Upgrade {
   node: string;
-  /** For people: `0.1.0 (abcdef0)`. */
+  /** Display form: `0.1.0 (abcdef0)`. */
   from: string;
   to: string;
-  /** The node runs this very program already. */
+  /** The node already runs this exact binary. */
   isSame: boolean;
 }
 
@@ -32,11 +32,11 @@ const CALL_TIMEOUT_MS = 5_000;
 const APT_TIMEOUT_MS = 10 * 60_000;
 /** The agent gives itself 15 s to stop. */
 const STOP_TIMEOUT_MS = 30_000;
-/** Less than the time for which VMs under HA wait for the next agent. */
+/** Shorter than the time that HA VMs wait for the next agent. */
 const READY_TIMEOUT_MS = 90_000;
 const POLL_MS = 200;
 
-/** For what an upgrade needs on the disk. The program of before stays here, as `before`. */
+/** Working directory for upgrades. The previous binary is stored here as `before`. */
 export function upgradeDir(data: string): string {
   return join(data, "upgrade");
 }
@@ -87,7 +87,7 @@ function previousBinaryPath(data: string): string {
   return join(upgradeDir(data), "before");
 }
 
-/** If this process is killed while no agent runs, nobody else would start one. So another process waits for that (resume.ts). */
+/** If this process were killed while no agent is running, nothing would start one. So a second process supervises it (resume.ts). */
 function startSupervisor(data: string): void {
   const words = ["upgrade-successor", String(process.pid), "--data", data];
   startDetached([...selfCommand(), ...words], { logPath: join(upgradeDir(data), "log"), env: process.env });
@@ -103,7 +103,7 @@ async function execute({ upgrade, next, program }: PreparedUpgrade, job: Upgrade
   });
 }
 
-/** Starts the node with its new program. If that fails, it gets the earlier one again, and the error says so. */
+/** Starts the node with the new binary. On failure it restores the previous one, and the error says so. */
 export async function startOrRollBack(
   { from, to }: Pick<Upgrade, "from" | "to">,
   job: UpgradeJob,
@@ -135,7 +135,7 @@ interface PreparedUpgrade extends AsyncDisposable {
   upgrade: Upgrade;
   next: ProgramFile;
   agent: RunningAgent;
-  /** Path of the program that the node runs. */
+  /** Path of the node's binary. */
   program: string;
 }
 
@@ -195,7 +195,7 @@ async function checkUpgradable(client: RpcClient, next: ProgramFile, isSame: boo
   return own.name;
 }
 
-/** The program of a running process can be read here even if its file was replaced. */
+/** This path yields the binary of a running process even after its file was replaced. */
 export function executablePath({ pid }: Pick<RunningAgent, "pid">): string {
   return `/proc/${pid}/exe`;
 }
@@ -205,13 +205,13 @@ function agentConfig({ options }: RunningAgent): NodeConfig {
   return { ...resolveConfig({ env: {}, flags: {} }).values, ...options };
 }
 
-/** Parks the node's VMs. If the cluster cannot record this, the agent goes on. */
+/** Parks the node's VMs. If the cluster cannot record that, the agent keeps running. */
 async function requestStop({ data }: NodeConfig): Promise<void> {
   const client = createClient({ endpoints: [socketPath(data)] });
   await client.call("NodeService", "StopAgent", {}, { timeoutMs: 3 * CALL_TIMEOUT_MS }).finally(() => client.close());
 }
 
-/** Ends an agent that may not answer. */
+/** Stops an agent that may be unresponsive. */
 async function killAgent(config: NodeConfig): Promise<void> {
   if (isService(config)) await stopUnit(AGENT_UNIT, STOP_TIMEOUT_MS);
   const agent = await findRunningAgent(config.data);
@@ -232,17 +232,17 @@ async function installBinary(next: ProgramFile, program: string): Promise<void> 
   await runProgram("apt-get", words, { what: "installing the package", env, timeoutMs: APT_TIMEOUT_MS, maxBytes: 2 ** 24 });
 }
 
-/** Other processes can go on with the earlier program, whose file has no name any more. */
+/** Running processes keep using the previous binary, whose file is merely unlinked. */
 async function replaceBinary(from: string, program: string): Promise<void> {
   await mkdir(dirname(program), { recursive: true });
   await copyFile(from, `${program}.new`);
   await chmod(`${program}.new`, 0o755);
   await rename(`${program}.new`, program);
-  // The unit may be another one with this version.
+  // The new version may have a different unit file.
   if (program === INSTALL_PATH) await runProgram(program, ["install"], { timeoutMs: STOP_TIMEOUT_MS });
 }
 
-/** Resolves when the cluster has heard of the new agent. */
+/** Resolves when the cluster has heard from the new agent. */
 export async function waitForUpgradedAgent({ node, config }: UpgradeJob): Promise<void> {
   const client = createClient({ endpoints: [socketPath(config.data)] });
   try {

@@ -1,4 +1,4 @@
-/** The ends of a domain's serial line and screen on this host, as its live definition names them. */
+/** Opens a domain's serial port and display on this host, at the paths in its live XML. */
 import { open } from "node:fs/promises";
 import { createConnection } from "node:net";
 import type { Duplex } from "node:stream";

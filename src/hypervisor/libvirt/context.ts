@@ -24,6 +24,6 @@ export interface LibvirtDriverContext {
   readonly emulatorPath: string;
   readonly arch: string;
   acceleration(): Promise<ProbeResult>;
-  /** Called when running domains were listed, to find out once whether their processes can be seen. */
+  /** Called after running domains were listed, to check once whether their processes are visible. */
   onDomainsListed(): void;
 }

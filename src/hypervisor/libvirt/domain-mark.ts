@@ -16,7 +16,7 @@ export function domainName(ref: DomainRef, vmName: string): string {
   return `roost-${readable}${suffix(ref)}`;
 }
 
-/** A text that only the command line of this domain's QEMU contains: the end of `guest=NAME`, and the option that libvirt puts after it. */
+/** A string that is unique to the command line of this domain's QEMU: the end of `guest=NAME`, and the option that follows it. */
 export function processMark(ref: DomainRef): string {
   return `${suffix(ref)},debug-threads=on`;
 }

@@ -1,6 +1,6 @@
 /**
- * The driver for QEMU through libvirt. Domains are transient: `define` stores the spec in memory, and `start` gives libvirt the XML and runs it in
- * one call. So libvirt never has anything that it could start by itself.
+ * The driver for QEMU through libvirt. Domains are transient: `define` stores the spec in memory, and `start` creates and runs the domain in
+ * one call. So libvirt never has anything that it could autostart.
  */
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -28,7 +28,7 @@ export interface LibvirtDriverOptions {
   clusterId: string;
   /** The nodes whose domains are seen and touched; default: all. */
   owns?: OwnerFilter;
-  /** Over DEFAULT_CLIENT_OPTIONS. */
+  /** Overrides DEFAULT_CLIENT_OPTIONS. */
   client?: Partial<LibvirtClientOptions>;
   /** `probe`: uses KVM if a guest really runs with it here, otherwise emulation. */
   acceleration: "kvm" | "tcg" | "probe";
@@ -78,7 +78,7 @@ export class LibvirtDriver implements Driver {
           device: (dom) => this.feed.devicesChanged(dom),
           monitor: ({ dom, event }) => signs.onMonitorEvent(formatUuid(dom.uuid), event),
           connected: () => {
-            // When the connection ends, the daemon ends its migrations.
+            // The daemon drops its migrations when the connection closes.
             this.context.pushed.clear();
             inventory.clearIds();
             this.feed.enqueue({ kind: "resync" }, () => inventory.waitForReconnect());
@@ -103,7 +103,7 @@ export class LibvirtDriver implements Driver {
       }
       const probe = deps.probe ?? ((): Promise<ProbeResult> => probeAcceleration({ emulatorPath, arch, timeoutMs: 10_000, log }));
       probed ??= probe().catch((error: unknown) => {
-        probed = null; // QEMU may be installed later: a failure is not kept
+        probed = null; // do not cache a failure: QEMU may be installed later
         throw error;
       });
       return probed;
@@ -199,7 +199,7 @@ export class LibvirtDriver implements Driver {
     await kill(this.killRecipe(ref), { ...DIRECT_KILL, log: this.log });
   }
 
-  /** The CPUs that guests can have. If the host cannot say this, nothing is refused here because of it. */
+  /** The CPU models and features available to guests. If the host cannot report them, no VM is rejected on that basis. */
   private async guestCpus(kvm: boolean): Promise<{ models: string[] | null; features: string[] | null }> {
     const { client, emulatorPath, arch } = this.context;
     const shape = { arch, machine: "pc", virttype: kvm ? "kvm" : "qemu" };
@@ -249,7 +249,7 @@ export class LibvirtDriver implements Driver {
   }
 }
 
-/** The daemon is asked again for a moment, because it may be back. */
+/** Still tries the daemon briefly, because it may have recovered. */
 const DIRECT_KILL = { libvirtTimeoutMs: 200, timeoutMs: 10_000 };
 
 /** EXPAND_FEATURES of virConnectBaselineHypervisorCPU (libvirt-host.html). */

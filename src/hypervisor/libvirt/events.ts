@@ -1,6 +1,6 @@
 /**
- * libvirt's life-cycle events in the form of the contract: in order, only for roost's domains, with the generation in the mark. If roost did not
- * start the domain itself, it is looked up first, and later events wait.
+ * Translates libvirt's lifecycle events to the driver contract: in order, only for roost's domains, and with the generation from the mark.
+ * A domain that this driver did not start is looked up first, and later events wait for that.
  */
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -50,7 +50,7 @@ export class EventFeed {
     const { dom, event, detail } = message;
     const uuid = formatUuid(dom.uuid);
     if (event === constants.VIR_DOMAIN_EVENT_SHUTDOWN) this.exits.onShutdown(uuid, detail);
-    // Looked up now, not when its turn comes, because the domain may have been started again by then.
+    // Classified now rather than when it is delivered, because the domain may have restarted by then.
     const end = event === constants.VIR_DOMAIN_EVENT_STOPPED ? this.exits.classifyExit(uuid, detail) : null;
     if (this.waiting >= MAX_QUEUED) {
       this.overflowed = true;
@@ -87,7 +87,7 @@ export class EventFeed {
 
   private async findMark({ dom, event }: DomainEventLifecycleMsg): Promise<DomainMetadata | null> {
     const known = this.inventory.lastMark(formatUuid(dom.uuid));
-    // A new run may have another generation than the stored one. A domain that has ended cannot be looked up any more.
+    // A new run may have a different generation than the cached one. A stopped domain can no longer be looked up.
     if (event === constants.VIR_DOMAIN_EVENT_STOPPED) return known;
     if (event === constants.VIR_DOMAIN_EVENT_STARTED || known === null) return this.inventory.fetchMark(dom);
     return known;
@@ -105,6 +105,6 @@ function translate(event: number, end: DomainEnd | null, mark: DomainMetadata): 
     case constants.VIR_DOMAIN_EVENT_RESUMED:
       return { kind: "resumed", ...ref };
     default:
-      return null; // defined, undefined, shutting down, pm-suspended: no change that the contract has
+      return null; // defined, undefined, shutting down, pm-suspended: not part of the contract
   }
 }

@@ -1,7 +1,7 @@
 /**
- * QEMU runs as a user of its own on most hosts. libvirt would give it the VM's files at the start, and give them back to root at the end. But a
- * domain also ends when its VM runs on another node by then, after a migration or a failover. On NFS that node could not write any more. So roost
- * hands over the files that a guest writes, and they stay QEMU's.
+ * On most hosts QEMU runs as its own user. libvirt would chown the VM's files to it on start, and back to root on stop. But after a
+ * migration or failover, the old domain stops while the VM is running on another node, which on NFS would then lose write access. So roost
+ * chowns writable files itself, permanently.
  */
 import { chown } from "node:fs/promises";
 import type { DomainSpec } from "../driver.ts";
@@ -30,12 +30,12 @@ export async function chownForQemu(owner: Owner | null, { disks, firmware }: Pic
     for (const path of paths) await chown(path, owner.uid, owner.gid);
     return true;
   } catch {
-    // The agent is not root, or the storage does not allow it. libvirt tries it, too, and says what is wrong if QEMU cannot open a file.
+    // The agent is not root, or the storage forbids it. libvirt tries too, and reports the error if QEMU cannot open a file.
     return false;
   }
 }
 
-/** Gives QEMU the files of a domain that starts or arrives here. Returns what the domain's XML needs to know of this host. */
+/** Chowns the files of a starting or incoming domain. Returns the host-specific options for its XML. */
 export async function prepareHost(context: LibvirtDriverContext, spec: DomainSpec): Promise<DomainXmlOptions & { owner: Owner | null }> {
   const { client, emulatorPath, arch, migrationDir } = context;
   const { kvm } = await context.acceleration();

@@ -1,6 +1,6 @@
 /**
- * QEMU's guest agents, through a connection to libvirt that nothing else uses. libvirtd works on 5 calls of a connection at a time, with 20 threads for
- * all. So guests that do not answer cannot hold up the driver's own calls, and they leave threads for the keeper.
+ * QEMU guest agents, over a dedicated libvirt connection. libvirtd handles 5 calls per connection at a time, with 20 threads in total. So
+ * unresponsive guests cannot block the driver's own calls, and leave threads for the keeper.
  */
 import { asRoostError } from "../../base/errors.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
@@ -14,9 +14,9 @@ import { LibvirtFailure } from "./rpc/errors.ts";
 import { nameHasMark, processMark, uuidBytes } from "./domain-mark.ts";
 import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 
-/** Without this libvirt waits for ever. */
+/** Without this, libvirt waits forever. */
 const AGENT_TIMEOUT_S = 3;
-/** libvirt waits twice in a call: for a greeting, and for the answer. */
+/** libvirt waits twice per call: for the sync handshake, and for the response. */
 const CALL_TIMEOUT_MS = 10_000;
 const MAX_MESSAGE_LENGTH = 200;
 /** Codes of libvirt 11.2 and later (virterror.h). */
@@ -27,7 +27,7 @@ export class LibvirtGuestAgents implements GuestAgents {
   readonly #client: Pick<LibvirtClient, "socketPath" | "options">;
   #connection: Promise<Connection> | null = null;
 
-  /** @param client knows where the daemon is */
+  /** @param client provides the daemon's address */
   constructor(client: Pick<LibvirtClient, "socketPath" | "options">) {
     this.#client = client;
   }
@@ -82,7 +82,7 @@ export class LibvirtGuestAgents implements GuestAgents {
     const connection = await this.#connect();
     const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(ref.vmId) });
     if (!nameHasMark(dom.name, processMark(ref))) throw noSuchDomain(ref);
-    // libvirtd would write an error into the host's log for each call to an agent that is not there.
+    // libvirtd would log an error for every call to a missing agent.
     const { xml } = await connection.call("DOMAIN_GET_XML_DESC", { dom, flags: 0 });
     if (!xml.includes("name='org.qemu.guest_agent.0' state='connected'")) throw new GuestAgentError("absent");
     await connection.call("DOMAIN_AGENT_SET_RESPONSE_TIMEOUT", { dom, timeout: AGENT_TIMEOUT_S, flags: 0 });
@@ -95,7 +95,7 @@ export class LibvirtGuestAgents implements GuestAgents {
     if (this.#connection !== null) return this.#connection;
     const { socketPath, options } = this.#client;
     const onClose = (): void => void (this.#connection = null);
-    // While 5 calls wait for guests, the daemon reads no ping.
+    // While 5 calls are waiting for guests, the daemon does not read pings.
     const keepalive = { intervalMs: 60_000, count: 2 };
     this.#connection = Connection.open(
       { socketPath, uri: options.uri, callTimeoutMs: CALL_TIMEOUT_MS, keepalive, onClose },
@@ -111,7 +111,7 @@ function filterKeyLines(keys: readonly string[], lines: readonly string[]): stri
   return lines.filter((line) => !line.startsWith("#") && line.split(/\s+/).some((word) => wanted.has(word)));
 }
 
-/** Null: the guest is not the reason. */
+/** Returns null if the guest did not cause the error. */
 function toGuestAgentError(thrown: unknown): GuestAgentError | null {
   const { cause } = asRoostError(thrown);
   if (!(cause instanceof LibvirtFailure)) return null;
@@ -122,7 +122,7 @@ function toGuestAgentError(thrown: unknown): GuestAgentError | null {
       return new GuestAgentError(cause.message.includes("not connected") ? "absent" : "silent");
     case constants.VIR_ERR_INTERNAL_ERROR:
     case AGENT_COMMAND_FAILED:
-      // These words are the guest's own.
+      // This message comes from the guest, so it is untrusted.
       return new GuestAgentError(
         "refused",
         sanitize(cause.message.replace(/^.*?agent command '[\w-]+': /, "").slice(0, MAX_MESSAGE_LENGTH)),

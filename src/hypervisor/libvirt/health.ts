@@ -1,6 +1,6 @@
 /**
- * Checks whether domains can be started here now (`Driver.check`). It has a connection of its own. On the driver's connection a question would wait
- * behind the starts that are under way, and a busy daemon would look like a dead one.
+ * Checks whether domains can be started here (`Driver.check`). It uses a dedicated connection: on the driver's, a probe would queue behind
+ * starts in progress, and a busy daemon would look dead.
  */
 import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -17,7 +17,7 @@ import { buildDomainXml } from "./xml/domain.ts";
 import { LibvirtFailure } from "./rpc/errors.ts";
 import { constants } from "./rpc/protocol.gen.ts";
 
-/** Time limit of one question. A working daemon answers in milliseconds, also while it starts domains. */
+/** Timeout of one probe. A healthy daemon responds in milliseconds, even while starting domains. */
 const PROBE_TIMEOUT_MS = 2_000;
 /** Time limit for starting an empty domain, on a host with a slow disk and many other starts. */
 const START_TIMEOUT_MS = 20_000;
@@ -89,14 +89,14 @@ export class HealthChecker {
     const { socketPaths, uri, callTimeoutMs, keepalive } = this.options;
     const socketPath = socketPaths.find((path) => existsSync(path)) ?? socketPaths[0] ?? "";
     const connection = await Connection.open({ socketPath, uri, callTimeoutMs, keepalive }, PROBE_TIMEOUT_MS);
-    // The connection may open so late that nobody waits for it any more, and another one is in use.
+    // A connection may open after its caller gave up, when another one is already in use.
     await this.connection?.close();
     this.connection = connection;
     if (this.closed) await this.disconnect();
     return connection;
   }
 
-  /** Paused, without disks and network, and ended with the connection at the latest. Its mark names no cluster, so no agent touches it. */
+  /** The test domain is paused, has no disks or NICs, and dies with the connection. Its mark names no cluster, so no agent touches it. */
   private async startEmpty(connection: Connection): Promise<void> {
     const { emulatorPath, arch } = this.context;
     const { kvm } = await this.context.acceleration();

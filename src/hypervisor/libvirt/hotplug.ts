@@ -1,4 +1,4 @@
-/** Disks and NICs that come and go while a domain runs. libvirt adds them at once; the guest must let go of what is taken away. */
+/** Hot plug of disks and NICs. libvirt adds them immediately, but removal needs the guest's cooperation. */
 import { RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { Device, DeviceName, DomainDevices } from "../driver.ts";
@@ -8,7 +8,7 @@ import { chownForQemu, qemuOwner } from "./file-ownership.ts";
 import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 
 const LIVE = constants.VIR_DOMAIN_AFFECT_LIVE;
-/** A guest that is still booting, or does not know hot plug, never answers. */
+/** A guest that is still booting, or does not support hot plug, never responds. */
 const UNPLUG_TIMEOUT_MS = 10_000;
 const POLL_MS = 200;
 

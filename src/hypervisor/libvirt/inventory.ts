@@ -17,7 +17,7 @@ import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 /** Time limit for one domain. If its QEMU does not answer, the others must still be listed. */
 const LOOKUP_TIMEOUT_MS = 5_000;
 
-/** How many domains are looked at together while listing. This keeps the connection busy without filling its queue. */
+/** How many domains are queried concurrently while listing. This keeps the connection busy without filling its queue. */
 const LIST_BATCH = 100;
 
 interface CachedDomain {
@@ -63,7 +63,7 @@ export class Inventory {
     return this.known.get(uuid)?.mark ?? null;
   }
 
-  /** The same as `fetchMark`, without asking the daemon. Null also for a domain that nobody has looked at yet. */
+  /** Like `fetchMark`, from the cache only. Also null for a domain that has not been queried yet. */
   cachedMark(dom: NonnullDomain): DomainMetadata | null {
     const known = this.known.get(formatUuid(dom.uuid));
     return known === undefined || (known.id !== null && known.id !== dom.id) ? null : known.mark;
@@ -104,15 +104,15 @@ export class Inventory {
       this.log.warn("ignoring a domain with unreadable roost metadata", { domain: dom.name, reason: error.message });
       return null;
     }
-    // The UUID must be that of the VM. If somebody has copied a mark into another domain, that domain does not belong to roost.
+    // The UUID must match the VM's. A domain with a copied mark does not belong to roost.
     if (mark === null || !this.isOurs(mark) || mark.vmId !== uuid) return null;
     this.known.set(uuid, { mark, id: dom.id });
     return mark;
   }
 
   /**
-   * Resolves when the daemon has reconnected to all running domains, which takes about a second after its start. If a domain ends before that, there
-   * is no event for it (seen with libvirt 9.0). Calls of this kind wait until then.
+   * Resolves when the daemon has reconnected to all running domains, about a second after it starts. A domain that stops before then produces
+   * no event (seen with libvirt 9.0). This kind of call blocks until the daemon is ready.
    */
   async waitForReconnect(): Promise<void> {
     const within = { timeoutMs: LOOKUP_TIMEOUT_MS };
@@ -157,10 +157,10 @@ export class Inventory {
     }
   }
 
-  /** null: somebody who wanted it so. */
+  /** Null if a user paused it. */
   private async stoppedBy(dom: NonnullDomain, reason: number): Promise<"migration" | "freeze" | DiskIoError | null> {
     if (reason === constants.VIR_DOMAIN_PAUSED_MIGRATION) return "migration";
-    // Who asks libvirt to pause a domain gets another reason; a keeper asks QEMU.
+    // A pause through libvirt has a different reason. The keeper goes directly to QEMU.
     if (reason === constants.VIR_DOMAIN_PAUSED_UNKNOWN) return "freeze";
     if (reason !== constants.VIR_DOMAIN_PAUSED_IOERROR) return null;
     const { errors } = await this.client.call("DOMAIN_GET_DISK_ERRORS", { dom, maxerrors: VM_LIMITS.disks, flags: 0 });

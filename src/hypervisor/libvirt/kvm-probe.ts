@@ -1,7 +1,7 @@
 /**
- * Finds out whether guests really run with KVM, by running one. It is not enough that /dev/kvm can be opened: on some nested hosts this works, but
- * guests are extremely slow or do not run at all. So a boot sector is first run emulated. With KVM it must print its marker about as fast. This
- * comparison also works on a busy host, where a fixed time limit would reject good hardware.
+ * Checks whether KVM actually works by running a guest. Opening /dev/kvm is not enough: on some nested hosts that succeeds, but guests are
+ * extremely slow or do not run at all. So a boot sector is run emulated first, and must print its marker about as fast with KVM. Unlike a
+ * fixed timeout, this comparison also works on a busy host.
  */
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -88,7 +88,7 @@ export async function probeAcceleration(options: ProbeOptions): Promise<ProbeRes
   }
 }
 
-/** Runs the sector until it prints its marker, ends, or reaches the time limit. Afterwards nothing of it runs. */
+/** Runs the boot sector until it prints its marker, exits or times out. No process is left afterwards. */
 async function run(
   accelerator: "tcg" | "kvm",
   diskPath: string,
@@ -97,7 +97,7 @@ async function run(
 ): Promise<{ printedMs: number | null; said: string }> {
   const args = ["-accel", accelerator, "-machine", "pc", "-m", "2", "-nodefaults", "-no-user-config", "-display", "none"];
   args.push("-serial", "stdio", "-drive", `file=${diskPath.replaceAll(",", ",,")},format=raw,if=ide`);
-  // If this process is killed meanwhile, coreutils' timeout ends the guest.
+  // If this process is killed, coreutils' timeout still kills the guest.
   const guard = ["-s", "KILL", String(Math.ceil(limitMs / 1000) + 1), emulatorPath];
   const startedMs = performance.now();
   const seen = new AbortController();

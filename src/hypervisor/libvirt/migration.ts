@@ -1,15 +1,15 @@
 /**
- * Live migration with libvirt's protocol, version 3. Its five steps are made one by one, so that the cluster can decide between "everything has
- * arrived" and "it runs there". The two libvirtds never talk to each other, and no QEMU listens on the network. Each side uses a unix socket
- * to this process, which passes the bytes on.
+ * Live migration with version 3 of libvirt's protocol. Its five phases are driven one by one, so that the cluster can make its decision
+ * between the end of the transfer and the resume. The two libvirtds never talk to each other, and QEMU never listens on the network. Each
+ * side connects over a unix socket to this process, which relays the bytes.
  *
- *     source: BEGIN → definition, cookie        target: PREPARE → QEMU waits at its socket
+ *     source: BEGIN → definition, cookie        target: PREPARE → QEMU waits on its socket
  *     source: PERFORM to our socket                     (bytes)
- *     source: paused                            target: FINISH with PAUSED → whole, paused
+ *     source: paused                            target: FINISH with PAUSED → complete, paused
  *     source: DESTROY                           target: RESUME
  *
- * CONFIRM, the fifth step, is made only to take a finished migration back: it starts the source again. If the program that controls the migration
- * goes away (we, or the daemon), a finished migration stays paused (qemuMigrationAnyConnectionClosed, qemuProcessRecoverMigrationOut, libvirt 9.0).
+ * CONFIRM, the fifth phase, is used only to roll back a finished migration: it resumes the source. If the controlling process (this one, or
+ * the daemon) exits, a finished migration stays paused (qemuMigrationAnyConnectionClosed, qemuProcessRecoverMigrationOut, libvirt 9.0).
  */
 import { once } from "node:events";
 import { randomBytes } from "node:crypto";
@@ -29,8 +29,8 @@ import { prepareHost } from "./file-ownership.ts";
 import { constants, type NonnullDomain, type TypedParam } from "./rpc/protocol.gen.ts";
 
 /**
- * UNSAFE: libvirt regards only network file systems that it recognises as shared, but the cluster knows which pools are. AUTO_CONVERGE: a guest that
- * writes faster than the link is slowed down. Otherwise it would never arrive.
+ * UNSAFE: libvirt treats only known network file systems as shared, but the cluster knows which pools are. AUTO_CONVERGE: throttles a guest
+ * that dirties memory faster than the link can carry it, which would otherwise never finish.
  */
 const FLAGS =
   constants.VIR_MIGRATE_LIVE |
@@ -43,11 +43,11 @@ const FLAGS =
 const PUSH_TIMEOUT_MS = 2 ** 31 - 1;
 const COMPLETE_TIMEOUT_MS = 60_000;
 const CONNECT_TIMEOUT_MS = 10_000;
-/** After the abort was asked for. */
+/** Counted from the abort request. */
 const ABORT_TIMEOUT_MS = 15_000;
 const ABORT_RETRY_MS = 250;
 const PROGRESS_MS = 250;
-/** sun_path with its end. */
+/** The size of sun_path, minus its terminator. */
 const UNIX_PATH_MAX = 107;
 
 export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef): Promise<OutgoingMigration> {
@@ -87,7 +87,7 @@ async function push(
   const server = await listen(path, (socket) => {
     server.close();
     sent = relay(socket, stream);
-    sent.catch(() => {}); // told below, or QEMU's own failure tells more
+    sent.catch(() => {}); // reported below, unless QEMU's own error is more specific
   });
   try {
     // QEMU goes on until the rest can be sent within this time.
@@ -97,10 +97,10 @@ async function push(
       params.push({ field: "bandwidth", value: { type: constants.VIR_TYPED_PARAM_ULLONG, value: BigInt(bandwidthMibPerSecond) } });
     const args = { dom, dconnuri: null, params, cookie_in: cookieIn, flags: FLAGS };
     const performing = client.call("DOMAIN_MIGRATE_PERFORM3_PARAMS", args, { timeoutMs: PUSH_TIMEOUT_MS });
-    // Noted even if nobody waits for the result, because only a migration that is known to be finished can be taken back.
+    // Recorded even if the caller has given up, because only a migration that is known to have finished can be rolled back.
     performing.then(
       () => void context.pushed.set(refKey(ref), dom),
-      () => {}, // told below
+      () => {}, // reported below
     );
     const stop = pollProgress(context, dom, performing, progress);
     try {
@@ -117,7 +117,7 @@ async function push(
   }
 }
 
-/** Takes a finished migration back: the guest continues here. False if this driver knows of none. */
+/** Rolls back a finished migration, so that the guest continues here. False if this driver knows of none. */
 export async function rollbackMigration(context: LibvirtDriverContext, ref: DomainRef): Promise<boolean> {
   const { client, pushed, startTimeoutMs } = context;
   const dom = pushed.get(refKey(ref));
@@ -152,7 +152,7 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
     stage = "over";
     arriving.delete(refKey(spec));
     stream?.destroy();
-    // The answer is an error that says what became of the migration, which is what we want to know.
+    // This always returns an error, which only describes the migration's outcome.
     await finish(new Uint8Array(0), 1).catch(() => {});
     const left = await inventory.find(spec);
     if (left !== null) await client.call("DOMAIN_DESTROY", { dom: left }).catch(() => {}); // the caller destroys what it finds
@@ -193,14 +193,14 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
     await close();
     throw error;
   } finally {
-    // The socket is connected, or not needed any more.
+    // The socket is connected, or no longer needed.
     await rm(place, { recursive: true, force: true });
   }
 }
 
 /**
- * Makes a directory for one socket.
- * @param owner the user as which QEMU runs; null for the daemon itself, which is root
+ * Creates a directory for one socket.
+ * @param owner the user that QEMU runs as; null for the daemon itself, which is root
  */
 async function createSocketDir(context: LibvirtDriverContext, owner: { uid: number; gid: number } | null): Promise<string> {
   const dir = context.migrationDir;
@@ -215,7 +215,7 @@ async function listen(path: string, taken: (socket: Socket) => void): Promise<Se
   const server = createServer(taken);
   server.maxConnections = 1;
   await once(server.listen(path), "listening");
-  server.on("error", () => {}); // nobody connects: PERFORM says so
+  server.on("error", () => {}); // if nothing connects, PERFORM reports it
   await chmod(path, 0o600);
   return server;
 }
@@ -235,8 +235,8 @@ async function connect(path: string): Promise<Socket> {
 }
 
 /**
- * Copies QEMU's bytes into the stream, until they end, and bytes from the stream back to QEMU. Resolves when all were passed on. The other side may
- * close first, because the data themselves say where they end.
+ * Relays bytes between QEMU and the stream in both directions, and resolves when QEMU's are all sent. The peer may close first, because the
+ * data is self-delimiting.
  */
 function relay(socket: Socket, stream: Duplex): Promise<void> {
   return new Promise((resolve, reject) => {
@@ -258,7 +258,7 @@ function relay(socket: Socket, stream: Duplex): Promise<void> {
   });
 }
 
-/** Asks how far the migration is, until it has ended. */
+/** Polls the migration's progress until it finishes. */
 function pollProgress(
   { client }: LibvirtDriverContext,
   dom: NonnullDomain,
@@ -276,14 +276,14 @@ function pollProgress(
         const number = (field: string): number => Number(params.find((param) => param.field === field)?.value.value ?? 0);
         if (!over) progress({ sentBytes: number("data_processed"), leftBytes: number("data_remaining") });
       },
-      () => {}, // it has just ended, or the daemon does not answer: the push itself will tell
+      () => {}, // it has just finished, or the daemon is unresponsive; the push reports either
     );
   }, PROGRESS_MS);
   performing.then(stop, stop);
   return stop;
 }
 
-/** Waits for the end of PERFORM. After `signal` it tells libvirt to stop, until it does. */
+/** Waits for PERFORM to finish. Once `signal` aborts, it keeps telling libvirt to stop. */
 async function awaitPerform<T>(
   { client }: LibvirtDriverContext,
   dom: NonnullDomain,
@@ -296,7 +296,7 @@ async function awaitPerform<T>(
     onAbort = (): void => {
       const sinceMs = performance.now();
       const again = (): void => {
-        // Before the migration has really begun there is no job to abort. So this is repeated.
+        // Repeated, because there is no job to abort until the migration has actually started.
         client.call("DOMAIN_ABORT_JOB", { dom }).catch(() => {});
         if (performance.now() - sinceMs > ABORT_TIMEOUT_MS)
           reject(new RoostError({ kind: "timeout", what: "aborting a migration", afterMs: ABORT_TIMEOUT_MS }));
@@ -314,7 +314,7 @@ async function awaitPerform<T>(
   } finally {
     clearTimeout(timer);
     signal.removeEventListener("abort", onAbort);
-    performing.catch(() => {}); // after a time limit its late failure is of no interest
+    performing.catch(() => {}); // a late failure after the timeout is irrelevant
   }
 }
 

@@ -39,7 +39,7 @@ import type { DetachedDisk } from "../../model/storage/detached-disks.ts";
 import { findDetachedDisks } from "./detached-disks.ts";
 import { prepareHost } from "./file-ownership.ts";
 
-/** Pause before a domain is destroyed again, if libvirt could not end it at once because its process waits for a disk. */
+/** Delay before retrying a destroy that failed because the process is blocked on a disk. */
 const DESTROY_RETRY_MS = 200;
 
 export class LibvirtSession implements Session {
@@ -99,7 +99,7 @@ export class LibvirtSession implements Session {
       inventory.forget(expected);
       await stopTpm(migrationDir, ref);
       await giveBack?.();
-      // libvirt's final error for this start, such as "System error". Another try here would only keep the VM from other nodes.
+      // libvirt's final error for this start, such as "System error". Retrying here would only delay trying other nodes.
       throw error.fault.kind === "unavailable"
         ? new RoostError({ kind: "internal", reason: error.message }, error.hint, { cause: error })
         : error;
@@ -149,7 +149,7 @@ export class LibvirtSession implements Session {
 
   async reboot(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
-    // libvirt presses the power button, and then starts the guest again instead of ending it. A guest agent that hangs would hold up the call.
+    // libvirt presses the power button, then restarts the guest instead of stopping it. A hung guest agent would block the call.
     const { client, exits } = this.context;
     await exits.pressPowerButton(ref.vmId, () => client.call("DOMAIN_REBOOT", { dom, flags: constants.VIR_DOMAIN_REBOOT_ACPI_POWER_BTN }));
   }
@@ -201,7 +201,7 @@ export class LibvirtSession implements Session {
     const { retStats } = await client.call("CONNECT_GET_ALL_DOMAIN_STATS", { doms: [], stats, flags });
     return retStats.flatMap(({ dom, params }) => {
       const mark = inventory.cachedMark(dom);
-      // Of a domain that is busy, libvirt has only a part of the totals. Zeros in place of the others would look like leaps.
+      // For a busy domain, libvirt returns only some counters. Zeros for the others would look like jumps.
       const isWhole = params.some(({ field }) => field === "balloon.rss");
       return mark === null || !isWhole ? [] : [{ vmId: mark.vmId, generation: mark.generation, ...toCounters(params) }];
     });
@@ -285,7 +285,7 @@ export class LibvirtSession implements Session {
   }
 }
 
-/** A destroy failed in a way that another look or another try can solve: the domain ended by itself, or its process needs more time. */
+/** True if a retry can fix a failed destroy: the domain stopped on its own, or its process needs more time. */
 function isTransient(error: unknown): boolean {
   const codes = [
     constants.VIR_ERR_NO_DOMAIN,
@@ -322,7 +322,7 @@ async function validateFiles(spec: DomainSpec): Promise<Violation[]> {
     wanted.push({ field: "firmware.nvramPath", path: spec.firmware.nvramPath, mode: R_OK | W_OK });
   }
   for (const [index, disk] of spec.disks.entries()) {
-    // For a disk across the network, QEMU itself finds out when it logs in.
+    // QEMU checks a network disk itself when it logs in.
     if (disk.source.kind === "network") continue;
     const mode = disk.readonly || disk.device === "cdrom" ? R_OK : R_OK | W_OK;
     wanted.push({ field: `disks[${index}].source.path`, path: disk.source.path, mode });

@@ -20,7 +20,7 @@ export function openLibvirt({ config, clusterId, owns, log, probe }: DriverConte
   );
 }
 
-/** Why this host cannot run VMs yet, and what to do, for people. Null: it can, as far as can be seen from outside. */
+/** Returns a message saying why this host cannot run VMs yet and how to fix it, or null if no problem is visible. */
 export async function checkLibvirtHost(config: Pick<NodeConfig, "libvirtUri">): Promise<string | null> {
   const missing = describeMissingHypervisor(config);
   if (missing !== null) return missing;
@@ -44,7 +44,7 @@ function isListening(socketPath: string): Promise<boolean> {
   });
 }
 
-/** What a host lacks to run VMs, and what to do, for people. Null: nothing is missing, but its daemon may not run yet. */
+/** Returns a message saying what is missing and how to install it, or null. The daemon may still not be running. */
 export function describeMissingHypervisor(
   { libvirtUri }: Pick<NodeConfig, "libvirtUri">,
   exists: (path: string) => boolean = existsSync,

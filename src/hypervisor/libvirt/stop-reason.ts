@@ -1,21 +1,21 @@
 /**
- * Finds out why a domain ended. libvirt's last event does not say enough: it is "shutdown" if a guest powered off by itself, if `virsh shutdown`
- * pressed its power button, and if its QEMU got SIGTERM because the host was shutting down. Earlier events tell these cases apart.
+ * Determines why a domain stopped. libvirt's final event is ambiguous: it is "shutdown" whether the guest powered off on its own, `virsh
+ * shutdown` pressed its power button, or QEMU got SIGTERM during a host shutdown. Earlier events distinguish these cases.
  */
 import type { DomainEnd } from "../driver.ts";
 import { constants } from "./rpc/protocol.gen.ts";
 
-/** If a guest powers off later than this after its power button was pressed, it has another reason. libvirt-guests waits this long. */
+/** A power-off later than this after a button press is assumed to be unrelated. libvirt-guests waits this long. */
 const SHUTDOWN_WINDOW_MS = 300_000;
 
 interface ExitSignals {
-  /** How often this driver pressed the button without QEMU's report yet. */
+  /** Button presses by this driver that QEMU has not reported yet. */
   ownPresses: number;
-  /** When somebody else last pressed the power button. Null: nobody did, or this driver did after that. */
+  /** When something else last pressed the power button. Null if nothing did, or if this driver pressed it afterwards. */
   pressedMs: number | null;
-  /** QEMU itself was told to end, by a signal or through its monitor. */
+  /** QEMU was terminated by a signal or through its monitor. */
   endedByHost: boolean;
-  /** The guest's watchdog ran out. */
+  /** The guest's watchdog expired. */
   watchdog: boolean;
 }
 
@@ -40,7 +40,7 @@ export class ExitTracker {
     }
   }
 
-  /** Of QEMU's own events. */
+  /** Handles QEMU monitor events. */
   onMonitorEvent(uuid: string, event: string): void {
     const signs = this.#entry(uuid);
     if (event === "WATCHDOG") signs.watchdog = true;

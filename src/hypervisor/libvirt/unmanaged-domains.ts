@@ -1,4 +1,4 @@
-/** Domains that libvirt has and no roost made. They are never changed before a VM that was made of one starts. */
+/** libvirt domains that roost did not create. They are left untouched until a VM that was imported from one starts. */
 import { RoostError } from "../../base/errors.ts";
 import type { DomainRef, UnmanagedDefinition, UnmanagedDomain } from "../driver.ts";
 import { parseUnmanagedXml } from "./xml/adopted.ts";
@@ -54,8 +54,8 @@ export async function describeUnmanaged(client: LibvirtClient, name: string): Pr
 }
 
 /**
- * Takes libvirt's own definition of an adopted VM away, because libvirt has only one for each id. The files of its firmware and TPM stay. Returns a
- * function that gives it back; null: there is none.
+ * Undefines the original domain of an imported VM, because libvirt allows only one per UUID. Its NVRAM and TPM files stay. Returns a function
+ * that restores the definition, or null if there is none.
  */
 export async function undefineOriginal(client: LibvirtClient, { vmId }: DomainRef): Promise<(() => Promise<void>) | null> {
   const dom = await lookupById(client, vmId);

@@ -1,6 +1,6 @@
 /**
- * Freezing a domain instead of ending it: its CPUs stand, all its writes have ended, its disks are released, and its process is stopped by a
- * signal. So nothing of it can run or write, and no other program can make it go on, until `thaw`. The keeper runs this with nothing but a KillRecipe.
+ * Freezes a domain instead of killing it: pauses its CPUs, completes its writes, releases its disks, and stops its process with a signal.
+ * Until `thaw`, it cannot run or write, and no other program can resume it. The keeper does this with only a KillRecipe.
  */
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -12,9 +12,9 @@ import { nameHasMark, uuidBytes } from "../libvirt/domain-mark.ts";
 import { type Calls, constants, type NonnullDomain } from "../libvirt/rpc/protocol.gen.ts";
 
 export interface FreezeResult {
-  /** `untouched`: it was not begun, and the domain is as it was. `halted`: it failed on the way, so the domain may stand still, and may hold its disks. */
+  /** `untouched`: the freeze never started. `halted`: it failed partway, so the domain may be paused and may still hold its disks. */
   outcome: "frozen" | "halted" | "untouched";
-  /** Its CPUs ran before. */
+  /** Its CPUs were running before. */
   ran: boolean;
 }
 
@@ -25,7 +25,7 @@ interface Options {
 
 const POLL_MS = 10;
 
-/** Freezes what the recipe names. Never throws: what could not be frozen is to be killed. */
+/** Freezes the recipe's domain. Never throws; the caller kills a domain that could not be frozen. */
 export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): Promise<FreezeResult> {
   let reached: FreezeResult = { outcome: "untouched", ran: false };
   try {
@@ -34,13 +34,13 @@ export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): P
       if (process === undefined || others.length > 0) throw freezeError("cannot identify its process");
       await domain.endBackup();
       const status = await domain.status();
-      // Whatever else stopped it (a start, a migration, a disk that failed) could not be put back as it was.
+      // Any other state (starting, migrating, I/O error) could not be restored by a thaw.
       if (status !== "running" && status !== "paused") throw freezeError(`QEMU reports the state ${status}`);
       reached = { outcome: "halted", ran: status === "running" };
-      // The answer comes when no read or write is under way any more, and all is flushed.
+      // QEMU replies once all I/O has completed and been flushed.
       await domain.qemu("stop");
       await domain.releaseDisks();
-      // The release of a domain that runs is accepted, and releases nothing.
+      // QEMU accepts a release request for a running domain, but releases nothing.
       if ((await domain.status()) !== "paused") throw freezeError("something else resumed it");
       signalProcess(process, "SIGSTOP");
       if (!(await domain.isPaused())) throw freezeError("something else resumed it at the last moment");
@@ -52,7 +52,7 @@ export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): P
   return reached;
 }
 
-/** Lets a frozen or halted domain go on; `run`: its CPUs, too. Throws if that is not certain: it may hold some of its disks by then. */
+/** Thaws a frozen or halted domain; `run` also resumes its CPUs. Throws if that is uncertain, and it may then hold some of its disks. */
 export async function thaw(recipe: KillRecipe, run: boolean, { timeoutMs, log }: Options): Promise<void> {
   await withDomain(recipe, timeoutMs, async (domain, marked) => {
     const found = await findProcesses(marked);
@@ -61,7 +61,7 @@ export async function thaw(recipe: KillRecipe, run: boolean, { timeoutMs, log }:
     if (!run) return domain.acquireDisks();
     await domain.resume();
     if ((await domain.status()) !== "running") throw freezeError("it is not running");
-    // Switches have forgotten meanwhile where its address is.
+    // Switches may have aged out its MAC address.
     await domain
       .qemu("announce-self", { initial: 50, max: 550, rounds: 5, step: 100 })
       .catch((error: unknown) =>
@@ -90,7 +90,7 @@ async function withDomain(
   }
 }
 
-/** One domain, as libvirt and its QEMU speak of it. */
+/** One domain, accessed through libvirt and QEMU's monitor. */
 class Domain {
   readonly #connection: Connection;
   readonly #dom: NonnullDomain;
@@ -104,7 +104,7 @@ class Domain {
     await this.#connection.call(name, { dom: this.#dom });
   }
 
-  /** A command of QEMU's own protocol, for which libvirt has no call. */
+  /** Runs a QMP command for which libvirt has no call. */
   async qemu(execute: string, args?: object): Promise<unknown> {
     const cmd = JSON.stringify({ execute, ...(args === undefined ? {} : { arguments: args }) });
     const { result } = await this.#connection.call("QEMU_DOMAIN_MONITOR_COMMAND", { dom: this.#dom, cmd, flags: 0 });
@@ -120,7 +120,7 @@ class Domain {
     return ((await this.qemu("query-status")) as { status: string }).status;
   }
 
-  /** By libvirt's own records, which need no answer of QEMU. */
+  /** Uses libvirt's own records, so QEMU need not respond. */
   async isPaused(): Promise<boolean> {
     const { state } = await this.#connection.call("DOMAIN_GET_STATE", { dom: this.#dom, flags: 0 });
     return state === constants.VIR_DOMAIN_PAUSED;
@@ -130,12 +130,12 @@ class Domain {
     try {
       await this.call("DOMAIN_RESUME");
     } catch (error) {
-      // It runs already: somebody's own resume had waited for the process to go on.
+      // Already running: another client's resume was waiting for the process to continue.
       if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
     }
   }
 
-  /** Ends a backup that somebody runs, because QEMU releases no disk that is being copied. Throws if the domain migrates or is saved. */
+  /** Aborts a running backup, because QEMU does not release a disk that is being copied. Throws during a migration or save. */
   async endBackup(): Promise<void> {
     for (let ended = false; ;) {
       const job = await this.#connection.call("DOMAIN_GET_JOB_STATS", { dom: this.#dom, flags: 0 });
@@ -154,7 +154,7 @@ class Domain {
     await this.qemu("xen-save-devices-state", { filename: "/dev/null", live: true });
   }
 
-  /** For a domain that stays paused. One that is let run takes them by itself. */
+  /** For a domain that stays paused. A resumed one reacquires its disks automatically. */
   async acquireDisks(): Promise<void> {
     if (await this.#setDisksActive(true)) return;
     // QEMU before 10.0 reopens its disks only on resume, so the guest runs for a few milliseconds. The claim is valid again by now.

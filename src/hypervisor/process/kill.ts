@@ -1,6 +1,6 @@
 /**
- * Ends a domain with only its KillRecipe: through libvirt with a short time limit, then by SIGKILL. It returns only when the process has gone.
- * The keeper runs this in a small process of its own, so this file imports only node's fs and the plain libvirt connection.
+ * Kills a domain with only its KillRecipe: through libvirt with a short timeout, then with SIGKILL. It returns only once the process is gone.
+ * The keeper runs this in its own small process, so this file imports only Node's fs and the plain libvirt connection.
  */
 import { readFile, unlink } from "node:fs/promises";
 import { RoostError, asRoostError, nullIfMissing } from "../../base/errors.ts";
@@ -23,20 +23,20 @@ export interface KillOptions {
 }
 
 export interface KillReport {
-  /** What ended it. `absent`: there was no domain. */
+  /** What killed it. `absent`: there was no domain. */
   by: "libvirt" | "signal" | "file" | "absent";
   tookMs: number;
 }
 
-/** Pause between looks at /proc while waiting for an end. */
+/** Interval between checks of /proc while waiting for the exit. */
 const POLL_MS = 10;
 
-/** Shared by all calls, so domains that end together share its looks at /proc. */
+/** Shared by all calls, so that concurrent kills share scans of /proc. */
 const processes = new ProcessTable();
 const lastWrites = new WriteBarrier();
 
 /**
- * Ends the domain of the recipe. Returns when nothing of it runs, and none of its writes is under way to a disk that another node may write to next.
+ * Kills the recipe's domain. Returns when it has exited and has no writes in flight to any disk that another node may use next.
  * @throws RoostError `timeout` after `timeoutMs`
  */
 export async function kill(recipe: KillRecipe, options: KillOptions): Promise<KillReport> {
@@ -105,7 +105,7 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
   return byLibvirt || hadProcess ? "libvirt" : "absent";
 }
 
-/** The emulators of what the recipe names; throws if that could not be seen. */
+/** Returns the domain's emulator processes. Throws if the scan was inconclusive. */
 export async function findProcesses(mark: DomainMark): Promise<Process[]> {
   const known = processes.known(mark);
   return known.length > 0 ? known : (await processes.scan()).find(mark);
@@ -117,12 +117,12 @@ export async function isStopped(mark: DomainMark): Promise<boolean> {
   return found.some((process) => processes.isStopped(process));
 }
 
-/** What a signal has stopped obeys no daemon, which would wait for it for seconds. */
+/** A process stopped by a signal does not respond to the daemon, which would wait for it for seconds. */
 export async function killStopped(mark: DomainMark): Promise<void> {
   for (const process of await findProcesses(mark)) if (processes.isStopped(process)) trySignal(process.pid, "SIGKILL");
 }
 
-/** Does nothing if the process has ended: another one may have its pid. */
+/** Does nothing if the process has exited, because its pid may have been reused. */
 export function signalProcess(process: Process, name: "SIGSTOP" | "SIGCONT"): void {
   if (processes.isSame(process)) trySignal(process.pid, name);
 }
@@ -145,8 +145,8 @@ export async function listProcesses(): Promise<(DomainRef & { name: string })[]>
 }
 
 /**
- * Looks at the emulators of this host, so that `kill` later finds its process without a scan. Call it when a domain was seen running, and now and
- * then. Several calls cause one scan.
+ * Scans this host's emulators, so that a later `kill` finds its process without a scan. Call it when a domain was seen running, and
+ * periodically. Concurrent calls share one scan.
  */
 export async function refreshProcesses(): Promise<void> {
   await processes.scan();
@@ -164,7 +164,7 @@ async function destroyThroughLibvirt(recipe: KillRecipe & { kind: "libvirt" }, t
   const connecting = Connection.open({ socketPath, uri, callTimeoutMs: timeoutMs, keepalive: { intervalMs: 60_000, count: 2 } }, timeoutMs);
   const work = connecting.then(async (connection) => {
     const { dom } = await connection.call("DOMAIN_LOOKUP_BY_UUID", { uuid: uuidBytes(recipe.uuid) });
-    // A newer generation of the same VM may run here with a valid claim. It must not be ended.
+    // A newer generation of the same VM may be running here with a valid claim, and must not be killed.
     if (!nameHasMark(dom.name, recipe.processMark)) return false;
     await connection.call("DOMAIN_DESTROY", { dom });
     return true;

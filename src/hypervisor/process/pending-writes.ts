@@ -1,13 +1,13 @@
-/** Checks whether the last writes of ended domains have ended. If a server does not answer, this must not use up all threads. */
+/** Waits for the pending writes of stopped domains, without letting an unresponsive server exhaust the thread pool. */
 import { withTimeout } from "../../base/async/timeout.ts";
 import { waitForWrites } from "../../base/files/pending-writes.ts";
 
-/** How many calls may hang at the same time. The keeper has four threads (agent/keeper/process.ts), and needs the others to look at processes. */
+/** How many calls may hang at once. The keeper has four threads (agent/keeper/process.ts), and needs the others to scan processes. */
 const MAX_CONCURRENT = 2;
 
 export class WriteBarrier {
   readonly #probe: (path: string) => Promise<void>;
-  /** Questions that are under way, by path. While one hangs, no second one takes a thread. */
+  /** Probes in flight, by path. While one hangs, a second does not take another thread. */
   readonly #inFlight = new Map<string, Promise<void>>();
   readonly #waiting: (() => void)[] = [];
   #running = 0;
@@ -22,7 +22,7 @@ export class WriteBarrier {
     await withTimeout(this.#enqueueProbe(path), limitMs, `waiting for pending writes to ${path}`);
   }
 
-  /** An earlier answer says nothing about writes that were made since. */
+  /** An earlier probe says nothing about later writes. */
   async #enqueueProbe(path: string): Promise<void> {
     for (let other = this.#inFlight.get(path); other !== undefined; other = this.#inFlight.get(path)) await other.catch(() => {});
     const answer = this.#runProbe(path).finally(() => this.#inFlight.delete(path));

@@ -1,12 +1,12 @@
 /**
- * The emulator processes of this host, from /proc, for ending domains without libvirt (kill.ts). Several callers share one scan. Command lines are
- * remembered, because a process that hangs or dies no longer shows its own.
+ * Finds this host's emulator processes in /proc, to kill domains without libvirt (kill.ts). Concurrent callers share one scan. Command lines
+ * are cached, because a hung or dying process no longer exposes its own.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { RoostError } from "../../base/errors.ts";
 
-/** Tells a domain's emulator by its command line (src/hypervisor/libvirt/domain-mark.ts). */
+/** Identifies a domain's emulator by its command line (src/hypervisor/libvirt/domain-mark.ts). */
 export interface DomainMark {
   uuid: string;
   processMark: string;
@@ -22,7 +22,7 @@ interface Emulator extends Process {
   argv: readonly string[];
 }
 
-/** The emulators of one moment. */
+/** A snapshot of the emulator processes. */
 export interface ProcessScan {
   find(recipe: DomainMark): Process[];
   /** The command lines of all emulators that could be read. */
@@ -38,7 +38,7 @@ interface Stat {
   startTicks: string;
 }
 
-/** Reading a command line needs the memory lock of the process. If the process hangs, this may take for ever. */
+/** Reading a command line takes the process's memory lock, so it can block forever on a hung process. */
 const ARGV_TIMEOUT_MS = 100;
 const ARGV_CONCURRENCY = 32;
 /** /proc/PID/stat needs no such lock and is read synchronously, a few at a time, so that timers and sockets are not delayed. */
@@ -89,7 +89,7 @@ export class ProcessTable {
     return (nullIfGone(() => readdirSync(`${this.#procPath}/${process.pid}/task`).length) ?? 0) <= 1;
   }
 
-  /** By SIGSTOP: none of its threads goes on before SIGCONT. */
+  /** Stopped by SIGSTOP: none of its threads runs until SIGCONT. */
   isStopped(process: Process): boolean {
     const stat = this.#stat(process.pid);
     return stat?.startTicks === process.startTicks && stat.state === "T";
@@ -158,7 +158,7 @@ export class ProcessTable {
       return await Promise.race([reading, limit]);
     } finally {
       clearTimeout(timer);
-      reading.catch(() => {}); // came too late to be of interest; the race told of it otherwise
+      reading.catch(() => {}); // a late failure is irrelevant; the race reports an early one
     }
   }
 

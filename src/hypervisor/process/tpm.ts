@@ -1,6 +1,6 @@
 /**
- * Software TPMs (Debian's packages `swtpm` and `swtpm-tools`). Each domain with a TPM has a process of its own for it, to which its QEMU connects. The
- * TPM's state is one file, which the caller keeps.
+ * Software TPMs (Debian packages `swtpm` and `swtpm-tools`). Each domain with a TPM has its own swtpm process, which QEMU connects to. The
+ * TPM state is a single file that the caller stores.
  */
 import { existsSync } from "node:fs";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
@@ -11,14 +11,14 @@ import type { DomainRef, DomainSpec } from "../driver.ts";
 import { domainName } from "../libvirt/domain-mark.ts";
 
 const START_TIMEOUT_MS = 10_000;
-/** It makes several keys, which takes seconds on a busy host. */
+/** Setup generates several keys, which takes seconds on a busy host. */
 const SETUP_TIMEOUT_MS = 120_000;
 
 export function hasSwtpm(): boolean {
   return ["swtpm", "swtpm_setup"].every((program) => existsSync(`/usr/bin/${program}`));
 }
 
-/** Makes a new TPM with its own keys and certificates. `use` gets the file with its state, which is deleted afterwards. */
+/** Creates a TPM with its own keys and certificates. `use` gets its state file, which is deleted afterwards. */
 export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path: string) => Promise<T>): Promise<T> {
   const dir = await mkdtemp(join(tmpdir(), "roost-tpm-"));
   try {
@@ -50,12 +50,12 @@ export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: numb
   await runProgram("swtpm", args, { what: "starting the VM's TPM", timeoutMs: START_TIMEOUT_MS, package: "swtpm" });
 }
 
-/** Ends what is left of a domain's TPM; no error if there is none. SIGKILL, because nothing may be written to its state any more. */
+/** Kills a domain's TPM process, if any. Uses SIGKILL, because it must not write to its state again. */
 export async function stopTpm(dir: string, ref: DomainRef): Promise<void> {
   const file = pidFile(dir, ref);
   const pid = Number(await readFile(file, "utf8").catch(() => ""));
   if (pid === 0) return;
-  // The number may belong to another process by now.
+  // The pid may have been reused.
   const commandLine = await readFile(`/proc/${pid}/cmdline`, "utf8").catch(() => "");
   if (commandLine.includes(file)) process.kill(pid, "SIGKILL");
   await rm(file, { force: true });

@@ -19,7 +19,7 @@ export interface SimulatedDriverOptions {
   shutdownDelayMs?: number;
   /** A migration sends a sixteenth of the guest each time this has passed; default 5. */
   pushStepMs?: number;
-  /** How often a shared store is looked at for changes made by others; default 250. */
+  /** How often a shared store is polled for external changes; default 250. */
   pollMs?: number;
   /** Default 64. */
   maxSessions?: number;

@@ -1,4 +1,4 @@
-/** The devices of a simulated domain that come and go while it runs. Its guest lets go of everything at once. */
+/** Hot plug for simulated domains. The guest releases devices immediately. */
 import { appendFile } from "node:fs/promises";
 import { Duplex } from "node:stream";
 import { asRoostError, RoostError } from "../../base/errors.ts";
@@ -49,7 +49,7 @@ export function withoutDevice<T extends DeviceSet>(domain: T, device: DeviceName
   };
 }
 
-// The consoles of simulated guests. Such a guest prints everything that is typed, and shows nothing.
+// Consoles of simulated guests, which echo their input and have a blank display.
 
 /** What the guest prints is added to its serial log, as by a hypervisor. */
 export function echoLine(driver: Pick<Driver, "watch">, domain: StoredDomain): Duplex {
@@ -68,7 +68,7 @@ export function echoLine(driver: Pick<Driver, "watch">, domain: StoredDomain): D
   return closeOnExit(driver, domain, line);
 }
 
-/** Greets as a VNC server does, and says nothing more. */
+/** Sends a VNC greeting and nothing else. */
 export function blankScreen(driver: Pick<Driver, "watch">, domain: StoredDomain): Duplex {
   const screen = new Duplex({ read: () => {}, write: (_bytes, _encoding, done) => done() });
   screen.push("RFB 003.008\n");

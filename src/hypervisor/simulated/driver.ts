@@ -1,6 +1,6 @@
 /**
- * The simulated driver. It is deterministic, its clock is passed in, and tests can order faults. Its domains are in a DomainStore, in memory or as
- * files. It keeps the same contract as the real drivers, and passes the same suite.
+ * The simulated driver. It is deterministic, takes its clock as a dependency, and lets tests inject faults. Its domains are in a DomainStore,
+ * in memory or in files. It follows the same contract as the real drivers, and passes the same suite.
  */
 import type { Duplex } from "node:stream";
 import type { Clock } from "../../base/clock.ts";
@@ -40,10 +40,10 @@ export interface SimulatedDriverDeps {
   store?: DomainStore;
 }
 
-/** Changes of a shared store are gathered for so long before it is looked at. */
+/** Changes to a shared store are coalesced for this long. */
 const COALESCE_MS = 20;
 
-/** How long after a failed call its effect still comes. */
+/** How long after a failed call its effect is applied. */
 const LATE_EFFECT_MS = 20;
 
 /** Number of bytes in a migration's stream for each MiB of the guest. */
@@ -134,9 +134,9 @@ export class SimulatedDriver implements Driver {
     return Promise.resolve();
   }
 
-  // What only a simulation can do.
+  // Simulation-only controls.
 
-  /** Orders a fault. Faults are used in the order in which they were ordered. */
+  /** Injects a fault. Faults are consumed in order. */
   injectFault(fault: InjectedFault): void {
     this.faults.inject(fault);
   }
@@ -152,7 +152,7 @@ export class SimulatedDriver implements Driver {
     return sum;
   }
 
-  /** Ends the domain without a call to the driver. */
+  /** Stops the domain from outside the driver. */
   end(ref: DomainRef, cause: DomainEnd["cause"], detail = ""): Promise<void> {
     return this.exclusive(async () => {
       const domain = await this.find(ref);
@@ -187,7 +187,7 @@ export class SimulatedDriver implements Driver {
 
   private session(release: () => void): Session {
     let open = true;
-    /** Runs an operation with its ordered faults. Throws after logout. */
+    /** Runs an operation with its injected faults. Throws after logout. */
     const run = async <T>(operation: Operation, ref: DomainRef | null, action: DriverAction | null, body: () => Promise<T>): Promise<T> => {
       if (!open) throw precondition("the hypervisor session is closed");
       if (action !== null && !(this.options.actions ?? ALL_ACTIONS).includes(action)) {
@@ -295,7 +295,7 @@ export class SimulatedDriver implements Driver {
     };
   }
 
-  /** For what is nothing by itself if it fails. */
+  /** For operations that have no effect when they fail. */
   private async applyFault(operation: Operation, ref: DomainRef | null): Promise<void> {
     const { fail } = await this.faults.next(operation, ref);
     if (fail !== undefined) throw fail;
@@ -420,7 +420,7 @@ export class SimulatedDriver implements Driver {
     this.reported.set(ref.vmId, changed);
   }
 
-  /** False if it is so already. */
+  /** Returns false if it is already in that state. */
   private async change(ref: DomainRef, state: StoredDomain["state"], by?: DomainStatus["stoppedBy"]): Promise<boolean> {
     const domain = await this.require(ref);
     if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still migrating in`);
@@ -492,7 +492,7 @@ export class SimulatedDriver implements Driver {
     for (const listener of this.listeners) listener(event);
   }
 
-  /** At the first use, domains that run already are known. From then on changes by others are looked for. */
+  /** On first use, loads the domains that are already running and starts watching for external changes. */
   private async begin(): Promise<void> {
     if (this.stopWatching !== null || this.closed) return;
     this.stopWatching = () => {};
@@ -500,7 +500,7 @@ export class SimulatedDriver implements Driver {
       for (const domain of await this.store.list()) {
         if (this.status(domain) === null) continue;
         this.reported.set(domain.vmId, domain);
-        // The driver before this one ended while the guest was powering off.
+        // The previous driver exited while the guest was powering off.
         if (domain.state === "shutting-down") this.powerOffLater(domain);
       }
     });
@@ -508,7 +508,7 @@ export class SimulatedDriver implements Driver {
     if (this.store.shared) this.poll();
   }
 
-  /** The file system reports each change, also our own. With hundreds of domains, a look after each would take all of the time. */
+  /** The file system reports every change, including ours. With hundreds of domains, syncing after each would take all the time. */
   private scheduleSync(): void {
     this.cancelSync ??= this.clock.after(COALESCE_MS, () => {
       this.cancelSync = null;
@@ -521,7 +521,7 @@ export class SimulatedDriver implements Driver {
     this.cancelPoll = this.clock.after(this.options.pollMs ?? 250, () => void this.sync().then(() => this.poll()));
   }
 
-  /** Compares the store with what was reported. There is one look at a time, and another one if something changed meanwhile. */
+  /** Compares the store with what was reported. Runs one sync at a time, and another if something changed during it. */
   private sync(): Promise<void> {
     if (this.syncing !== null) {
       this.dirty = true;
@@ -555,12 +555,12 @@ export class SimulatedDriver implements Driver {
     }
   }
 
-  /** One change or one look at a time. So a look never sees half of our own change, and reports it as somebody else's. */
+  /** Serializes changes and syncs, so that a sync never reports half of our own change as an external one. */
   private exclusive<T>(body: () => Promise<T>): Promise<T> {
     const result = this.tail.then(body);
     this.tail = result.then(
       () => {},
-      () => {}, // told to the caller
+      () => {}, // the caller gets the error
     );
     return result;
   }

@@ -1,4 +1,4 @@
-/** Faults that a test orders from a simulated hypervisor. */
+/** Fault injection for the simulated hypervisor. */
 import type { Clock } from "../../base/clock.ts";
 import type { RoostError } from "../../base/errors.ts";
 import type { DomainRef, Session } from "../driver.ts";
@@ -6,7 +6,7 @@ import type { DomainRef, Session } from "../driver.ts";
 type MigrationStep = "emigrate" | "immigrate" | "push" | "complete";
 export type Operation = Exclude<keyof Session, "logout" | "migrateOut" | "migrateIn"> | "login" | MigrationStep;
 
-/** A fault to order: the next `times` calls of `operation` (on `vmId` only, if given) wait `delayMs`, then fail with `fail`. */
+/** The next `times` calls of `operation` (on `vmId` only, if given) wait for `delayMs`, then fail with `fail`. */
 export interface InjectedFault {
   operation: Operation;
   vmId?: string;
@@ -18,7 +18,7 @@ export interface InjectedFault {
   fail?: RoostError;
 }
 
-/** Used up in the order in which they were ordered. */
+/** Faults are consumed in the order in which they were injected. */
 export class FaultInjector {
   readonly #clock: Clock;
   #faults: (InjectedFault & { left: number })[] = [];
@@ -35,12 +35,12 @@ export class FaultInjector {
     this.#faults = [];
   }
 
-  /** What the operation fails with on every domain, always. */
+  /** The error with which the operation always fails, on every domain. */
   permanentError(operation: Operation): RoostError | undefined {
     return this.#faults.find((fault) => fault.operation === operation && fault.vmId === undefined && fault.times === Infinity)?.fail;
   }
 
-  /** Resolves after the delay of the fault that this call meets; without one it has no fields. */
+  /** Resolves to this call's fault after its delay, or to an empty object. */
   async next(operation: Operation, ref: DomainRef | null): Promise<Pick<InjectedFault, "fail" | "at">> {
     const fault = this.#faults.find((one) => one.operation === operation && (one.vmId === undefined || one.vmId === ref?.vmId));
     if (fault === undefined) return {};

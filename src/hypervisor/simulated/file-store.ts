@@ -23,10 +23,10 @@ import { RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { domainExistsError, type DomainStore, type StoredDomain } from "./store.ts";
 
-/** Every file has this length, filled up with blanks. So a change is one write in place, and no reader sees half of it. */
+/** Every file is padded to this length, so that an update is a single in-place write that readers never see half of. */
 const FILE_BYTES = 2048;
 const SUFFIX = ".domain.json";
-/** Times of files move in steps of some ms. If a file changed this shortly before it was read, it may have changed again since. */
+/** File times have a granularity of a few ms. A file that changed this shortly before it was read may have changed again unnoticed. */
 const CTIME_SLACK_MS = 50;
 
 /** The content of a file, valid while the file has not changed. */
@@ -42,7 +42,7 @@ export class FileDomainStore implements DomainStore {
   private readonly log: Logger;
   private readonly nowMs: () => number;
   private temporary = 0;
-  /** By path. With hundreds of domains, reading every file at every look would take all of the node's time. */
+  /** By path. With hundreds of domains, rereading every file on every sync would take all of the node's time. */
   private readonly known = new Map<string, CachedFile>();
 
   /** `nowMs`: for tests; wall clock. */

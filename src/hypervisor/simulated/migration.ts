@@ -22,7 +22,7 @@ export async function pushBytes(
   let broken: Error | null = null;
   let stop: (error: Error) => void = () => {};
   const failed = new Promise<never>((_, reject) => (stop = reject));
-  failed.catch(() => {}); // looked at only while something is awaited
+  failed.catch(() => {}); // only checked while something is awaited
   const fail = (error: Error): void => {
     broken ??= error;
     stop(broken);
@@ -31,7 +31,7 @@ export async function pushBytes(
   const onClose = (): void => fail(unavailable("the migration stream was closed"));
   stream.on("error", fail);
   stream.on("close", onClose);
-  stream.resume(); // the other side has nothing to say
+  stream.resume(); // the peer sends nothing
   signal.addEventListener("abort", onAbort, { once: true });
   if (signal.aborted) onAbort();
   try {
@@ -42,7 +42,7 @@ export async function pushBytes(
       sentBytes += part.length;
       progress({ sentBytes, leftBytes: totalBytes - sentBytes });
     }
-    stream.off("close", onClose); // it may go as soon as it has ended
+    stream.off("close", onClose); // the peer may close as soon as the stream ends
     await Promise.race([failed, new Promise<void>((resolve) => stream.end(resolve))]);
   } finally {
     stream.off("close", onClose);
@@ -94,7 +94,7 @@ export class MigrationSink extends Duplex {
   }
 }
 
-/** What one half says to the other. */
+/** The message that the two sides exchange. */
 export interface Handshake extends DomainRef {
   totalBytes: number;
 }

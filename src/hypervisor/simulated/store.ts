@@ -16,7 +16,7 @@ export interface StoredDomain {
   stoppedBy?: DomainStatus["stoppedBy"];
   cpus: number;
   memoryMib: number;
-  /** Absent: none, or it is of an older program. */
+  /** Absent if there are none, or if an older version wrote the domain. */
   disks?: SimulatedDisk[];
   nics?: DomainDevices["nics"];
   /** Wall clock at its start, ms since 1970. */
@@ -46,7 +46,7 @@ export function storedDomain(spec: DomainSpec, state: StoredDomain["state"], sta
 }
 
 export interface DomainStore {
-  /** True if others than the driver may change it, such as a keeper that deletes a file. Then it must be checked regularly. */
+  /** True if something other than the driver may change it, such as a keeper that deletes a file. It must then be polled. */
   readonly shared: boolean;
   list(): Promise<StoredDomain[]>;
   get(vmId: string): Promise<StoredDomain | null>;

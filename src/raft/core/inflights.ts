@@ -1,8 +1,8 @@
 import { assert } from "../../base/errors.ts";
 
 /**
- * The append messages on their way to one peer, oldest first, limited by count and by payload bytes. Stored in a ring buffer that grows up
- * to the limit, because most peers never fill it and limits may be large.
+ * The append messages in flight to one peer, oldest first, limited by count and by payload bytes. The ring buffer grows on demand, because
+ * limits may be large and most peers never reach them.
  */
 export class Inflights {
   private readonly maxCount: number;

@@ -104,7 +104,7 @@ export class RaftNode {
     return step(this.raft, m);
   }
 
-  /** To be called when a committed `conf` or `conf-v1` entry is applied (see decodeConfChange). Returns the membership from there on. */
+  /** Call this when a committed `conf` or `conf-v1` entry is applied (see decodeConfChange). Returns the membership from there on. */
   applyConfChange(change: ConfChange): ConfState {
     return applyConfChange(this.raft, change);
   }
@@ -129,7 +129,7 @@ export class RaftNode {
   }
 
   /**
-   * To be called when another node has applied the entry `id`, so it is committed. This helps a peer that has no leader to tell it the
+   * Call this when another node has applied the entry `id`, so it is committed. This helps a peer that has no leader to tell it the
    * commit index. (raft-rs sends the same in vote messages; etcd has nothing like it.)
    */
   learnCommitted(id: EntryId): void {
@@ -198,7 +198,7 @@ export class RaftNode {
     step(this.raft, newMessage("forget-leader"));
   }
 
-  /** To be called when messages to `id` are being lost. */
+  /** Call this when messages to `id` are being lost. */
   reportUnreachable(id: PeerId): void {
     step(this.raft, newMessage("unreachable", NONE, id));
   }

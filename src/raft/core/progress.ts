@@ -109,7 +109,7 @@ export class Progress {
     return commit > this.sentCommitIndex && this.sentCommitIndex < this.next - 1;
   }
 
-  /** The peer has everything up to `index`; false if that is no news. */
+  /** The peer has everything up to `index`. Returns false if that was already known. */
   maybeUpdate(index: number): boolean {
     if (index <= this.match) return false;
     this.match = index;

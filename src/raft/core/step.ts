@@ -92,8 +92,8 @@ function handleHigherTerm(raft: Raft, m: Message): boolean {
 function handleLowerTerm(raft: Raft, m: Message): void {
   const { checkQuorum, preVote } = raft.settings;
   if ((checkQuorum || preVote) && (m.type === "heartbeat" || m.type === "append")) {
-    // The sender leads an older term. Because of PreVote, or because the others still hear it, an election of ours may never tell it our
-    // higher term. So tell it here; otherwise the two of us would block each other for good.
+    // The sender is the leader of an older term. Because of PreVote, or because the others still follow it, our campaigns may never tell it
+    // about our higher term. So tell it here, or the two of us would block each other permanently.
     raft.send(newMessage("append-reply", m.from));
   } else if (m.type === "pre-vote") {
     const reply = newMessage("pre-vote-reply", m.from);

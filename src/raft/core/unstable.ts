@@ -72,7 +72,7 @@ export class Unstable {
     this.checkpointInProgress = false;
   }
 
-  /** Starts again from a checkpoint: all entries go. */
+  /** Restarts from a checkpoint, discarding all entries. */
   restore(checkpoint: Checkpoint): void {
     this.offset = checkpoint.index + 1;
     this.offsetInProgress = this.offset;

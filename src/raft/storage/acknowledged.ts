@@ -6,9 +6,9 @@ const DELAY_MS = 50;
 const BYTES = 12;
 
 /**
- * A small file beside the log, with the number of the last record that was acknowledged. LevelDB takes a damaged end of its journal for a
- * write that a crash cut short, and drops it silently. This file tells the two cases apart. It is not synced: after a power cut it may be
- * older than the log but never newer, so it raises no false alarm. A damaged file counts as none.
+ * A small file next to the log that holds the number of the last acknowledged record. LevelDB mistakes a corrupt journal tail for a write
+ * that a crash interrupted, and silently drops it. This file tells the two apart. It is not synced: after a power cut it may be older than
+ * the log but never newer, so it raises no false alarms. A damaged file is ignored.
  */
 export class AckMarkFile {
   /** The record that the file named when it was opened; 0: none. */

@@ -7,7 +7,7 @@ export interface LogDatabase {
   batch(operations: LogOperation[], options: { sync: boolean }): Promise<void>;
   /** Sorted by key. */
   iterator(): AsyncIterable<[Uint8Array, Uint8Array]>;
-  /** Writes the files anew, without what was overwritten or deleted. Other writes go on meanwhile. */
+  /** Rewrites the files without overwritten or deleted data. Other writes continue. */
   rewrite(): Promise<void>;
   close(): Promise<void>;
 }

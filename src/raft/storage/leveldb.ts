@@ -61,7 +61,7 @@ interface PendingWrite {
   reject(error: unknown): void;
 }
 
-/** Limit of the writes that wait for the one under way. The driver keeps far fewer; more would be a bug that eats up the memory. */
+/** Maximum number of queued writes. The driver queues far fewer, so more would be a bug that exhausts memory. */
 const MAX_PENDING = 4096;
 /** Log entries are written once and soon deleted. With a large memory table, most of them are never sorted to disk. */
 const WRITE_BUFFER_BYTES = 8 * 1024 * 1024;
@@ -206,8 +206,8 @@ export class LevelLog implements LogReader {
   append(write: LogWrite, sync: boolean): Promise<void> {
     const { entries, hardState, checkpoint } = write;
     if (!sync && checkpoint === null && entries.length === 0) {
-      // This is only a higher commit index, which others tell again if it is lost. So it is written together with the next write. It still
-      // waits for the writes before it, because the core takes its end as theirs.
+      // Only the commit index changed, and peers resend that if it is lost. So it is written with the next batch. It still waits for earlier
+      // writes, because the core takes its completion as theirs.
       return this.enqueue({
         sync: false,
         prepare: () => {

@@ -1,7 +1,7 @@
 /**
- * Makes LevelDB's journal files longer in advance. An fdatasync of a file that has grown waits until the file system has committed its own
- * journal. That takes half as long again on an otherwise idle disk, and on a busy one it waits for everybody else who syncs there. LevelDB
- * ignores zeros at the end of a file, because an early end looks the same to it, and starts another file when one is full.
+ * Preallocates LevelDB's journal files. An fdatasync of a file that has grown must wait for the file system to commit its own journal, which
+ * adds 50% on an idle disk, and on a busy one waits for every other writer. LevelDB treats trailing zeros as the end of the file, and starts
+ * a new file when one is full.
  */
 import { readdirSync, statSync, truncateSync } from "node:fs";
 import { join } from "node:path";

@@ -13,7 +13,7 @@ export const STATE_KEY = Uint8Array.of(Prefix.state);
 export const CHECKPOINT_KEY = Uint8Array.of(Prefix.checkpoint);
 export const START_KEY = Uint8Array.of(Prefix.start);
 export const OWNER_KEY = Uint8Array.of(Prefix.owner);
-/** No key sorts before or after these, and neither is ever there. */
+/** Sentinels that sort before and after every key. Neither is ever stored. */
 export const FIRST_KEY = Uint8Array.of(0);
 export const LAST_KEY = Uint8Array.of(255);
 
@@ -40,7 +40,7 @@ export interface LogState {
 const CRC_BYTES = 4;
 const VARINT = 8;
 
-/** The number is written with the high byte first, so that records sort by it. */
+/** Big-endian, so that records sort by number. */
 export function recordKey(seq: number): Uint8Array {
   const key = new Uint8Array(9);
   key[0] = Prefix.record;

@@ -1,6 +1,6 @@
 /**
- * A checkpoint as a file. Before each chunk come its length and the CRC-32 of everything up to its end; an end mark without a chunk comes
- * last. After a broken transfer the file is good up to the last whole chunk, and the transfer goes on from there.
+ * The checkpoint file format. Each chunk is preceded by its length and the running CRC-32, and an empty end mark comes last. After an
+ * interrupted transfer, the file is valid up to the last complete chunk, and the transfer resumes from there.
  */
 import { type FileHandle, mkdir, open, readdir, rename, rm, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -9,7 +9,7 @@ import { syncDir } from "../../base/files/atomic-write.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { CheckpointChunk, CheckpointInbox } from "./links.ts";
 
-/** Limit of a chunk. A length from a wire or disk that is larger is not believed. */
+/** Maximum chunk size. A larger length from the network or disk is rejected. */
 export const MAX_CHUNK_BYTES = 16 * 2 ** 20;
 /** Sync after this much, so that the Raft log's fsyncs never wait behind more. */
 const SYNC_BYTES = 2 ** 20;
@@ -73,7 +73,7 @@ export class PartialCheckpoint {
       throw Object.assign(new Error("the remaining disk space is reserved for the log and state"), { code: "ENOSPC" });
   }
 
-  /** To be called after the last chunk: makes the checkpoint durable under `path`, and closes it. */
+  /** Call this after the last chunk: makes the checkpoint durable under `path`, and closes it. */
   async finish(crc: number, path: string): Promise<void> {
     if (crc !== this.crc) throw new RoostError({ kind: "damaged", what: "an incoming checkpoint (checksum mismatch)" });
     await writeAll(this.#file, [header(0, crc)], this.#end);
@@ -83,12 +83,12 @@ export class PartialCheckpoint {
     await syncDir(dirname(path));
   }
 
-  /** Closes the file, so that the transfer can go on another time. */
+  /** Closes the file so that the transfer can resume later. */
   async close(): Promise<void> {
     await this.#file.close();
   }
 
-  /** Deletes the file: the transfer will not go on. */
+  /** Deletes the file, abandoning the transfer. */
   async discard(): Promise<void> {
     await rm(this.#path, { force: true });
   }
@@ -114,7 +114,7 @@ export async function reclaimSpace(dir: string): Promise<void> {
   if (await isNearlyFull(dirname(dir))) await rm(dir, { recursive: true, force: true });
 }
 
-/** Receives checkpoints in a directory. The file's name is the checkpoint's id, with `.part` behind it until the checkpoint is whole. */
+/** Receives checkpoints into a directory. Each file is named after the checkpoint's ID, with a `.part` suffix until it is complete. */
 export function checkpointInbox(dir: string): CheckpointInbox {
   /** Name of the checkpoint that was received last. It may still wait to be installed when the next one is offered. */
   let whole = "";

@@ -18,7 +18,7 @@ import { connectToPeer } from "./connection.ts";
 import type { CheckpointRequest, Peer, WireChunk } from "./links.ts";
 import { encodeChunk, decodeChunk, decodeCheckpointRequest, encodeCheckpointRequest } from "./wire.ts";
 
-/** A receiver that takes nothing for this long is cut off. It may come back for the rest. */
+/** A receiver that reads nothing for this long is disconnected. It may resume later. */
 export const STALL_TIMEOUT_MS = 10_000;
 
 export const CHECKPOINT_PATH = "/roost.internal.v1.Peer/Checkpoint";
@@ -140,7 +140,7 @@ async function* readMessages(stream: ClientHttp2Stream, closed: Promise<void>): 
 
 const HEADERS = { ":method": "POST", ":path": CHECKPOINT_PATH, "content-type": "application/grpc", te: "trailers" };
 
-/** @throws RoostError unless the call ended well. */
+/** @throws RoostError unless the call succeeded. */
 function checkStatus(status: IncomingHttpHeaders, { id }: CheckpointRequest): void {
   const code = Number(status["grpc-status"]);
   if (code === CODE.ok) return;

@@ -24,8 +24,8 @@ const SESSION_MIB = 256;
 const WINDOW_BYTES = 2 ** 20;
 
 /**
- * How a connection ended. `silent`: the peer did not answer. `nobody-there`: its address refuses connections. `other-ca`: who answers has the
- * peer's name in a certificate of a CA that this node does not trust. `closed`: anything else, which says nothing about the peer.
+ * Why a connection closed. `silent`: the peer did not respond. `nobody-there`: its address refuses connections. `other-ca`: it presented a
+ * certificate with the right name from an untrusted CA. `closed`: anything else, which says nothing about the peer.
  */
 export type CloseReason = "closed" | "silent" | "nobody-there" | "other-ca";
 
@@ -37,7 +37,7 @@ export interface Connection {
 }
 
 export interface ConnectionEvents {
-  /** The address accepts connections. Requests are sent once the certificate has shown who it is. */
+  /** The address accepts connections. Requests are sent once the certificate is verified. */
   onOpen(session: ClientHttp2Session): void;
   /** The peer has answered, so it accepts this node's certificate. A client of TLS 1.3 does not learn that earlier. */
   onConnect(): void;
@@ -123,8 +123,8 @@ function openHttp2(
   over: (why: string, ending: CloseReason) => void,
 ): ClientHttp2Session {
   const socket = connectTls({ socket: tcp, ca, cert, key, servername: peer.nodeId, ALPNProtocols: ["h2"], rejectUnauthorized: false });
-  // The certificate must be this very node's, whoever answers at its address. It may have ended (peer-certificate.ts). This listener must
-  // be added before HTTP/2's own, which reports nothing for a session that has ended by then.
+  // The certificate must belong to exactly this node, though it may have expired (peer-certificate.ts). This listener must be added
+  // before HTTP/2's own, which reports nothing for a session that has closed by then.
   socket.once("secureConnect", () => {
     const certificate = socket.getPeerX509Certificate();
     if (certificateNodeId(certificate, ca) === peer.nodeId) return;

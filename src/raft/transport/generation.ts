@@ -1,6 +1,6 @@
 /**
- * The cluster generation, as nodes tell it to each other: each stream names its sender's, and each refusal the receiver's. Whoever tells of a later one
- * shows a proof, which only the key of the cluster's CA can sign (docs/design/022-recovery-proof.md).
+ * How nodes exchange the cluster generation: each stream carries its sender's, and each rejection the receiver's. A later generation must come
+ * with a proof that is signed with the cluster's CA key (docs/design/022-recovery-proof.md).
  */
 import { createSign, createVerify, X509Certificate } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http2";
@@ -56,8 +56,7 @@ export class LocalGeneration {
   }
 
   /**
-   * Reads what another node tells of its generation. A node that cannot sign a proof keeps that of a node of its own generation, and shows it from
-   * then on.
+   * Parses another node's generation. A node that cannot sign a proof adopts one from a node of its own generation, and presents it from then on.
    * @param casPem the trusted CAs
    */
   parseRemote(headers: IncomingHttpHeaders, casPem: string): { generation: number; isProven: boolean } {

@@ -51,11 +51,11 @@ function describeGenerationMismatch(theirs: number, ours: number): string {
     : `this node is at generation ${ours}, but the caller is at ${theirs}`;
 }
 
-/** Both nodes log this. Neither can know which of them was away. */
+/** Both nodes log this, because neither can know which of them was offline. */
 const CA_MISMATCH_MESSAGE =
   "this node and a peer do not trust each other's certificates, because the cluster CA was rotated while one of them was offline. On that node, run `roost join` with a new token (for a voter, run `roost token create --voter` on a node that has quorum)";
 
-/** Whoever reads this decides, because the node cannot: a stolen node may say so, and so may one that was recovered without the recovery key. */
+/** The operator must decide, because this could come from a compromised node or from a cluster recovered without the recovery key. */
 const UNPROVEN_MESSAGE =
   "ignoring an unproven report that the cluster was recovered or restored without this node. If it is true, stop this agent now and see `roost cluster rejoin --help`";
 
@@ -64,7 +64,7 @@ export interface GrpcLinksOptions {
   generation: number;
   /** Proves this generation to nodes of earlier ones; absent: this node has no proof yet. */
   generationProof?: string;
-  /** Believe a known node that tells of a later generation, without a proof. */
+  /** Accept a known node's report of a later generation without a proof. */
   isWordEnough?: boolean;
   place: LinkAddresses;
   identity: TlsIdentity;
@@ -76,13 +76,13 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
   const { log, events, isWordEnough = false } = options;
   const own = new LocalGeneration(options.generation, options.generationProof);
   let { identity, place } = options;
-  /** Opened by the first frame, and closed after a long silence: of a thousand nodes a voter talks to few. */
+  /** Opened on the first frame and closed when idle, because a voter talks to few of a thousand nodes. */
   const senders = new Map<string, Sender>();
   const byPeerId = new Map<number, Peer>();
   let removedIds: ReadonlySet<string> = new Set();
   const byNodeId = new Map<string, Peer>();
 
-  /** Ids of the nodes of which the log already says that their CA is another. */
+  /** IDs of the nodes whose CA mismatch was already logged. */
   const ofOtherCa = new Set<string>();
   const otherCa = ({ nodeId }: Peer): void => {
     if (ofOtherCa.has(nodeId)) return;
@@ -90,12 +90,12 @@ export async function openGrpcLinks(options: GrpcLinksOptions): Promise<PeerLink
     log.warn(CA_MISMATCH_MESSAGE, { node: nodeId });
   };
 
-  /** Ids of the nodes of which the log already says that they told of a later generation without a proof. */
+  /** IDs of the nodes whose unproven generation was already logged. */
   const unproven = new Set<string>();
   /** Returns the other node's generation. */
   const hearGeneration = (nodeId: string, headers: IncomingHttpHeaders): number => {
     const { generation, isProven } = own.parseRemote(headers, identity.ca);
-    // News of a later one can make this node stay out for good, so do not take it from a node that was removed or is unknown.
+    // A later generation can exclude this node permanently, so do not accept it from a removed or unknown node.
     if (!(generation > own.number) || !byNodeId.has(nodeId) || removedIds.has(nodeId)) return generation;
     if (isProven || isWordEnough) events.onNewerGeneration?.(generation);
     else if (!unproven.has(nodeId)) {

@@ -1,6 +1,6 @@
 /**
- * The links between nodes: they carry frames of bytes on lanes, as well as they can. A frame may be lost, doubled or late, but never
- * changed. The sender is known from its certificate, not from what it says.
+ * The links between nodes carry frames of bytes on lanes, on a best-effort basis. A frame may be lost, duplicated or late, but never altered.
+ * The sender is identified by its certificate, not by what it claims.
  */
 
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
@@ -47,11 +47,11 @@ export interface ReceivedCheckpoint {
   readonly crc: number;
   append(chunk: CheckpointChunk): Promise<void>;
   /**
-   * To be called after the last chunk. Makes the checkpoint durable and returns its path.
+   * Call this after the last chunk. Makes the checkpoint durable and returns its path.
    * @throws RoostError `damaged` if the checksum differs.
    */
   finish(crc: number): Promise<string>;
-  /** Closes the file, so that the transfer can go on another time. */
+  /** Closes the file so that the transfer can resume later. */
   close(): Promise<void>;
   /** Deletes the file. */
   discard(): Promise<void>;
@@ -75,7 +75,7 @@ export interface PeerLinks {
   fetchCheckpoint(peerId: number, request: CheckpointRequest, signal: AbortSignal): AsyncIterable<WireChunk>;
   /** Replaces the known peers, with which frames are exchanged, and the ids of removed nodes, which are told so. */
   setPeers(peers: readonly Peer[], removed: ReadonlySet<string>): void;
-  /** Uses another certificate for new connections. Open ones go on. */
+  /** Uses another certificate for new connections. Open ones are unaffected. */
   updateIdentity(identity: TlsIdentity): void;
   /** Shows this proof of the cluster generation from now on (generation.ts). */
   setProof(proof: string): void;
@@ -90,7 +90,7 @@ export interface PeerLinks {
 export interface LinkAddresses {
   /** Each is host:port. */
   listen: readonly string[];
-  /** host:port under which others reach this node. */
+  /** This node's advertised host:port. */
   address: string;
 }
 
@@ -101,15 +101,15 @@ export interface LinkEvents {
    * @throws RoostError to refuse.
    */
   onCheckpointRequest(nodeId: string, request: CheckpointRequest): AsyncIterable<WireChunk>;
-  /** A node tells its address. Called for each stream that it opens. */
+  /** A node announces its address. Called for each stream that it opens. */
   onAddress?(nodeId: string, address: string): void;
-  /** A node proved that there is a later cluster generation: the cluster went on without this node. */
+  /** A node proved that there is a later cluster generation, so the cluster was recovered without this node. */
   onNewerGeneration?(generation: number): void;
   /** The stream to the peer broke. Frames on their way may be lost. */
   onBroken(peer: Peer): void;
   /**
-   * The stream to the peer broke, and its address refuses connections now. So its process has ended, or something in between refuses in its
-   * name. Called a few times at most for each broken stream, and never for a peer that is only silent.
+   * The stream to the peer broke, and its address now refuses connections. So its process has exited, or a middlebox is refusing on its behalf.
+   * Called at most a few times per broken stream, and never for a peer that merely times out.
    */
   onGone(peer: Peer): void;
   /** The peer says that this node was removed from the cluster. */

@@ -10,13 +10,13 @@ import type { LocalGeneration } from "./generation.ts";
 import type { Lane, LinkEvents, Peer } from "./links.ts";
 import { encodeWireFrame } from "./wire.ts";
 
-/** Limit of what waits for one peer on one lane. Beyond it frames are dropped, which Raft makes up for. */
+/** Queue limit per peer and lane. Further frames are dropped, which Raft tolerates. */
 const MAX_QUEUE_BYTES = 64 * 2 ** 20;
 
 /**
- * Delays before a link is opened again. `first` is short: a refused connection shows that the peer's process has ended, and if that was the
- * leader, the others must know it soon. `slow` is the first delay if the peer only did not answer. `last`, the longest, suits a peer that
- * restarts while its claims run on: it has about 3 s in all to be heard and acknowledged.
+ * Reconnect delays. `first` is short, because a refused connection shows that the peer's process has exited, and if it was the leader, the
+ * others must learn that quickly. `slow` is the first delay after a timeout. `last`, the maximum, suits a peer that restarts while its claims
+ * are running down: it has about 3s in total to be heard and acknowledged.
  */
 const RECONNECT_MS = { first: 2, slow: 50, last: 250, factor: 4 } as const;
 
@@ -57,7 +57,7 @@ export class Sender {
   #queuedBytes = 0;
   #waitMs: number = RECONNECT_MS.first;
   #timer: ReturnType<typeof setTimeout> | null = null;
-  /** A connection was open until a moment ago. So a refusal now is news. */
+  /** A connection was open until just now, so a refusal is new information. */
   #wasConnected = false;
   #closed = false;
   #hasSent = true;

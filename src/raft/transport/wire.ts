@@ -6,12 +6,12 @@ import { RoostError } from "../../base/errors.ts";
 import { ByteReader, ByteWriter } from "../bytes.ts";
 import type { CheckpointRequest, WireChunk } from "./links.ts";
 
-/** gRPC's head of a message: one byte for "not compressed", four bytes of length. The field `payload` follows: its tag, then its length. */
+/** The gRPC message header: one byte for "not compressed" and four for the length. The `payload` field's tag and length follow. */
 const GRPC_HEADER_BYTES = 5;
 const PAYLOAD_TAG = 0x0a;
 const MAX_VARINT_BYTES = 5;
 
-/** Encodes a frame, with gRPC's head. */
+/** Encodes a frame with its gRPC header. */
 export function encodeWireFrame(payload: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(GRPC_HEADER_BYTES + 1 + MAX_VARINT_BYTES + payload.length);
   let at = GRPC_HEADER_BYTES;
@@ -27,8 +27,8 @@ export function encodeWireFrame(payload: Uint8Array): Buffer {
 }
 
 /**
- * Returns the payload of a message (without gRPC's head); null if it is no Frame. The payload is copied: entries stay in the log, and a
- * view would keep the whole received buffer in memory.
+ * Returns the payload of a message (without the gRPC header), or null if it is not a Frame. The payload is copied, because entries stay in the
+ * log, and a view would keep the whole receive buffer in memory.
  */
 export function decodeWireFrame(message: Uint8Array): Uint8Array | null {
   if (message[0] !== PAYLOAD_TAG) return null;

@@ -1,6 +1,6 @@
 /**
- * Which directories of this host users of the API may reach. The host's owner decides this with the node's own options. If every directory
- * could become a pool, a guest could read and write the host's own files.
+ * Restricts which host directories API users can access. The host's owner sets this in the node's options. If any directory could become a
+ * pool, a guest could read and write the host's own files.
  */
 import { realpath } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
@@ -21,12 +21,12 @@ const DISKS_DIR = "disks";
 /** All parts of the data directory that hold disks of VMs. */
 export const POOL_DIRS: readonly string[] = [VOLUMES_DIR, DISKS_DIR];
 
-/** The directory of the pool `default`. Users cannot name it, so no other pool can lie in it or around it. */
+/** The directory of the `default` pool. Users cannot name it, so no other pool can be inside it or contain it. */
 export function defaultPoolPath({ data }: Pick<HostDirs, "data">): string {
   return join(data, DISKS_DIR);
 }
 
-/** Why the API may not reach the path, for people; null if it may. Links are resolved first, so that none leads out. */
+/** Returns why the API may not access the path, or null. Symbolic links are resolved first, so that none can escape. */
 export async function checkPathAllowed(path: string, { allowed, data }: HostDirs): Promise<string | null> {
   const real = await resolveRealPath(path);
   const volumes = join(data, VOLUMES_DIR);
@@ -43,7 +43,7 @@ export function allowPathHint(path: string, { allowed }: HostDirs): string {
   return `to allow the directory, run \`roost down && roost up --pool-folders ${[...allowed, path].join(",")}\` on each node`;
 }
 
-/** The error if the API may not make a pool there; null if it may. */
+/** Returns an error if the API may not create a pool there, or null. */
 export async function checkPoolPath(path: string, dirs: HostDirs): Promise<RoostError | null> {
   const message = await checkPathAllowed(path, dirs);
   return message === null ? null : new RoostError({ kind: "invalid", violations: [{ field: "path", message }] }, allowPathHint(path, dirs));

@@ -7,10 +7,10 @@ import { errorCode } from "./errors.ts";
 import type { FilePart } from "../pool.ts";
 
 const TEMP_PREFIX = ".roost-tmp.";
-/** Unfinished files on which this process works. All others of this node are left over from a crash. */
+/** Temporary files that this process is working on. Any others from this node are left over from a crash. */
 const active = new Set<string>();
 
-/** Makes a new empty file of this node in the directory, readable only by its owner. Release it with `removeTemp`. */
+/** Creates an empty temporary file for this node, readable only by its owner. Release it with `removeTemp`. */
 export async function createTemp(dir: string, nodeId: string): Promise<string> {
   const path = join(dir, `${TEMP_PREFIX}${nodeId}.${randomBytes(8).toString("hex")}`);
   active.add(path);
@@ -50,7 +50,7 @@ export async function publish(temp: string, path: string, dir: string): Promise<
     await link(temp, path);
   } catch (error) {
     if (errorCode(error) !== "EEXIST") throw error;
-    // NFS may repeat a link if the answer was lost, and then reports its own success as EEXIST. If the inode is the same, the file is ours.
+    // NFS may retry a link whose reply was lost, and then report its own success as EEXIST. If the inode matches, the file is ours.
     const [ours, theirs] = await Promise.all([stat(temp), stat(path)]);
     if (ours.ino !== theirs.ino || ours.dev !== theirs.dev) return false;
   }
@@ -77,7 +77,7 @@ export async function writeExclusive(dir: string, name: string, text: string, no
 
 const PART_BYTES = 2 ** 20;
 
-/** The bytes of a file from a position on. */
+/** Streams a file from an offset. */
 export async function* readParts(path: string, from: number, signal: AbortSignal): AsyncGenerator<FilePart> {
   await using handle = await open(path, "r");
   const { size: totalBytes } = await handle.stat();

@@ -1,7 +1,6 @@
 /**
- * Downloads images into the directory of a pool. What has arrived is kept in a file of this node, so that a download goes on where it
- * stopped, also after the agent was killed. curl does the work and not this process: a dead storage server would take the few threads that
- * all file calls here share.
+ * Downloads images into a pool's directory. Partial data is stored in a per-node file, so a download resumes even after the agent was
+ * killed. curl does the I/O, because a dead storage server would block the few threads that all of this process's file calls share.
  */
 import { createHash } from "node:crypto";
 import { appendFile, readFile, stat, writeFile } from "node:fs/promises";
@@ -23,7 +22,7 @@ import type { Downloads, FilePart, CreateVolumeOptions, VolumeLocation } from ".
 export interface PoolDir {
   path: string;
   nodeId: string;
-  /** Does work on files there, after a check that the directory is the pool. */
+  /** Runs file operations after checking that the directory is the pool. */
   withPool<T>(work: string, act: () => Promise<T>): Promise<T>;
   /** Throws `exhausted` if this much more would leave too little space. */
   requireSpace(bytes: number, work: string): Promise<void>;
@@ -32,11 +31,11 @@ export interface PoolDir {
 /** How often progress and free space are checked. */
 const POLL_MS = 500;
 const SPACE_CHECK_BYTES = 64 * 2 ** 20;
-/** A connection that brings nothing for this long is replaced. */
+/** A connection that stalls for this long is replaced. */
 const STALL_SECONDS = 30;
 const RETRY_MIN_MS = 250;
 const RETRY_MAX_MS = 30_000;
-/** Tries in a row that bring nothing. An address that never worked is probably wrong. After that the link may be down for some minutes. */
+/** Consecutive attempts without progress. A URL that never worked is probably wrong; one that did may be down for a few minutes. */
 const MAX_EMPTY_ATTEMPTS = { atFirst: 3, later: 30 };
 
 /** How often a download may start over because the server cannot resume it. */
@@ -46,7 +45,7 @@ const CHECKSUM_HINT = "nothing was imported; check the checksum list published w
 
 const CORRUPT_COPY_HINT = "delete the image and import it again; the copy on the other node may be corrupt";
 
-/** In place of the version, if the server names none. The download may go on all the same if it has a checksum, which would show a change. */
+/** Placeholder if the server sends no validator. A download with a checksum can still resume, because that would reveal a change. */
 const NO_VERSION = "unnamed";
 
 /** Exit codes of curl, see its man page. */
@@ -98,7 +97,7 @@ export class DirDownloads implements Downloads {
         options?.progress?.(size, total);
         options?.signal?.throwIfAborted();
       }
-      // Nothing comes if all of it was here.
+      // Nothing is received if the file was already complete.
       if (total !== null && size < total)
         throw new InterruptedError(`${work}: the transfer stopped after ${formatBytes(size)} of ${formatBytes(total)}`, false);
     });
@@ -117,13 +116,13 @@ export class DirDownloads implements Downloads {
     });
   }
 
-  /** The name begins with a dot, so it is no volume. It does not begin like those of unfinished copies, which the next process deletes. */
+  /** The leading dot keeps it from being a volume. The prefix differs from that of temporary copies, which the next process deletes. */
   #path(key: string): string {
     const name = createHash("sha256").update(key).digest("hex").slice(0, 32);
     return join(this.#dir.path, `.roost-download.${this.#dir.nodeId}.${name}`);
   }
 
-  /** Repeats `attempt`, which adds to the file, as long as that helps. */
+  /** Repeats `attempt`, which appends to the file, as long as it makes progress. */
   async #retryUntilComplete(
     path: string,
     work: string,
@@ -139,7 +138,7 @@ export class DirDownloads implements Downloads {
       } catch (thrown) {
         if (options?.signal?.aborted === true || !(thrown instanceof InterruptedError)) throw thrown;
         if (thrown.isOther) await this.#clear(path, work);
-        // Each restart brings bytes again, so it would count as progress forever.
+        // Every restart receives bytes again, so it would count as progress forever.
         if (thrown.isOther && ++restarts > MAX_RESTARTS)
           throw precondition(
             `${work}: the connection dropped ${formatCount(restarts, "time")}, and the server does not support resuming`,
@@ -153,7 +152,7 @@ export class DirDownloads implements Downloads {
     }
   }
 
-  /** One connection. Throws Broken if another one may bring the rest. */
+  /** One connection. Throws InterruptedError if another attempt may fetch the rest. */
   async #attempt(
     path: string,
     { url, checksum, version, before }: { url: string; checksum: string | null; version: string | null; before: number },
@@ -178,7 +177,7 @@ export class DirDownloads implements Downloads {
     let keeping = Promise.resolve();
     const keep = (now: string): void => {
       kept = now;
-      // If it cannot be kept, the next try begins from the start.
+      // If the validator cannot be saved, the next attempt starts over.
       keeping = keeping.then(() => this.#dir.withPool(work, () => writeDurably(versionPath(path), now))).catch(() => {});
     };
     try {
@@ -223,7 +222,7 @@ export class DirDownloads implements Downloads {
   }
 }
 
-/** The connection broke, or the server has other data now. */
+/** The connection dropped, or the file changed on the server. */
 class InterruptedError extends RoostError {
   readonly isOther: boolean;
 
@@ -233,7 +232,7 @@ class InterruptedError extends RoostError {
   }
 }
 
-/** The same parts. What passes by itself, such as a node that does not answer, is a broken connection. */
+/** Passes the parts through, turning transient errors such as an unresponsive node into InterruptedError. */
 async function* wrapInterruptions(parts: AsyncIterable<FilePart>, work: string): AsyncGenerator<FilePart> {
   try {
     yield* parts;
@@ -243,14 +242,14 @@ async function* wrapInterruptions(parts: AsyncIterable<FilePart>, work: string):
   }
 }
 
-/** The headers of a server's answer. After a redirect those of the last one count. */
+/** The response headers. After redirects, only the last response counts. */
 class ResponseHeaders {
   status = 0;
-  /** Length of what it sends. */
+  /** The length of the response body. */
   bytes: number | null = null;
-  /** Length of the data from their beginning, where it differs. */
+  /** The length of the whole file, for a range response. */
   totalBytes: number | null = null;
-  /** Names these very data. The server sends the rest of them only if it still has the same. */
+  /** The validator for If-Range. The server resumes only if the file is unchanged. */
   version: string | null = null;
   /** The response has neither a length nor chunks, so a broken connection looks like its end. */
   endsOnClose = false;
@@ -278,7 +277,7 @@ class ResponseHeaders {
     if (this.status !== 200 && this.status !== 206) return;
     if (name.toLowerCase() === "content-length") this.bytes = Number(value);
     if (/^(content-length|content-range|transfer-encoding)$/i.test(name)) this.endsOnClose = false;
-    // A weak tag also names data that only mean the same.
+    // A weak ETag does not guarantee identical bytes.
     if (name.toLowerCase() === "etag" && !value.startsWith("W/")) this.version = value;
     if (name.toLowerCase() === "last-modified") this.version ??= value;
   }
@@ -288,7 +287,7 @@ function versionPath(path: string): string {
   return `${path}.version`;
 }
 
-/** What earlier tries have brought. Without knowing which version it is of, nothing can be added to it. */
+/** What earlier attempts downloaded. It cannot be resumed without knowing its version. */
 async function readPartial(path: string): Promise<{ bytes: number; version: string | null }> {
   try {
     const { size } = await stat(path);
@@ -300,7 +299,7 @@ async function readPartial(path: string): Promise<{ bytes: number; version: stri
   }
 }
 
-/** Repeats a look until it is stopped. One that fails is only lost. */
+/** Polls until it is stopped. A failed poll does not stop it. */
 function startPolling(look: () => Promise<void>, failed: (thrown: unknown) => void): () => void {
   let asking = false;
   const timer = setInterval(() => {

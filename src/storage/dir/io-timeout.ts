@@ -1,6 +1,6 @@
 /**
- * Does work on a pool's files with a time limit. If an NFS server is dead, file calls hang for ever, and each of them takes one of the few threads
- * that all file calls of the process share.
+ * Runs a pool's file operations with a timeout. With a dead NFS server, file calls hang forever, and each occupies one of the few threads
+ * that the whole process shares.
  */
 import { RoostError, unavailable } from "../../base/errors.ts";
 
@@ -9,7 +9,7 @@ const MAX_STUCK_PER_DIR = 1;
 /** The same for the whole process. The Raft log uses the same threads, and must never wait for a mount. There are 4, unless configured otherwise. */
 const maxStuckCalls = (): number => Math.floor(Number(process.env["UV_THREADPOOL_SIZE"] ?? 4) / 2);
 
-/** Calls that hang now, by directory. They also count if the same pool is opened again. */
+/** Currently hung calls, by directory. They still count if the pool is reopened. */
 const stuckCalls = new Map<string, number>();
 
 /** Runs file work with a time limit. While too many calls hang, further ones fail with `unavailable` at once. */

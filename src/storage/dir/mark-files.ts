@@ -1,7 +1,6 @@
 /**
- * Marks of generations beside volumes: files `OWNER.generation-N`, one for each generation. With a new file for each generation no lock is
- * needed. Each node first adds its own mark, and then looks. If two nodes do this at the same time, at least the one with the lower generation sees
- * the higher one, and gives up.
+ * Generation marks next to volumes: one file `OWNER.generation-N` per generation, so no lock is needed. Each node adds its own mark and then
+ * lists the others. If two nodes race, at least the one with the lower generation sees the higher one and gives up.
  */
 import { readdir, readFile, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -158,7 +157,7 @@ function parseMark(text: string): MarkFile | null {
   const { nodeId, volumes, making, stamps: stored } = parseJsonFields(text);
   if (typeof nodeId !== "string" || !isStringArray(volumes) || !isStringArray(making)) return null;
   const stamps = isStringArray(stored) ? stored : [];
-  // Without its stamp it is not known whether a volume is still the one that was made. So it is never deleted by an undo.
+  // Without a stamp, the volume may not be the one that was created, so a rollback never deletes it.
   return { nodeId, volumes, making: Object.fromEntries(making.map((name, i) => [name, stamps[i] ?? ""])) };
 }
 

@@ -9,14 +9,14 @@ import type { PoolMount } from "../../model/storage/mount.ts";
 export async function readMount(path: string, procPath = "/proc/self"): Promise<PoolMount | null> {
   const mount = findMount(await readFile(`${procPath}/mountinfo`, "utf8"), path);
   if (mount?.type !== "nfs4") return mount;
-  // Kernels without statistics of mounts do not tell the lease.
+  // Kernels without mount statistics do not report the lease time.
   const leaseMs = findLease(await readFile(`${procPath}/mountstats`, "utf8").catch(() => ""), mount.at);
   return leaseMs === null ? mount : { ...mount, leaseMs };
 }
 
 /**
- * Null, unless the directory belongs to a file system that should be mounted but is not. Then it returns why the directory must not be
- * used, for people: the mount would later hide what was written there, and the data in the file system would seem to be lost.
+ * Returns an error message if the directory is on a file system that should be mounted but is not; otherwise null. The mount would later hide
+ * anything written there, and its own data would appear to be lost.
  * @param path absolute
  */
 export async function checkMounted(path: string, fstabPath = "/etc/fstab", procPath = "/proc/self"): Promise<string | null> {

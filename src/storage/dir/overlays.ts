@@ -1,7 +1,6 @@
 /**
- * Snapshots that other tools have made of a volume: `virsh snapshot-create-as --disk-only`, and backup tools that use it. Such a snapshot is a qcow2
- * file on top of the volume, and from then on the guest writes to it. If somebody opened the volume itself again, everything that was written since
- * would be lost, and the snapshot would be useless.
+ * Detects external snapshots of a volume, such as those from `virsh snapshot-create-as --disk-only` and backup tools that use it. The guest
+ * then writes to a qcow2 overlay, so reopening the volume itself would lose everything written since, and invalidate the snapshot.
  */
 import { readdir, realpath, stat } from "node:fs/promises";
 import { dirname, isAbsolute, join } from "node:path";

@@ -23,11 +23,11 @@ interface Marker {
   nodeId?: string;
 }
 
-/** The node that looks, and the other nodes of the cluster. */
+/** The checking node, and the other nodes of the cluster. */
 export type MarkerContext = Pick<OpenOptions, "nodeId" | "nodeName" | "poolName">;
 
 export interface MarkerProblem {
-  /** For people, with what to do. */
+  /** The message, including what to do. */
   text: string;
   /** No known node or pool uses the directory, so an operator may give it to this pool. */
   isFree: boolean;
@@ -76,7 +76,7 @@ export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Pr
   return null;
 }
 
-/** Marks the directory for this pool, if nobody has marked it. `checkMarker` then says to whom it belongs. */
+/** Marks the directory for this pool unless it is already marked. `checkMarker` then tells who owns it. */
 export async function writeMarker(pool: PoolWithPath, nodeId: string): Promise<void> {
   await writeExclusive(pool.path, MARKER_NAME, formatMarker(pool, nodeId), nodeId);
 }

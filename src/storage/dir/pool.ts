@@ -1,6 +1,6 @@
 /**
- * Pool driver `dir`: qcow2 and raw files in a directory, also on a shared mount such as NFS. The volumes that it makes are complete copies
- * and never overlays, because an overlay breaks as soon as its template changes.
+ * The `dir` pool driver: qcow2 and raw files in a local directory or on a shared mount such as NFS. Its volumes are full copies, never
+ * overlays, because an overlay breaks as soon as its template changes.
  */
 import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
 import { isAbsolute, join, sep } from "node:path";
@@ -61,7 +61,7 @@ export const DIR_DRIVER: PoolDriver = {
   },
   open(pool, options) {
     if (pool.path !== undefined) return DirPool.open({ ...pool, path: pool.path }, options);
-    // No user of the API has chosen this directory, so nobody has to allow it.
+    // No API user chose this directory, so the allow list does not apply.
     const { folders, ...others } = options;
     return DirPool.open({ ...pool, path: folders === undefined ? "" : defaultPoolPath(folders) }, others);
   },
@@ -183,7 +183,7 @@ export class DirPool implements StoragePool {
     return new RoostError({ kind: "exhausted", reason: `${work}: ${where} is ${formatPoolSpace(space)}${more}; ${FULL_RULE}` }, FULL_HINT);
   }
 
-  /** Why nothing may be read or written there, whatever the directory contains; null: it may. */
+  /** Returns why the directory must not be accessed at all, whatever it contains, or null. */
   async #checkAccess(): Promise<string | null> {
     const { path, confined } = this.pool;
     const unmounted = await checkMounted(path);
@@ -214,7 +214,7 @@ export class DirPool implements StoragePool {
     this.#swept = true;
   }
 
-  /** Does work on files in the pool, after a check that the directory is the pool. `work` names it in errors. */
+  /** Runs file operations after checking that the directory is the pool. `work` names them in errors. */
   async #withPool<T>(work: string, act: () => Promise<T>, limitMs?: number): Promise<T> {
     try {
       return await this.#guard.run(
@@ -342,7 +342,7 @@ export class DirPool implements StoragePool {
       const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
       if (options?.compare === true) await requireEqual(source.path, temp, limit);
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
-      // Without such a name the content says the format, and a guest may have written the content.
+      // Without that extension the format is probed from the content, which a guest may have written.
       if (want.format !== "raw" || name.endsWith(".raw")) return;
       const { header } = await this.#withPool(work, () => inspectVolumeFile(temp, name, false));
       if (header.format !== "raw")
@@ -365,7 +365,7 @@ export class DirPool implements StoragePool {
       this.#guard
         .run("checking copy progress", () => stat(temp))
         .then(({ blocks }) => tell(Math.min(blocks * 512, totalBytes), totalBytes))
-        .catch(() => {}) // the copy itself fails, too, or goes on: only this look is lost
+        .catch(() => {}) // only this sample is lost; the copy reports its own errors
         .finally(() => (asking = false));
     }, COPY_POLL_MS);
     return () => clearInterval(timer);
@@ -518,13 +518,13 @@ export class DirPool implements StoragePool {
   }
 }
 
-/** Identifies the file, and when it was last written. */
+/** Identifies the file and its last modification. */
 async function fileStamp(path: string): Promise<string> {
   const { ino, mtimeNs, size } = await stat(path, { bigint: true });
   return `${ino} ${mtimeNs} ${size}`;
 }
 
-/** The name is taken, even if only by a link that leads nowhere. */
+/** True even for a dangling symbolic link. */
 async function pathExists(path: string): Promise<boolean> {
   return (await nullIfMissing(lstat(path))) !== null;
 }

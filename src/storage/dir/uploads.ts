@@ -28,7 +28,7 @@ export class DirUploads implements Uploads {
 
   async add(name: string, { offset, data }: { offset: number; data: Uint8Array }): Promise<number> {
     const path = this.#path(name);
-    // A caller whose connection broke asks again while his first call may still be writing.
+    // A client whose connection dropped may retry while its first call is still writing.
     const before = pendingByPath.get(path) ?? Promise.resolve(0);
     const work = before.catch(() => 0).then(() => this.#add(path, offset, data));
     pendingByPath.set(path, work);
@@ -47,7 +47,7 @@ export class DirUploads implements Uploads {
     return await this.#dir.withPool(work, async () => {
       await appendFile(path, data, { mode: 0o600 });
       if (offset === 0) {
-        // So nobody sends gigabytes for nothing.
+        // Fail early, before the client sends gigabytes for nothing.
         await inspectImage(path, NAME).catch(async (thrown: unknown) => {
           await unlinkIfExists(path);
           throw thrown;
@@ -76,7 +76,7 @@ export class DirUploads implements Uploads {
     await this.#dir.withPool("deleting an upload", () => unlinkIfExists(this.#path(name)));
   }
 
-  /** Deletes what got no bytes for a day, and comes back for the others. The caller has checked that the directory is the pool. */
+  /** Deletes uploads that have been idle for a day, and schedules a sweep for the rest. The caller has verified the pool's directory. */
   async sweep(): Promise<void> {
     let nextMs = Infinity;
     for (const name of await readdir(this.#dir.path)) {
@@ -92,7 +92,7 @@ export class DirUploads implements Uploads {
     this.#nextSweep = setTimeout(again, nextMs + MTIME_SLACK_MS).unref();
   }
 
-  /** The name begins with a dot, so it is no volume. Each node deletes only its own. */
+  /** The leading dot keeps it from being a volume. Each node deletes only its own files. */
   #prefix(): string {
     return `.roost-upload.${this.#dir.nodeId}.`;
   }
@@ -107,7 +107,7 @@ async function fileSize(path: string): Promise<number> {
   return (await nullIfMissing(stat(path)))?.size ?? 0;
 }
 
-/** Of a file that has just disappeared it is now. */
+/** Returns the current time for a file that has just disappeared. */
 async function modifiedMs(path: string): Promise<number> {
   return (await nullIfMissing(stat(path)))?.mtimeMs ?? Date.now();
 }

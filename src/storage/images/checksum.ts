@@ -3,7 +3,7 @@ import { invalid, RoostError } from "../../base/errors.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { CallOptions } from "../pool.ts";
 
-// Checksums of images. A program of the host makes them, because this process would be busy with a large file for seconds.
+// Image checksums. A host program computes them, because a large file would block this process for seconds.
 
 const CHECKSUM_TIMEOUT_MS = 3_600_000;
 
@@ -19,9 +19,9 @@ export async function computeChecksum(
 }
 
 /**
- * Throws `invalid` if the file has another checksum.
- * @param name of the file, for people
- * @param checksum sha256 or sha512 in hex, which its length says
+ * Throws `invalid` on a checksum mismatch.
+ * @param name the file's name in messages
+ * @param checksum SHA-256 or SHA-512 in hex, told apart by length
  */
 export async function verifyChecksum(
   path: string,
@@ -33,9 +33,9 @@ export async function verifyChecksum(
   if (actual !== checksum) throw invalid("checksum", `${kind} mismatch for ${name}: got ${actual}, expected ${checksum}`, hint);
 }
 
-// Compares a copy with its source. Programs of the host do it, because this process would be busy with large files for minutes.
+// Compares a copy with its source. Host programs do this, because large files would block this process for minutes.
 
-/** Throws `unavailable` if a byte differs. The copy is synced and read anew from its storage. Holes are not read. */
+/** Throws `unavailable` if any byte differs. The copy is synced and read back from storage. Holes are skipped. */
 export async function requireEqual(
   source: string,
   copy: string,

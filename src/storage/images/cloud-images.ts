@@ -1,4 +1,4 @@
-/** Finds a well-known cloud image in the list that its makers publish, and checks their signature of that list. */
+/** Finds a well-known cloud image in its publisher's checksum list, and verifies the list's signature. */
 import { existsSync } from "node:fs";
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -9,26 +9,26 @@ import { lastOutputLine, ProgramError, type RunLimit, runProgram } from "../../b
 import { curl, describeCurlError } from "./curl.ts";
 
 export interface PublishedImage {
-  /** Address of the image. */
+  /** The image's URL. */
   source: string;
   /** sha256 or sha512, in hex. */
   checksum: string;
-  /** Why the checksum is believed, for people. */
+  /** A message that explains why the checksum is trusted. */
   trust: string;
 }
 
 const ARCHES: Readonly<Record<string, string>> = { x86_64: "amd64", aarch64: "arm64" };
 
-/** The lists have some 10 KiB. */
+/** The lists are about 10 KiB. */
 const MAX_LIST_BYTES = 2 ** 20;
 
 /** Exit codes of gpgv(1): a good signature, a bad one, and one that it cannot check. */
 const GPGV_EXIT_CODES = [0, 1, 2];
 
 /**
- * @param arch of the nodes: x86_64, aarch64
- * @param limit of each program that is run
- * @throws RoostError `precondition` if a file cannot be got or the signature is wrong; `not-found` if the list does not have the image
+ * @param arch the nodes' architecture: x86_64 or aarch64
+ * @param limit applies to each program that is run
+ * @throws RoostError `precondition` if a download fails or the signature is invalid; `not-found` if the image is not in the list
  */
 export async function findPublished(image: KnownImage, arch: string, limit: RunLimit): Promise<PublishedImage> {
   const { folder, list } = image;
@@ -38,7 +38,7 @@ export async function findPublished(image: KnownImage, arch: string, limit: RunL
   try {
     const listPath = await get(list);
     const trust = await verifyListSignature(image, listPath, get, limit);
-    // `HASH  FILE`, or `HASH *FILE` if the hash was made of the bytes as they are.
+    // `HASH  FILE`, or `HASH *FILE` in binary mode.
     const lines = (await readFile(listPath, "utf8")).split("\n").map((line) => line.trim().split(/\s+\*?/));
     const checksum = lines.find(([, listed]) => listed === name)?.[0];
     if (checksum === undefined) throw new RoostError({ kind: "not-found", what: `image in ${folder}${list}`, name });
@@ -48,7 +48,7 @@ export async function findPublished(image: KnownImage, arch: string, limit: RunL
   }
 }
 
-/** A node that has the makers' keys takes no list without their signature. */
+/** A node that has the publisher's keys accepts only a signed list. */
 async function verifyListSignature(
   { maker, folder, list, signed }: KnownImage,
   listPath: string,

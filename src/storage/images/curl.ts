@@ -1,4 +1,4 @@
-/** How a node gets something from the internet. */
+/** Downloads from the internet with curl. */
 import {
   cleanEnvironment,
   type RunResult,
@@ -11,12 +11,12 @@ import {
 
 const CONNECT_SECONDS = 10;
 
-/** The agent's way to the internet, and whom it trusts there. */
+/** The agent's proxy and CA settings. */
 const INHERITED_ENV = ["http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY", "NO_PROXY", "CURL_CA_BUNDLE"];
 
 /** @param more options of curl(1) */
 export function curl(url: string, more: readonly string[], options: RunOptions & RunLimit): Promise<RunResult> {
-  // A server that answered by TLS must not lead to one that does not.
+  // Do not follow a redirect from HTTPS to HTTP.
   const protocols = url.startsWith("https:") ? "=https" : "=http,https";
   const words = [
     ["--disable", "--silent", "--show-error", "--fail", "--globoff", "--location", "--max-redirs", "10"],
@@ -27,7 +27,7 @@ export function curl(url: string, more: readonly string[], options: RunOptions &
   return runProgram("curl", words, { ...options, env, package: "curl" });
 }
 
-/** Why curl failed, for people. */
+/** Extracts curl's error message. */
 export function describeCurlError({ stderr }: ProgramError): string {
   return lastOutputLine(stderr).replace(/^curl: \(\d+\) /, "");
 }

@@ -1,6 +1,6 @@
 /**
- * Reads from its header what a disk image is. `qemu-img info` is not used, because it lets the file choose its format, and a qcow2 header can name a
- * backing or data file anywhere on the node. A copy would then contain that file. Source of the layout: QEMU docs/interop/qcow2.txt.
+ * Identifies a disk image from its header. `qemu-img info` is avoided because it probes the format, and a qcow2 header can reference a
+ * backing or data file anywhere on the node, which a copy would then expose. Layout: QEMU docs/interop/qcow2.txt.
  */
 import { type FileHandle, open, realpath, stat } from "node:fs/promises";
 import { invalid, notFound } from "../../base/errors.ts";
@@ -29,7 +29,7 @@ const OTHER_FORMATS: [magic: string, name: string][] = [
   ["<<< ", "vdi"],
 ];
 
-/** `trouble` says why a qcow2 file must not be used, for people; null if it may. A file without a known magic number is raw. */
+/** `trouble` says why a qcow2 file must not be used, or is null. A file without a known magic number is raw. */
 export async function readImageHeader(file: FileHandle, fileBytes: number): Promise<ImageHeader> {
   const bytes = Buffer.alloc(HEADER_BYTES);
   const { bytesRead } = await file.read(bytes, 0, HEADER_BYTES, 0);
@@ -46,7 +46,7 @@ export async function readBackingName(path: string): Promise<string | null> {
   const header = Buffer.alloc(20);
   const { bytesRead } = await file.read(header, 0, header.length, 0);
   if (bytesRead < header.length || header.toString("latin1", 0, 4) !== "QFI\xfb") return null;
-  // The format allows no longer one.
+  // The format's maximum length.
   const name = Buffer.alloc(Math.min(header.readUInt32BE(16), 1023));
   const at = Number(header.readBigUInt64BE(8));
   if (at === 0 || !Number.isSafeInteger(at) || name.length === 0) return null;
@@ -54,7 +54,7 @@ export async function readBackingName(path: string): Promise<string | null> {
   return name.toString("utf8", 0, read.bytesRead);
 }
 
-/** The file is the disk. */
+/** A raw file has no header, so its length is the disk size. */
 export function rawHeader(fileBytes: number): ImageHeader {
   return { format: "raw", sizeBytes: fileBytes, trouble: null };
 }
@@ -84,7 +84,7 @@ export async function openHostImage(path: string, dirs: HostDirs): Promise<Volum
     if (!["ENOENT", "ENOTDIR"].includes(errorCode(error))) throw error;
     throw notFound("file", path, "the path must exist on the node that imports it; choose another node with `--node`");
   }
-  // Opening a pipe would wait until somebody writes to it.
+  // Opening a FIFO would block until something writes to it.
   if (!info.isFile()) throw invalid("file", `${path} is not a regular file`);
   return await verifyImage(await inspectImage(path, path), path);
 }
@@ -157,11 +157,11 @@ export function requireUsableImage(
   return { format: header.format, sizeBytes: header.sizeBytes };
 }
 
-/** Finds out what an image file is. Throws `invalid`, with `name` for people, if it is clearly no disk, or one that roost cannot use. */
+/** Identifies an image file. Throws `invalid`, using `name` in the message, if it is clearly not a disk or is one that roost cannot use. */
 export async function inspectImage(path: string, name: string): Promise<VolumeLocation> {
   await using file = await open(path, "r");
   const { size } = await file.stat();
-  // The owner of the file says so by its name.
+  // The extension is the owner's declaration of the format.
   const isRaw = path.endsWith(".raw");
   const { buffer, bytesRead } = await file.read(Buffer.alloc(512), 0, 512, 0);
   if (size === 0) throw invalid("file", `${name} is empty`);

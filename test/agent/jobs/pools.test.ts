@@ -161,7 +161,7 @@ t.test("a pool is only where the node's own options allow it, and an older one s
 
   await store.propose({ type: "node.info", nodeId, info: nodeInfo({ pools: statuses }) }, { actor: "test" });
   const found = diagnose(store.view(), []).filter(({ code }) => code === "pool-folder");
-  t.match(found, [{ subject: "pool old", where: "n1", severity: "warning", do: /--pool-folders .*old$/ }]);
+  t.match(found, [{ subject: "pool old", where: "n1", severity: "warning", do: /--pool-folders .*old` on each node$/ }]);
 });
 
 t.test("a disk that was full for a moment does not close the pools for good", async (t) => {

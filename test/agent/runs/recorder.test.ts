@@ -71,7 +71,7 @@ await t.test("a start is on the disk before the guest executes; paused it has no
   t.match(runs, [{ vmId: VM, generation: 1, sawBegin: true, toMs: null }]);
   await session.destroy(ref(1));
   const [over] = (await recorder.runs()).runs;
-  t.match(over, { ended: /ended/ });
+  t.match(over, { ended: "forced off" });
   t.ok(over!.toMs! > over!.fromMs);
   await session.list();
   t.equal((await ops(recorder)).filter((op) => op.startsWith("end")).length, 1, "one end, however often it is seen");

@@ -300,7 +300,7 @@ t.test("what failed for good is only answered, what took too long names its sett
     })[0]?.actions[0];
   t.match(answerOf(worked({ sinceMs: NOW - 60_000, lastProblem: "libvirt is away" })), {
     op: "answer",
-    error: { code: "timeout", message: "power-on timed out after 1m (setting vm.bootTimeoutMs); at last: libvirt is away" },
+    error: { code: "timeout", message: "power-on timed out after 1m (setting vm.bootTimeoutMs); last error: libvirt is away" },
   });
   t.match(answerOf(worked({ sinceMs: NOW - 59_999 })), { op: "prepare-disks" });
 });

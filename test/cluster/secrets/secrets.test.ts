@@ -139,7 +139,7 @@ t.test("the recovery key opens what no voter can, until it is replaced", async (
   vote(1);
   await look();
   t.same(openRecovery(state.cluster!, recovery.text), vault("n1").requireKey(state), "also after the key was replaced");
-  t.throws(() => openRecovery(state.cluster!, recovery.text.slice(1)), /expected 64 digits/);
+  t.throws(() => openRecovery(state.cluster!, recovery.text.slice(1)), /expected 64 hexadecimal digits/);
   set(newRecoveryKey().publicKey);
   t.throws(() => openRecovery(state.cluster!, recovery.text), /does not match/);
 });

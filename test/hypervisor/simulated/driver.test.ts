@@ -171,7 +171,7 @@ void t.test("files: found by polling, never brought back, damage is told", async
   const path = store.filePath(spec(1).vmId);
   t.match(JSON.parse(readFileSync(path, "utf8")), { generation: 1, state: "paused", clusterId: CLUSTER });
   unlinkSync(path);
-  await t.rejects(session.resume(spec(1)), { message: /no domain/ });
+  await t.rejects(session.resume(spec(1)), { message: /domain .* not found/ });
   t.notOk(existsSync(path), "a change does not bring a killed domain back");
   await clock.advance(250);
   t.match(await gone, { kind: "gone", cause: "destroyed", vmId: spec(1).vmId, generation: 1 });

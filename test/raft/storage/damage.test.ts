@@ -230,7 +230,7 @@ t.test("swapped folders: a log of another node is refused, its votes are not thi
   renameSync(join(dir, "a"), join(dir, "x"));
   renameSync(join(dir, "b"), join(dir, "a"));
   const error = await logFault(join(dir, "a"), "n1");
-  t.match(error, { fault: { kind: "damaged", what: /it is of node n2, this is n1/ } });
+  t.match(error, { fault: { kind: "damaged", what: /it belongs to node n2, not n1/ } });
   saysWhatToDo(t, error, join(dir, "a"), basename(dir));
   t.equal(await logFault(join(dir, "a"), "n2"), null);
 });

@@ -284,9 +284,9 @@ t.test("records and marks that do not fit together are refused", async (t) => {
     await refused(t, path, pattern);
   };
   await damage("lost record", (db) => db.del(recordKey(7)), /records 7 to 7 are missing/);
-  await damage("lost end", (db) => db.del(recordKey(20)), /last record is 19, should be 20/);
+  await damage("lost end", (db) => db.del(recordKey(20)), /last record is 19, expected 20/);
   await damage("lost state", (db) => db.del(STATE_KEY), /hard state or a metadata record is missing/);
-  await damage("all records lost", (db) => db.clear({ gte: recordKey(0), lte: recordKey(100) }), /last entry is 0, should be 20/);
+  await damage("all records lost", (db) => db.clear({ gte: recordKey(0), lte: recordKey(100) }), /last entry is 0, expected 20/);
   await damage("changed value", (db) => db.put(recordKey(3), new Uint8Array(40)), /record 3 \(checksum mismatch\)/);
   await damage(
     "moved value",

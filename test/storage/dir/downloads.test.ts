@@ -82,7 +82,7 @@ t.test("what is wrong is said: another checksum, no such file, a web page, no se
   const { site, url } = await serveImage(t);
   const pool = await downloads(t.testdir());
   const wrong = await errorOf(pool.get("one", { url, checksum: "0".repeat(64) }));
-  t.match(wrong.message, `checksum: ${url} has the sha256 checksum ${sha("sha256", OLD)}, not 000`);
+  t.match(wrong.message, `checksum: sha256 mismatch for ${url}: got ${sha("sha256", OLD)}, expected 000`);
   const missing = await errorOf(pool.get("two", { url: `${url}s`, checksum: null }));
   t.equal(missing.message, `downloading ${url}s: The requested URL returned error: 404`);
   site.body = Buffer.from("<!DOCTYPE html><title>Choose your mirror</title>");
@@ -142,11 +142,11 @@ t.test("a truncated raw image is never imported, however the server ends its res
     t.ok((await contentOf(get(name))).equals(body), `${name}, complete`);
   }
   Object.assign(site, { body: blank(), cuts: [100_000] });
-  t.match((await errorOf(get("no table"))).message, /stopped mid-sector after 100000 bytes/);
+  t.match((await errorOf(get("no table"))).message, /stopped mid-sector after 100,000 bytes/);
   Object.assign(site, { body: mbr, framing: "chunked", cuts: [102_400] });
   t.ok((await contentOf(get("chunked"))).equals(mbr), "a missing last chunk is noticed, and the download resumes");
   Object.assign(site, { body: mbr.subarray(0, 102_400), framing: "length" });
-  t.match((await errorOf(get("short on the server"))).message, /its partition table needs 300032/);
+  t.match((await errorOf(get("short on the server"))).message, /its partition table requires 300,032/);
   t.ok(await pool.get("as published", { url, checksum: sha("sha256", site.body) }), "the publisher's checksum overrides the table");
 });
 

@@ -11,9 +11,9 @@ await t.test("one hanging file call shuts the door behind it until it comes back
   t.match(await faultOf(guard.run("reading", () => hanging.promise)), { kind: "timeout", what: "reading in pool p", afterMs: 20 });
   let tried = false;
   const next = guard.run("next", async () => (tried = true));
-  t.match(await faultOf(next), { kind: "unavailable", reason: /pool p does not answer/ });
+  t.match(await faultOf(next), { kind: "unavailable", reason: /pool p is not responding/ });
   t.notOk(tried, "no second thread is risked");
-  t.match(await faultOf(new FileGuard(place).run("opening again", async () => (tried = true))), { reason: /pool p does not answer/ });
+  t.match(await faultOf(new FileGuard(place).run("opening again", async () => (tried = true))), { reason: /pool p is not responding/ });
   t.notOk(tried, "nor by another who opens it");
   hanging.resolve(1);
   await hanging.promise;

@@ -49,8 +49,8 @@ t.test("a folder whose file system is to be mounted and is not", async (t) => {
     await why("/srv/ssd/vms"),
     "/srv/ssd/vms is under /srv/ssd, which is listed in /etc/fstab but not mounted on this node; run `mount /srv/ssd`",
   );
-  t.match(await why("/srv/ssd"), /mount \/srv\/ssd$/);
-  t.match(await why("/srv/two words/x"), /mount \/srv\/two words$/);
+  t.match(await why("/srv/ssd"), /mount \/srv\/ssd`$/);
+  t.match(await why("/srv/two words/x"), /mount \/srv\/two words`$/);
   t.equal(await checkMounted("/srv/ssd", join(folder, "none"), folder), null, "a host without the table");
 });
 

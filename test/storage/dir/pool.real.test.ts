@@ -176,7 +176,7 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
     ["huge.qcow2", /over 1024 TiB/],
     ["backed.qcow2", /has a backing file/],
     ["split.qcow2", /external data file/],
-    ["disk.vmdk", /is vmdk, which cannot be used as a disk/],
+    ["disk.vmdk", /is in vmdk format, which cannot be used as a disk/],
     ["disk.vdi", /is vdi/],
     ["disk.vhdx", /is vhdx/],
     ["disk.vhd", /is vhd/],

@@ -43,7 +43,7 @@ t.test("what is no disk is refused with its first piece", async (t) => {
   backed.writeUInt32BE(3, 4);
   backed.writeBigUInt64BE(104n, 8);
   for (const [data, message] of [
-    [Buffer.from("\xfd7zXZ\0 and more", "latin1"), /compressed by xz/],
+    [Buffer.from("\xfd7zXZ\0 and more", "latin1"), /compressed with xz/],
     [Buffer.from("KDMV and more"), /vmdk/],
     [backed, /backing file/],
   ] as const)

@@ -11,10 +11,10 @@ export interface SeedNic {
 }
 
 export interface SeedData {
-  /** cloud-init does its work once for each. */
+  /** cloud-init runs its first-boot modules once per instance ID. */
   instanceId: string;
   hostname: string;
-  /** For the image's own account. Unlike those in `vendorData`, they also count if `userData` has keys. */
+  /** For the image's default user. Unlike keys in `vendorData`, these apply even if `userData` has keys. */
   sshKeys: readonly string[];
   nics: readonly SeedNic[];
   userData: string;
@@ -22,10 +22,10 @@ export interface SeedData {
 }
 
 interface SeedFormat {
-  /** Guests find the disk by it. */
+  /** The volume label by which guests find the disk. */
   label: string;
   folder: readonly string[];
-  /** Texts by file name. */
+  /** File contents by name. */
   files: (seed: SeedData) => Record<string, string>;
 }
 
@@ -34,7 +34,7 @@ export const SEED_FORMATS: Record<"nocloud" | "configdrive", SeedFormat> = {
   configdrive: { label: "config-2", folder: ["openstack", "latest"], files: configDriveFiles },
 };
 
-/** Host names that YAML may take for a number, a date or a truth value. */
+/** Host names that YAML may parse as a number, a date or a boolean. */
 const YAML_NON_STRING = /^(?:\d.*|y|n|yes|no|on|off|true|false|null)$/i;
 
 function noCloudFiles({ instanceId, hostname, sshKeys, nics, userData, vendorData }: SeedData): Record<string, string> {

@@ -13,7 +13,7 @@ import { SEED_FORMATS, type SeedNic } from "./formats.ts";
 /** The last target, so that disks added later cannot displace it. Virtio, because Debian's cloud kernel lacks SATA and IDE. */
 const SEED_TARGET = "vdz";
 
-/** Texts by file name. */
+/** File contents by name. */
 export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<Vm, "id" | "definition">): Map<string, string> {
   const { context = {}, name, nics } = definition;
   const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(resolveSettings(view.cluster)["vm.sshKeys"])])];
@@ -22,7 +22,7 @@ export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<V
     hostname: context.hostname ?? name,
     sshKeys: context.user === undefined ? sshKeys : [],
     nics: nics.map((nic, i) => toSeedNic(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),
-    // The owner's own text stays as it is, and counts more than what roost adds.
+    // The user's own user-data is passed unchanged, and takes precedence over roost's vendor-data.
     userData: context.userData ?? "#cloud-config\n{}\n",
     vendorData: `#cloud-config\n${JSON.stringify(cloudConfig({ ...context, sshKeys }))}\n`,
   });
@@ -39,7 +39,7 @@ function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefini
     ...keys,
     ...(password === undefined ? {} : { hashed_passwd: password, lock_passwd: false }),
   };
-  // Without a user they belong to the image's own account.
+  // Without a user, they apply to the image's default user.
   const ofDefault = {
     ...keys,
     ...(password === undefined ? {} : { password, chpasswd: { expire: false } }),
@@ -54,7 +54,7 @@ function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefini
   };
 }
 
-/** Version 1 of network-config, because cloud-init makes working files of it for every distribution, which it does not of version 2. */
+/** Uses network-config version 1, which cloud-init renders correctly on every distribution, unlike version 2. */
 function toSeedNic(
   view: View,
   nodeId: string,
@@ -72,7 +72,7 @@ function toSeedNic(
         address: `${ip}/${network.prefix}`,
         dns_nameservers: getNameServers(network),
         dns_search: network.lan === undefined ? [DNS_DOMAIN] : [],
-        // One way out is enough.
+        // Only one NIC gets a default route.
         ...(hasDefaultRoute && gateway !== null ? { gateway } : {}),
       }
     : { type: "dhcp" };
@@ -91,12 +91,12 @@ export class SeedStore {
   /** The NICs that each seed was last refreshed for, as JSON, by VM id. */
   readonly #nics = new Map<string, string>();
 
-  /** @param dir the hypervisor opens the files as another user. Whoever can read a file there sees what its VM is told. */
+  /** @param dir the hypervisor opens these files as another user. Anyone who can read one sees that VM's cloud-init data. */
   constructor(dir: string) {
     this.#dir = dir;
   }
 
-  /** Makes the disk for the VM again; null if the VM gets no seed. */
+  /** Rebuilds the VM's seed disk; null if the VM needs none. */
   async create(view: View, nodeId: string, vm: Vm): Promise<DiskAttachment | null> {
     if (vm.definition.context === undefined) return null;
     await mkdir(this.#dir, { recursive: true, mode: 0o711 });
@@ -124,7 +124,7 @@ export class SeedStore {
     if (file !== null && image.length <= file.size) await writeFile(path, image, { flag: "r+" });
   }
 
-  /** Deletes the seeds of VMs that do not exist any more. `view` must have all VMs that run here. */
+  /** Deletes the seeds of VMs that no longer exist. `view` must include all VMs that run here. */
   async prune(view: () => Pick<View, "vms">): Promise<void> {
     const names = await readdir(this.#dir).catch(() => []);
     const { vms } = view();

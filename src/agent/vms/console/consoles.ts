@@ -1,4 +1,4 @@
-/** The consoles of this node's VMs: the serial line, and the screen. */
+/** The serial and graphical consoles of this node's VMs. */
 import type { Duplex } from "node:stream";
 import { asRoostError, RoostError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -31,7 +31,7 @@ export class Consoles {
     return this.#openCount;
   }
 
-  /** What the guest prints. What is `typed` goes to the guest, as long as the output is read. An error of `typed` ends both. */
+  /** Yields the guest's output, and forwards `typed` to the guest while the output is being read. An error in `typed` ends both. */
   async *serial(vm: Vm, wish: OutputOptions, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): AsyncGenerator<Buffer> {
     const over = new AbortController();
     const ended = AbortSignal.any([signal, over.signal]);
@@ -50,7 +50,7 @@ export class Consoles {
     if (error !== null) throw error;
   }
 
-  /** The VM's screen, in VNC's protocol. Throws `unavailable` while the VM is on its way to this node or away from it. */
+  /** Opens the VM's VNC stream. Throws `unavailable` while the VM is starting or migrating. */
   async screen({ id, definition: { name } }: Vm): Promise<Duplex> {
     try {
       return await this.#open(id, (session, ref) => session.openScreen(ref));
@@ -60,7 +60,7 @@ export class Consoles {
     }
   }
 
-  /** A guest that was restarted has another line. What is typed while there is none is lost, as with a cable that is not plugged in. */
+  /** Reconnects after a guest restart. Input is dropped while disconnected, as with an unplugged cable. */
   async #forwardInput(vmId: string, typed: AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void> {
     // Opened now, because QEMU takes up to a second to notice.
     let line = await this.#openSerial(vmId, signal);
@@ -74,8 +74,8 @@ export class Consoles {
   async #openSerial(vmId: string, signal: AbortSignal): Promise<Duplex | null> {
     try {
       const line = await this.#open(vmId, (session, ref) => session.openSerial(ref));
-      line.on("error", () => {}); // it closes, too
-      // The output is read from the log. But the guest would wait if nobody took it here.
+      line.on("error", () => {}); // it also closes
+      // Output is read from the log, but the guest would block if nothing drained it here.
       line.resume();
       const end = (): void => void line.destroy();
       signal.addEventListener("abort", end, { once: true });

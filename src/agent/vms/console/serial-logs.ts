@@ -1,7 +1,7 @@
 /**
- * What guests print on their serial consoles: one file for each VM, named after it and its id. The hypervisor appends to it, so nothing is
- * lost while the agent is stopped. The agent shortens files that grow too long, and deletes those of deleted VMs. A guest can print at most a few MB
- * a second. If libvirt has virtlogd, this shortens the files sooner, and keeps older parts as `.0`, `.1`, ….
+ * Serial console logs, one file per VM, named after the VM and its ID. The hypervisor appends to them, so nothing is lost while the agent is
+ * stopped. The agent rotates large files and deletes those of deleted VMs. A guest can print at most a few MB per second. If libvirt uses
+ * virtlogd, that rotates the files sooner, to `.0`, `.1` and so on.
  */
 import { readdirSync } from "node:fs";
 import { mkdir, readdir, unlink } from "node:fs/promises";
@@ -13,11 +13,11 @@ import type { Logger } from "../../../base/log.ts";
 import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 
-/** A longer file is shortened. Together with the part before, a VM has twice as much. */
+/** Larger files are rotated. Including the rotated file, a VM uses twice this much. */
 export const MAX_SERIAL_BYTES = 2 * 1024 * 1024;
 const ROTATE_INTERVAL_MS = 5_000;
 
-/** `NAME-ID.log`, and the part before it, `NAME-ID.log.0`. */
+/** `NAME-ID.log` and its rotated predecessor, `NAME-ID.log.0`. */
 const FILE_PATTERN = /^.+-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})\.log(?:\.\d+)?$/;
 
 export class SerialLogs {
@@ -26,7 +26,7 @@ export class SerialLogs {
   readonly #log: Logger;
   #stop = (): void => {};
 
-  /** Also shortens files that grew while no agent ran, because they may fill the disk. */
+  /** Also rotates files that grew while the agent was stopped, because they may fill the disk. */
   static async open(dir: string, { clock, log }: { clock: Clock; log: Logger }): Promise<SerialLogs> {
     await mkdir(dir, { recursive: true, mode: 0o700 });
     const logs = new SerialLogs(dir, clock, log);
@@ -63,7 +63,7 @@ export class SerialLogs {
     }
   }
 
-  /** Deletes the files of VMs that do not exist any more. `view` must have all VMs that run here. */
+  /** Deletes the files of VMs that no longer exist. `view` must include all VMs that run here. */
   async prune(view: () => Pick<View, "vms">): Promise<void> {
     const names = await this.#listFiles();
     // Read the VMs after the files, because a VM exists before its file.

@@ -5,23 +5,23 @@ import { basename, dirname } from "node:path";
 import { Notifier } from "../../../base/async/notifier.ts";
 import { RoostError, nullIfMissing } from "../../../base/errors.ts";
 
-/** What a reader gets of the past. */
+/** How much earlier output a new reader gets. */
 export const BACKLOG_BYTES = 256 * 1024;
-/** A reader that has lost its place gets a screen of the past, not all that it has seen already. */
+/** A reader whose position is lost gets one screen of earlier output, rather than everything that it has already seen. */
 const SCREEN_BYTES = 4 * 1024;
 const CHUNK_BYTES = 64 * 1024;
 
 export interface OutputOptions {
-  /** Goes on with what the guest prints from now on, until the signal. */
+  /** Keep streaming new output until the signal aborts. */
   follow: boolean;
-  /** The last bytes that the reader has got; empty: it begins. */
+  /** The last bytes that the reader received; empty for a new reader. */
   after: Uint8Array;
 }
 
-/** @param path of the VM's serial log, which need not be there yet (serial-logs.ts) */
+/** @param path the VM's serial log, which need not exist yet (serial-logs.ts) */
 export async function* streamSerialOutput(path: string, { follow, after }: OutputOptions, signal: AbortSignal): AsyncGenerator<Buffer> {
   const notifier = new Notifier(signal);
-  // The directory, because the file is replaced when it grows too long.
+  // Watch the directory, because rotation replaces the file.
   const watcher = follow ? watchDir(path, () => notifier.notify()) : null;
   let file: FileHandle | null = null;
   try {
@@ -35,7 +35,7 @@ export async function* streamSerialOutput(path: string, { follow, after }: Outpu
       if (chunk.length > 0) yield chunk;
       else if (file !== null && (await file.stat()).size < position) position = 0;
       else if (await isReplaced(path, file)) {
-        // The guest may have printed to the old file after the last look at it.
+        // The guest may have written to the old file since it was last read.
         yield* readToEnd(file, position);
         await file?.close();
         file = await nullIfMissing(open(path, "r"));
@@ -100,7 +100,7 @@ async function readTail(size: number, file: FileHandle | null, path: string): Pr
   return Buffer.concat([part.length < length ? trimPartialLine(part) : part, end]);
 }
 
-/** Without the beginning of a line that was cut, because half of a terminal's control sequence would garble the rest. */
+/** Drops a leading partial line, because half of a terminal control sequence would garble the rest. */
 function trimPartialLine(text: Buffer): Buffer {
   return text.subarray(text.indexOf("\n") + 1);
 }

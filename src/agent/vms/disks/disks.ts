@@ -1,6 +1,6 @@
 /**
- * A VM's volumes on this node. They are made before the VM starts (configure), deleted if that start is undone, and deleted with the VM
- * (unconfigure). All of this can be repeated, and survives a crash at any point. Nothing is touched if a higher generation of the VM has been here.
+ * A VM's volumes on this node. They are created before the VM starts (configure), and deleted if that start is rolled back or the VM is
+ * deleted (unconfigure). All of this is idempotent and crash-safe. Nothing is touched once a higher generation of the VM has been here.
  */
 import type { Clock } from "../../../base/clock.ts";
 import { invalid, RoostError, type Violation, precondition } from "../../../base/errors.ts";
@@ -27,25 +27,25 @@ export type Pools = ReadonlyMap<string, StoragePool>;
 
 type Rows = Pick<View, "volumes">;
 
-/** Returns the file name of an own disk. */
+/** Returns the file name of a disk that the VM owns. */
 type NameFile = (disk: DiskDefinition) => string;
 
 export interface VolumeCall extends CallOptions {
-  /** Called with each step that was done, in the words of model/task/definitions.ts. */
+  /** Called for each completed step, with the step names from model/task/definitions.ts. */
   step?: ((name: string, detail: string) => void) | undefined;
   progress?: ((progress: JobProgress) => void) | undefined;
 }
 
 export type PrepareOptions = VolumeCall & {
-  /** The VM comes by live migration. */
+  /** The VM is arriving by live migration. */
   arriving?: boolean;
-  /** The target of the only disk to prepare, for a VM that runs; absent: all. */
+  /** The target of the only disk to prepare, for a running VM. By default, all disks are prepared. */
   only?: string;
   /** Times the pools' fences. Absent: the system clock. */
   clock?: Clock;
 };
 
-/** The volume does not exist, or does not contain what the guest wrote last. No new volume is made in its place, and no older data are used. */
+/** The volume is missing, or lacks the guest's latest writes. It is never recreated, and older data is never used instead. */
 export class DiskLostError extends RoostError {}
 
 /** A disk, with everything that its definition refers to. */
@@ -55,19 +55,20 @@ interface DiskPlan {
   pool: StoragePool;
   /** The volume's name in `pool`. */
   name: string;
-  /** True if roost makes the volume, from `source` or empty. False if the source itself is used. */
+  /** True if roost creates the volume, empty or from `source`. False if the source is used in place. */
   own: boolean;
   source: VolumeLocation | null;
 }
 
 /**
- * Makes the missing volumes of the VM, and returns how to attach them all. An existing volume is used as it is, or grown to the size that the VM's
- * definition says; this is how a recovered VM finds its disks. Both the pool's mark and the VM's row record which volumes once existed, because the mark may be lost together with the volume.
+ * Creates the VM's missing volumes and returns how to attach all of them. An existing volume is reused, and grown to the defined size if
+ * needed; this is how a recovered VM finds its disks. Both the pool's mark and the VM's row record which volumes once existed, because the
+ * mark may be lost along with the volume.
  *
- * `arriving`: the VM comes by live migration. Its disks are open on the source node, and a missing one is never made.
+ * `arriving`: the VM is arriving by live migration. Its disks are open on the source node, and a missing one is never created.
  *
- * @throws RoostError `invalid` with all wrong fields, before anything is made; `conflict` if this node's generation is too old, or if a disk is still
- * open elsewhere (try again later); DiskLostError if a volume that once existed is missing
+ * @throws RoostError `invalid` with all validation errors, before anything is created; `conflict` if this node's generation is stale, or if
+ * a disk is still open elsewhere (retry later); DiskLostError if a volume that once existed is missing
  */
 export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
   const generation = claimGeneration(vm);
@@ -89,7 +90,7 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
   // The source of a live migration is still writing, and must be able to continue if the migration fails.
   if (!arriving) for (const pool of marks.keys()) await fenceEarlierGenerations(pool, holder, options);
   const missing = new Set<DiskPlan>();
-  /** The user wants them larger than they are. */
+  /** Disks that are smaller than their definition. */
   const small = new Set<DiskPlan>();
   for (const step of plans) {
     if (!step.own) continue;
@@ -101,7 +102,7 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
     if (arriving) throw new RoostError({ kind: "not-found", what: `volume in pool ${step.pool.pool.name}`, name: step.name });
     const { target } = step.disk;
     const wasThere = marks.get(step.pool)?.volumes.includes(step.name) === true || mayHoldData(view, vm, step.disk);
-    // A firmware without its settings finds the system by itself.
+    // With empty NVRAM, OVMF falls back to the default boot path, so the guest still boots.
     if (wasThere && !(isNvram(step.disk) && !isTpmState(step.disk)) && vm.givenUp?.includes(target) !== true) throw diskLostError(vm, step);
     missing.add(step);
   }
@@ -109,7 +110,7 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
   const disks: DiskAttachment[] = [];
   const nvrams: Pick<Attachments, "firmware" | "tpm"> = {};
   for (const step of plans) {
-    // Recorded before the volume is made. So wherever this stops, an undo recognises the volume.
+    // Recorded before the volume is created, so that a rollback recognizes it wherever this is interrupted.
     const record = async (stamp: string): Promise<void> => {
       const mark = await step.pool.marks.read(vmOwner(vm.id), generation);
       const making = { ...mark?.making, [step.name]: stamp };
@@ -117,7 +118,7 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
     };
     if (missing.has(step)) await createVolume(step, record, options);
     const source = await attachVolume(step, holder, marks.get(step.pool), options);
-    // Only now is it known that nobody has it open.
+    // Only now is it certain that nothing has it open.
     if (small.has(step)) await growVolume(step, options);
     if (isNvram(step.disk)) {
       Object.assign(nvrams, nvramAttachment(definition, step.disk, source));
@@ -134,7 +135,7 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
       cache: getCacheMode(step.disk, step.pool.pool),
     });
   }
-  // Disks that were removed from the VM are not missed.
+  // Disks that were removed from the VM do not count as lost.
   const own = new Set([...definition.disks, ...listNvramDisks(definition)].filter(isOwnDisk).map(nameFile));
   for (const [pool, mark] of marks) {
     const kept = mark.volumes.filter((name) => own.has(name));
@@ -146,8 +147,8 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
 }
 
 /**
- * Undoes what `prepareDisks` did under the VM's present generation: deletes the volumes that it made, and its mark if no other generation has one. Volumes
- * of older generations stay. So do volumes that somebody has replaced or written to since, because they may be the only copy.
+ * Undoes `prepareDisks` for the VM's current generation: deletes the volumes that it created, and its mark if no other generation has one.
+ * Volumes of older generations stay, as do volumes that were replaced or written to since, because they may be the only copy.
  *
  * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
  */
@@ -159,7 +160,7 @@ export async function rollbackPrepare(view: Rows, vm: Vm, pools: Pools, options?
     const mark = (await pool?.marks.read(owner, generation)) ?? null;
     if (pool === undefined || mark === null) continue;
     const volumes = mark.volumes.filter((name) => !Object.hasOwn(mark.making, name));
-    // First take the volume out of the mark, then delete it. In the other order a crash in between would leave a missing volume that looks lost.
+    // Remove the volume from the mark before deleting it. Otherwise a crash in between would make it look lost.
     await pool.marks.record(owner, generation, { volumes, making: mark.making });
     for (const [name, stamp] of Object.entries(mark.making)) {
       const deleted = await removeVolume(pool, name, { ...options, stamp });
@@ -177,14 +178,14 @@ async function removeVolume(pool: StoragePool, name: string, options: (VolumeCal
 }
 
 /**
- * Deletes the volumes that `prepareDisks` made for the VM, and its marks. Standalone volumes and sources that are used in place stay.
+ * Deletes the volumes that `prepareDisks` created for the VM, and its marks. Standalone volumes and sources that are used in place stay.
  *
  * @throws RoostError `conflict` if a higher generation has been here, or a disk is still open
  */
 export async function cleanDisks(view: Rows, vm: Vm, pools: Pools, options?: VolumeCall): Promise<void> {
   const generation = claimGeneration(vm);
   const owner = vmOwner(vm.id);
-  // A source that is used in place may not exist any more, and neither may its pool. At most a mark of ours is there.
+  // A source that is used in place may no longer exist, and neither may its pool. At most our mark is there.
   const inPlace = vm.definition.disks.filter((disk) => !isOwnDisk(disk)).map((disk) => pools.get(diskPoolName(disk)));
   const { disks } = vm.definition;
   const own = [...disks, ...listPossibleNvramDisks(disks)]
@@ -198,7 +199,7 @@ export async function cleanDisks(view: Rows, vm: Vm, pools: Pools, options?: Vol
     const isKept = disk.volumeId !== undefined && (volume === undefined || volume.standalone === true);
     if (!isKept) await removeVolume(pool, diskFileName(view, vm.id, disk), options);
   }
-  // Delete the marks last. After a crash in between they still turn away a node with an old generation.
+  // Delete the marks last, so that they still block a stale generation after a crash in between.
   for (const pool of marked) await pool.marks.remove(owner, generation);
 }
 
@@ -211,8 +212,8 @@ function findVolumes(view: Rows, vmId: string, disks: readonly DiskDefinition[],
 }
 
 /**
- * A VM's marks order only that VM's generations. A volume that was attached to another VM therefore gets a mark of its own, which refuses a node that
- * still has the row from before. Each node of the new VM accepts the mark that the first one wrote.
+ * A VM's marks order only that VM's generations. So a volume that was attached to another VM gets its own mark, which blocks any node that
+ * still has the old row. Every node of the new VM accepts the mark that the first one wrote.
  */
 async function markVolume(volume: Volume, pool: StoragePool): Promise<void> {
   const { generation } = volume;
@@ -229,7 +230,7 @@ export function volumeMarkOwner({ id }: Volume): string {
   return `volume-${id}`;
 }
 
-/** True if the pools of the VM's disks are available, and have room for what its guest writes. */
+/** True if the pools of the VM's disks are available and have free space for its writes. */
 export async function poolsHealthy(vm: Pick<Vm, "definition">, pools: Pools): Promise<boolean> {
   for (const pool of new Set(vm.definition.disks.map((disk) => pools.get(diskPoolName(disk))))) {
     const status = await pool?.status();
@@ -238,7 +239,7 @@ export async function poolsHealthy(vm: Pick<Vm, "definition">, pools: Pools): Pr
   return true;
 }
 
-/** Looks up everything that the VM's disks refer to, and makes nothing. Throws the same errors as `prepareDisks`. */
+/** Resolves everything that the VM's disks refer to, without creating anything. Throws the same errors as `prepareDisks`. */
 export async function planVolumes(
   definition: Vm["definition"],
   nameFile: NameFile,
@@ -316,7 +317,7 @@ async function planDisk(
   return { disk, field, pool, name, own: true, source };
 }
 
-/** A firmware begins with the settings that came with it, and a TPM is made new. */
+/** NVRAM starts as a copy of the firmware's template; TPM state is generated. */
 async function planNvram(
   { firmware }: Vm["definition"],
   name: string,
@@ -349,7 +350,7 @@ export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk
   );
 }
 
-/** @param record stores the stamp of the volume that is made; refuses if this node's generation is too old */
+/** @param record stores the new volume's stamp, and throws if this node's generation is stale */
 async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<void>, options: VolumeCall | undefined): Promise<void> {
   const { disk, pool, name } = step;
   const at = `${pool.pool.name}/${name}`;
@@ -379,7 +380,7 @@ async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<v
       options?.step?.(STEPS.diskMade, `${at}, ${formatBytes(disk.sizeBytes)}`);
     }
   } catch (error) {
-    // Another run of this same step was faster. Its volume can be used.
+    // A concurrent run of this step won the race. Its volume can be used.
     if (error instanceof RoostError && error.fault.kind === "exists") return;
     const wrong = toViolation(step.field, error);
     throw wrong === null
@@ -407,7 +408,7 @@ async function attachVolume(
     if (error instanceof RoostError && error.fault.kind === "precondition")
       throw new DiskLostError(error.fault, error.hint, { cause: error });
     if (!(error instanceof RoostError) || error.fault.kind !== "conflict") throw error;
-    // Name the node of the generation before: it probably has the disk open.
+    // Name the previous generation's node, which probably has the disk open.
     const before = mark?.previous ?? null;
     const who = before === null ? "" : `; previously used by node ${before.nodeId} (generation ${formatGeneration(before.generation)})`;
     throw new DiskLockedError({ kind: "conflict", reason: `${error.message}${who}` }, error.hint, { cause: error });
@@ -451,7 +452,7 @@ export function requirePool(pools: Pools, name: string, usedBy: string): Storage
   return pool;
 }
 
-/** The violation, if the user must correct the definition. Null if the problem is the pool or the moment. */
+/** Returns a violation if the user must fix the definition; null for pool errors and transient ones. */
 function toViolation(field: string, error: unknown): Violation | null {
   if (!(error instanceof RoostError)) return null;
   switch (error.fault.kind) {

@@ -26,7 +26,7 @@ export function sharedDiskPaths(
   return [...new Set(paths)];
 }
 
-/** Resolves when none of this node's writes to these files is under way any more. Throws `timeout` or `unavailable` if that is not known. */
+/** Resolves once this node has no writes in flight to these files. Throws `timeout` or `unavailable` if that cannot be confirmed. */
 export async function waitForPendingWrites(paths: readonly string[]): Promise<void> {
   for (const path of paths) {
     const dir = dirname(path);

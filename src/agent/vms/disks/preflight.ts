@@ -1,4 +1,4 @@
-/** Finds out which problems the preparation of a VM's disks on this node would have, without making anything. For `roost vm create --dry-run`. */
+/** Checks whether a VM's disks could be prepared on this node, without creating anything. For `roost vm create --dry-run`. */
 import { RoostError, type Violation } from "../../../base/errors.ts";
 import { formatBytes, formatBytesExact } from "../../../base/units.ts";
 import { vmFileName } from "../../../model/storage/volume-names.ts";
@@ -8,8 +8,8 @@ import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
 import { type Pools, planVolumes } from "./disks.ts";
 
 /**
- * Returns the faults for each VM, in their order. The VMs are checked together: the space that one copy takes is not there for the next.
- * @throws RoostError if the problem is a pool or the moment, not a definition
+ * Returns the validation errors of each VM, in order. The VMs are checked together, so space that one copy uses is unavailable to the next.
+ * @throws RoostError for pool errors and transient ones
  */
 export async function checkDisks(
   vms: readonly Pick<Vm, "id" | "definition">[],

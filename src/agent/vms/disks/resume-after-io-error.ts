@@ -1,4 +1,4 @@
-/** Guests that were paused because of their disk: which may go on now, and when to check the others again. */
+/** Decides which guests that were paused by an I/O error can resume, and when to recheck the others. */
 import { resumeAtMs } from "../../../model/storage/io-errors.ts";
 import type { View } from "../../../model/view.ts";
 import type { VmVolumes } from "../operations.ts";

@@ -6,8 +6,8 @@ import { listRequiredImages, groupImageCopies } from "../../../model/storage/ima
 import type { Vm } from "../../../model/vm/vm.ts";
 
 /**
- * Resolves when this node has all images that the VM's disks are yet to be copied from. The leader sees that they are missing, and has them copied
- * here (src/tasks/image-replication.ts). Throws `unavailable` if that failed.
+ * Resolves when this node has the source images of all disks that the VM still needs. The leader notices missing images and has them copied
+ * here (src/tasks/image-replication.ts). Throws `unavailable` if that fails.
  */
 export async function waitForImages(store: Pick<Store, "view" | "subscribe">, nodeId: string, vm: Vm, signal?: AbortSignal): Promise<void> {
   const coming = new Set<string>();

@@ -1,4 +1,4 @@
-/** The audit log: the cluster's changes, and the notes of all nodes that answer. */
+/** The audit log: replicated changes, merged with the local entries of all reachable nodes. */
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { AuditEntry as EntryMessage } from "../../../gen/roost/v1/audit.ts";
@@ -17,7 +17,7 @@ interface AuditFilter {
   limit: number;
 }
 
-/** What a user did, with his tokens too, and who tried to log in as him. */
+/** A user filter also matches that user's tokens, and attempts to log in as them. */
 function matchesFilter({ actor, action, subject, atMs }: AuditEntry, { user, sinceMs }: AuditFilter): boolean {
   if (atMs < sinceMs) return false;
   return user === "" || actor === `user:${user}` || actor.startsWith(`user:${user}/`) || (action === "Login" && subject === user);
@@ -51,7 +51,7 @@ async function fetchRemoteEntries(context: CallContext, node: Node, wanted: Audi
 export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, "ListAuditEntries" | "GetAuditNotes"> = {
   async ListAuditEntries(request, context) {
     const wanted = validateFilter(request);
-    // A stale read: what happened must be found out without a quorum, too.
+    // A stale read, because the audit log must be available without quorum.
     const view = context.store.view();
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw voterRequiredError(view, context.nodeId, "it cannot read the audit logs of other nodes");

@@ -1,4 +1,4 @@
-/** Logging in at an identity provider, and its settings. The command line and the web page call the same methods. */
+/** Login through an identity provider, and its configuration. The CLI and the web UI call the same methods. */
 import { denied, invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { sealSecret } from "../../../cluster/secrets/vault.ts";
@@ -76,7 +76,7 @@ function parseProvider({ issuer, clientId, scope, nameClaim, rules }: Provider__
   };
 }
 
-/** The name and the roles that the user has in the cluster because of these claims. */
+/** Maps claims to a user name and roles. */
 function mapClaims(
   { issuer, nameClaim, rules }: Provider,
   claims: OidcClaims & { sub: string },
@@ -98,14 +98,14 @@ function mapClaims(
   return { name, subject: `${issuer} ${claims.sub}`, grants };
 }
 
-/** The row of the user who logs in. Changes the state only at the first login, and when the claims give other roles than before. */
+/** Returns the user who is logging in. Writes only on the first login, or when the claims yield different roles. */
 async function upsertLoginUser(context: CallContext, view: View, { name, subject, grants }: ReturnType<typeof mapClaims>): Promise<User> {
   const known = [...view.users.values()].find((user) => isActive(user) && user.subject === subject);
   if (known !== undefined && formatGrants(known.grants) === formatGrants(grants)) return known;
   if (!hasUsers(view)) throw precondition("the cluster has no admin yet", "create one with `roost user create NAME --role admin`");
   if (known === undefined && findUserByName(view, name) !== undefined)
     throw denied(`a different user named ${name} already exists and is not linked to this identity`);
-  // The caller has proven who he is, though not by a certificate.
+  // The provider has authenticated the caller, although they have no certificate.
   const proven: CallContext = { ...context, identity: { kind: "user", name, grants, endsMs: context.nowMs() } };
   const { ids } = await propose(proven, { type: "provider.enter", id: context.newId(), name, subject, grants }, "");
   const user = context.store.view().users.get(ids?.[0] ?? "");

@@ -12,28 +12,27 @@ import { webOrigin } from "../../../base/host-port.ts";
 
 const LINK_TTL_MS = 60_000;
 const CODE_BYTES = 32;
-/** Limit for what callers can make this process remember. */
+/** Bounds the memory that callers can occupy. */
 const MAX_LINKS = 1_000;
 
 interface Link {
   name: string;
   of: Session["of"];
-  /** Of the link, and of the session that it begins; wall clock, ms. */
+  /** Expiry of the link, and of the session that it starts, in wall-clock ms. */
   endsMs: number;
   sessionEndsMs: number;
-  /** Of the state when the link was made. A revocation after it ends the session. */
+  /** The state revision when the link was created. Any later revocation invalidates the session. */
   revision: number;
 }
 
-/** By code, the oldest first. */
+/** Keyed by code, oldest first. */
 const links = new Map<string, Link>();
 
-/** Whose session it will be. */
 function sessionOwner(view: View, name: string): Session["of"] {
   const user = findUserByName(view, name);
   if (user !== undefined && isActive(user)) return { userId: user.id, byLink: true };
   const node = [...view.nodes.values()].find((one) => rootUserName(one.name) === name);
-  // He has called with a certificate, and without a user: the cluster has none yet.
+  // The caller has a certificate but no user, because the cluster has no users yet.
   return node === undefined ? { name } : { rootOf: node.id };
 }
 
@@ -44,9 +43,9 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
     const { name, endsMs: shownEndsMs } = requireUserCaller(context);
     const endsMs = context.nowMs() + LINK_TTL_MS;
     const of = sessionOwner(view, name);
-    // A session that is cut short counts as an old one, which gives no lasting access either.
+    // A shortened session counts as an old one, so it cannot grant lasting access either.
     const lastsMs = sessionTtlMs(of) - (isShortLived(context) ? 2 * RECENT_LOGIN_MS : 0);
-    // Also for those who have logged in with their password: otherwise an old session could make itself a new one.
+    // This also applies after a password login. Otherwise an old session could renew itself.
     const sessionEndsMs = Math.min(context.nowMs() + lastsMs, shownEndsMs);
     const link = { name, of, endsMs, sessionEndsMs, revision: view.index };
     const code = Buffer.from(context.newSecret(CODE_BYTES)).toString("base64url");

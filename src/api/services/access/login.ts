@@ -1,4 +1,4 @@
-/** Login with a password, for the command line and the web page. */
+/** Password login for the CLI and the web UI. */
 import { denied, invalid, precondition, RoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { addressNetwork } from "../../../base/rpc/connection-limits.ts";
@@ -31,17 +31,17 @@ function getPasswordHash(context: CallContext, view: View, user: User | undefine
   return user === undefined || text === undefined ? undefined : context.vault.open(view, { place: passwordSecretPath(user.id), text });
 }
 
-/** True if it is the password of that user. Throws `exhausted` after too many guesses. */
+/** Returns whether the password is correct. Throws `exhausted` after too many failed attempts. */
 export async function checkPassword(
   context: CallContext,
   view: View,
   { name, password }: { name: string; password: string },
 ): Promise<boolean> {
-  // Such guesses would cost no hash, and many of them would push the counts of real ones out.
+  // Such attempts need no hashing, so a flood of them could cheaply evict the counts of real ones.
   if (password.length > MAX_PASSWORD_LENGTH || name.length > MAX_PASSWORD_LENGTH) return false;
   const attempt = { name, network: addressNetwork(context.from) };
   const known = getPasswordHash(context, view, findUserByName(view, name));
-  // In its turn, so that guesses which come together are counted one after the other.
+  // Checked inside the queue, so that concurrent attempts are counted one by one.
   return await enqueueHashing(async () => {
     throttle.check(attempt, context.nowMs());
     const isRight = await verifyPassword(password, known);
@@ -50,7 +50,7 @@ export async function checkPassword(
   });
 }
 
-/** @param who his name is for the logs */
+/** @param who the name is used for logging */
 export function newSession(
   context: CallContext,
   view: View,
@@ -79,7 +79,7 @@ export async function sealPassword(view: View, userId: string, password: string)
 export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
   async Login({ user: name, password, code }, context) {
     if (name === "" || password === "") throw invalid("password", "expected a user name and a password");
-    // Also without a quorum, when people want to look at what is left.
+    // A stale read, so that people can still log in and investigate when quorum is lost.
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
     const user = findUserByName(view, name);
@@ -119,7 +119,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     if (password !== "") requireValidPassword(password);
     if (user.name !== caller.name || user.passwordHash === undefined)
       requireStrongAuth(caller, `setting the password of ${user.name}`, "recent");
-    // Somebody who finds an unlocked screen must not be able to take over the account.
+    // Someone who finds an unlocked screen must not be able to take over the account.
     if (
       user.name === caller.name &&
       user.passwordHash !== undefined &&
@@ -129,7 +129,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     if (user.subject !== undefined) throw precondition(`user ${user.name} logs in through the identity provider and has no local password`);
     if (password !== "" && (user.name !== caller.name || user.passwordHash === undefined)) {
       requireLongLived(context, "a password");
-      // Otherwise everybody could outlast the certificate that he was given.
+      // Otherwise anyone could keep access after their certificate expires.
       if (user.name === caller.name && !hasRole(caller.grants, "admin", null))
         throw denied(
           `only an admin can set the first password of ${user.name}, because passwords do not expire`,

@@ -1,4 +1,4 @@
-/** Users, their roles and their tokens. Nobody can give more rights than he has, or for a longer time. */
+/** Users, their roles and their tokens. No one can grant more permissions than they have, or for longer. */
 import { invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
@@ -74,7 +74,7 @@ function requireCanGrant(context: CallContext, view: View, changes: GrantChanges
     requireRole(context.identity, view, { right: "admin", scope, what: `changing the role of ${name} in ${formatScope(scope)}` });
 }
 
-/** When the first user is made, roles begin to count, also for the caller who makes him. */
+/** Roles take effect as soon as the first user is created, including for the caller who creates it. */
 function requireNoLockout(caller: UserIdentity, view: View, name: string): void {
   if (hasUsers(view) || isRoot(caller.name) || name === caller.name) return;
   throw precondition(
@@ -277,7 +277,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     const token = {
       name,
       secretHash: hashTokenSecret(secret),
-      // A token without roles has all roles of its user, also those that he gets later.
+      // A token without roles inherits all of its user's roles, including future ones.
       grants: listAffectedScopes(requested).length === 0 ? { role: "admin" as const } : requested,
       ...(allowedMethods.length === 0 ? {} : { only: [...new Set(allowedMethods)].toSorted() }),
       createdAtMs: context.nowMs(),

@@ -1,4 +1,4 @@
-/** A key-value store in the replicated state, for measurements and consistency tests. It is off until an admin switches it on. */
+/** A key-value store in the replicated state, for benchmarks and consistency tests. Disabled by default. */
 import { precondition, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { BENCH_LIMITS } from "../../../model/cluster/bench.ts";
@@ -30,7 +30,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 export const benchService: ServiceMethods<"BenchService", CallContext> = {
   async Put(request, context) {
     validateEntry(request.key, request.value);
-    // This node may not know yet that it was switched on. If it is off, nothing may reach the log.
+    // This node's view may predate the setting being enabled. While it is disabled, nothing may reach the log.
     if (!isEnabled(context.store.view())) {
       const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
       if (!isEnabled(view)) throwDisabled();

@@ -85,7 +85,7 @@ function requireScoped(view: View, { scope }: JoinToken): void {
     throw denied("this join token was created before the cluster was upgraded", "create a new one with `roost token create`");
 }
 
-/** A join token gives the place of a node only if its own certificate opens nothing any more. Otherwise its thief could be a voter at once. */
+/** A join token can replace a node's certificate only once that is unusable. Otherwise a stolen token could impersonate a voter. */
 function requireCertificateInvalid({ name, lapsed, info }: Node, cluster: Cluster): void {
   const own = info?.cas?.own;
   if (lapsed !== undefined || (own !== undefined && !fingerprints(trustedCas(cluster)).includes(own))) return;
@@ -95,7 +95,7 @@ function requireCertificateInvalid({ name, lapsed, info }: Node, cluster: Cluste
   );
 }
 
-/** New nodes could not find these nodes. */
+/** Warns about nodes that a joining node could not reach at their recorded address. */
 function listLostAddresses(view: View): string[] {
   return [...view.nodes.values()].flatMap(({ name, state, info }) =>
     state === "removed" || info?.problems?.some((problem) => problem.startsWith(ADDRESS_LOST_PREFIX)) !== true
@@ -110,7 +110,7 @@ function apiAddresses(view: View, nodeId: string): string[] {
   return listEndpoints(view, nodeId).map(({ address }) => address);
 }
 
-/** A concurrency limit of one kind of driver. */
+/** Sets a concurrency limit for one driver type. */
 async function updateLimit(request: UpdateSettingRequest__Output, context: CallContext): Promise<{ setting: SettingMessage | null }> {
   const { key } = request;
   if (request.vdc !== "")
@@ -127,7 +127,7 @@ async function updateLimit(request: UpdateSettingRequest__Output, context: CallC
   return { setting: toLimit(context.store.view(), key) };
 }
 
-/** The setting is refused if it is proven to be impossible, but not if this is only unknown. */
+/** Rejects the setting only if it is proven unsatisfiable, not if that is merely unknown. */
 function requireTolerable(view: View, settings: Settings, key: SettingKey): void {
   if (key !== "ha.tolerate" && key !== "ha.tolerateZones") return;
   if (settings[key] <= requireCluster(view).settings[key]) return;
@@ -139,7 +139,7 @@ function requireTolerable(view: View, settings: Settings, key: SettingKey): void
   );
 }
 
-/** Shorter claims must leave enough time for an election and for the watchdogs. Claims that are too short already may be made longer step by step. */
+/** Shorter claims must leave time for an election and for the watchdogs. Claims that are already too short may be raised gradually. */
 function requireClaimTiming(view: View, settings: Settings): void {
   const before = requireCluster(view).settings;
   const violation =
@@ -185,7 +185,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
         ...secretsFindings(view),
       ].map((alarm) => `${formatProblemTitle(view, alarm)}: ${alarm.what}; ${alarm.do}`),
       caExpiresAtMs: expiresAtMs(cluster.caCertificate),
-      // The API shows certificates of the former CA until that is over.
+      // The API serves certificates from the former CA until the rotation finishes.
       caFingerprint: fingerprint(cluster.formerCa ?? cluster.caCertificate),
       shutdown: toShutdown(view),
       caRotation: toCaChange(view),
@@ -200,9 +200,9 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = requireCluster(view);
     const nodeId = deriveNodeId(request.certificateRequest, request.tokenSecret);
-    // A token that is not valid must cost neither a signature nor an entry in the log.
+    // An invalid token must not cost a signature or a log entry.
     if (!view.nodes.has(nodeId)) requireScoped(view, requireUsable(view.tokens.get(request.tokenId), shown, context.nowMs()));
-    // Sign before the token is used up, so that a bad request changes nothing. Hand the certificate out only afterwards.
+    // Sign before consuming the token, so that a bad request changes nothing. Return the certificate only afterwards.
     const certificate = await issueCertificate(context.vault.ca(view, cluster), request.certificateRequest, {
       subject: { kind: "node", nodeId },
       names: subjectAltNames({ ...request, name: request.nodeName }),
@@ -237,7 +237,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
       peerId: result.peerId ?? after.nodes.get(nodeId)?.peerId ?? 0,
       caCertificate: trustedCas(cluster),
       certificate,
-      // Ask no other node. It could only say who votes, and after a disaster most nodes may be gone.
+      // List only voters. Other nodes could merely redirect to them, and after a disaster most of them may be gone.
       peers: [...after.nodes.values()]
         .filter((node) => node.role === "voter" && node.id !== nodeId)
         .map(({ id, peerId, apiAddress, peerAddress }) => ({ nodeId: id, peerId, apiAddress, peerAddress })),
@@ -255,7 +255,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
   async Readmit(request, context) {
     const { tokenId, tokenSecret } = request;
     const { nodeId, store } = context;
-    // The token proves that the node may come back. The node reports the rest about itself, and after such a time it hardly ever votes.
+    // The token authorizes the node's return. The node reports everything else itself, and after so long it is rarely still a voter.
     await store.propose(
       { type: "node.readmit", nodeId, tokenId, secretHash: hashSecret(tokenSecret) },
       { actor: `node:${nodeId}`, timeoutMs: timeLeftMs(context) },
@@ -274,7 +274,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const node = view.nodes.get(nodeId);
     if (node === undefined) throw denied(`node ${nodeId} is not a member of this cluster`);
     requireCertificateInvalid(node, state.cluster);
-    // Signed before the token is used up, and handed out only after it.
+    // Signed before the token is consumed, and returned only afterwards.
     const signed = await signNodeCertificate(node, request.certificateRequest, state, stamp);
     await propose(context, { type: "node.recertify", nodeId, ...shown }, "");
     return signed;
@@ -322,7 +322,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const token = formatToken({
       id,
       secret,
-      // The API shows certificates of the former CA until that is over.
+      // The API serves certificates from the former CA until the rotation finishes.
       caFingerprint: fingerprint(cluster.formerCa ?? cluster.caCertificate),
       addresses: apiAddresses(after, context.nodeId),
       clusterId: cluster.id,
@@ -389,7 +389,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (conflict !== null) throw precondition(conflict, "change the other setting first");
     requireTolerable(view, { ...requireCluster(view).settings, [parsed.key]: parsed.value }, parsed.key);
     if (vdc === "") requireClaimTiming(view, { ...requireCluster(view).settings, [parsed.key]: parsed.value });
-    // Of the older settings the cluster always has a value. Their reset stores the default of today.
+    // Older settings always have a stored value, so resetting one stores the current default.
     const command: Command =
       request.reset && (vdc !== "" || isUnsettable(parsed.key))
         ? { type: "setting.reset", key: parsed.key, vdc }

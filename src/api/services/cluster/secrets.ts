@@ -1,4 +1,4 @@
-/** The cluster's keys: another CA, and the recovery key. */
+/** CA rotation and the recovery key. */
 import { denied, precondition, RoostError, unavailable } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { createCa } from "../../../cluster/certificates/ca.ts";
@@ -28,7 +28,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
       if (command !== null) await propose(context, command, requestId);
     } else {
       const without = change.missing.map(({ id }) => id);
-      // Whoever asks here would be cut off from its own cluster.
+      // The caller would be cut off from their own cluster.
       if (without.includes(context.nodeId))
         throw unavailable("this node does not have a certificate from the new CA yet", "try again in a moment");
       await propose(context, { type: "ca.end", certificate: cluster.caCertificate, without }, requestId);

@@ -1,4 +1,4 @@
-/** Switches the whole cluster off and on again. */
+/** Shuts down and starts the whole cluster. */
 import { isVmInactive, listMissingNodes, listNodesStillDown, listVmsAwaitingHome, type Outage } from "../../../model/cluster/shutdown.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { ClusterShutdown } from "../../../gen/roost/v1/cluster.ts";
@@ -20,7 +20,7 @@ export const powerMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "
   },
 };
 
-/** null: the cluster is on. */
+/** Null unless the cluster is shut down or shutting down. */
 export function toShutdown(view: View): Sent<ClusterShutdown> | null {
   const { shutdown, outage } = view.cluster ?? {};
   if (shutdown === undefined) return outage === undefined ? null : toOutage(view, outage);

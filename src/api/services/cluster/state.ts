@@ -1,4 +1,4 @@
-/** The replicated state as a whole: compares the replicas, makes backups, and shows what a replica has. */
+/** Operations on the whole replicated state: comparing replicas, backups, and inspecting a replica. */
 import { checkFeatureLevel, LEVEL_5 } from "../../../state/feature-levels.ts";
 import { VERSION } from "../../../base/version.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
@@ -14,10 +14,10 @@ import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../../../state
 import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
 import { waitForChange } from "../../watch.ts";
 
-/** The part of a call's time that is kept for sending its answer. */
+/** Time reserved for sending the response. */
 const REPLY_MARGIN_MS = 200;
 
-/** After this silence of the leader a node says that there is no quorum, ms. Longer than the longest election. */
+/** A node reports lost quorum after this long without a leader. It exceeds the longest election. */
 export const QUORUM_TIMEOUT_MS = 3_000;
 
 export const stateMethods: Pick<
@@ -32,7 +32,7 @@ export const stateMethods: Pick<
     const found = await waitForChange(context.store, { untilMs, nowMs: context.nowMs, signal: context.signal }, (view) => {
       const now = getDigestVerdict(view);
       if (now === null || now.asked.revision !== index) return null;
-      // A node that is known to be silent would use up all of the call's time.
+      // Waiting for a node that is known to be unreachable would use up the call's time.
       return now.missing.some((id) => isResponsive(view.nodes.get(id)!)) ? null : now;
     });
     const view = context.store.view();
@@ -75,7 +75,7 @@ export const stateMethods: Pick<
       lastTerm,
       lastIndex,
       appliedIndex: view.index,
-      // A follower names the last leader that it was told about, even if that one has gone.
+      // A follower remembers the last leader that it heard of, even after that leader has failed.
       hasQuorum: leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS),
     };
   },

@@ -12,7 +12,7 @@ export const subscriptionService: ServiceMethods<"SubscriptionService", CallCont
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const subscription = findSubscription(context, view, name);
     if (revision < 0 || revision > view.index) throw invalid("revision", `expected an existing revision; the latest is ${view.index}`);
-    // Each write is a new revision. A reader that acknowledges those, too, would write for ever.
+    // Every write creates a revision, so a reader that acknowledged its own acknowledgements would write forever.
     if (revision > subscription.acknowledged && subscriptionState(view, subscription) !== "current")
       await propose(context, { type: "subscription.acknowledge", key: resourceKey(subscription), revision }, "");
     return {};

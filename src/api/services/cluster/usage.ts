@@ -1,4 +1,4 @@
-/** What nodes and VMs use now, and did during the last day. Each node knows its own, so the others are asked. */
+/** Current and recent resource usage of nodes and VMs. Each node stores its own, so the others are queried. */
 import { invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { formatDuration } from "../../../base/units.ts";
@@ -18,7 +18,7 @@ const HOUR_MS = 3_600_000;
 
 export const usageService: ServiceMethods<"UsageService", CallContext> = {
   async ListUsage(request, context) {
-    // Stale on purpose: nodes use as much without a quorum.
+    // A stale read, because usage does not depend on quorum.
     const view = context.store.view();
     const seesNodes = visibleVdcs(context.identity) === null;
     if (request.localOnly) return { ...localUsage(context, view), ...(seesNodes ? {} : { nodes: [] }) };
@@ -28,7 +28,7 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
       if (client === null) return localUsage(context, view);
       return await client.call("UsageService", "ListUsage", { localOnly: true }, callLimits(context));
     });
-    // While a VM migrates, two nodes have it.
+    // A migrating VM is on two nodes.
     const isThere = (node: Node, vmId: string): boolean => view.vms.get(vmId)?.claim?.nodeId === node.id;
     return {
       nodes: seesNodes ? answers.flatMap(({ answer }) => answer?.nodes ?? []) : [],
@@ -105,7 +105,7 @@ function localUsage({ hooks, nodeId }: CallContext, view: View): ListUsageRespon
   };
 }
 
-/** Whole bytes and tenths of a percent are enough for everybody, and shorter. */
+/** Rounds to whole bytes and tenths of a percent, to keep responses small. */
 function toUsage(rates: Rates): Usage {
   return {
     cpuPercent: Math.round(rates.cpuPercent * 10) / 10,
@@ -117,7 +117,7 @@ function toUsage(rates: Rates): Usage {
   };
 }
 
-/** The nodes that may remember the VM. */
+/** The nodes that may have history for the VM. */
 function listHistoryNodes(view: View, { claim, history }: Vm): Node[] {
   const ids = new Set([claim?.nodeId, ...history.map(({ nodeId }) => nodeId)]);
   return listMembers(view).filter(({ id }) => ids.has(id));

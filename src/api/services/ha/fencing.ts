@@ -1,4 +1,4 @@
-/** Power devices of nodes: add, remove, list without their secrets, and test. */
+/** Adds, removes, lists (without secrets) and tests fence devices. */
 import { asRoostError, precondition, RoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { withTimeout } from "../../../base/async/timeout.ts";
@@ -84,7 +84,7 @@ async function queryPower(context: CallContext, device: FenceDevice): Promise<"o
   }
 }
 
-/** A wrong configuration must be found now, not when the device is needed. */
+/** Catches a misconfiguration now, rather than when the device is needed. */
 async function verifyDevice(context: CallContext, node: Node, device: FenceDevice): Promise<void> {
   const violations = await context.hooks.fencing.validate(device, context.signal);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });

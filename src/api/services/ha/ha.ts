@@ -1,4 +1,4 @@
-/** What a failure would do, and what is being done after past ones. Changes nothing. */
+/** Read-only HA reports: failure forecasts and the progress of failovers. */
 import { invalid, notFound, RoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { failoverBudgetMs, proofMs } from "../../../ha/failover-budget.ts";
@@ -51,7 +51,7 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
       const tolerance = checkTolerance(view, goal);
       const proof = { viewIndex: view.index, goal, evidence: tolerance.evidence };
       const violations = tolerance.verdict === "protected" ? validateToleranceProof(view, proof) : [];
-      // The planner alone never decides that the cluster is safe.
+      // An independent check verifies the proof, so the planner alone never declares the cluster safe.
       if (violations.length > 0) throw new RoostError({ kind: "internal", reason: `the N+k proof is invalid: ${violations[0]}` });
       const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
       const quorum = getQuorumStatus(view);
@@ -145,7 +145,7 @@ function listScenarios(view: View, zone: string, named: readonly Node[], togethe
     : [...each, ...[...zones].map(([name, lost]): FailureScenario => ({ lost, zone: name }))];
 }
 
-/** How many nodes vote, how many of them are silent, and how many more may fail before there is no quorum. */
+/** Counts voters, unreachable voters, and how many more can fail before quorum is lost. */
 export function getQuorumStatus(view: View): { voters: number; silent: number; mayFail: number } {
   const voters = [...view.nodes.values()].filter((node) => node.role === "voter" && node.state !== "removed");
   const silent = voters.filter(isNodeDown).length;
@@ -166,7 +166,7 @@ function listUnfreezableVms(view: View, vms: readonly Vm[]): HaVm[] {
   });
 }
 
-/** Pools that stay locked for longer than the proof of a node's death takes. */
+/** Pools whose locks outlast the time needed to prove that a node has failed. */
 function listLockedPools(view: View, vms: readonly Vm[]): HaPool[] {
   const locks = vms.flatMap((vm) => findStaleLock(view, vm.definition, vm.claim!.nodeId) ?? []);
   const late = locks.filter(({ ms }) => ms > proofMs(getSettings(view), false));
@@ -187,7 +187,7 @@ function listHaWaits(view: View, nodes: readonly Node[], nowMs: number): HaWait[
   return [...ofNodes, ...ofVms].filter(({ text }) => text !== "");
 }
 
-/** It is on its new node, but does not run yet. */
+/** The VM is placed on its new node but is not running yet. */
 function isRecovering(vm: Vm): boolean {
   return (vm.state === "prolog" || vm.state === "boot") && vm.failover !== null && vm.failover.runningMs === null;
 }

@@ -1,4 +1,4 @@
-/** Finds out whether a VM ran in two places: collects the nodes' own records, compares their clocks, and has ha/run-audit.ts judge. */
+/** Checks whether a VM ever ran in two places: collects the nodes' records, measures clock offsets, and passes both to ha/run-audit.ts. */
 import { asRoostError, invalid } from "../../../base/errors.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
@@ -13,13 +13,13 @@ import { type CallContext, timeLeftMs } from "../../context.ts";
 import { findVm } from "../../lookup.ts";
 import { auditLogMethods } from "../access/audit-log.ts";
 
-/** Number of round trips to a node. The shortest says how wrong its clock's offset can be. */
+/** Round trips per node. The fastest one bounds the error of the measured clock offset. */
 const ROUND_TRIPS = 5;
 const NODE_TIMEOUT_MS = 5_000;
 
 const SLACK_MS = 60_000;
 
-/** By the wall clock of the node that does the audit, ms; 0 for no limit. */
+/** In wall-clock ms of the auditing node; 0 for no limit. */
 interface Range {
   fromMs: number;
   toMs: number;

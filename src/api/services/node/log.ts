@@ -1,4 +1,4 @@
-/** What the agent and the keeper of any node have written to their logs. */
+/** Streams the agent and keeper logs of any node. */
 import { invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { CallContext } from "../../context.ts";
@@ -7,7 +7,7 @@ import { findNode } from "../../lookup.ts";
 
 const MAX_LINES = 100_000;
 const DEFAULT_LINES = 200;
-/** Of a stream that is followed: as good as none. */
+/** Effectively no timeout, for a followed stream. */
 const FOLLOW_TIMEOUT_MS = 7 * 86_400_000;
 
 export const logMethods: Pick<ServiceMethods<"NodeService", CallContext>, "WatchLog"> = {
@@ -15,7 +15,7 @@ export const logMethods: Pick<ServiceMethods<"NodeService", CallContext>, "Watch
     const { follow } = request;
     if (request.lines < 0 || request.lines > MAX_LINES) throw invalid("lines", `expected at most ${MAX_LINES}`);
     const lines = request.lines === 0 ? DEFAULT_LINES : request.lines;
-    // Stale on purpose: a log is wanted most when there is no quorum.
+    // A stale read, because logs matter most when quorum is lost.
     const view = context.store.view();
     const node = request.node === "" ? null : findNode(view, request.node);
     if (node === null || node.id === context.nodeId) {

@@ -45,7 +45,7 @@ async function changeNode(
   return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
 }
 
-/** Waits until Raft has removed the node, or until this time is over. Then the answer shows that the removal is still under way. */
+/** Waits until Raft has removed the node. After the timeout, the response shows that removal is still in progress. */
 async function waitForRemoval(context: CallContext, nodeId: string): Promise<void> {
   const { store, isDryRun } = context;
   if (isDryRun) return;
@@ -58,7 +58,7 @@ async function waitForRemoval(context: CallContext, nodeId: string): Promise<voi
   unsubscribe();
 }
 
-/** Names of the VMs that the node's keeper must be able to end in time. */
+/** Names of the VMs that the node's keeper must be able to kill by their deadline. */
 function listVmsWithDeadline(view: View, nodeId: string): string[] {
   return [...(view.claimsByNode.get(nodeId) ?? [])]
     .flatMap((id) => view.vms.get(id) ?? [])
@@ -206,7 +206,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
 
   async InspectNode({ onlyVmId }, context) {
     const found = await context.hooks.inspect(onlyVmId);
-    // By id. The node that asked looks up the names.
+    // Sent as IDs; the calling node resolves the names.
     const missingPools = found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool }));
     const view = context.store.view();
     // A doctor of feature level 4 would report every other file as an orphan.

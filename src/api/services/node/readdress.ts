@@ -1,4 +1,4 @@
-/** Gives a node another address while its VMs run. */
+/** Changes a node's address while its VMs keep running. */
 import { asRoostError, denied, invalid, precondition, unavailable } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
@@ -47,7 +47,7 @@ export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "S
   },
 };
 
-/** If no node reached this one at its earlier address, it has just told the others the new one. They need a moment before they answer. */
+/** If this node was unreachable at its old address, it has only just announced the new one, and the others need a moment to connect. */
 async function retryUntilConnected(context: CallContext, run: (timeoutMs: number) => Promise<unknown>): Promise<void> {
   for (;;) {
     try {

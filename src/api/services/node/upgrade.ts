@@ -1,4 +1,4 @@
-/** Gives nodes another version of roost from afar. */
+/** Remote upgrades of nodes. */
 import { denied, invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { CallContext } from "../../context.ts";
@@ -30,7 +30,7 @@ function requireHash(sha256: string): void {
 }
 
 /**
- * The program runs as root, so even an admin's credential is not enough. Root on a voter already controls the cluster
+ * The binary runs as root, so even an admin's credential is not enough. Root on a voter already controls the cluster
  * (docs/how-to/stolen-credentials.md).
  */
 function requireRoot({ identity }: CallContext): void {

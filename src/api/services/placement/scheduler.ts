@@ -1,4 +1,4 @@
-/** Why VMs are where they are, and what would happen after changes. Reads only the state of the answering node, and changes nothing. */
+/** Explains placements and runs what-if scenarios. Read-only, and uses only the serving node's state. */
 import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { validateDefinition } from "../../../model/vm/validate.ts";

@@ -63,7 +63,7 @@ function findImage(view: View, name: string): Volume[] {
   throw notFound("image", name, hint);
 }
 
-/** The pool for an image whose importer names none. */
+/** The pool to use when the request names none. */
 function defaultImagePool(view: View): string {
   const usual = preferredPool(view);
   if (usual !== null) return usual;
@@ -87,7 +87,7 @@ function listCopyLocations(view: View, volume: Volume): { volume: Volume; node: 
   });
 }
 
-/** A node that reaches the volume and the image's pool, the answering one if possible. */
+/** Picks a node that can access both the volume and the image's pool, preferring the serving node. */
 function chooseCopyNode(view: View, from: Volume, pool: string, ownId: string): { pool: string; nodeId: string } {
   const name = pool === "" ? defaultImagePool(view) : pool;
   const home = volumeNodeId(view, from);
@@ -106,7 +106,7 @@ function listPoolNodes(view: View, pool: string): string[] {
   return row === undefined ? [] : listNodesWithPool(view.nodes.values(), row);
 }
 
-/** The disk from which the VM starts, if it has not been told otherwise. */
+/** The disk that the VM boots from by default. */
 function findBootDisk(view: View, name: string): Volume {
   const { id, definition } = findVm(view, name);
   const disk = definition.disks.find((one) => one.device === "disk");
@@ -116,14 +116,14 @@ function findBootDisk(view: View, name: string): Volume {
   throw precondition(`VM ${definition.name} has no disks`);
 }
 
-/** For people, also when the VM is no more. */
+/** A description that stays meaningful after the VM is deleted. */
 function describeVolume(view: View, volume: Volume): string {
   const vm = view.vms.get(volume.vmId ?? "");
   const disk = vm?.definition.disks.find((one) => findAttachedVolume(view, vm.id, one) === volume);
   return vm === undefined || disk === undefined ? volumeReference(volume) : `disk ${disk.target} of VM ${vm.definition.name}`;
 }
 
-/** Where an image is to be made. Without a node it is the answering one, if that reaches the pool. */
+/** Chooses where to create an image. The node defaults to the serving node, if that can access the pool. */
 function chooseImportTarget(view: View, { pool, node }: { pool: string; node: string }, ownId: string): { pool: string; nodeId: string } {
   const name = pool === "" ? defaultImagePool(view) : pool;
   if (node !== "") return { pool: name, nodeId: findNode(view, node).id };
@@ -131,7 +131,7 @@ function chooseImportTarget(view: View, { pool, node }: { pool: string; node: st
   return { pool: name, nodeId: able.includes(ownId) ? ownId : (able[0] ?? ownId) };
 }
 
-/** The name of a well-known image becomes its address and checksum. A checksum that the caller knows counts more than that of the list. */
+/** Resolves a well-known image name to its URL and checksum. A checksum from the caller overrides the published one. */
 async function resolveKnownImage(
   context: CallContext,
   { source, checksum }: { source: string; checksum: string },
@@ -146,7 +146,7 @@ function isWorker({ identity, store }: CallContext): boolean {
   return identity.kind === "node" && store.view().nodes.get(identity.nodeId)?.role !== "voter";
 }
 
-/** An image may be a tenant's disk. Its bytes are for the operators of its vdc, for voters, and for nodes that are to keep a copy. */
+/** An image may be a tenant's disk. Only operators of its vdc, voters, and nodes that are assigned a copy may read it. */
 function requireReader(context: CallContext, view: View, { image = "", vdc }: Volume): void {
   const { identity } = context;
   if (identity.kind !== "node") {
@@ -224,7 +224,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   },
 
   async *DownloadImage({ volume: id, image, from }, context) {
-    // A node may ask sooner than this one has heard that it is to keep a copy.
+    // A node may ask before this one has learned that it was assigned a copy.
     const { view } = await readState(context, isWorker(context) ? "CONSISTENCY_LINEARIZABLE" : "CONSISTENCY_STALE");
     const copies = image === "" ? [view.volumes.get(id)] : findImage(view, image);
     const found = copies.flatMap((volume) =>
@@ -234,7 +234,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     const here = found.find(({ node }) => node.id === context.nodeId);
     if (here !== undefined) return yield* context.hooks.readFile({ pool: here.volume.pool, file: here.volume.file, from }, context.signal);
     const there = found.find(({ node }) => isResponsive(node));
-    // A node that was asked for its own copy asks no other one.
+    // A request for this node's own copy is never forwarded.
     if (image === "") throw notFound("image copy on this node", id);
     if (there === undefined)
       throw unavailable(`no reachable node has a complete copy of image ${image}`, "see where it is stored with `roost image list`");

@@ -1,4 +1,4 @@
-/** Where the data of a new volume come from, as callers say it: a file of a node, an address or an upload. */
+/** Parses the source of a new volume: a file on a node, a URL or an upload. */
 import { RoostError, type Violation } from "../../../base/errors.ts";
 import { isPrintable } from "../../../base/text/sanitize.ts";
 import { isUrlSource, parseUploadSource, type Volume } from "../../../model/storage/volume.ts";
@@ -8,7 +8,7 @@ import type { CallContext } from "../../context.ts";
 
 const MAX_SOURCE_LENGTH = 4_096;
 
-/** Throws `invalid` with all faults, or `denied` if an old session wants a file of a node. */
+/** Throws `invalid` with all validation errors, or `denied` if an old session requests a file on a node. */
 export function parseVolumeSource(
   { identity }: CallContext,
   { path, checksum }: { path: string; checksum: string },

@@ -1,4 +1,4 @@
-/** Makes VMs of the cluster of those that a node's hypervisor has already. */
+/** Imports existing VMs from a node's hypervisor into the cluster. */
 import { RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { UnmanagedDefinition } from "../../../hypervisor/driver.ts";
@@ -14,7 +14,7 @@ import { toVm } from "../../messages/convert.ts";
 import { checkDisksOnNode } from "../../vm/create-dry-run.ts";
 import { findNode } from "../../lookup.ts";
 
-/** Of a definition of libvirt. Real ones have some 10 KB. */
+/** Size limit for libvirt domain XML. Real definitions are about 10 KB. */
 const MAX_HARDWARE_BYTES = 256 * 1024;
 
 export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "AdoptVm"> = {
@@ -24,7 +24,7 @@ export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "Adopt
     if (before !== null) return { vm: getAdoptedVm(context, before.ids?.[0] ?? "") };
     const node = findNode(view, nodeName);
     const described = await describeDomain(context, node, domain);
-    // The node may be stolen: other nodes start only what this one knows to be harmless.
+    // That node may be compromised, so other nodes only run what this one has verified to be harmless.
     const bound = described.bound.length > 0 ? described.bound : findHostDependencies(described.hardware);
     const found = { ...described, bound };
     const there = view.vms.get(found.id);
@@ -54,7 +54,7 @@ async function describeDomain(context: CallContext, node: Node, name: string): P
   if (node.id === context.nodeId) return await context.hooks.describeUnmanaged(name);
   const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };
   const answer = await nodeCaller(context.hooks, node)("NodeService", "DescribeForeign", { name }, limits);
-  // The node is of this version or a newer one, and has the words from its own driver.
+  // The node runs this version or a newer one, and the values come from its own driver.
   return answer as UnmanagedDefinition;
 }
 
@@ -88,14 +88,14 @@ function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, nam
     nics,
     labels: {},
     restart: "on-failure",
-    // What only this host has cannot be recovered elsewhere.
+    // A VM that depends on this host cannot be recovered elsewhere.
     ...(isBound ? { requirements: `name = "${node.name}"` } : {}),
     ...(isLocalTime ? { clock: "local" as const } : {}),
     ha: { enabled: isBound ? false : null, priority: 0, onQuorumLoss: "stop" },
   };
 }
 
-/** The file as its innermost pool on that node names it; null if it is in none. */
+/** Returns the file's reference in the innermost pool on that node that contains it, or null. */
 function pathToReference(view: View, node: Node, path: string): { pool: string; file: string } | null {
   const here = new Set(node.info?.pools.flatMap(({ poolId, available }) => (available ? [poolId] : [])));
   const pools = [...view.pools.values()].filter((pool) => here.has(pool.id) && pool.path !== undefined && path.startsWith(`${pool.path}/`));

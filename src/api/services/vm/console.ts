@@ -1,6 +1,6 @@
 /**
- * Streams of bytes to and from VMs: serial consoles, screens and ports. Any node takes the call. For a console it asks the node that has
- * the VM, and another one when the VM has moved. The right is checked where the user calls; between nodes only voters may ask.
+ * Byte streams to and from VMs: serial consoles, VNC and TCP ports. Any node accepts the call, forwards consoles to the VM's node, and
+ * follows the VM when it migrates. Permissions are checked on the node that the user calls; only voters may forward.
  */
 import type { Duplex } from "node:stream";
 import { setTimeout } from "node:timers/promises";
@@ -25,15 +25,15 @@ import { findVm } from "../../lookup.ts";
 import { waitForChange } from "../../watch.ts";
 
 type ConsoleOutput = ConnectVmResponse;
-/** What the caller sends, without the first request. */
+/** The caller's messages after the first one. */
 type ConsoleInput = SharedIterator<ConnectVmRequest__Output>;
 
-/** A VM in these states gets a node by itself. */
+/** A VM in these states is placed automatically. */
 const STARTING_STATES: ReadonlySet<VmState> = new Set(["pending", "recovering"]);
-/** A node that has the VM and does not answer is asked again after this time, or when another node has the VM. */
+/** Delay before retrying an unresponsive node. A change of the VM's node triggers a retry sooner. */
 const RETRY_MS = 1_000;
 const STREAM_TIMEOUT_MS = 86_400_000;
-/** By so many of the last bytes a reader's place is found again. */
+/** How many trailing bytes are used to find the reader's position after a reconnect. */
 const RESUME_MARKER_BYTES = 256;
 
 export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
@@ -58,7 +58,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
       case "vnc":
       case "tcp": {
         const { claim } = yield* waitForRunning(context, vm, target.waitMs);
-        // This node reaches the guest wherever it is, so the connection stays when it moves. But a firewall keeps out all nodes except its own.
+        // Connecting from this node survives migrations. But a firewall admits only the VM's own node.
         const isDirect = target.kind === "tcp" && !hasNoLease(vm) && listParsedRules(view, vm.definition) === null;
         const from = requireNode(view, isDirect ? context.nodeId : claim.nodeId);
         return yield* streamFromNode(context, from, vm, { target, typed, signal: context.signal });
@@ -76,7 +76,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
     return issueTicket(context, actorName(context.identity), {
       vm: vm.id,
       kind,
-      // A copy, because a part would keep the whole request in memory.
+      // Copied, because a slice would keep the whole request in memory.
       resumeAfter: Buffer.from(resumeAfter.subarray(-RESUME_MARKER_BYTES)),
       port: 0,
       noFollow,
@@ -102,11 +102,11 @@ async function readFirstRequest(typed: ConsoleInput, signal: AbortSignal): Promi
 interface Connection {
   target: ConsoleTarget__Output;
   typed: ConsoleInput;
-  /** Ends the connection. */
+  /** Closes the connection. */
   signal: AbortSignal;
 }
 
-/** The serial console, wherever the VM is, until it is off. */
+/** Streams the serial console, following the VM between nodes until it stops. */
 async function* streamSerial(
   context: CallContext,
   vmId: string,
@@ -157,7 +157,7 @@ async function* streamSerial(
   }
 }
 
-/** Its log has what the VM has printed last. */
+/** The node whose log has the VM's latest output. */
 function lastNodeId(vm: Vm): string | null {
   return vm.history.findLast(({ nodeId }) => nodeId !== null)?.nodeId ?? null;
 }
@@ -168,7 +168,7 @@ function requireNode(view: View, nodeId: string): Node {
   return node;
 }
 
-/** The console that a node has of a VM. */
+/** Streams a VM's console from one node. */
 async function* streamFromNode(context: CallContext, node: Node, vm: Vm, connection: Connection): AsyncGenerator<ConsoleOutput> {
   const { store, nodeId, hooks } = context;
   if (node.id === nodeId) return yield* streamLocal(context, vm, connection);
@@ -208,7 +208,7 @@ async function* inputChunks(typed: ConsoleInput, signal: AbortSignal): AsyncGene
   for await (const { data } of typed.readUntil(signal)) yield data;
 }
 
-/** Both directions of a connection. Neither side can send more than the other one takes. */
+/** Pipes both directions, with backpressure. */
 async function* pipeSocket(socket: Duplex, typed: ConsoleInput, signal: AbortSignal): AsyncGenerator<ConsoleOutput> {
   const end = (): void => void socket.destroy();
   signal.addEventListener("abort", end, { once: true });
@@ -223,9 +223,9 @@ async function* pipeSocket(socket: Duplex, typed: ConsoleInput, signal: AbortSig
     send().catch((thrown: unknown) => socket.destroy(asRoostError(thrown)));
     for await (const data of socket) yield { data: data as Buffer };
   } catch (thrown) {
-    // The caller has sent something wrong.
+    // The caller sent an invalid message.
     if (thrown instanceof RoostError) throw thrown;
-    // The guest's side has reset the connection, as a program does that was ended.
+    // The guest reset the connection, which happens when the process there is killed.
     if (!signal.aborted) throw unavailable(`the VM closed the connection: ${(thrown as Error).message}`);
   } finally {
     signal.removeEventListener("abort", end);
@@ -233,7 +233,7 @@ async function* pipeSocket(socket: Duplex, typed: ConsoleInput, signal: AbortSig
   }
 }
 
-/** The VM when it runs; waits for that as long as the caller likes. */
+/** Returns the VM once it is running. Waits until the caller disconnects. */
 async function* waitForRunning(context: CallContext, vm: Vm, waitMs: number): AsyncGenerator<ConsoleOutput, Vm & { claim: Claim }> {
   const withClaim = (view: View): (Vm & { claim: Claim }) | null => {
     const now = view.vms.get(vm.id);
@@ -249,7 +249,7 @@ async function* waitForRunning(context: CallContext, vm: Vm, waitMs: number): As
   return later;
 }
 
-/** A connection to the guest's port. While the guest boots, it is tried again as long as the caller likes. */
+/** Connects to a guest port. While the guest is booting, it retries until the caller disconnects. */
 async function* dialGuest(
   { store, nodeId, nowMs, signal }: CallContext,
   vm: Vm,

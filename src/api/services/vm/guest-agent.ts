@@ -1,4 +1,4 @@
-/** Calls for the guest agent of a VM. The node that the user calls checks his right, and repeats the call at the node that has the VM. */
+/** Guest agent calls. The serving node checks permissions and forwards the call to the VM's node. */
 import { findDriver } from "../../../hypervisor/drivers.ts";
 import type { Guest } from "../../../agent/guest-agents/guest.ts";
 import { invalid, precondition, RoostError } from "../../../base/errors.ts";
@@ -16,7 +16,7 @@ import { type CallContext, propose, readState, timeLeftMs } from "../../context.
 import { actorName } from "../../auth/authenticate.ts";
 import { findVm } from "../../lookup.ts";
 
-/** Of Linux or Windows. The guest gives `USER:PASSWORD` to chpasswd, where a colon or a new line would begin something else. */
+/** A Linux or Windows user name. The guest passes `USER:PASSWORD` to chpasswd, so a colon or newline would allow injection. */
 const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
 
 export const guestService: ServiceMethods<"GuestService", CallContext> = {
@@ -84,7 +84,7 @@ interface GuestLocation {
   node: Node;
 }
 
-/** Throws unless the VM runs, and the caller may operate it. */
+/** Throws unless the VM is running and the caller may operate it. */
 async function locateGuest(context: CallContext, reference: string): Promise<GuestLocation> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const vm = findVm(view, reference);

@@ -1,4 +1,4 @@
-/** The trash: deleted VMs that can be brought back. */
+/** The trash: deleted VMs that can be restored. */
 import { invalid, notFound } from "../../../base/errors.ts";
 import { MIN_DESTRUCTIVE_PREFIX } from "../../../base/ids.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";

@@ -1,4 +1,4 @@
-/** UpdateVm: gives a VM another definition. */
+/** UpdateVm: replaces a VM's definition. */
 import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";
 import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
 import type { UpdateVmRequest__Output, UpdateVmResponse } from "../../../gen/roost/v1/vm.ts";
@@ -42,7 +42,7 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   const seen = request.revision === 0 ? {} : { revision: request.revision };
   const command: Command<"vm.change"> = { type: "vm.change", vmId: vm.id, definition: candidate.definition, ...seen };
   const violations = await validateNewDisks(context, view, vm, candidate.definition);
-  // Who may not use a file must not learn whether it exists.
+  // Callers who may not use a file must not learn whether it exists.
   if (violations.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, UNCHANGED_HINT);
   const removed = vm.definition.disks
@@ -61,14 +61,14 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
 
 const rerunCount = (definition?: VmDefinition): number => definition?.context?.reruns ?? 0;
 
-/** Files that people keep do not have the number, or an old one. That must not let cloud-init run again. */
+/** Saved manifests have no rerun counter, or a stale one. That must not trigger cloud-init again. */
 function withReruns(vm: Vm, wanted: VmDefinition): VmDefinition {
   const { context } = wanted;
   const reruns = Math.max(rerunCount(wanted), rerunCount(vm.nextDefinition), rerunCount(vm.definition));
   return context === undefined || reruns === 0 ? wanted : { ...wanted, context: { ...context, reruns } };
 }
 
-/** A warning, if a restart is not enough for the change. */
+/** Warns if a restart is not enough to apply the change. */
 function rerunWarnings(vm: Vm, wanted: VmDefinition): string[] {
   const before = (vm.nextDefinition ?? vm.definition).context;
   const hasBooted = vm.history.some(({ state }) => state === "running");
@@ -80,7 +80,7 @@ function rerunWarnings(vm: Vm, wanted: VmDefinition): string[] {
     : [`${name}: cloud-init applies ${fields} only on first boot; to apply the change, run \`roost vm set ${name} --rerun\``];
 }
 
-/** A disk that cannot be made would keep the VM from starting again. */
+/** A disk that cannot be created would prevent the VM's next start. */
 async function validateNewDisks(context: CallContext, view: View, vm: Vm, definition: VmDefinition): Promise<Violation[]> {
   const present = listDefinitions(vm).flatMap(({ disks }) => disks);
   const isNew = ({ target, source }: DiskDefinition): boolean => !present.some((disk) => disk.target === target && disk.source === source);
@@ -88,12 +88,12 @@ async function validateNewDisks(context: CallContext, view: View, vm: Vm, defini
   if (disks.length === 0) return [];
   const node = view.nodes.get(vm.claim?.nodeId ?? vm.homeNodeId ?? "") ?? null;
   const [violations = []] = await precheckDisks(context, view, [{ ...definition, boot: null, disks }], node);
-  // They were counted among the new disks only.
+  // The indexes refer to the list of new disks only.
   const place = (_all: string, index: string): string => `disks[${definition.disks.indexOf(disks[Number(index)]!)}]`;
   return violations.map(({ field, message }) => ({ field: field.replace(/^disks\[(\d+)\]/, place), message }));
 }
 
-/** Finds all faults at once, as for a new VM. */
+/** Reports all validation errors at once, as for a new VM. */
 function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDefinition {
   const present = vm.nextDefinition ?? vm.definition;
   const network = defaultNetwork(view);
@@ -151,7 +151,7 @@ function validateDiskIdentity(received: ReceivedDefinition, present: VmDefinitio
   });
 }
 
-/** A disk that names no pool stays in its own. */
+/** A disk without a pool stays in its current one. */
 function inheritPools(received: ReceivedDefinition, present: VmDefinition): ReceivedDefinition {
   const disks = received.disks.map((disk, i) => {
     if (disk.pool !== "" || disk.volumeId !== "" || (disk.image !== "" && !isImageCopy(disk))) return disk;
@@ -163,9 +163,9 @@ function inheritPools(received: ReceivedDefinition, present: VmDefinition): Rece
   return { ...received, disks };
 }
 
-/** Files that people keep do not name the addresses that roost has chosen. So a NIC that names none has those of the NIC in its place, unless another one names them. */
+/** Saved manifests lack the addresses that roost assigned. A NIC without any inherits those at its position, unless another NIC uses them. */
 function inheritAddresses(received: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
-  // As for a new VM, who says nothing about NICs gets one on the standard network.
+  // As for a new VM, a definition that does not mention NICs gets one on the default network.
   const isUnspecified = received.nics.length === 0 && !received.noNics && standard !== null;
   const all = isUnspecified ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "" }] : received.nics;
   const named = new Set(all.flatMap(({ ip, mac }) => [ip, mac.toLowerCase()]));

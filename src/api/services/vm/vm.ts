@@ -90,8 +90,8 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
     validateCloudConfig(checked.definition.context?.userData).forEach(add);
     candidates.push({ id, definition: withBridges(view, checked.definition) });
   });
-  // If a name is taken, this is refused when the command is applied, because a repeated request has the same names. It is reported here only together
-  // with other faults, and in a dry run.
+  // The applier rejects duplicate names, because a retried request also has them. Here they are reported only along with other errors,
+  // and in a dry run.
   if (violations.length > 0 || context.isDryRun) {
     definitions.forEach((input, i) => {
       if (!view.vmIdByName.has(input.name)) return;
@@ -103,7 +103,7 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
   return candidates;
 }
 
-/** If only a preference speaks against the node, the user must say --force. */
+/** A node that violates only a preference requires --force. */
 function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boolean): void {
   const reasons = node === null || force ? [] : listUnmetPreferences(view, vm, node.id);
   if (reasons.length === 0 || node === null) return;
@@ -113,7 +113,7 @@ function requirePreferencesMet(view: View, vm: Vm, node: Node | null, force: boo
   );
 }
 
-/** If the node cannot take the VM, the user must learn this at once. */
+/** Fails immediately if the requested node cannot run the VM. */
 function requirePlaceable(view: View, vm: Vm, node: Node | null, force: boolean): void {
   const { name } = vm.definition;
   const reasons = node === null ? [] : listHardRejections(view, vm, node);
@@ -133,13 +133,13 @@ function viewWithVm(view: View, vm: Vm): View {
   return { ...view, vms: new Map([...view.vms, [vm.id, vm]]) };
 }
 
-/** Each VM is checked alone. If it does not fit together with the others of the request, it waits and says so. */
+/** Checks each VM on its own. One that does not fit alongside the others stays pending, with a reason. */
 function requireNewPlaceable(view: View, candidates: readonly VmCandidate[], node: Node | null, request: CreateVmRequest__Output): void {
   const { cluster } = view;
   if (node === null || cluster === null) return;
   const starts = !request.hold && !request.stopped;
   for (const { id, definition } of candidates) {
-    // The request is a repeat, or the name is taken. The applier finds out which.
+    // Either the request is a retry or the name is taken. The applier decides which.
     if (view.vmIdByName.has(definition.name)) continue;
     const by = { cluster, atMs: 0, index: view.index, actor: "" };
     const vm = newVm({ id, number: 0, definition, hold: false, nodeId: node.id, power: "on" }, [], by);
@@ -178,7 +178,7 @@ async function migrateLive(
   context: CallContext,
 ): Promise<{ vm: VmMessage; task: string }> {
   const node = request.node === "" ? null : findNode(view, request.node);
-  // If the command has nothing left to do, this is found out when it is applied.
+  // The applier detects a command that has nothing left to do.
   const isThere = node !== null && (vm.claim?.nodeId === node.id || vm.migration?.claim.nodeId === node.id);
   if (!isThere) requirePreferencesMet(view, vm, node, request.force);
   const { moves, blocked } = isThere ? { moves: [], blocked: [] } : planMigrations(view, [vm.id], { seed: vm.id, only: node?.id ?? null });
@@ -223,8 +223,8 @@ async function requestAction(
   if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
   if (action === "unpause" && isStoppedBySignal(vm))
     throw precondition(`VM ${vm.definition.name}: ${vm.reason ?? ""}`, "run `roost doctor` to get the command that resumes it");
-  // A held VM is `pending` already. The start releases it to the scheduler. A VM that waits for a node can be started again, to name another
-  // node or to remove the wish for one.
+  // A held VM is already `pending`, and starting it releases it to the scheduler. A pending VM can be started again to change or clear
+  // its requested node.
   const asksAnew = vm.desired.hold || (vm.state === "pending" && nodeId !== vm.desired.nodeId);
   const resolved = action === "auto-start" ? (asksAnew ? "deploy" : "start") : action;
   const notYet = keepVolumes ? checkFeatureLevel(view, LEVEL_5, "--keep-volumes") : null;
@@ -235,7 +235,7 @@ async function requestAction(
   return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
 }
 
-/** A start does not move a VM. If the user names another node than that of the VM, the answer says how to move it. */
+/** Starting does not move a VM. If the user names a different node, the error explains how to migrate it. */
 function requireOnNode(view: View, vm: Vm, hereId: string, wanted: Node): void {
   if (hereId === wanted.id) return;
   const { name } = vm.definition;
@@ -245,7 +245,7 @@ function requireOnNode(view: View, vm: Vm, hereId: string, wanted: Node): void {
   );
 }
 
-/** The answer to a repeated request, with the VM as it is now. */
+/** The response to a retried request, with the VM's current state. */
 function cachedResponse(
   { identity }: CallContext,
   view: View,
@@ -262,12 +262,12 @@ function currentVm({ store, identity }: CallContext, vm: Vm): VmMessage {
   return toVm(view, view.vms.get(vm.id) ?? asDeleted(vm), identity);
 }
 
-/** A VM that was deleted at once has no row any more. */
+/** A VM that was deleted immediately no longer has a row. */
 function asDeleted(vm: Vm): Vm {
   return { ...vm, state: "deleted", claim: null, desired: { ...vm.desired, deleted: true } };
 }
 
-/** A VM that was deleted before is left out, together with its task. */
+/** Omits VMs that have since been deleted, and their tasks. */
 function toCreateResponse({ identity }: CallContext, view: View, { ids = [], taskIds = [] }: CommandResult): CreateVmResponse {
   const made = ids.flatMap((id, i) => {
     const vm = view.vms.get(id);
@@ -276,7 +276,7 @@ function toCreateResponse({ identity }: CallContext, view: View, { ids = [], tas
   return { vms: made.map(({ vm }) => vm), tasks: made.map(({ task }) => task), revision: view.index };
 }
 
-/** @param errors of each definition of the request */
+/** @param errors one list per definition in the request */
 function throwIfInvalid(errors: readonly Violation[][]): void {
   const violations = errors.flatMap((own, i) =>
     own.map(({ field, message }) => ({ field: errors.length === 1 ? field : `definitions[${i}].${field}`, message })),
@@ -284,7 +284,7 @@ function throwIfInvalid(errors: readonly Violation[][]): void {
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was created");
 }
 
-/** What a create would do. Faults that only the nodes can see are refused like all others. */
+/** Previews a create. Errors that only the nodes can detect are reported like any others. */
 async function dryRunCreate(
   context: CallContext,
   view: View,
@@ -341,11 +341,11 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
       const planned = await dryRunCreate(context, view, command, request);
       return { ...planned, warnings: [...warnings, ...(planned.warnings ?? [])] };
     }
-    // Who creates VMs that are not to start may still bring their disks.
+    // If the VMs are not started yet, their disk sources can still be added later.
     if (power === "on" && !request.hold) {
       const definitions = candidates.map(({ definition }) => definition);
       const violations = await precheckDisks(context, view, definitions, only);
-      // Who may not use a file must not learn whether it exists.
+      // Callers who may not use a file must not learn whether it exists.
       if (violations.some((own) => own.length > 0)) requireInVdcs(context.identity, view, { command, what: "CreateVm" });
       throwIfInvalid(violations);
     }
@@ -355,7 +355,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
 
   async CheckDisks({ definitions }, context) {
     const vms = definitions.map((input) => {
-      // These definitions were checked when they were sent. Nothing has to be chosen for them any more.
+      // These definitions were validated when they were submitted, and all their defaults are filled in.
       const checked = validateDefinition(input, { vmId: "", arch: context.arch });
       if (!checked.ok) throw new RoostError({ kind: "invalid", violations: checked.violations });
       return checked.definition;

@@ -1,6 +1,6 @@
 /**
- * Receives checkpoints. When a peer offers one, this node fetches it chunk by chunk into a file, and continues where it was when the link
- * breaks. Only then the core hears of it. One checkpoint is fetched at a time; a newer offer replaces an older one.
+ * Receives checkpoints. When a peer offers one, this node fetches it into a file chunk by chunk, resuming if the link breaks. The core is told
+ * only once it is complete. One checkpoint is fetched at a time, and a newer offer supersedes an older one.
  */
 import { asRoostError, type RoostError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -8,9 +8,9 @@ import type { CheckpointInbox, CheckpointRequest, WireChunk } from "../../../raf
 import type { TimerGroup } from "../thread/effects.ts";
 
 const RETRY_MS = 250;
-/** A transfer is given up when the peer sends nothing for this long. The peer gives up after 10 s as well (sender.ts). */
+/** A transfer is abandoned when the peer sends nothing for this long. The sender has the same timeout (sender.ts). */
 const STALL_TIMEOUT_MS = 10_000;
-/** Files of transfers that were given up, and checkpoints that were not needed in the end, are deleted after this. */
+/** Abandoned transfers and unused checkpoints are deleted after this long. */
 const RETENTION_MS = 600_000;
 
 export interface CheckpointReceiverEffects {
@@ -70,7 +70,7 @@ export class CheckpointReceiver {
         log.info("checkpoint received", { from: peerId, checkpoint: id, bytes: partial.bytes, resumedAtChunk: resumed });
         return path;
       } catch (thrown) {
-        // Delete the partial file: nobody will continue it, and on a full disk it takes the room of the next.
+        // Delete the partial file: it will not be resumed, and on a full disk it would block the next one.
         await partial.discard();
         throw thrown;
       } finally {
@@ -138,7 +138,7 @@ export class CheckpointReceiver {
   }
 }
 
-/** Trying again is useless: the peer no longer has the checkpoint, this disk cannot take it, or its checksum is wrong. */
+/** A retry cannot help: the peer no longer has the checkpoint, this disk is full, or the checksum is wrong. */
 function isPermanent(error: RoostError): boolean {
   return error.fault.kind === "not-found" || error.fault.kind === "internal" || error.fault.kind === "damaged";
 }

@@ -1,6 +1,6 @@
 /**
- * Sends checkpoints. Either the core offers one to a peer, or a node asks for one by itself; then the node fetches the chunks. Number and
- * speed of transfers are limited, so that appends and heartbeats go on. The core is told how each offer ended, as etcd's is.
+ * Sends checkpoints. Either the core offers one to a peer or a node requests one, and the node then fetches the chunks. Concurrency and
+ * bandwidth are limited so that appends and heartbeats keep flowing. As in etcd, the core is told the outcome of each offer.
  */
 import { asRoostError, RoostError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -10,7 +10,7 @@ import type { CheckpointRequest, WireChunk } from "../../../raft/transport/links
 import type { CheckpointSource } from "./source.ts";
 import type { TimerGroup } from "../thread/effects.ts";
 
-/** Limit of transfers at once. They share the bandwidth. A node that is refused tries again a little later. */
+/** Maximum number of concurrent transfers, which share the bandwidth. A rejected node retries shortly. */
 const MAX_TRANSFERS = 3;
 /** An offer has failed if the peer does not begin to fetch, or does not continue, within this time. The core then asks the peer where it is. */
 const FETCH_TIMEOUT_MS = 10_000;

@@ -1,6 +1,6 @@
 /**
- * The checkpoints that this node can give to others. The main thread holds the state frozen at one index, and this file asks it for one
- * chunk after the other. A transfer that broke off can go on as long as the same checkpoint is held.
+ * The checkpoints that this node can serve. The main thread holds a snapshot of the state at one index, and this file requests it chunk by
+ * chunk. An interrupted transfer can resume as long as the same checkpoint is held.
  */
 import type { Clock } from "../../../base/clock.ts";
 import { RoostError } from "../../../base/errors.ts";
@@ -8,11 +8,11 @@ import type { CheckpointChunk } from "../../../raft/transport/links.ts";
 import type { TimerGroup } from "../thread/effects.ts";
 import type { FromConsensus, CheckpointHandle, ToConsensus } from "../thread/protocol.ts";
 
-/** A checkpoint is given up if nobody has asked for a chunk of it for this long. A fresh one is better then: the log need not reach back so far. */
+/** A checkpoint is released when no chunk has been requested for this long. A fresh one is then better, because it pins less of the log. */
 const IDLE_TTL_MS = 30_000;
 /** Checkpoints cost disk space, but a new peer needs one that lists it as a member, and creating that must not abort another transfer. */
 const MAX_CHECKPOINTS = 2;
-/** The main thread may stand still for seconds. After this long it counts as dead. */
+/** The main thread may stall for seconds. After this long it counts as dead. */
 const READ_TIMEOUT_MS = 30_000;
 
 interface CachedCheckpoint extends CheckpointHandle {
@@ -43,7 +43,7 @@ export class CheckpointSource {
     this.#effects = effects;
   }
 
-  /** The newest checkpoint, of `minIndex` or later. null while the main thread makes one: ask again. */
+  /** The newest checkpoint at `minIndex` or later. Null while the main thread is creating one; call again later. */
   newest(minIndex: number): CheckpointHandle | null {
     const held = this.#checkpoints.find((one) => one.index >= minIndex && this.#isFresh(one));
     if (held !== undefined) return held;
@@ -95,7 +95,7 @@ export class CheckpointSource {
     else read.reject(new RoostError({ kind: "unavailable", reason: message.error }));
   }
 
-  /** Releases checkpoints that nobody asks for any more, with their disk space. */
+  /** Releases idle checkpoints and their disk space. */
   tick(): void {
     for (const held of this.#checkpoints.filter((one) => !this.#isFresh(one))) this.#release(held.id);
     this.#checkpoints = this.#checkpoints.filter((one) => this.#isFresh(one));

@@ -1,6 +1,6 @@
 /**
- * A voter's side of feeding followers: what each was sent and has applied. Entries are read from the log when they are sent, and none are
- * kept for a follower, so a slow one costs only its cursor. A follower whose next entry was cut off the log gets a checkpoint.
+ * A voter's side of feeding followers: tracks what each was sent and has applied. Entries are read from the log on demand and never buffered
+ * per follower, so a slow one costs only its cursor. A follower whose next entry was compacted gets a checkpoint.
  */
 import type { Clock } from "../../../base/clock.ts";
 import { newMessage } from "../../../raft/core/message.ts";
@@ -11,9 +11,9 @@ import type { ApplyPipeline } from "../log/applier.ts";
 import type { FollowRequest, LeaderHint, LeaderInfo } from "./messages.ts";
 import type { PeerFrame } from "../frames.ts";
 
-/** Limit of followers for one voter. It sends others away, to another voter. */
+/** Maximum number of followers per voter. Others are redirected to another voter. */
 const MAX_SESSIONS = 512;
-/** Limits of what was sent and is not applied yet: for one follower, and for all together. */
+/** Limits on data that is sent but not yet applied: per follower, and in total. */
 const WINDOW_BYTES = 1 << 20;
 const TOTAL_WINDOW_BYTES = 64 << 20;
 const FEED_BYTES = 256 << 10;
@@ -38,7 +38,7 @@ export interface FeedEffects {
   clock: Clock;
   log: Pick<LogReader, "term" | "entries" | "checkpoint">;
   applying: Pick<ApplyPipeline, "handed">;
-  /** A follower is forgotten after twice this time without a message from it. News of the leader are sent four times within it. */
+  /** A follower is dropped after twice this long without a message. Leader updates are sent four times per interval. */
   silenceMs: number;
   leaderInfo: () => LeaderInfo;
   send: (to: number, lane: Lane, frame: PeerFrame) => boolean;
@@ -85,7 +85,7 @@ export class FollowerFeeds {
     return null;
   }
 
-  /** To be called when entries were handed out, the leader changed, or time went by. */
+  /** Call this when entries were handed out, the leader changed, or time went by. */
   pump(): void {
     if (this.#sessions.size === 0) return;
     const { leaderInfo, clock, silenceMs } = this.#effects;
@@ -119,7 +119,7 @@ export class FollowerFeeds {
       const entries = log.entries(session.sent.index + 1, handed + 1, FEED_BYTES);
       if (typeof entries === "string") {
         if (entries === "compacted" && nowMs - (session.checkpointMs ?? -Infinity) > CHECKPOINT_RETRY_MS) {
-          // null: the main thread is making one. The next pump asks again.
+          // Null while the main thread is creating one. The next pump retries.
           const checkpoint = log.checkpoint();
           if (checkpoint === null) break;
           session.checkpointMs = nowMs;

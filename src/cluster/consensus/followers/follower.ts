@@ -21,10 +21,10 @@ import { checkSender } from "../authorize-sender.ts";
 import type { StatusPublisher } from "../thread/status.ts";
 import type { VoterTrust } from "../voter-trust.ts";
 
-/** If fetching a checkpoint takes longer than this, the fetch is no reason any more to stay with its voter. */
+/** After this long, a checkpoint fetch in progress no longer keeps the follower with its voter. */
 const FETCH_TIMEOUT_MS = 60_000;
 
-/** A follower that is fed by the leader looks for another voter after this many election times, because the leader has the most work. */
+/** A follower that is fed by the leader looks for another voter after this many election timeouts, to offload the leader. */
 const LEADER_OFFLOAD_ELECTIONS = 10;
 
 export interface FollowerEffects {
@@ -42,10 +42,10 @@ export interface FollowerEffects {
   peers: () => Iterable<Peer>;
   /** This node's zone. */
   zone: () => string;
-  /** Makes nodes known that others named: frames may be sent to them and taken from them. */
+  /** Registers nodes that others have named, so that frames can be exchanged with them. */
   addDiscovered: (peers: readonly Peer[]) => void;
   onLeaderChange: (lead: number) => void;
-  /** The committed membership has this node: it must become a peer. This follower hands out nothing from here on. */
+  /** The committed membership includes this node, so it must become a peer. The follower delivers nothing further. */
   onPromoted: () => void;
   fatal: (error: unknown) => void;
 }
@@ -58,7 +58,7 @@ export class Follower {
   readonly #electionMs: number;
   /** At this index the membership did not have this node. An older membership that has it does not make it a peer. */
   readonly #removedAt: number;
-  /** Voters that did not serve this node, and until when others are preferred to them, monotonic ms. */
+  /** Voters that failed to serve this node, and until when they are avoided (monotonic ms). */
   readonly #avoided = new Map<number, number>();
   #source: Peer | null = null;
   #session: number;
@@ -69,7 +69,7 @@ export class Follower {
   #term = 0;
   /** The highest commit index that the leader has confirmed to this node. */
   #confirmedIndex = 0;
-  /** How many entries the state lacked up to `#confirmedIndex` at the last look. */
+  /** How far the state was behind `#confirmedIndex` at the last check. */
   #lag = 0;
   #installing = false;
   /** The checkpoint that was offered last, and since when it is being fetched. */
@@ -148,8 +148,8 @@ export class Follower {
   onFeed(from: Peer, feed: Feed): void {
     const { applying, clock } = this.#effects;
     if (this.#stopped || from.peerId !== this.#source?.peerId || feed.session !== this.#session) return;
-    // Accept news about the leader from trusted nodes only. The leader gets this node's heartbeats, and a false one could keep VMs alive
-    // here that were started elsewhere long ago.
+    // Accept leader updates only from trusted nodes. The leader gets this node's heartbeats, and a fake one could keep VMs running here
+    // that were started elsewhere long ago.
     if (!this.#canServe(from)) {
       // It may have become a voter while this node was away. Its answer then has the proof.
       this.#effects.send(from.peerId, "beat", { kind: "ask" });
@@ -161,7 +161,7 @@ export class Follower {
     const { index, logTerm, entries } = feed.append;
     const { handed } = applying;
     if (this.#installing || entries.length === 0 || index + entries.length <= handed.index) return;
-    // Entries in between were lost on the way.
+    // Entries in between were lost in transit.
     if (index > handed.index) return this.#startSession();
     // After a new session began, the feed may repeat entries that were handed out already.
     const own = handed.index - index;
@@ -194,7 +194,7 @@ export class Follower {
   #checkSource(): void {
     const { clock, applying } = this.#effects;
     const nowMs = clock.monotonicMs();
-    // If all voters are gone, nobody says so. Callers that wait for a leader must learn that there is none.
+    // If all voters are gone, no one reports that. Callers that are waiting for a leader must learn that there is none.
     if (this.#lead !== NONE && !this.#hasRecentContact()) this.#setLeader(NONE);
     if (this.#source !== null) {
       const fetches = this.#offer !== null && nowMs - this.#offer.sinceMs < FETCH_TIMEOUT_MS;
@@ -219,8 +219,7 @@ export class Follower {
 
   /**
    * Chooses a voter to follow.
-   * @param orAvoided if there is no other, takes one that lately did not serve. Set only at the regular looks: such a voter may refuse
-   *   again at once.
+   * @param orAvoided fall back to a voter that recently failed. Set only on periodic checks, because such a voter may refuse again at once.
    * @param preferred voters that the last source named.
    */
   #chooseSource(orAvoided: boolean, preferred: readonly Peer[] = []): void {
@@ -253,7 +252,7 @@ export class Follower {
     return [...peers()].some(mayServe);
   }
 
-  /** Whether this voter lately did not serve. */
+  /** Whether this voter recently failed to serve. */
   #isAvoided(peerId: number): boolean {
     return (this.#avoided.get(peerId) ?? 0) > this.#effects.clock.monotonicMs();
   }

@@ -21,16 +21,16 @@ export interface LeaderInfo {
   heardAgoMs: number | null;
 }
 
-/** Committed entries that follow one another. Without entries it only brings news of the leader. */
+/** Consecutive committed entries. An empty feed only carries leader information. */
 export interface Feed extends LeaderInfo {
   session: number;
   /** Has the form of Raft's append: `index` and `logTerm` are of the entry before `entries`. */
   append: Message;
 }
 
-/** A node's answer when it was asked for the leader, or cannot serve a follower: entries that are certainly committed, and who votes. */
+/** The reply to a leader query, or to a follower that cannot be served: the sender's commit position and the voters. */
 export interface LeaderHint extends LeaderInfo {
-  /** Why the sender does not serve the follower; null if it was only asked for the leader. */
+  /** Why the sender does not serve the follower; null for a plain leader query. */
   refusal: "not-a-voter" | "full" | "other-history" | null;
   /** The last committed entry that the sender has. */
   committed: EntryId;
@@ -143,7 +143,7 @@ export function parseFrame(bytes: Uint8Array): object {
     const value: unknown = JSON.parse(decoder.decode(bytes));
     if (typeof value === "object" && value !== null) return value;
   } catch {
-    // The error below says all that matters: this was no JSON object.
+    // Reported below.
   }
   throw new RoostError({ kind: "damaged", what: "a frame from a peer" });
 }

@@ -75,13 +75,13 @@ export class AckTracker {
       grants: new GrantTracker(),
     };
     const hears = seen.grants.onHeartbeat(beat, arrivedMs, CONFIRM_RATIO * this.#settings.heartbeatMs);
-    // A node that does not hear this leader counts as silent.
+    // A node that does not receive this leader's replies counts as unreachable.
     if (hears) seen.lastBeatMs = arrivedMs;
     this.#nodes.set(nodeId, seen);
     if (!effects.canAcknowledge() || this.#stopped.has(nodeId)) return;
     const term = this.#term;
     effects.afterQuorumRound(() => {
-      // Check again: the quorum round took time, and meanwhile somebody may have decided to expire the node.
+      // Check again: the leader may have decided to expire the node during the quorum round.
       if (effects.term() !== term || !effects.canAcknowledge() || this.#stopped.has(nodeId)) return;
       const nowMs = effects.nowMs();
       const grantedMs = hears ? this.#settings.claimMs : 0;

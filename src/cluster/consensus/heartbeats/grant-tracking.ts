@@ -1,6 +1,6 @@
 /**
- * Finds out whether a node hears the leader's answers. If only the direction from the node to the leader works, the node goes on sending
- * heartbeats. Granting time for each of them would delay the end of claims that nobody on that node renews.
+ * Detects whether a node receives the leader's replies. With a one-way link the node keeps sending heartbeats, and granting time for each
+ * would delay the expiry of claims that the node is not actually renewing.
  */
 import type { Heartbeat } from "../../../model/ha/heartbeat.ts";
 

@@ -42,7 +42,7 @@ export class HeartbeatSender {
     void this.#beat();
   }
 
-  /** To be called when the leader changes. The node's claims have been running out without a leader, so a new one gets a heartbeat at once. */
+  /** Call this when the leader changes. Claims have been running down without a leader, so a new one gets a heartbeat immediately. */
   setLeader(lead: number): void {
     const isNew = lead !== NONE && lead !== this.#lead;
     this.#lead = lead;

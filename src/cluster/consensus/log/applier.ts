@@ -1,6 +1,6 @@
 /**
- * Hands committed entries to the main thread, in batches and in order, and hears when they are applied. Also has it install checkpoints,
- * which replace everything before them. Knows the state's position and membership.
+ * Delivers committed entries to the main thread in ordered batches, and tracks when they are applied. It also has the main thread install
+ * checkpoints, which replace everything before them, and knows the state's position and membership.
  */
 import { assert } from "../../../base/errors.ts";
 import { ChurnMap } from "../../../base/churn-map.ts";

@@ -1,15 +1,15 @@
-/** Hands Raft's committed entries to the state, in order. A change of membership is handed out only after it is on disk that it is committed. */
+/** Delivers Raft's committed entries to the state, in order. A membership change is delivered only after its commit is durable. */
 import type { RaftNode } from "../../../raft/core/node.ts";
 import type { Entry, Message } from "../../../raft/core/types.ts";
 import type { ApplyPipeline } from "./applier.ts";
 import type { TimerGroup } from "../thread/effects.ts";
 import type { CommittedEntry } from "../thread/protocol.ts";
 
-/** If nobody waits for them, committed entries are handed out at most this often, because each batch costs time on both threads. */
+/** When no one is waiting, committed entries are delivered at most this often, because each batch costs time on both threads. */
 const BATCH_INTERVAL_MS = 50;
 /** When this much waits, it is handed out at once. */
 const BATCH_BYTES = 256 * 1024;
-/** For about this long after somebody at this node asked for something, entries are handed out without delay. */
+/** Entries are delivered without delay for about this long after a local request. */
 const URGENT_WINDOW_MS = 50;
 
 export interface ApplyQueueEffects {
@@ -17,7 +17,7 @@ export interface ApplyQueueEffects {
   applying: ApplyPipeline;
   lifetime: TimerGroup;
   nowMs: () => number;
-  /** Somebody probably waits for committed entries: this peer leads, or feeds followers. */
+  /** Someone is probably waiting for committed entries, because this peer is the leader or feeds followers. */
   isUrgent: () => boolean;
   /** Makes it durable that everything up to `index` is committed. */
   commitTo: (index: number) => Promise<void>;
@@ -49,7 +49,7 @@ export class ApplyQueue {
     else if (this.#queuedBytes >= BATCH_BYTES) this.#endPause();
   }
 
-  /** Somebody at this node waits for the next commits: they are handed out without delay. */
+  /** A local caller is waiting for the next commits, so they are delivered without delay. */
   markUrgent(): void {
     this.#urgentSinceMs = this.#effects.nowMs();
     this.#endPause();

@@ -1,6 +1,6 @@
 /**
- * Watches for a disk that does not answer (hashicorp/raft 503 and 612). Heartbeats need no disk, so a leader whose writes hang would lead
- * on for ever and commit nothing of its own. Raft's core knows nothing of disks; this file tells the peer around it what to do.
+ * Detects a stalled disk (hashicorp/raft issues 503 and 612). Heartbeats need no disk, so a leader whose writes hang would lead forever
+ * without committing anything. The Raft core knows nothing about disks, so this file tells the surrounding peer what to do.
  */
 
 /**
@@ -9,18 +9,18 @@
  */
 export type DiskAction = "work" | "wait" | "hand-over" | "silence";
 
-/** A hand-over takes two messages. If it has not succeeded after this part of the limit, the others must elect a leader by themselves. */
+/** A transfer takes two messages. If it has not succeeded after this fraction of the limit, the others must elect a leader on their own. */
 const TRANSFER_RATIO = 0.5;
 
 /**
- * A write may always take this long, however short elections are. A disk that others use as well is late now and then without being stuck,
- * and the next leader's disk would be no better.
+ * A write may always take this long, however short elections are. A shared disk is occasionally slow without being stuck, and the next
+ * leader's disk would be no better.
  */
 const MIN_TIMEOUT_MS = 500;
 
 /**
- * If more than this part of an election time (two ticks) has passed since the last tick, this process stood still. It cannot know whether
- * the disk stood still as well, so the rest of that time does not count.
+ * A gap between ticks longer than this fraction of an election timeout (two ticks) means that this process stalled. The disk may have been
+ * fine, so the excess is not counted.
  */
 const MAX_TICK_GAP_RATIO = 0.2;
 
@@ -42,7 +42,7 @@ export class DiskMonitor {
     this.#tickMs = nowMs();
   }
 
-  /** To be called with each tick. */
+  /** Call this with each tick. */
   tick(): void {
     this.#awakeMs = this.#nowAwakeMs();
     this.#tickMs = this.#nowMs();

@@ -38,11 +38,10 @@ export async function openRaftLog(
 }
 
 /**
- * If the state is ahead of the log, begins the log anew at the state's position. This happens when this node was a follower, took over a
- * checkpoint or founded a cluster, and its process died before the log was written. Uncommitted entries that the log has there belong to a
- * branch that was never committed. A log that has the state's last entry is kept whole, because this peer may have acknowledged the entries
- * after it.
- * @throws RoostError `damaged` if the log has another committed entry there.
+ * If the state is ahead of the log, restarts the log at the state's position. This happens when the node was a follower, installed a
+ * checkpoint or created a cluster, and then died before the log was written. Any entries that the log has there belong to a branch that was
+ * never committed. A log that contains the state's last entry is kept whole, because this peer may have acknowledged later entries.
+ * @throws RoostError `damaged` if the log has a different committed entry there.
  */
 export async function alignLog(raftLog: LevelLog, { index, term, membership }: Position): Promise<void> {
   const { hardState } = raftLog.initialState();
@@ -60,7 +59,7 @@ export async function alignLog(raftLog: LevelLog, { index, term, membership }: P
   await resetLog(raftLog, { index, term, membership });
 }
 
-/** Deletes all entries. The log goes on after the state's position. */
+/** Deletes all entries. The log continues after the state's position. */
 export async function resetLog(raftLog: LevelLog, { index, term, membership }: Position): Promise<void> {
   const { hardState } = raftLog.initialState();
   const vote = hardState.term >= term ? hardState.vote : NONE;

@@ -73,7 +73,7 @@ export class LogView implements LogReader {
     return this.#log.entries(from, to, maxBytes);
   }
 
-  /** The checkpoint to give to a peer; its data is its id. null while the main thread makes one: the core asks again. */
+  /** The checkpoint for a peer, with its ID as data. Null while the main thread is creating one; the core asks again. */
   checkpoint(): Checkpoint | null {
     // A new peer must find itself in the checkpoint's membership, so the checkpoint must have the newest one.
     const made = this.#source.newest(Math.max(this.membershipIndex, this.#log.firstIndex() - 1));
@@ -85,7 +85,7 @@ export class LogView implements LogReader {
   maybeCompact(appliedIndex: number): void {
     const applied = appliedIndex - this.#log.firstIndex();
     if (this.#syncRequested || (applied < this.#limits.maxEntries && this.#log.bytes < this.#limits.maxBytes)) return;
-    // The log is kept for the receiver of a checkpoint: a cut could remove nothing.
+    // The log is pinned for a checkpoint's receiver, so compaction could remove nothing.
     const held = this.#source.retainedIndex();
     if (held !== null && held <= this.#log.firstIndex() && this.#log.bytes < this.#limits.holdBytes) return;
     this.#syncRequested = true;
@@ -99,8 +99,8 @@ export class LogView implements LogReader {
    */
   async compact({ index, term, membership }: Position, applied: number, before = 0): Promise<void> {
     try {
-      // The state has just taken over a checkpoint, and the log will soon begin anew there. What the log has at this index now, if
-      // anything, belongs to another branch.
+      // The state has just installed a checkpoint, and the log will soon restart there. Whatever the log has at this index now belongs to
+      // another branch.
       if (this.#log.term(index) !== term) return;
       await this.#log.saveCheckpoint(index, membership);
       const { keepEntries, keepBytes, holdBytes, cutEntries } = this.#limits;

@@ -26,9 +26,9 @@ import { VoterTrust } from "../voter-trust.ts";
 
 /** While this node leads, it reports the nodes' heartbeats to the main thread this often. */
 const BEAT_REPORT_MS = 100;
-/** A node is reachable if it said something within this many election times. Peers without a leader send questions at least that often. */
+/** A node is reachable if it was heard from within this many election timeouts. Leaderless peers send queries at least that often. */
 const REACHABLE_ELECTIONS = 3;
-/** Limit of `#met`: a cluster has few voters, so honest nodes name few. */
+/** Limit of `#discovered`. A cluster has few voters, so honest nodes name few. */
 const MAX_DISCOVERED = 64;
 
 export class ConsensusDriver {
@@ -55,10 +55,10 @@ export class ConsensusDriver {
   #removed: ReadonlySet<string> = new Set();
   /** The cluster was recovered or restored without this node. With no links, it gets no heartbeat acks and starts no VM. */
   #excluded: boolean;
-  /** When each peer last said something, monotonic ms. */
+  /** When each peer was last heard from, in monotonic ms. */
   readonly #lastContactMs = new Map<number, number>();
   readonly #addressBook: AddressBook;
-  /** host:port under which others reach this node. */
+  /** This node's advertised host:port. */
   #address: string;
   #zone = "";
   #checkpointMbps: number | null = null;
@@ -281,7 +281,7 @@ export class ConsensusDriver {
       case "stay-out":
         this.#excluded = true;
         this.#setLinks();
-        // A single voter is a majority by itself: closing its links does not stop it.
+        // A single voter is its own quorum, so closing its links does not stop it.
         if (this.#applying.membership.voters.length === 1) this.#role.stop();
         break;
       case "claims":
@@ -333,7 +333,7 @@ export class ConsensusDriver {
     try {
       this.#role.round((index) => this.#effects.post({ kind: "read-ready", id, index }));
     } catch (thrown) {
-      // Too many reads wait. This one's callers have a time limit of their own.
+      // Too many reads are waiting. This one's callers have their own timeout.
       this.#effects.log.debug("read rejected", { error: asRoostError(thrown).message });
     }
   }
@@ -426,7 +426,7 @@ export class ConsensusDriver {
     const before = this.#discovered.size;
     for (const peer of peers) {
       const { nodeId, peerId } = peer;
-      // A node that was only named by others must not take the place of one that we know.
+      // A node that others merely named must not replace a known one.
       const isKnown =
         peerId === this.#config.peerId || this.#knownPeers().some((known) => known.nodeId === nodeId || known.peerId === peerId);
       if (!isKnown && !this.#removed.has(nodeId) && this.#discovered.size < MAX_DISCOVERED) this.#discovered.set(nodeId, peer);
@@ -443,8 +443,8 @@ export class ConsensusDriver {
   }
 
   /**
-   * The agent of a removed node ends its VMs and itself. So only a voter is believed: otherwise one stolen worker could end every node that calls it.
-   * A node without a state knows no voters yet, and has nothing to lose.
+   * The agent of a removed node destroys its VMs and exits, so only a voter is trusted with this report. Otherwise one compromised worker could
+   * shut down every node that calls it. A node without a state knows no voters yet, and has nothing to lose.
    */
   #onRemoved({ nodeId, peerId }: Peer): void {
     if (this.#trust.isVoter(peerId)) return this.#effects.post({ kind: "removed", by: nodeId });
@@ -511,7 +511,7 @@ export class ConsensusDriver {
     try {
       this.#role.round(() => end());
     } catch (thrown) {
-      // Too many wait for a round. The node's next heartbeat may find room; if none does, its claims run out, which is safe.
+      // Too many are waiting for a round. The node's next heartbeat may get through; if none does, its claims expire, which is safe.
       this.#effects.log.warn("failed to acknowledge a heartbeat", { error: asRoostError(thrown).message });
       return;
     }

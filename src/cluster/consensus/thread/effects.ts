@@ -1,4 +1,4 @@
-/** What is passed into the consensus thread from outside: clock, links, log, randomness, and the way to the main thread. */
+/** The consensus thread's injected dependencies: clock, links, log, randomness, and the channel to the main thread. */
 import { type Clock, runEvery } from "../../../base/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Acknowledgement, Heartbeat } from "../../../model/ha/heartbeat.ts";
@@ -7,10 +7,10 @@ import type { CheckpointInbox, LinkEvents, PeerLinks } from "../../../raft/trans
 import type { FromConsensus } from "./protocol.ts";
 
 /**
- * The log is cut when it holds `maxEntries` applied entries or `maxBytes`. The last `keepEntries` or `keepBytes` stay, for peers that lag a
- * little. While a checkpoint is being sent, the log also keeps everything after it, so that the receiver can go on from there; but only up
- * to `holdBytes`, and a slower receiver must begin again with a fresh checkpoint. The whole log is in memory as well. One cut removes
- * `cutEntries` at most, because commits wait for its write; the next cuts remove the rest.
+ * The log is compacted when it holds `maxEntries` applied entries or `maxBytes`. The last `keepEntries` or `keepBytes` are retained for
+ * slightly lagging peers. During a checkpoint transfer, the log also retains everything after the checkpoint so that the receiver can
+ * continue, but only up to `holdBytes`; a slower receiver must start over. The whole log is also in memory. Each compaction removes at most
+ * `cutEntries`, because commits wait for its write.
  */
 export interface LogLimits {
   maxEntries: number;
@@ -45,9 +45,9 @@ export interface DriverEffects {
   soon(run: () => void): void;
   /** Collects this thread's garbage, which blocks it. Absent where the consensus code has no thread of its own. */
   collectGarbage?(): void;
-  /** The leader is gone. For a moment this process should do nothing but find a new one. Absent where no other work can be put off. */
+  /** The leader is gone, so this process should briefly prioritize the election. Absent where no other work can be deferred. */
   onLeaderLost?(): void;
-  /** Disk or code broke a promise that Raft relies on: the process must end. */
+  /** The disk or the code violated an invariant that Raft relies on. The process must exit. */
   fatal(error: unknown): void;
 }
 

@@ -20,16 +20,16 @@ export interface ConsensusConfig {
   generation: number;
   /** Proves this generation to nodes of earlier ones; absent: this node has no proof yet. */
   generationProof?: string;
-  /** Nodes of later generations need no proof, because the secrets of the state are in clear text: any node could sign one. */
+  /** Accept a later generation without proof. Set while secrets are unencrypted, because any node could then sign a proof. */
   isWordEnough?: boolean;
-  /** Generation of the cluster that went on without this node. If it is set, this node stays out. */
+  /** The cluster generation that excluded this node. If set, the node does not participate. */
   leftOut?: number;
   /** Directory of the Raft log. */
   logPath: string;
   /** Directory in which checkpoints are received. */
   inboxPath: string;
   place: LinkAddresses;
-  /** Nodes whose address differs from the state's, as an operator told this node. */
+  /** Operator-provided addresses that differ from the state's. */
   moved: readonly AddressOverride[];
   identity: TlsIdentity;
   peers: Peer[];
@@ -111,7 +111,7 @@ export type ToConsensus =
    * @property removed ids of nodes that are no longer let in.
    */
   | { kind: "peers"; peers: Peer[]; removed: string[] }
-  /** The cluster went on without this node while it was off. From here on it talks to no node of its own generation. */
+  /** The cluster was recovered without this node while it was off. From now on it talks to no node of its own generation. */
   | { kind: "stay-out" }
   /** Changed claim sets only; a node without claims has an empty set. */
   | { kind: "claims"; sets: { nodeId: string; set: ClaimSet }[]; settings: BeatSettings }
@@ -144,14 +144,14 @@ export type ToConsensus =
 export type FromConsensus =
   /** `electionMs`: the minimum election timeout. `leaderHeard`: continuously updated shared memory, see `Status.freshness`. */
   | { kind: "started"; electionMs: number; leaderHeard: SharedArrayBuffer }
-  /** A node of the cluster says that this one was removed from it. */
+  /** A cluster member reports that this node was removed. */
   | { kind: "removed"; by: string }
   | { kind: "apply"; batch: number; entries: CommittedEntry[] }
   /** Replace the state with the checkpoint in the file `path`. */
   | { kind: "install"; index: number; term: number; membership: Membership; path: string }
   | { kind: "read-ready"; id: number; index: number }
   | { kind: "status"; status: ConsensusStatus }
-  /** Peer ids of the nodes that said something lately. Sent when they change. */
+  /** Peer IDs of the nodes that were heard from recently. Sent on change. */
   | { kind: "reachable"; ids: number[] }
   /** Sent every 100 ms while this node leads. */
   | { kind: "beats"; term: number; grantingMs: number; beats: NodeBeat[]; peers: PeerContact }
@@ -163,7 +163,7 @@ export type FromConsensus =
   | { kind: "purged"; id: number; done: boolean }
   /** The answer to `place`. `problem`: why nothing was changed; null if it was. */
   | { kind: "placed"; id: number; problem: string | null }
-  /** A node of a later cluster generation was met: the cluster went on without this node. */
+  /** A node of a later cluster generation was seen, so the cluster was recovered without this node. */
   | { kind: "left-out"; generation: number }
   /** The durations of the Raft log's synced writes since the last such message. */
   | { kind: "fsyncs"; seconds: number[] }

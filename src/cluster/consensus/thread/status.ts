@@ -1,4 +1,4 @@
-/** Tells the main thread who leads, when it changes. How fresh that knowledge is lies in memory that both threads share. */
+/** Tells the main thread about leader changes. The freshness of that information is in memory that both threads share. */
 import type { Clock } from "../../../base/clock.ts";
 import type { Membership } from "../../../model/cluster/membership.ts";
 import type { FromConsensus } from "./protocol.ts";
@@ -6,7 +6,7 @@ import type { FromConsensus } from "./protocol.ts";
 export interface RoleStatus {
   term: number;
   leading: boolean;
-  /** Only used to notice a change: another role is news even if the leader is the same. */
+  /** Only used to detect changes: a new role matters even if the leader is the same. */
   role: string;
   lead: number;
   membership: Membership;
@@ -26,7 +26,7 @@ export class StatusPublisher {
    */
   readonly freshness = new SharedArrayBuffer(2 * Float64Array.BYTES_PER_ELEMENT);
   readonly #freshness = new Float64Array(this.freshness).fill(NaN);
-  /** The highest commit index that a leader told. */
+  /** The highest commit index that a leader has reported. */
   #leaderCommit = 0;
   /** Once the state has applied `index`, it has everything that was committed at time `ms`, as far as a leader told. */
   #goal: { index: number; ms: number } | null = null;
@@ -46,7 +46,7 @@ export class StatusPublisher {
   }
 
   /**
-   * To be called when the leader was heard.
+   * Call this when the leader was heard.
    *
    * @param appliedIndex of the state.
    * @param committed commit index that the leader told. null: it told none, as in a heartbeat to a peer, which names no index that the peer
@@ -95,7 +95,7 @@ export class StatusPublisher {
     this.#post({ kind: "status", status });
   }
 
-  /** @param ids peer ids of nodes that said something lately. */
+  /** @param ids peer IDs of the nodes that were heard from recently. */
   setReachable(ids: number[]): void {
     if (ids.length === this.#reachable.length && ids.every((id) => this.#reachable.includes(id))) return;
     this.#reachable = ids;

@@ -1,6 +1,6 @@
 /**
- * A libvirt connection that reconnects by itself. It registers for life-cycle events. When the daemon goes away, it tells its listeners
- * `disconnected` and tries again, with longer and longer pauses. When events arrive again, it tells them `connected`.
+ * A libvirt connection that subscribes to lifecycle events and reconnects automatically. When the daemon goes away, it notifies its listeners
+ * with `disconnected` and retries with exponential backoff. When events flow again, it sends `connected`.
  */
 import { type RoostError, asRoostError, unavailable } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -34,7 +34,7 @@ const DOMAIN_EVENTS = [
   constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVED,
   constants.VIR_DOMAIN_EVENT_ID_DEVICE_REMOVAL_FAILED,
 ];
-/** Events that QEMU reports and libvirt leaves out, as a regular expression: the power button was pressed, or the guest's watchdog ran out. */
+/** A regular expression for QEMU events that libvirt does not relay: a power button press, and an expired guest watchdog. */
 const MONITOR_EVENTS = "^(POWERDOWN|WATCHDOG)$";
 /** VIR_CONNECT_DOMAIN_QEMU_MONITOR_EVENT_REGISTER_REGEX (libvirt-qemu.h). */
 const BY_REGEX = 1;
@@ -45,7 +45,7 @@ export interface LibvirtClientListener {
   device?(dom: NonnullDomain): void;
   /** QEMU has reported one of MONITOR_EVENTS. */
   monitor(event: QemuDomainMonitorEventMsg): void;
-  /** Events arrive (again). What happened before is not known. */
+  /** Events are flowing (again). Earlier ones may have been missed. */
   connected(): void;
   disconnected(reason: RoostError): void;
 }
@@ -152,7 +152,7 @@ export class LibvirtClient {
     return connection;
   }
 
-  /** Hypervisors other than QEMU have no such monitor. Then it is not known who pressed a power button, and nothing else is missing. */
+  /** Only QEMU has this monitor. Without it, the only loss is knowing who pressed a power button. */
   private async registerMonitor(connection: Connection): Promise<void> {
     const registration = { dom: null, event: MONITOR_EVENTS, flags: BY_REGEX };
     const limit = { timeoutMs: this.options.connectTimeoutMs };
@@ -182,12 +182,12 @@ export class LibvirtClient {
     this.failures++;
     this.notifyDisconnect(reason);
     const { minMs, maxMs } = this.options.reconnect;
-    // No random delay, because there is only one client and one local daemon.
+    // No jitter, because there is only one client and one local daemon.
     const delayMs = Math.min(maxMs, minMs * 2 ** Math.min(this.failures - 1, 20));
     this.log.warn("cannot reach libvirt", { reason: reason.message, nextAttemptMs: delayMs });
     this.retry = setTimeout(() => {
       this.retry = null;
-      this.connect().catch(() => {}); // told by failed()
+      this.connect().catch(() => {}); // reported to the listeners
     }, delayMs);
     this.retry.unref();
   }

@@ -12,7 +12,7 @@ import { decode, encode } from "./xdr.ts";
 
 /** libvirtd's default `max_client_requests`. More calls would only wait inside the daemon, where we cannot see them. */
 const MAX_IN_FLIGHT = 5;
-/** How many calls may wait for a place. Further calls fail with `exhausted`. */
+/** How many calls may be queued. Further calls fail with `exhausted`. */
 const MAX_QUEUED = 1000;
 /** Of REMOTE_PROGRAM and QEMU_PROGRAM alike. */
 const PROTOCOL_VERSION = constants.REMOTE_PROTOCOL_VERSION;
@@ -24,7 +24,7 @@ export type LibvirtEvent = { [K in keyof Events]: { name: K; message: Events[K] 
 export interface ConnectionOptions {
   socketPath: string;
   uri: string;
-  /** Time limit of a call that names none. */
+  /** The default call timeout. */
   callTimeoutMs: number;
   /** A ping is sent at each interval. After `count` intervals without a byte from the daemon the connection ends. */
   keepalive: { intervalMs: number; count: number };
@@ -38,7 +38,7 @@ interface PendingCall {
   bytes: Uint8Array;
   serial: number;
   timer: NodeJS.Timeout;
-  /** The caller has got its `timeout`. The call only keeps its place until the daemon replies. */
+  /** The caller has already timed out. The call only holds its slot until the daemon replies. */
   abandoned: boolean;
   resolve: (value: unknown) => void;
   reject: (error: RoostError) => void;
@@ -169,7 +169,7 @@ export class Connection {
       if (frame.procedure === constants.KEEPALIVE_PROC_PING) this.sendKeepalive(constants.KEEPALIVE_PROC_PONG);
       return;
     }
-    // Streams are never asked for by this client.
+    // This client never requests streams.
     if (frame.type === constants.VIR_NET_REPLY) this.onReply(frame);
     else if (frame.type === constants.VIR_NET_MESSAGE) this.onNotification(frame);
   }
@@ -206,7 +206,7 @@ export class Connection {
   private startKeepalive(): void {
     const { intervalMs, count } = this.options.keepalive;
     this.keepaliveTimer = setInterval(() => {
-      // If all places are taken, the daemon stops reading, even pings. Then the time limits of the calls decide.
+      // When all slots are taken, the daemon stops reading, even pings. The call timeouts apply instead.
       if (this.inFlight.size >= MAX_IN_FLIGHT) this.missedKeepalives = 0;
       if (this.missedKeepalives >= count) {
         this.end(unavailableError(this.options.socketPath, `the daemon did not respond for ${formatDuration(intervalMs * count)}`));

@@ -31,7 +31,7 @@ export function libvirtError(call: string, failure: LibvirtFailure): RoostError 
   return new RoostError(toErrorInfo(call, failure), hint, { cause: failure });
 }
 
-/** What stands before QEMU's own words if it ends at its start: the time, and the option that it was reading. */
+/** The prefix of QEMU's startup errors: a timestamp, and the option that it was parsing. */
 const QEMU_PREFIX =
   /internal error: (?:process exited while connecting to|qemu unexpectedly closed the) monitor[^:]*: \S+Z [\w-]+: (?:-\w+ \{.*?\}: )?/i;
 

@@ -1,6 +1,6 @@
 /**
- * Domains that roost did not make: what their definitions say in roost's words, and the definition with which roost starts them later. Such a
- * guest keeps its machine, device by device. Only what roost decides is replaced.
+ * Imported domains: parses their XML into roost's terms, and builds the XML with which roost starts them later. Such a guest keeps its
+ * virtual hardware, device by device. Only what roost manages is replaced.
  */
 import type { DomainSpec, UnmanagedDefinition } from "../../driver.ts";
 import { buildDomainXml, type DomainXmlOptions } from "./domain.ts";
@@ -81,7 +81,7 @@ export async function parseUnmanagedXml(xml: string, bridgeOf: (network: string)
   return { ...found, hardware: writeXml(document) };
 }
 
-/** The definition is kept on all nodes. roost reaches a VNC screen by a socket, where it needs no password. */
+/** The definition is stored on all nodes. roost reaches VNC through a unix socket, which needs no password. */
 function stripPassword(graphics: Element, found: UnmanagedDefinition): void {
   const { "@_passwd": password, "@_type": type = "", ...attributes } = getAttributes(graphics);
   if (password === undefined) return;
@@ -127,7 +127,7 @@ export function buildAdoptedXml(hardware: string, spec: DomainSpec, options: Dom
   const theirs = childElements(domain).filter((child) => !MANAGED_ELEMENTS.has(tagName(child)));
   const before = textContent(findChild(domain, "vcpu"));
   const cpu = theirs.find((child) => tagName(child) === "cpu");
-  // Its sockets and cores must give the number of CPUs.
+  // Sockets times cores must equal the CPU count.
   if (cpu !== undefined && before !== String(spec.cpus))
     cpu["cpu"] = childElements(cpu).filter((child) => tagName(child) !== "topology" && tagName(child) !== "numa");
   const topology = childElements(own.find((child) => tagName(child) === "cpu")).find((child) => tagName(child) === "topology");
@@ -156,15 +156,15 @@ function deviceKey(device: Element): string {
   return tagName(device) === "interface" ? (getAttributes(findChild(device, "mac"))["@_address"] ?? "") : "";
 }
 
-/** The device as the guest knows it, with what is behind it from the VM's row. Empty: the VM does not have it any more. */
+/** Keeps the guest-visible device and takes its backend from the VM's row. Empty if the VM no longer has the device. */
 function mergeDevice(device: Element, ownDevices: readonly Element[], spec: DomainSpec): Element[] {
   const name = tagName(device);
   if (name === "serial" || name === "console") setLog(device, spec.serialLogPath);
   if (name === "tpm") persistTpmState(device);
   const ours = ownDevices.find((other) => tagName(other) === name && deviceKey(other) === deviceKey(device));
-  // roost reaches a screen by a socket of its own.
+  // roost reaches the display through its own socket.
   if (name === "graphics") return [ours ?? device];
-  // The socket of the guest agent was in a directory that its host had.
+  // The guest agent's socket was in a directory of the original host.
   if (name === "channel" && ours !== undefined) device[name] = childElements(device).filter((child) => tagName(child) !== "source");
   // Each node has its own QEMU.
   if (name === "emulator") return ours === undefined ? [] : [ours];
@@ -180,7 +180,7 @@ function mergeDevice(device: Element, ownDevices: readonly Element[], spec: Doma
   return [device];
 }
 
-/** libvirt deletes a TPM's state together with a transient domain, unless this is said. */
+/** By default, libvirt deletes TPM state along with a transient domain. */
 function persistTpmState(tpm: Element): void {
   const backend = findChild(tpm, "backend");
   if (backend !== undefined && getAttributes(backend)["@_type"] === "emulator")

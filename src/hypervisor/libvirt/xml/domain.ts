@@ -36,7 +36,7 @@ export interface DomainXmlOptions {
 /** libvirt's definition of `spec`; the caller has validated it. Memory in MiB, file paths absolute on the node. */
 export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): string {
   const features: Record<string, unknown> = { acpi: {}, apic: {} };
-  // Without this mode of the CPU the guest could change the keys of secure boot.
+  // Without SMM, the guest could change the Secure Boot keys.
   if (spec.firmware?.kind === "uefi-secure") features["smm"] = { "@_state": "on" };
   const isForWindows = spec.os === "windows";
   if (isForWindows && options.kvm) features["hyperv"] = HYPER_V;
@@ -88,7 +88,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
         ...(spec.watchdog === true ? { watchdog: WATCHDOG } : {}),
         ...(options.tpmSocket === undefined ? {} : { tpm: tpmXml(options.tpmSocket) }),
         memballoon: { "@_model": "virtio" },
-        // Reports a panic of the guest's kernel. Without it, a guest that has panicked would run for ever.
+        // Reports guest kernel panics. Without it, a panicked guest would appear to run forever.
         ...(options.arch === "x86_64" ? { panic: { "@_model": "isa" } } : {}),
       },
     },
@@ -96,7 +96,7 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
   return builder.build(document);
 }
 
-/** A single device, for a domain that runs. */
+/** The XML of a single device, for hot plug. */
 export function buildDeviceXml(device: Device, isHandedOver = false): string {
   return builder.build("disk" in device ? { disk: diskXml(device.disk, isHandedOver) } : { interface: nicXml(device.nic) });
 }
@@ -193,7 +193,7 @@ export function formatCpuList(cpus: readonly number[]): string {
   return parts.join(",");
 }
 
-/** Without a wish of the user: with KVM the host's model; emulated the same model on every host. */
+/** By default, the host's CPU model with KVM, and the same model on every host with emulation. */
 function cpuXml(cpu: CpuDefinition | null, kvm: boolean): Record<string, unknown> {
   const features = (cpu?.features ?? []).map((name) => ({ "@_policy": "require", "@_name": name }));
   const wanted = features.length === 0 ? {} : { feature: features };
@@ -217,27 +217,27 @@ function topologyXml({ cpus, sockets }: DomainSpec): Record<string, unknown> {
   return sockets === undefined ? {} : { topology: { "@_sockets": String(sockets), "@_cores": String(cpus / sockets), "@_threads": "1" } };
 }
 
-/** By this line libvirt talks to the QEMU guest agent, if the guest runs one. libvirt chooses the socket at its own end. */
+/** The channel to the QEMU guest agent. libvirt chooses the host-side socket. */
 const AGENT_CHANNEL = { "@_type": "unix", target: { "@_type": "virtio", "@_name": "org.qemu.guest_agent.0" } };
-/** libvirt has this model for every PC. When it runs out, the VM has crashed, and its restart policy decides. */
+/** This model is available on every PC machine type. On expiry the VM counts as crashed, and its restart policy applies. */
 const WATCHDOG = { "@_model": "i6300esb", "@_action": "poweroff" };
 /**
- * A display that every system can use from the first moment on, and VNC at a unix socket, whose name libvirt chooses. A tablet says where the pointer
- * is. With a mouse the pointer in the viewer and that in the guest would be at different places.
+ * A display that works without guest drivers, and VNC on a unix socket that libvirt names. A tablet reports absolute positions; with a mouse,
+ * the pointers in the viewer and the guest would drift apart.
  */
 const SCREEN = {
   input: { "@_type": "tablet", "@_bus": "usb" },
   graphics: { "@_type": "vnc", listen: { "@_type": "socket" } },
   video: { model: { "@_type": "vga" } },
 };
-/** For devices that come while the guest runs, and for those that each VM has. */
+/** For hot plugged devices, and for those that every VM has. */
 const FREE_SLOTS = 10;
 const SCSI_CONTROLLER = { "@_type": "scsi", "@_index": "0", "@_model": "virtio-scsi" };
 
 const ON = { "@_state": "on" };
 /**
- * Windows uses Hyper-V's interface in place of slow devices (QEMU docs/system/i386/hyperv.rst). These parts of it need nothing special of the
- * processor, so the VM can migrate. `relaxed` also keeps Windows from stopping with a blue screen when the node is busy. Only KVM has them.
+ * Hyper-V enlightenments, which Windows uses instead of slow emulated devices (QEMU docs/system/i386/hyperv.rst). These need no special CPU
+ * support, so the VM can migrate. `relaxed` also prevents blue screens when the node is busy. They require KVM.
  */
 const HYPER_V = {
   "@_mode": "custom",
@@ -285,7 +285,7 @@ function tpmXml(socket: string): Record<string, unknown> {
   return { "@_model": "tpm-crb", backend: { "@_type": "external", source } };
 }
 
-/** A q35 machine takes a device while it runs only where a slot is free, and it gets no slots later. */
+/** A q35 machine can only hot plug into free root ports, which cannot be added later. */
 function slotsXml({ disks, nics }: DomainSpec): Record<string, unknown>[] {
   const length = disks.length + nics.length + FREE_SLOTS;
   const slot = { "@_type": "pci", "@_model": "pcie-root-port" };
@@ -293,8 +293,8 @@ function slotsXml({ disks, nics }: DomainSpec): Record<string, unknown>[] {
 }
 
 /**
- * After what the VM names, the firmware tries all disks, and then the CD-ROMs. So an installer boots beside an empty disk, and the installed system
- * boots from then on. What has no order is never tried.
+ * After the VM's explicit boot order, the firmware tries all disks and then the CD-ROMs. So an installer boots while the disk is empty, and
+ * the installed system boots afterwards. Devices without a boot index are never tried.
  */
 function bootIndex({ disks, bootOrder = [] }: DomainSpec, one: DiskAttachment): number {
   const inOrder = [...bootOrder, "disk", "cdrom"].flatMap((name) =>
@@ -312,12 +312,12 @@ export function isReadonly({ readonly, device }: DiskAttachment): boolean {
 function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<string, unknown> {
   const cache = attachment.cache === "default" ? {} : { "@_cache": attachment.cache };
   const readonly = isReadonly(attachment);
-  // Space that the guest frees, or fills with zeros because it cannot free it, becomes free in the pool.
+  // Return discarded and zeroed blocks to the pool.
   const givesBack = readonly ? {} : { "@_discard": "unmap", "@_detect_zeroes": "unmap" };
   return {
     "@_type": attachment.source.kind,
     "@_device": attachment.device,
-    // If a disk fails or is full, the guest is paused instead of getting errors. So the problem is visible, and the guest can go on later.
+    // Pause the guest on an I/O error or a full disk instead of passing it the error. The problem is then visible, and the guest can resume.
     driver: { "@_name": "qemu", "@_type": attachment.source.format, ...cache, "@_error_policy": "stop", ...givesBack },
     ...sourceXml(attachment.source, isHandedOver && !readonly),
     // This prevents QEMU from reading a backing file from the image. A guest with access to the image could have written any path there after the

@@ -1,4 +1,4 @@
-/** A domain's definition, element by element, so that what nobody changes stays as it is. */
+/** Order-preserving access to domain XML, so that untouched elements stay as they are. */
 import { XMLBuilder, XMLParser } from "fast-xml-parser";
 import { RoostError } from "../../../base/errors.ts";
 

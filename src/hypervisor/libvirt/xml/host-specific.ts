@@ -1,20 +1,20 @@
 /**
- * What in a domain's definition belongs to one host. The definition of an adopted VM comes from the node that had it, and that node may be stolen. So
- * the voter that adopts looks for itself, and lets other nodes start only a machine in which everything is known to name nothing of a host.
+ * Finds the host-specific parts of domain XML. An imported VM's XML comes from its original node, which may be compromised. So the importing
+ * voter checks it too, and lets other nodes start the VM only if every element is known not to reference host resources.
  */
 import { getAttributes, childElements, parseDomain, type Element, findChild, tagName, textContent } from "./elements.ts";
 
 const wordSet = (text: string): ReadonlySet<string> => new Set(text.split(" "));
 
-/** Of `<domain>`. The first line comes from the VM's row anyway. */
+/** Children of `<domain>`. Those on the first line come from the VM's row anyway. */
 const PORTABLE_ELEMENTS = wordSet(
   "name uuid title description metadata memory currentMemory vcpu vcpus cputune numatune on_poweroff on_reboot on_crash " +
     "os features cpu clock pm iothreads devices",
 );
 const BOOT_ELEMENTS = wordSet("type boot bootmenu bios smbios");
-/** Devices that name nothing of a host, as long as nothing in them is a path. */
+/** Devices that reference no host resources, as long as they contain no path. */
 const PORTABLE_DEVICES = wordSet("controller graphics input video sound audio memballoon watchdog panic hub vsock");
-/** Devices for characters, with the kinds that end in QEMU or in a socket of libvirt's own. */
+/** Character devices, and the backend types that stay within QEMU or a libvirt-managed socket. */
 const CHAR_DEVICES = wordSet("serial console parallel channel redirdev");
 const CHAR_DEVICE_TYPES = wordSet("pty null spicevmc qemu-vdagent unix");
 /** Of disks and NICs; `source`, `driver` and some others are replaced by what the VM's row says. */
@@ -39,7 +39,7 @@ export function findHostDependencies(xml: string): string[] {
   return [...new Set(found)];
 }
 
-/** libvirt reads the devices of all such lists, and the checks here only those of the first. */
+/** libvirt reads devices from every such list, but the checks here only see the first. */
 export function findRepeatedElements(domain: Element): string[] {
   const names = childElements(domain).map(tagName);
   return ["devices", "os", "features", "cpu", "clock", "pm", "uuid"].flatMap((name) =>
@@ -49,7 +49,7 @@ export function findRepeatedElements(domain: Element): string[] {
 
 function deviceDependencies(device: Element): string[] {
   const name = tagName(device);
-  // Each node has its own at each start.
+  // Each node sets its own at every start.
   if (name === "emulator") return [];
   if (name === "disk") return unknownChildren(device, DISK_ELEMENTS);
   if (name === "interface") return unknownChildren(device, NIC_ELEMENTS);

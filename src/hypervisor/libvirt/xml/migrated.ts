@@ -1,7 +1,7 @@
 /**
- * The definition of a domain that arrives from another node. It is the source's own definition, device by device, because QEMU must find the same
- * machine. Only what belongs to this node is replaced: mark, file paths, and the CPUs on which it may run. Whatever else it names of this host is
- * refused (validate-incoming.ts).
+ * Builds the XML of an incoming domain. It keeps the source's definition device by device, because QEMU requires an identical machine. Only
+ * node-specific parts are replaced: the mark, file paths and CPU placement. Any other reference to this host is rejected
+ * (validate-incoming.ts).
  */
 import { basename } from "node:path";
 import { type RoostError, precondition, invalid } from "../../../base/errors.ts";
@@ -25,7 +25,7 @@ import {
 
 /** The elements of `<domain>` that belong to this node. */
 const LOCAL_ELEMENTS = ["metadata", "vcpu", "cputune", "numatune", "seclabel", "resource"];
-/** The same of a disk, and of a NIC. */
+/** The same for disks and NICs. */
 const DISK_ELEMENTS = ["source", "auth", "backingStore", "readonly", "shareable"];
 const NIC_ELEMENTS = ["source", "target", "virtualport"];
 
@@ -64,7 +64,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
   for (const device of childElements(devices)) {
     if (isDisk(device)) {
       const target = diskTarget(device);
-      // The VM's definition does not have a drive any more from which the medium was taken.
+      // A drive whose medium was ejected is no longer in the VM's definition.
       if (!disks.has(target) && getAttributes(device)["@_device"] === "cdrom" && findChild(device, "source") === undefined) continue;
       if (!disks.has(target)) throw mismatchError("disks", `disk ${target} exists on the source but is not in the VM's definition`);
       disks.delete(target);
@@ -84,7 +84,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       replaceLocalParts(device, ours, NIC_ELEMENTS);
     }
     if (tagName(device) === "emulator") device["emulator"] = [{ "#text": options.emulatorPath }];
-    // libvirt chooses terminals and the sockets of channels anew.
+    // libvirt assigns new terminals and channel sockets.
     const { "@_type": type } = getAttributes(device);
     if (type === "pty" || (type === "unix" && tagName(device) === "channel")) {
       device[":@"] = { "@_type": type };
@@ -94,7 +94,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       const source = findChild(findChild(device, "backend") ?? device, "source");
       if (source !== undefined) source[":@"] = { ...getAttributes(source), "@_path": options.tpmSocket };
     }
-    // libvirt chooses the name of the socket anew: the directory that it is in has another name here.
+    // libvirt assigns a new socket, because its directory has a different name here.
     if (tagName(device) === "graphics") {
       device[":@"] = { "@_type": getAttributes(device)["@_type"] ?? "vnc" };
       device["graphics"] = [{ listen: [], ":@": { "@_type": "socket" } }];
@@ -123,7 +123,7 @@ function nicMac(nic: Element): string {
   return getAttributes(findChild(nic, "mac"))["@_address"] ?? "";
 }
 
-/** If the guest writes to a snapshot on top of its volume, it would suddenly find an older disk here. */
+/** A guest that writes to a snapshot on top of its volume would suddenly see older data here. */
 function requireSameFile(target: string, there: string | undefined, here: string | undefined): void {
   if (there === undefined || here === undefined || basename(there) === basename(here)) return;
   throw precondition(

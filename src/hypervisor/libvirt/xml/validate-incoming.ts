@@ -1,6 +1,6 @@
 /**
- * Checks the definition of a domain that arrives by migration. Its source may be stolen, and libvirt does as root whatever a definition says.
- * So it may name nothing of this host that this node would not give the VM itself. What only describes the guest's machine may differ.
+ * Validates the XML of an incoming migration. The source may be compromised, and libvirt acts on XML as root. So it must not reference any
+ * host resource that this node would not give the VM itself. Parts that only describe virtual hardware may differ.
  */
 import { getAttributes, childElements, type Element, tagName } from "./elements.ts";
 import { findRepeatedElements } from "./host-specific.ts";
@@ -14,11 +14,11 @@ const GUEST_ELEMENTS = [
   /^devices graphics listen$/,
 ];
 
-/** Attributes that say what is behind a device. */
+/** Attributes that select a device's backend. */
 const HOST_ATTRIBUTES =
   /^devices (?:(?!controller|disk)\w+ @_type|\w+ (?:source|backend|script) .*|interface target @_.*)$| @_(?:file|path|dir|socket|xmlns.*)$/;
 
-/** Values of such attributes that end in QEMU. */
+/** Values of those attributes that stay within QEMU. */
 const QEMU_INTERNAL = /^devices (?:input @_type=(?:mouse|keyboard|tablet)|audio @_type=(?:none|spice)|graphics @_type=vnc|hub @_type=usb)$/;
 
 /** An element, or with a value an attribute or a text. */

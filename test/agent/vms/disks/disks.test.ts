@@ -462,19 +462,19 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
     `disks[2].source: pool "nopool" (nopool/x.raw) not found`,
     `disks[3].source: "../../etc/passwd" is not a valid file name in a pool`,
     `disks[4].size: is required for an empty disk`,
-    `disks[5].source: disk.vmdk is vmdk, which cannot be used as a disk`,
+    `disks[5].source: disk.vmdk is in vmdk format, which cannot be used as a disk`,
     `disks[6].source: base.raw is raw, not qcow2`,
-    `disks[7].size: a disk with clone: false keeps the size of its source, 4096 bytes`,
+    `disks[7].size: a disk with clone: false keeps the size of its source (4KiB)`,
     `disks[8].source: pool "nopool" (the disk's pool) not found`,
   ]);
-  t.match(error.hint, new RegExp(`copy it to ${join(folder, "none")}; .*there are: p, q`));
+  t.match(error.hint, new RegExp(`copy it to ${join(folder, "none")}; .*available pools: p, q`));
   t.same(await ours(folder), []);
   t.same(await ours(other), []);
 
   const tooSmall = await errorOf(prepareDisks(NO_ROWS, vm(1, [disk({ sizeBytes: 512 })]), a));
   t.match(tooSmall.fault, {
     kind: "invalid",
-    violations: [{ field: "disks[0].size", message: /512 is smaller than the source .*base\.raw, which has 4096/ }],
+    violations: [{ field: "disks[0].size", message: /512B is smaller than the source .*base\.raw \(4KiB\)/ }],
   });
 });
 
@@ -501,7 +501,7 @@ await t.test("what a start made is taken back, what was there before stays", asy
   t.same(steps, [
     `disk copy started: p/base.raw to p/${raw}`,
     `disk copy finished: p/${raw}, 4KiB`,
-    `disk made: q/vm-${ID}-vdb.raw, 8KiB`,
+    `disk made: q/vm-${ID}-vdb.raw, 8 KiB`,
     `disk deleted: p/${raw}`,
     `disk deleted: q/vm-${ID}-vdb.raw`,
   ]);

@@ -60,7 +60,7 @@ t.test("what preparing disks would run into, without a trace", async (t) => {
   );
   t.match(await check(definition([copy]), definition([copy])), [
     [],
-    [{ field: "disks[0]", message: /takes 2.*MiB, and pool p has 1.*MiB left/ }],
+    [{ field: "disks[0]", message: /requires 2.*MiB, but pool p has only 1.*MiB free/ }],
   ]);
   t.same((await readdir(folder)).toSorted(), before);
 

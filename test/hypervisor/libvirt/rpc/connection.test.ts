@@ -120,7 +120,7 @@ void t.test("pings are answered, and a silent daemon ends the connection", async
   daemon.answerPings = false;
   const reason = await closed;
   t.equal(reason.fault.kind, "unavailable");
-  t.match(reason.message, /silent for 60 ms/);
+  t.match(reason.message, /did not respond for 60ms/);
 });
 
 void t.test("events reach the listener; bytes that are no protocol end the connection", async (t) => {

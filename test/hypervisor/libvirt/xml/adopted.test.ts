@@ -45,13 +45,13 @@ t.test("a definition in roost's words, with what binds it to its host", async (t
   t.match((await parseUnmanagedXml(odd, () => Promise.resolve("virbr0"))).faults, [
     /firmware has no NVRAM file yet/,
     /disk sda has format vmdk/,
-    /network card 52:54:00:00:00:07 is a rtl8139/,
+    /NIC 52:54:00:00:00:07 has model rtl8139/,
   ]);
   // All nodes keep the definition.
   const screen = (type: string): string => XML.replace("<graphics type='vnc'/>", `<graphics type='${type}' passwd='s3cret'/>`);
   t.notMatch((await parseUnmanagedXml(screen("vnc"), () => Promise.resolve("virbr0"))).hardware, /s3cret/);
   t.match((await parseUnmanagedXml(screen("spice"), () => Promise.resolve("virbr0"))).faults, [/its spice display has a password/]);
-  t.match((await parseUnmanagedXml(XML, () => Promise.resolve(null))).faults, [/libvirt's network default is off/]);
+  t.match((await parseUnmanagedXml(XML, () => Promise.resolve(null))).faults, [/libvirt network default is inactive/]);
 });
 
 t.test("the guest finds the same machine, and what the VM's row says", (t) => {

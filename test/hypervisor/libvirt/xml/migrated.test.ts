@@ -90,14 +90,14 @@ void t.test("a VM that is defined otherwise by now is refused", (t) => {
   const source = fromSource(specOn("n1", 7));
   t.throws(() => buildMigratedXml(source, { ...there, disks: there.disks.slice(0, 1) }, OPTIONS), /disk vdb exists on the source but/);
   const third = { ...there.disks[0]!, target: "vdc" };
-  t.throws(() => buildMigratedXml(source, { ...there, disks: [...there.disks, third] }, OPTIONS), /has no disk vdc/);
+  t.throws(() => buildMigratedXml(source, { ...there, disks: [...there.disks, third] }, OPTIONS), /missing on the source: vdc/);
   t.throws(() => buildMigratedXml(source, { ...there, vmId: "99999999-2222-4333-8444-555555555555" }, OPTIONS), /the source sent 1111/);
   t.end();
 });
 
 void t.test("a guest that writes to a snapshot which others made gets no older disk under it", (t) => {
   const source = fromSource(specOn("n1", 7)).replace("/n1/vda.qcow2", "/n1/vda.1797991629");
-  t.throws(() => buildMigratedXml(source, specOn("n2", 8), OPTIONS), /disk vda is \/n1\/vda\.1797991629 now/);
+  t.throws(() => buildMigratedXml(source, specOn("n2", 8), OPTIONS), /disk vda now uses \/n1\/vda\.1797991629/);
   t.end();
 });
 
