@@ -287,7 +287,7 @@ t.test("recoveries have slots of their own: a busy node takes a dead one's VMs a
       .map(({ key, limit, why, holders }) => [key, limit, why, holders.length]),
     [
       ["compute/n2", 2, "openSession", 2],
-      ["compute/n2/recovery", 5, "ha.openSession, for recoveries", 5],
+      ["compute/n2/recovery", 5, "ha.openSession, for failovers", 5],
     ],
   );
   await factory.run();
