@@ -2,10 +2,9 @@
 const MIN_INSERTS = 128;
 
 /**
- * A Map for entries that come and go all the time, such as running calls. When V8's Map has no room left, it moves to a new table. The old table
- * keeps a pointer to the new one, for iterators. Once one table has become old for the garbage collector, it keeps the next one alive, and so all
- * later tables and everything that was ever in them, until the next full collection (docs/design/008-write-latency.md). So this class replaces the whole
- * Map now and then with one to which nothing old points.
+ * A Map for short-lived entries, such as in-flight calls. When a V8 Map fills up, it moves to a new table, and the old table keeps a pointer to the
+ * new one for iterators. Once a table is promoted to the old generation, it retains all later tables and everything that was ever in them until the
+ * next full collection (docs/design/008-write-latency.md). This class breaks that chain by periodically replacing the whole Map.
  */
 export class ChurnMap<Key, Value> {
   #map = new Map<Key, Value>();

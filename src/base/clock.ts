@@ -1,4 +1,4 @@
-/** Time as a value that is passed in. Measure durations with the monotonic clock. Wall time is only shown to people. */
+/** An injectable clock. Measure durations with the monotonic clock; wall time is only for display. */
 export interface Clock {
   /** Monotonic ms, the same in every thread of a process. Never compare it between machines. */
   monotonicMs(): number;
@@ -9,7 +9,7 @@ export interface Clock {
 }
 
 export const systemClock: Clock = {
-  // hrtime has the same origin in all threads; performance.now() has not.
+  // hrtime has the same origin in all threads; performance.now() does not.
   monotonicMs: () => Number(process.hrtime.bigint() / 1000n) / 1000,
   wallMs: () => Date.now(),
   after: (delayMs, run) => {
@@ -22,9 +22,9 @@ export const systemClock: Clock = {
 const ROUNDING_MS = 0.01;
 
 /**
- * Calls `run` at multiples of a period, counted from `rhythmMs`. Tasks with the same rhythm run together, so an
- * idle thread wakes up only once. `periodMs` is asked again each time. A run that comes late does not delay the
- * next one, and missed runs are not made up for. Returns a function that stops it.
+ * Calls `run` at multiples of a period, counted from `rhythmMs`. Timers with the same origin fire together, so an idle
+ * thread wakes up only once. `periodMs` is re-read each time. A late run does not delay the next one, and missed runs
+ * are skipped. Returns a stop function.
  */
 export function runEvery(
   clock: Pick<Clock, "monotonicMs" | "after">,

@@ -5,7 +5,7 @@ export type ErrorInfo =
   | { kind: "invalid"; violations: Violation[] }
   | { kind: "not-found"; what: string; name: string }
   | { kind: "exists"; what: string; name: string }
-  /** `elsewhere`: only this node cannot do it; another one may. */
+  /** `elsewhere`: the failure is specific to this node, so another one may succeed. */
   | { kind: "precondition"; reason: string; legal?: string[]; elsewhere?: true }
   | { kind: "exhausted"; reason: string }
   | { kind: "unavailable"; reason: string }
@@ -13,12 +13,12 @@ export type ErrorInfo =
   | { kind: "conflict"; reason: string }
   | { kind: "denied"; reason: string }
   | { kind: "unsupported"; what: string }
-  /** The request will not be executed again, because its outcome is forgotten. */
+  /** The request is too old to deduplicate, so it will not be executed. */
   | { kind: "expired"; what: string }
   | { kind: "damaged"; what: string }
   | { kind: "internal"; reason: string };
 
-/** One wrong field of a user's input: where it is, what is wrong, and what was expected. */
+/** A validation error in one field of the user's input. */
 export interface Violation {
   /** Path in the input, `disks[0].size`. */
   field: string;
@@ -27,7 +27,7 @@ export interface Violation {
 
 export class RoostError extends Error {
   readonly fault: ErrorInfo;
-  /** What the reader can do about it. The CLI prints it on a line of its own. */
+  /** What the user can do about it. The CLI prints it on its own line. */
   readonly hint: string | undefined;
 
   constructor(info: ErrorInfo, hint?: string, options?: ErrorOptions) {
@@ -48,7 +48,7 @@ export function canTryOtherNode(info: ErrorInfo): boolean {
   return info.kind === "unavailable" || (info.kind === "precondition" && info.elsewhere === true);
 }
 
-/** One line for people. */
+/** Formats the error as a one-line message. */
 export function describeError(info: ErrorInfo): string {
   switch (info.kind) {
     case "invalid":
@@ -91,7 +91,7 @@ function formatClause(subject: string, predicate: string): string {
   return subject.replace(/(?= \([^()]*\)$|$)/, ` ${predicate}`);
 }
 
-/** The error for one wrong field. */
+/** A validation error for one field. */
 export function invalid(field: string, message: string, hint?: string): RoostError {
   return new RoostError({ kind: "invalid", violations: [{ field, message }] }, hint);
 }
@@ -113,7 +113,7 @@ export function notFound(what: string, name: string, hint?: string, options?: Er
   return new RoostError({ kind: "not-found", what, name }, hint, options);
 }
 
-/** Anything thrown, as a RoostError; unknown things become `internal` with the original as cause. */
+/** Converts any thrown value. Unknown errors become `internal`, with the original as the cause. */
 export function asRoostError(thrown: unknown): RoostError {
   if (thrown instanceof RoostError) return thrown;
   // A RoostError from another thread arrives as a plain Error, without its class.
@@ -131,7 +131,7 @@ export function nullIfMissing<T>(operation: Promise<T>): Promise<T | null> {
   });
 }
 
-/** For bugs only. A broken invariant stops the process, because going on could break a promise made to other nodes. */
+/** For bugs only. A broken invariant stops the process, because continuing could violate guarantees that other nodes rely on. */
 export function assert(condition: unknown, message: string): asserts condition {
   if (!condition) throw new AssertionError(message);
 }

@@ -22,7 +22,7 @@ export function splitListen(text: string): { host: string; port: number } {
   return { host, port: port ?? DEFAULT_API_PORT };
 }
 
-/** The port of REST and the web page. Browsers would be asked for a certificate at the API's own port, and the one after it is for peers. */
+/** The port of the REST API and web UI. The gRPC port would prompt browsers for a client certificate, and the next one is for peers. */
 export function webPort(apiPort: number): number {
   return apiPort + 2;
 }
@@ -33,12 +33,12 @@ export function webOrigin(apiAddress: string): string {
   return `https://${joinHostPort(host, webPort(port))}`;
 }
 
-/** Makes `host:port`, with brackets around an IPv6 address. */
+/** Formats `host:port`, with brackets around an IPv6 address. */
 export function joinHostPort(host: string, port: number): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** True if listening there means all addresses of the host. */
+/** True for an address that binds all interfaces. */
 export function isWildcard(host: string): boolean {
   return host === "0.0.0.0" || host === "::";
 }

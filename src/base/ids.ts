@@ -1,4 +1,4 @@
-/** Ids are UUIDs. They are made outside the replicated state and carried in commands. People may write a unique prefix of an id. */
+/** Ids are UUIDs, generated outside the replicated state and carried in commands. Users may type a unique prefix. */
 import { randomBytes, randomUUID } from "node:crypto";
 import { formatNoun, RoostError } from "./errors.ts";
 
@@ -18,13 +18,13 @@ export function newSecret(bytes: number): Uint8Array {
   return new Uint8Array(randomBytes(bytes));
 }
 
-/** Shortest id prefix that people may write. With shorter ones a typo would often match something. */
+/** Shortest accepted id prefix. With fewer characters, typos would often match something. */
 export const MIN_ID_PREFIX = 4;
 
-/** Shortest id prefix for commands that destroy something: four characters could also be a misspelt name. */
+/** Shortest id prefix for destructive commands, since four characters could be a misspelled name. */
 export const MIN_DESTRUCTIVE_PREFIX = 8;
 
-/** Refuses to destroy something that was named only by a few characters of its id. */
+/** Rejects a short id prefix in a destructive command. */
 export function rejectShortPrefix(what: string, text: string, { id, name }: { id: string; name: string }): void {
   if (text === name || text === id || text.length >= MIN_DESTRUCTIVE_PREFIX) return;
   throw new RoostError(

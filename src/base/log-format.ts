@@ -16,10 +16,10 @@ export interface LogLine {
   text: string;
 }
 
-/** Priorities of syslog(3). systemd takes them from the beginning of a line. */
+/** syslog(3) priorities, which systemd reads from the start of each line. */
 const PRIORITY: Record<LogLevel, number> = { error: 3, warn: 4, info: 6, debug: 7 };
 
-/** For people: `agent: no VM can be started here (reason: libvirtd does not answer)`. */
+/** Human-readable form: `component: message (field: value)`. */
 export function formatRecord({ time: _time, level: _level, component, message, ...fields }: LogRecord): string {
   const more = Object.entries(fields).flatMap(([key, value]) =>
     value === undefined || value === null ? [] : [`${key}: ${String(value)}`],
@@ -27,12 +27,12 @@ export function formatRecord({ time: _time, level: _level, component, message, .
   return `${component}: ${message}${more.length === 0 ? "" : ` (${more.join(", ")})`}`;
 }
 
-/** What systemd makes an entry of the journal of. The journal has the time itself. */
+/** Formats a line for the systemd journal, which adds its own timestamp. */
 export function formatJournalLine(record: LogRecord): string {
   return `<${PRIORITY[record.level]}>${formatRecord(record)}`;
 }
 
-/** Reads a line of a log file, or of `journalctl -o json`. What is neither was printed by something else, and is shown as it is. */
+/** Parses a line from a log file or `journalctl -o json`. Other output is passed through unchanged. */
 export function parseLogLine(line: string): LogLine {
   const found = tryParseJson(line);
   const { MESSAGE: message, PRIORITY: priority, __REALTIME_TIMESTAMP: microseconds } = found ?? {};
@@ -51,6 +51,6 @@ function tryParseJson(line: string): Record<string, unknown> | null {
   try {
     return JSON.parse(line) as Record<string, unknown>;
   } catch {
-    return null; // cut off
+    return null; // truncated line
   }
 }

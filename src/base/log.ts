@@ -1,4 +1,4 @@
-/** Structured log: one JSON object in each line. Never put secrets into fields. */
+/** Structured logging, one JSON object per line. Never put secrets in fields. */
 import { formatJournalLine } from "./log-format.ts";
 import { sanitize, sanitizeJson } from "./text/sanitize.ts";
 
@@ -26,10 +26,10 @@ export interface LogOptions {
   format?: "json" | "journal";
 }
 
-/** Most lines of one kind that are written in one period. Further ones are only counted. The next line of the kind gives their number. */
+/** Lines per message and period. Further lines are dropped, and the next one that is written reports how many. */
 const RATE_LIMIT_LINES = 20;
 const RATE_LIMIT_PERIOD_MS = 10_000;
-/** Most kinds that are told apart. Messages are constant texts, so there are fewer kinds than this. */
+/** Maximum number of distinct messages tracked. Messages are constants, so this should never be reached. */
 const MAX_BUCKETS = 2_000;
 
 interface RateBucket {
@@ -61,7 +61,7 @@ function buildLogger(options: LogOptions, component: string, base: LogFields, ki
   };
 }
 
-/** How many lines of this kind were left out before this one; null if this one is left out too. */
+/** The number of suppressed lines before this one, or null if this one is suppressed too. */
 function countSuppressed(kinds: Map<string, RateBucket>, key: string, nowMs: number): number | null {
   const known = kinds.get(key);
   // The wall clock may have been set back.

@@ -1,6 +1,6 @@
 /** Reads lists that the API returns in pages. */
 
-/** Returns all rows, page after page. `ask` gets the token of the page; it is empty for the first. */
+/** Fetches all pages. `ask` receives the page token, which is empty for the first page. */
 export async function fetchAllPages<Answer extends { nextPageToken: string }, Row>(
   ask: (pageToken: string) => Promise<Answer>,
   rowsOf: (answer: Answer) => readonly Row[],

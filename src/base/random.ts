@@ -1,4 +1,4 @@
-/** Randomness as a value that is passed in, so that tests and the simulator can replay it. */
+/** Injectable randomness, so that tests and the simulator can replay it. */
 export interface Random {
   /** Uniform integer in [0, limit). */
   below(limit: number): number;

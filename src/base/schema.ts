@@ -1,21 +1,21 @@
 /**
- * Schemas are types that are also checked while the program runs, for values that another machine may have made. Either the compiler derives the
- * type from the schema (`Infer`), or it checks the schema against an existing interface (`objectSchema`, `tagged`).
+ * Schemas are types that are also checked at run time, for values that come from another machine. The compiler either derives the type from the
+ * schema (`Infer`) or checks the schema against an existing interface (`objectSchema`, `tagged`).
  *
- * Fields that a schema does not name are accepted, because a newer program may have added them.
+ * Unknown fields are accepted, because a newer version may have added them.
  */
 
-/** Describes as data which values are allowed. */
+/** The run-time representation of a schema. */
 export type SchemaNode =
   | { kind: "text" | "number" | "whole" | "flag" | "bytes" }
   | { kind: "value"; among: readonly unknown[] }
   | { kind: "nullable" | "optional" | "list" | "record"; of: SchemaNode }
   | { kind: "tuple" | "either"; of: readonly SchemaNode[] }
   | { kind: "object"; fields: readonly (readonly [name: string, form: SchemaNode])[] }
-  /** The object's field `tag` says which of the members it is. */
+  /** A union, discriminated by the field `tag`. */
   | { kind: "tagged"; tag: string; members: ReadonlyMap<unknown, SchemaNode> };
 
-/** The form that describes a T. */
+/** A schema for values of type T. */
 export type Schema<T> = SchemaNode & {
   /** Never present at run time. It keeps the compiler from accepting the schema of a wider or narrower type. */
   readonly exactly?: (value: T) => T;
@@ -30,7 +30,7 @@ export type Fields = Readonly<Record<string, SchemaNode>>;
 
 type AbsentKeys<F> = { [K in keyof F]: F[K] extends { kind: "optional" } ? K : never }[keyof F];
 
-/** The type of an object with these fields. `Pick` lets editors go from a field to its line in the schema. */
+/** The type of an object with these fields. `Pick` lets editors jump from a field to its line in the schema. */
 export type InferObject<F> = Flat<
   { -readonly [K in keyof Pick<F, Exclude<keyof F, AbsentKeys<F>>>]: Infer<F[K]> } & {
     -readonly [K in keyof Pick<F, AbsentKeys<F>>]?: Infer<F[K]>;
@@ -68,7 +68,7 @@ export function readonlyList<T>(of: Schema<T>): Schema<readonly T[]> {
   return { kind: "list", of };
 }
 
-/** A list of fixed length with a schema for each place. */
+/** A fixed-length list with a schema for each position. */
 export function tuple<const S extends readonly SchemaNode[]>(...of: S): Schema<{ readonly [K in keyof S]: Infer<S[K]> }> {
   return { kind: "tuple", of };
 }
@@ -87,7 +87,7 @@ export function objectSchema<T extends object>(fields: FieldSchemas<T>): Schema<
   return { kind: "object", fields: Object.entries(fields) };
 }
 
-/** The schema of a union of objects that differ by one field. `members` has the other fields of each object. */
+/** The schema of a discriminated union. `members` holds the other fields of each variant. */
 export function tagged<T extends object, Tag extends keyof T>(
   tag: Tag & string,
   members: { readonly [K in T[Tag] & string]: FieldSchemas<Omit<Extract<T, Record<Tag, K>>, Tag>> },
@@ -100,11 +100,11 @@ export function either<const S extends readonly SchemaNode[]>(...of: S): Schema<
   return { kind: "either", of };
 }
 
-/** Null if the value fits the form. Otherwise the place that does not fit, and what was expected there: `.disks[0].pool: expected a string`. */
+/** Null if the value matches. Otherwise the path and what was expected there: `.disks[0].pool: expected a string`. */
 export function validateSchema(form: SchemaNode, value: unknown): string | null {
   switch (form.kind) {
     case "text":
-      // A lone half of a surrogate pair would come back from a database key as another character.
+      // A lone surrogate would not survive a round trip through a database key.
       return typeof value === "string" && value.isWellFormed() ? null : ": expected a string";
     case "number":
       return Number.isFinite(value) ? null : ": expected a number";

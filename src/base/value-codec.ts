@@ -1,24 +1,24 @@
 /**
- * Encodes values as bytes: as JSON, with byte arrays attached as they are
- * (docs/design/002-json-and-bytes.md). A value without byte arrays is plain JSON text. A value with some is
+ * Encodes values as JSON, with byte arrays attached verbatim (docs/design/002-json-and-bytes.md). A value without byte
+ * arrays is plain JSON. Otherwise the format is
  *
- *     0x01 · u32 length of the text · text · the arrays, one after another
+ *     0x01 · u32 length of the JSON · JSON · the arrays, concatenated
  *
- * The text is the JSON list `[value, place, …]`. In the value, null stands in place of each array. Each place is the
- * path to one array, with its length at the end, such as `["command", "value", 1024]`. Paths are used instead of marks
- * inside the value, so that no ordinary value can be mistaken for an array.
+ * The JSON is the list `[value, path, …]`, with null in place of each array in the value. Each path locates one array
+ * and ends with its length, such as `["command", "value", 1024]`. Using paths instead of in-band markers means that no
+ * ordinary value can be mistaken for an array.
  */
 
 /** The first byte of a value with arrays. No JSON text begins with it. */
 const ATTACHMENTS_TAG = 1;
 const LENGTH_BYTES = 4;
-/** Most bytes of UTF-8 that one unit of UTF-16 can take. */
+/** Maximum UTF-8 bytes per UTF-16 code unit. */
 const MAX_UTF8_PER_UNIT = 3;
-/** Encoded values share blocks of this size, because many small allocations burden the garbage collector most. */
+/** Encoded values share slabs of this size, because many small allocations are expensive for the garbage collector. */
 const SLAB_BYTES = 64 * 1024;
-/** A value that may be longer than this gets memory of its own. */
+/** A value that may exceed this gets its own buffer. */
 const MAX_POOLED_BYTES = SLAB_BYTES / 2;
-/** Decoded arrays up to this size share a block. Longer ones do not. */
+/** Decoded arrays up to this size share a slab. */
 const SMALL_BYTES = 256;
 const SMALL_SLAB_BYTES = 4 * 1024;
 const EMPTY_BYTES = new Uint8Array(0);
@@ -26,7 +26,7 @@ const EMPTY_BYTES = new Uint8Array(0);
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
-/** The unused rest of the present block. */
+/** The unused remainder of the current slab. */
 let slab = new Uint8Array(0);
 /** The same for small copies. */
 let smallSlab = new Uint8Array(0);
@@ -35,10 +35,10 @@ let smallSlab = new Uint8Array(0);
 type AttachmentPath = (string | number)[];
 
 /**
- * Encodes a value. Equal values with their fields in the same order give equal bytes.
- * @param value anything that JSON can say, with Uint8Arrays at any depth
- * @param headroom bytes to leave free at the beginning, for the caller's use
- * @returns often a view of memory that it shares with other values. Copy it to keep it for long or to transfer it.
+ * Encodes a value. Equal values with the same field order encode to the same bytes.
+ * @param value any JSON value, with Uint8Arrays at any depth
+ * @param headroom bytes to leave free at the start, for the caller's use
+ * @returns often a view of a shared slab. Copy it before retaining or transferring it.
  */
 export function encodeValue(value: unknown, headroom = 0): Uint8Array {
   const arrays: Uint8Array[] = [];
@@ -67,16 +67,16 @@ export function encodeValue(value: unknown, headroom = 0): Uint8Array {
   return bytes.subarray(0, at);
 }
 
-/** The rest of the present block if it has so many bytes, or else a new block. */
+/** The rest of the current slab if it is large enough, or else a new slab. */
 function reserveSlab(bytes: number): Uint8Array {
   if (slab.length < bytes) slab = new Uint8Array(SLAB_BYTES);
   return slab;
 }
 
 /**
- * Decodes a value. Its arrays are copies, not views of `bytes`. Arrays of up to 256 bytes share blocks of 4 KiB, so to keep many of them for long,
- * store them in another form (src/base/text/latin1.ts). Longer arrays have memory of their own.
- * @throws Error for bytes that `encodeValue` cannot have made
+ * Decodes a value. Its arrays are copies, not views of `bytes`. Arrays of up to 256 bytes share 4 KiB slabs, so convert them before retaining
+ * many (src/base/text/latin1.ts).
+ * @throws Error for bytes that `encodeValue` cannot have produced
  */
 export function decodeValue(bytes: Uint8Array): unknown {
   if (bytes[0] !== ATTACHMENTS_TAG) return JSON.parse(decoder.decode(bytes));
@@ -104,7 +104,7 @@ export function exceedsDepth(value: unknown, limit: number): boolean {
   if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
   if (limit === 0) return true;
   if (Array.isArray(value)) return value.some((item) => exceedsDepth(item, limit - 1));
-  // Do not make an array of the fields: every node calls this for each command.
+  // Avoid allocating an array of keys: every node calls this for each command.
   for (const name in value) if (exceedsDepth((value as Record<string, unknown>)[name], limit - 1)) return true;
   return false;
 }
@@ -142,7 +142,7 @@ function detachArrays(value: unknown, way: AttachmentPath, arrays: Uint8Array[],
   return copy ?? value;
 }
 
-/** Puts an array in its place, but only where the value has null. A path that leads elsewhere is damage, and must never reach a prototype. */
+/** Restores an array, but only over a null placeholder. Any other path is corrupt, and must never reach a prototype. */
 function attach(root: unknown[], place: AttachmentPath, array: Uint8Array): void {
   let holder: unknown = root;
   let step: string | number = 0;

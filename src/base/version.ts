@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs";
 
-// Replaced by text at build time (scripts/bundle.ts); absent when the sources run as they are.
+// Substituted at build time (scripts/bundle.ts); undefined when running from source.
 declare const __ROOST_VERSION__: string | undefined;
 declare const __ROOST_COMMIT__: string | undefined;
 

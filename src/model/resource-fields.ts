@@ -1,4 +1,4 @@
-/** The fields of a resource as people write them: in a manifest, as a command-line flag, or in a form. */
+/** The fields of a resource as users write them: in a manifest, as a command-line flag, or in a form. */
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import { parseKeyValue } from "../base/text/option-values.ts";
 import * as shape from "../base/text/input-shape.ts";

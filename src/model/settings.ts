@@ -19,9 +19,9 @@ export interface Settings {
   "ha.maxFailures": number;
   "ha.fence": "never" | "needed" | "first";
   "ha.fenceAfterMs": number;
-  /** 0: no room is kept free. */
+  /** 0 reserves no failover capacity. */
   "ha.tolerate": number;
-  /** 1: room is kept free for the loss of any one zone; 0: none. */
+  /** 1 reserves capacity for the failure of any one zone. */
   "ha.tolerateZones": number;
   "scheduler.enabled": "on" | "off";
   "raft.voters": number;
@@ -55,7 +55,7 @@ export interface Settings {
   "vm.migrateMibps": number;
   "vm.configureTimeoutMs": number;
   "vm.operationTimeoutMs": number;
-  /** One in each line. */
+  /** One per line. */
   "vm.sshKeys": string;
   "volume.importTimeoutMs": number;
   "tasks.kept": number;
@@ -75,10 +75,10 @@ export interface Settings {
 
 export type SettingKey = keyof Settings;
 
-/** Accepts any names and values, because a newer program may have more of them. `parseSetting` checks them. */
+/** Accepts any keys and values, because a newer version may have more. `parseSetting` validates them. */
 export const partialSettingsSchema = record(either(text, number)) as unknown as Schema<Partial<Settings>>;
 
-/** The settings that a vdc may have for itself. */
+/** The settings that a vdc can override. */
 export type VdcSettings = Partial<Pick<Settings, "scheduler.scoring" | "scheduler.rank">>;
 
 interface NumberRule {
@@ -103,9 +103,9 @@ interface TextRule {
   about: string;
 }
 export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
-  /** Below this level of the cluster nobody can change it, because some node does not know it. Absent: all nodes do. */
+  /** The feature level required to change it. Absent if all supported versions know it. */
   level?: number;
-  /** True if the cluster's row holds it only after somebody has set it. A setting with a `level` always works this way. */
+  /** True if the cluster row stores it only once it is set. Settings with a `level` always work this way. */
   storedOnlyIfSet?: true;
 };
 
@@ -478,7 +478,7 @@ export function defaultSettings(): Settings {
   return pickDefaults(SETTING_KEYS) as Settings;
 }
 
-/** All settings of a cluster, with the defaults of those that nobody set. */
+/** All settings of a cluster, with defaults filled in. */
 export function resolveSettings(cluster: { settings: Settings } | null | undefined): Settings {
   return { ...defaultSettings(), ...cluster?.settings };
 }
@@ -488,7 +488,7 @@ export function storedDefaults(): Settings {
   return pickDefaults(SETTING_KEYS.filter((key) => !isUnsettable(key))) as Settings;
 }
 
-/** True if the cluster's row can do without it. */
+/** True if it may be absent from the cluster row. */
 export function isUnsettable(key: SettingKey): boolean {
   const { level, storedOnlyIfSet = false } = SETTING_RULES[key];
   return storedOnlyIfSet || level !== undefined;
@@ -517,7 +517,7 @@ function pickDefaults(keys: readonly SettingKey[]): Partial<Settings> {
 const MAX_KEYS_LENGTH = 16 * 1024;
 const MAX_RULES = 64;
 
-/** Parses a setting's value. If it is not allowed, returns what was expected. Settings that came after `level` count as unknown. */
+/** Parses a setting's value, or returns what was expected. Settings introduced after `level` count as unknown. */
 export function parseSetting(
   key: string,
   text: string,
@@ -552,7 +552,6 @@ export function parseSetting(
   return fits ? { ok: true, key: known, value } : { ok: false, expected: describeAllowedValues(known) };
 }
 
-/** Says in words which values are allowed. */
 export function describeAllowedValues(key: SettingKey): string {
   const rule = SETTING_RULES[key];
   if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
@@ -576,7 +575,7 @@ export function validateVdcSetting(key: SettingKey, vdc: string): { field: strin
   return VDC_NAME.test(vdc) ? null : { field: "vdc", message: `expected a vdc name, not ${JSON.stringify(vdc)}` };
 }
 
-/** Checks the rules between settings. Returns the first one that is broken, in words, or null. */
+/** Checks the constraints between settings, and describes the first that is violated. */
 export function findSettingsConflict(settings: Settings): string | null {
   const claim = settings["ha.claimMs"];
   const heartbeat = settings["ha.heartbeatMs"];

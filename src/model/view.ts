@@ -39,16 +39,16 @@ export interface View extends ResourceTables {
   readonly vdcUsage: (vdc: string) => VdcUsage;
   /** Active and recently resolved alerts. */
   readonly alerts: ReadonlyMap<string, Alert>;
-  /** The revisions of which events are kept. */
+  /** The range of revisions whose events are retained. */
   readonly events: { readonly from: number; readonly newest: number };
-  /** What nodes say of the backups of the state that they make, by node id. */
+  /** State backup reports, by node id. */
   readonly backups: ReadonlyMap<string, StateBackupStatus>;
-  /** What users changed, or were refused to change, by revision. */
+  /** The audit log, by revision. */
   readonly audit: ReadonlyMap<string, AuditRow>;
   readonly policyIdByName: ReadonlyMap<string, string>;
   /** Roles of zones by name. Empty if the cluster is not active-active. */
   readonly zoneRoles: ReadonlyMap<string, ZoneRole>;
-  /** Power devices, by the id of the node that they switch off. */
+  /** Fence devices, by the id of the node that they power off. */
   readonly fencing: ReadonlyMap<string, Fencing>;
   readonly tokens: ReadonlyMap<string, JoinToken>;
   readonly users: ReadonlyMap<string, User>;
@@ -74,9 +74,9 @@ export interface View extends ResourceTables {
   readonly tasksByObject: ReadonlyMap<string, readonly string[]>;
   /** Index: ids of the unfinished tasks that use a thing besides their own object, by `useKey` (src/model/task/conflicts.ts). */
   readonly tasksByUse: ReadonlyMap<string, ReadonlySet<string>>;
-  /** Index: ids of the tasks that have a job under way on the node, to do or to undo. */
+  /** Index: ids of the tasks with a job or undo in progress on the node. */
   readonly tasksByNode: ReadonlyMap<string, ReadonlySet<string>>;
-  /** Index: ids of tasks whose turn it is and that have a job to send, though perhaps not before its `retryAtMs`. */
+  /** Index: ids of unblocked tasks with a job to send, possibly not before its `retryAtMs`. */
   readonly tasksDue: ReadonlySet<string>;
   /** Index: slots in use by pool (src/model/task/limits.ts). */
   readonly slots: ReadonlyMap<string, number>;
@@ -85,7 +85,7 @@ export interface View extends ResourceTables {
   readonly poolIdByName: ReadonlyMap<string, string>;
 }
 
-/** For views that are not of a running cluster, such as those of plan files and of what-if questions. */
+/** For views without a running cluster, such as plan files and what-if scenarios. */
 export const EMPTY_TABLES = {
   ...(Object.fromEntries(Object.keys(RESOURCES).map((table) => [table, new Map()])) as unknown as ResourceTables),
   volumes: new Map<string, never>(),

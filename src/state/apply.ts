@@ -50,7 +50,7 @@ import { Transaction } from "./transaction.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
-/** The applier of each command. The compiler asks for a line for each. */
+/** The applier of each command. The compiler checks that none is missing. */
 const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "cluster.init": cluster.init,
   "cluster.shut-down": shutdown.shutDown,
@@ -165,7 +165,7 @@ export interface ApplyResult {
   outcome: Outcome;
   events: Event[];
   changes: RowChange[];
-  /** True if the request had been applied before, and its first answer was returned. */
+  /** True if the request was a retry, and its original outcome was returned. */
   repeated: boolean;
   /** An unexpected exception, from a bug or a command that no correct node sends. All replicas reject it alike; investigate it. */
   failure?: Error;
@@ -173,15 +173,15 @@ export interface ApplyResult {
 
 /**
  * @param position Raft index and term of the entry
- * @throws RoostError `unsupported` for an unknown command or a log that begins below the oldest level. Errors that only this process has, such as missing memory, are
- * thrown as well. The replica must then stop, because otherwise its state would differ from the others.
+ * @throws RoostError `unsupported` for an unknown command or a log that starts below the oldest level. Process-local errors, such as running out of
+ * memory, are thrown too. The replica must then stop, or its state would diverge.
  */
 export function apply(state: State, envelope: Envelope, position: { index: number; term: number }): ApplyResult {
   state.setPosition(position);
   const before = findCachedOutcome(state, envelope);
   if (before !== undefined) return { outcome: before, events: [], changes: [], repeated: true };
-  // Neither refusal is stored as the answer. An expired request has no stored answers, and if a removed node is refused, another node may repeat the
-  // request for the same caller.
+  // Neither rejection is cached: an expired request is outside the cache, and a request rejected from a removed node may be retried
+  // through another node.
   const refused = checkRequestAge(state, envelope) ?? authorizeProposal(state, envelope);
   if (refused !== null) return { outcome: errorOutcome(refused), events: [], changes: [], repeated: false };
 
@@ -198,7 +198,7 @@ export function apply(state: State, envelope: Envelope, position: { index: numbe
   return applied;
 }
 
-/** Works out what the command does, without doing it. A refused command changes nothing. */
+/** Computes the command's effects without committing them. A rejected command changes nothing. */
 function evaluateCommand(state: State, tx: Transaction, type: CommandType): ApplyResult {
   const { command } = tx.envelope;
   try {
@@ -218,7 +218,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
   } catch (thrown) {
     if (thrown instanceof RoostError) return { outcome: errorOutcome(thrown), events: [], changes: [], repeated: false };
     if (isResourceExhaustion(thrown)) throw thrown;
-    // The same text on all replicas, whatever the JavaScript engine says.
+    // Not the engine's message, which could differ between replicas.
     const outcome = errorOutcome(new RoostError({ kind: "internal", reason: `malformed ${type} command` }));
     return {
       outcome,
@@ -254,7 +254,7 @@ export function applyMembership(
   position: { index: number; term: number },
 ): Omit<ApplyResult, "outcome" | "repeated"> {
   state.setPosition(position);
-  // Nobody's clock is involved, so these events have no time.
+  // Configuration entries carry no timestamp.
   const envelope: Envelope = {
     requestId: "",
     origin: "",
@@ -277,10 +277,10 @@ export function applyNoOp(state: State, position: { index: number; term: number 
   state.setPosition(position);
 }
 
-/** One command drops at most this many, so that a smaller `tasks.recordEvents` does not block the replica. */
+/** Per command, so that lowering `tasks.kept` does not block the replica. */
 const MAX_PRUNED_TASKS = 200;
 
-/** Finished tasks that are dropped because there are too many. */
+/** Drops the oldest finished tasks beyond the limit. */
 function pruneTasks(state: State, changes: readonly RowChange[]): RowChange[] {
   const ended = changes.filter(({ table, row }) => table === "tasks" && row !== null && row.endedRevision !== null).length;
   const limit = (state.cluster?.settings ?? defaultSettings())["tasks.kept"];
@@ -289,7 +289,7 @@ function pruneTasks(state: State, changes: readonly RowChange[]): RowChange[] {
   return state.taskIndex.oldest(surplus).map((key): RowChange => ({ table: "tasks", key, row: null }));
 }
 
-/** The row with the events of this revision, and the old rows that are dropped for it. */
+/** Stores this revision's events and evicts old ones. */
 function recordEvents(state: State, revision: number, events: readonly Event[]): RowChange[] {
   if (events.length === 0) return [];
   const limit = (state.cluster?.settings ?? defaultSettings())["state.eventsKept"];

@@ -1,6 +1,6 @@
 /**
- * What a node may propose (docs/design/019-proposal-authorization.md). Voters are the control plane. Any other node can only report about itself. So a
- * thief of its key can make it report wrong things about itself, and nothing else.
+ * What a node may propose (docs/design/019-proposal-authorization.md). Voters are the control plane. Other nodes can only report on themselves, so a
+ * stolen key can falsify that node's status and nothing else.
  */
 import { invalid, RoostError } from "../base/errors.ts";
 import { formatList } from "../base/text/format-list.ts";
@@ -9,7 +9,7 @@ import type { View } from "../model/view.ts";
 import type { CommandType, Envelope } from "./commands.ts";
 import { clusterLevel, LEVEL_5 } from "./feature-levels.ts";
 
-/** Each of these names its node, and its applier refuses it from another one. */
+/** Each of these names its node, and its applier rejects it from any other. */
 const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "node.hello",
   "node.readdress",
@@ -29,7 +29,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "digest.report",
 ]);
 
-/** An agent says what it sees or has done. */
+/** True for an agent's reports of what it observed or did. */
 export function isNodeReport(type: CommandType): boolean {
   return NODE_REPORTS.has(type);
 }
@@ -38,7 +38,7 @@ const MAX_ID_LENGTH = 256;
 /** The start of the year 9999. */
 const MAX_TIMESTAMP_MS = 253_370_764_800_000;
 
-/** Every replica keeps tens of thousands of answers by their request's id, and refusals quote the ids in a command. */
+/** Every replica caches tens of thousands of outcomes by request id, and errors quote the command's ids. */
 function hasLongId(value: unknown, field = ""): boolean {
   if (typeof value === "string") return value.length > MAX_ID_LENGTH && /^(?:id|run|job)$|Id$/.test(field);
   return (
@@ -55,7 +55,7 @@ export function authorizeProposal(view: View, { origin, actor, requestId, atMs, 
   // Its peers may notice a moment later than its row that the node was removed.
   if (node?.state === "removed") return nodeRemovedError(node.name, node.stateWhy);
   if (node?.role === "voter" || view.cluster === null) return null;
-  // Made offline, after a disaster. No peer accepts it from another (src/cluster/consensus/authorize-sender.ts).
+  // Applied offline, in disaster recovery. No peer accepts it from another (src/cluster/consensus/authorize-sender.ts).
   if (command.type === "cluster.recover") return null;
   if (NODE_REPORTS.has(command.type) && actor === `node:${origin}` && requestId.startsWith("#")) {
     if (hasLongId({ requestId, command })) return invalid("command", `IDs can be at most ${MAX_ID_LENGTH} characters long`);
@@ -68,8 +68,8 @@ export function authorizeProposal(view: View, { origin, actor, requestId, atMs, 
 }
 
 /**
- * The refusal of a node that does not vote. A client that knows other nodes then calls those.
- * @param why what such a node does, and what not
+ * The error from a non-voter. A client that knows other nodes retries there.
+ * @param why what a non-voter is limited to
  */
 export function voterRequiredError(view: View, nodeId: string, why: string): RoostError {
   const names = formatList(listVoters(view).map(({ name, apiAddress }) => `${name} (${apiAddress})`));

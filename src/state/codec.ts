@@ -1,6 +1,6 @@
 /**
- * The bytes of replicated and stored values (src/base/value-codec.ts): JSON, which every tool can read and to which fields can be added without breaking
- * the version before, and byte arrays as they are (docs/design/002-json-and-bytes.md). The log has checksums, so there are none here.
+ * Encodes replicated and stored values (src/base/value-codec.ts) as JSON, which any tool can read and which tolerates new fields, plus raw byte
+ * arrays (docs/design/002-json-and-bytes.md). Checksums are left to the log.
  */
 import { invalid, RoostError } from "../base/errors.ts";
 import { decodeValue, encodeValue, exceedsDepth } from "../base/value-codec.ts";
@@ -18,8 +18,8 @@ const decoder = new TextDecoder("utf-8", { fatal: true });
 const MAX_COMMAND_DEPTH = 100;
 
 /**
- * A longer command would not fit into a frame between peers (src/raft/transport/grpc.ts). The leader would send it again and again, and nothing after
- * it could be committed. A request may have 4 MiB, but its text takes more room here.
+ * A longer command would not fit in a frame between peers (src/raft/transport/grpc.ts). The leader would resend it forever, blocking all later
+ * commits. Requests are limited to 4 MiB, but grow when encoded as JSON.
  */
 export const MAX_COMMAND_BYTES = 6 * 2 ** 20;
 
@@ -38,7 +38,7 @@ export function encodeEnvelope(envelope: Envelope): Uint8Array {
   return bytes;
 }
 
-/** @throws RoostError `damaged` for anything that is not an envelope. A peer may send anything, and what is in the log once stays there. */
+/** @throws RoostError `damaged` for anything but an envelope. A peer can send anything, and a log entry is permanent. */
 export function decodeEnvelope(bytes: Uint8Array): Envelope {
   let value: unknown;
   try {
@@ -62,10 +62,10 @@ function isEnvelope(value: unknown): value is Envelope {
   return typeof (command as { type?: unknown }).type === "string";
 }
 
-/** Must be raised when older programs can no longer read a checkpoint. */
+/** Increment this when older versions can no longer read a checkpoint. */
 const CHECKPOINT_FORMAT = 1;
 
-/** The first chunk of a checkpoint says what it is. The others contain rows. */
+/** A checkpoint's first chunk is its header. The others contain rows. */
 export function encodeCheckpointHeader(position: Position): Uint8Array<ArrayBuffer> {
   // It is transferred between threads, so it must not share memory with other values.
   return new Uint8Array(encodeValue({ format: CHECKPOINT_FORMAT, ...position }));
@@ -82,7 +82,7 @@ export function decodeCheckpointHeader(bytes: Uint8Array): Position {
   return position;
 }
 
-/** The rows in one stored row of a table. Several answers are stored together. */
+/** Expands one stored row. Cached outcomes are stored in batches. */
 export function readRows(table: TableName, key: string, stored: unknown): RowChange[] {
   if (table !== "requests") return [{ table, key, row: stored } as RowChange];
   return (stored as PackedResult[]).map((one) => {

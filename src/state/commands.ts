@@ -44,14 +44,14 @@ export type CommandType = keyof typeof COMMANDS;
 /** Any command, or the one of a type: `Command<"vm.create">`. */
 export type Command<T extends CommandType = CommandType> = { [K in T]: { type: K } & Infer<(typeof COMMANDS)[K]["fields"]> }[T];
 
-/** What is wrong with a command's fields, such as `.vms[0].id: expected a text`. Null if nothing is, or if its type is not known here. */
+/** Describes an invalid field, such as `.vms[0].id: expected a string`. Null if the command is valid or its type is unknown. */
 export function validateCommand(command: { type: string }): string | null {
   return Object.hasOwn(COMMANDS, command.type) ? validateSchema(COMMANDS[command.type as CommandType].fields, command) : null;
 }
 
-/** What is proposed: the command, with everything from outside that applying it may need. */
+/** A proposal: the command and all the outside context that applying it may need. */
 export interface Envelope {
-  /** A repeat with the same id returns the first answer. */
+  /** A retry with the same id returns the original outcome. */
   requestId: string;
   /** For client requests: a hash of the caller and the request. Only a retry with the same hash gets the original response. */
   asked?: string;
@@ -63,7 +63,7 @@ export interface Envelope {
   actor: string;
   /** The term in which the leader decided. If a decision depends on it, it is refused in another term. 0 for other commands. */
   term: number;
-  /** Where the caller is: an IP address; absent: at the local socket of the node, or it is no user. */
+  /** The user's IP address; absent for the local socket and for internal commands. */
   via?: string;
   command: Command;
 }

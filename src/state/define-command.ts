@@ -4,7 +4,7 @@ import { MIN_LEVEL } from "../model/cluster/feature-level.ts";
 
 export interface CommandSpec<Content> {
   fields: Schema<Content>;
-  /** The level that it came with. It is proposed only when all nodes have that level (src/state/feature-levels.ts). */
+  /** The feature level that introduced it. It is proposed only once all nodes support that level (src/state/feature-levels.ts). */
   level: number;
   /** Only the leader decides this, so it is not accepted from other peers. */
   byLeader: boolean;

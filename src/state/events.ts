@@ -1,6 +1,6 @@
 /**
- * The newest events, complete and in order. They are a table like the others, so they survive restarts and are part of checkpoints. A
- * replicated setting says how many are kept, so every replica can answer from the same revisions on.
+ * The most recent events, in order and without gaps. They form an ordinary table, so they survive restarts and are part of checkpoints. Retention
+ * is a replicated setting, so all replicas can serve the same range.
  */
 import { assert, RoostError } from "../base/errors.ts";
 import type { Event } from "./outcome.ts";
@@ -21,7 +21,7 @@ export function eventKey(revision: number): string {
 
 export class EventRing implements TableRows<EventRow> {
   #rows: EventRow[] = [];
-  /** Rows before this place are dropped. They are removed from the array now and then. */
+  /** Rows before this index are evicted, and are periodically removed from the array. */
   #first = 0;
   #count = 0;
 
@@ -114,7 +114,7 @@ export class EventRing implements TableRows<EventRow> {
     return found;
   }
 
-  /** The place of the first row of this revision or a later one. */
+  /** The index of the first row at or after this revision. */
   #indexOf(revision: number): number {
     let low = this.#first;
     let high = this.#rows.length;

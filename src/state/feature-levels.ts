@@ -1,6 +1,6 @@
 /**
- * Feature levels. Each command has the level that it came with. The cluster's level is in its row. The leader raises it when every node can
- * apply the next one, and only then commands of that level are proposed. So the versions N and N−1 work in one cluster.
+ * Feature levels let versions N and N−1 run in one cluster. Each command has the level that introduced it, and is proposed only once the cluster
+ * has that level. The leader raises the cluster's level when all nodes support the next one.
  */
 import { RoostError } from "../base/errors.ts";
 import { formatList } from "../base/text/format-list.ts";
@@ -10,7 +10,7 @@ import { COMMANDS, type CommandType } from "./commands.ts";
 
 export { clusterLevel, LEVEL_5 };
 
-/** What this program can apply. */
+/** The highest level that this version supports. */
 export const PROGRAM_LEVEL: number = 5;
 
 /** An unknown command must never enter the log, because it would crash every replica on every start. */
@@ -27,7 +27,7 @@ export function listNodesBelowLevel(view: View, level: number): { name: string; 
     .toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-/** The error for a command that not all nodes know yet; null if they do. */
+/** The error for a command that some node does not support yet, or null. */
 export function checkCommandLevel(view: View, type: CommandType): RoostError | null {
   return checkFeatureLevel(view, COMMANDS[type].level, type);
 }
@@ -48,7 +48,7 @@ export function checkFeatureLevel(view: View, level: number, what: string): Roos
   );
 }
 
-/** Why a program cannot work in a cluster of this level, for people; null if it can. Two versions that follow each other work together. */
+/** Why a version cannot run in a cluster at this level, or null if it can. Only consecutive levels are compatible. */
 export function checkProgramLevel(programLevel: number, level: number): { reason: string; hint: string } | null {
   if (programLevel < level)
     return {
@@ -64,7 +64,7 @@ export function checkProgramLevel(programLevel: number, level: number): { reason
 }
 
 /**
- * Refuses data whose rows may mean something else to this program. The oldest programs wrote no level.
+ * Rejects data that this version might misinterpret. The oldest versions stored no level.
  * @throws RoostError `unsupported` if the level is below `MIN_LEVEL` or above `PROGRAM_LEVEL`
  */
 export function requireSupportedLevel(cluster: { level?: number } | null, what: string): void {
@@ -78,7 +78,7 @@ export function requireSupportedLevel(cluster: { level?: number } | null, what: 
     );
 }
 
-/** The data are not damaged and must not be called so, because the advice for damaged data is to delete them. */
+/** Must not be reported as damage, because the advice for damaged data is to delete it. */
 export function newerVersionError(what: string): RoostError {
   return new RoostError(
     { kind: "unsupported", what: `${what} (it was written by a newer roost; this version supports level ${PROGRAM_LEVEL})` },
@@ -86,7 +86,7 @@ export function newerVersionError(what: string): RoostError {
   );
 }
 
-/** Stops a replica that meets something unknown. Nothing is lost: a newer program continues there. */
+/** Stops a replica at an unknown command. Nothing is lost: a newer version resumes from there. */
 export function unknownCommandError(type: string, index: number): RoostError {
   return new RoostError(
     {

@@ -1,7 +1,6 @@
 /**
- * The inputs of the scheduler before each command: the old values of everything that changed, the newest last. Going back from the present state
- * gives the state on which a plan was made (docs/design/011-explain-by-replay.md). Old values need less room than new ones: for a new VM only its id
- * is stored, and every replica has the present state anyway.
+ * An undo log of the scheduler's inputs: the old values of whatever each command changed. Walking back from the current state reconstructs the
+ * state that a plan was based on (docs/design/011-explain-by-replay.md). Old values are smaller than new ones: a new VM needs only its id.
  */
 import type { Certificate } from "../model/placement/plan-record.ts";
 import { getSettings } from "../model/placement/constraints.ts";
@@ -20,10 +19,10 @@ const INPUTS = Object.fromEntries(Object.entries(TABLES).map(([name, { scheduler
 >;
 
 interface Inputs {
-  /** Something of the table is read. */
+  /** True if the scheduler reads any part of the table. */
   any: boolean;
   reads: (field: string) => boolean;
-  /** What an earlier row has in fields that are not stored. */
+  /** Placeholder values for the fields that are not stored. */
   unread: object;
 }
 
@@ -37,7 +36,7 @@ function toInputs(scheduler: SchedulerReads<string>): Inputs {
 /** One command drops at most this many rows, so that a smaller limit does not block the replica. */
 const MAX_EVICTIONS = 64;
 
-/** The changes of the history itself that belong to a command's changes. Call it before the state has them. */
+/** Returns the history changes for a command's changes. Call it before applying them. */
 export function recordHistory(
   state: State,
   changes: readonly RowChange[],
@@ -80,13 +79,13 @@ function valueSize(value: unknown): number {
   return typeof value === "object" && value !== null ? JSON.stringify(value).length : 8;
 }
 
-/** The oldest index whose view can be made again. */
+/** The oldest index whose view can be reconstructed. */
 export function oldestHistoryIndex(state: State): number {
   for (const row of state.history.values()) return row.index - 1;
   return state.index;
 }
 
-/** Goes back through the history. It contains a copy of the state, which each step changes. */
+/** Walks back through the history, mutating a copy of the state. */
 export class HistoryCursor {
   readonly state: State;
   readonly #rows: HistoryRow[];
@@ -96,7 +95,7 @@ export class HistoryCursor {
     this.#rows = [...present.history.values()];
   }
 
-  /** Returns the state as it was at the index; null if that is before the history. The index must not be higher than in the call before. */
+  /** Returns the state at the index, or null if the history does not reach it. Indexes must not increase between calls. */
   at(index: number): State | null {
     if (this.#rows.length === 0 ? index < this.state.index : index < this.#rows[0]!.index - 1) return null;
     for (let row = this.#rows.at(-1); row !== undefined && row.index > index; row = this.#rows.at(-1)) {

@@ -93,7 +93,7 @@ export type SpecificEventKind =
   | "job.undo-sent"
   | "job.undone"
   | "job.unknown"
-  /** The job waits again: it will be sent once more, or its claim has ended. */
+  /** The job is waiting again: it will be retried, or its claim has ended. */
   | "job.waiting"
   | "job.skipped"
   | "cluster.backup"

@@ -22,7 +22,7 @@ export interface Position {
   membership: Membership;
 }
 
-/** Has each table as a field of its name. It is made this way because a class cannot take its fields from a type. */
+/** Has a field for each table. It is built this way because a class cannot take its fields from a type. */
 const AllTables = class {
   constructor() {
     const tables = emptyTables();
@@ -49,7 +49,7 @@ export class State extends AllTables implements View {
   readonly poolIdByName = this.pools.idByName;
   readonly networkIdByName = this.networks.idByName;
   readonly userIdByName = this.users.idByName;
-  /** What a vdc takes now. */
+  /** A vdc's current usage. */
   readonly vdcUsage = (vdc: string): VdcUsage => sumUsage(this.vms.used.get(vdc), this.trash.used.get(vdc), this.volumes.used.get(vdc));
   readonly policyIdByName = this.policies.idByName;
 
@@ -60,7 +60,7 @@ export class State extends AllTables implements View {
     this.requests.evictUpTo(position.index - NODE_RESULT_REVISIONS);
   }
 
-  /** Of all VMs, with those in the trash. */
+  /** The size of all VM definitions, including those in the trash. */
   definitionsBytes(): number {
     return this.vms.definitionsBytes + this.trash.definitionsBytes;
   }

@@ -14,7 +14,7 @@ export interface TableRows<Row> {
 
 export interface RowsSnapshot<Row> {
   keys: readonly string[];
-  /** Of the key at that place. */
+  /** The row for the key at this index. */
   row: (at: number) => Row;
 }
 

@@ -26,11 +26,11 @@ import { TrashRows, VmRows } from "./vm/rows.ts";
 import { VolumeRows } from "./storage/rows.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
-  /** Prefix of its keys on the disk. A number that was once used is never used for anything else. */
+  /** Its key prefix on disk. Never reuse one. */
   prefix: string;
   /** What holds its rows in memory. */
   rows: () => Rows;
-  /** The level that it came with; absent: the oldest. Below that level some nodes do not know the table, so it is empty and not part of digests. */
+  /** The feature level that introduced it. Below that level the table is empty and left out of digests. */
   level?: number;
   /** True: its rows change with every command, so watchers of objects are not told about them. */
   bookkeeping?: boolean;
@@ -46,7 +46,7 @@ export type SchedulerReads<Field extends string> =
   | "all"
   | "nothing"
   | { only: readonly Field[] }
-  /** `unread`: what an earlier row has in fields that were not stored. */
+  /** `unread`: placeholder values for the fields that are not stored. */
   | { allBut: readonly Field[]; unread?: { readonly [F in Field]?: unknown } };
 
 function table<Rows extends TableRows<unknown>>(declaration: TableSpec<Rows>): TableSpec<Rows> {
@@ -141,9 +141,9 @@ export const TABLES = {
   /** By the node's id. Has secrets. */
   fencing: table({ prefix: "18", rows: () => new Table<Fencing>(), scheduler: "nothing" }),
   tokens: table({ prefix: "14", rows: () => new Table<JoinToken>(), scheduler: "nothing" }),
-  /** Answers to nodes' own proposals. Many of them are stored in one row (src/state/codec.ts). */
+  /** Outcomes of nodes' own proposals, stored in batches (src/state/codec.ts). */
   requests: table({ prefix: "15", rows: () => new NodeResults(), bookkeeping: true, scheduler: "nothing" }),
-  /** Answers to callers' requests. */
+  /** Outcomes of callers' requests. */
   callers: table({ prefix: "81", rows: () => new CallerResults(), bookkeeping: true, scheduler: "nothing" }),
   events: table({ prefix: "82", rows: () => new EventRing(), bookkeeping: true, scheduler: "nothing" }),
   /** The inputs of the scheduler before each command. It is limited by size, so what it holds depends on wording (src/state/wording.ts). */

@@ -1,14 +1,14 @@
-/** What one sender sends, for several readers after one another: each takes over where the one before was stopped, and nothing is lost between. */
+/** Shares one iterator among consecutive readers. Each resumes where the previous one was aborted, so no item is lost. */
 export class SharedIterator<T> {
   readonly #source: AsyncIterator<T>;
-  /** Asked for by a reader that was stopped meanwhile. */
+  /** A read started by a reader that has since been aborted. */
   #pending: Promise<IteratorResult<T>> | null = null;
 
   constructor(sent: AsyncIterable<T>) {
     this.#source = sent[Symbol.asyncIterator]();
   }
 
-  /** Ends when the sender has ended, or the signal is given. */
+  /** Stops when the source ends or the signal aborts. */
   async *readUntil(signal: AbortSignal): AsyncGenerator<T> {
     while (!signal.aborted) {
       this.#pending ??= this.#source.next();
@@ -24,7 +24,7 @@ export class SharedIterator<T> {
   }
 }
 
-/** Null if the signal is given first. */
+/** Null if the signal aborts first. */
 async function raceAbort<T>(signal: AbortSignal, work: Promise<T>): Promise<T | null> {
   let stop = (): void => {};
   const stopped = new Promise<null>((resolve) => {

@@ -1,4 +1,4 @@
-/** Wakes one waiter. If nobody waits, several calls count as one for the next. */
+/** Wakes one waiter. Notifications without a waiter coalesce into one. */
 export class Notifier {
   private pending = false;
   private wake: (() => void) | null = null;
@@ -14,7 +14,7 @@ export class Notifier {
     this.wake?.();
   }
 
-  /** False once the signal is given. */
+  /** False once the signal aborts. */
   async wait(): Promise<boolean> {
     if (!this.pending && !this.signal.aborted) await new Promise<void>((resolve) => (this.wake = resolve));
     this.wake = null;

@@ -1,8 +1,8 @@
-/** Limits every wait on something outside. */
+/** Timeouts and cancellation for promises. */
 import { type Clock, systemClock } from "../clock.ts";
 import { RoostError } from "../errors.ts";
 
-/** Returns the work's outcome, or throws a `timeout` fault that names it. The work itself goes on after that. To stop it, pass it a signal. */
+/** Returns the work's result, or throws a `timeout` error. The work keeps running; to stop it, pass it a signal. */
 export async function withTimeout<T>(work: Promise<T>, afterMs: number, what: string, clock: Clock = systemClock): Promise<T> {
   let cancel = (): void => {};
   const limit = new Promise<never>((_, reject) => {
@@ -15,7 +15,7 @@ export async function withTimeout<T>(work: Promise<T>, afterMs: number, what: st
   }
 }
 
-/** Returns the work's outcome, or throws the signal's reason as soon as it is aborted. The work itself goes on after that. */
+/** Returns the work's result, or throws the signal's reason as soon as it aborts. The work keeps running. */
 export async function abortable<T>(work: Promise<T>, signal: AbortSignal): Promise<T> {
   const aborted = Promise.withResolvers<never>();
   const onAbort = (): void => aborted.reject(signal.reason);

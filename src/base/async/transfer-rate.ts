@@ -11,23 +11,23 @@ export class BandwidthLimiter {
     this.#clock = clock;
   }
 
-  /** How long to wait before sending these bytes, ms; 0 if they may go now. They count as sent after that time. */
+  /** The delay before these bytes may be sent, or 0 to send them now. They count as sent after that delay. */
   waitMs(bytes: number, mbps: number): number {
     const nowMs = this.#clock.monotonicMs();
     const waitMs = this.#freeMs - nowMs;
     this.#freeMs = Math.max(nowMs, this.#freeMs) + (bytes * 8) / (mbps * 1_000);
-    // Timers are not finer than 1 ms.
+    // Timers have a resolution of 1 ms.
     return waitMs >= 1 ? waitMs : 0;
   }
 }
 
-/** Earlier nothing can be said. */
+/** Shorter samples are too noisy for an estimate. */
 const MIN_SAMPLE_MS = 1_000;
 
 export class TransferRate {
   #firstSample = { done: 0, atMs: Infinity };
 
-  /** Null as long as it is not known. Bytes of a file that begins again do not count. */
+  /** Null until there is enough data. Bytes of a restarted transfer do not count. */
   estimate({ done, total }: { done: number; total: number }, nowMs: number): { bytesPerSecond: number; leftMs: number } | null {
     if (this.#firstSample.atMs === Infinity || done < this.#firstSample.done) this.#firstSample = { done, atMs: nowMs };
     const tookMs = nowMs - this.#firstSample.atMs;

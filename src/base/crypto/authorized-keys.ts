@@ -1,4 +1,4 @@
-/** The keys in a text such as authorized_keys: one in each line, without comments and empty lines. */
+/** Parses authorized_keys text: one key per line, skipping comments and blank lines. */
 export function parseKeyLines(text: string): string[] {
   return text
     .split("\n")

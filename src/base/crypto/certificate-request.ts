@@ -1,4 +1,4 @@
-/** Makes key pairs and certificate requests on the machine that needs the certificate, so that the key never leaves it. */
+/** Generates key pairs and certificate requests on the machine that needs the certificate, so that the key never leaves it. */
 // The X.509 library's dependency container needs this at load.
 import "reflect-metadata";
 import { webcrypto } from "node:crypto";
@@ -22,7 +22,7 @@ export async function exportKey(keys: KeyPair): Promise<string> {
   return normalizePem(x509.PemConverter.encode(der, "PRIVATE KEY"));
 }
 
-/** Makes a new key pair and a request to certify it. The CA ignores the subject in the request. */
+/** Generates a key pair and a certificate request. The CA ignores the request's subject. */
 export async function createKeyAndRequest(): Promise<{ keyPem: string; requestPem: string }> {
   const keys = await generateKeys();
   const request = await x509.Pkcs10CertificateRequestGenerator.create({ name: [{ CN: ["roost"] }], keys, signingAlgorithm: KEY_ALGORITHM });

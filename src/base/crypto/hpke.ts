@@ -23,12 +23,12 @@ export function newKeyPair(): KeyPair {
   return { publicKey, privateKey };
 }
 
-/** @throws Error if this is no X25519 key. */
+/** @throws Error if this is not an X25519 key. */
 export function deriveKeyPair(privateKey: string): KeyPair {
   return { privateKey, publicKey: createPublicKey(privateKeyObject(privateKey)).export({ format: "jwk" }).x ?? "" };
 }
 
-/** What a text is for, and where it belongs. It cannot be opened as anything else. */
+/** Binds a ciphertext to its purpose and location, so that it cannot be opened in another context. */
 export interface SealContext {
   use: string;
   place: string;
@@ -46,7 +46,7 @@ export function sealTo(publicKey: string, text: string, about: SealContext): str
   return Buffer.concat([encapsulated, cipher.update(text, "utf8"), cipher.final(), cipher.getAuthTag()]).toString("base64url");
 }
 
-/** @throws Error if it was sealed to another key, about something else, or was changed. */
+/** @throws Error if it was sealed to another key or context, or was tampered with. */
 export function openSealed({ publicKey, privateKey }: KeyPair, sealed: string, about: SealContext): string {
   const bytes = Buffer.from(sealed, "base64url");
   const encapsulated = bytes.subarray(0, KEY_BYTES);
@@ -68,7 +68,7 @@ const TAG_BYTES = 16;
 const KEM_SUITE = Buffer.from("KEM\x00\x20", "latin1");
 const SUITE = Buffer.from("HPKE\x00\x20\x00\x01\x00\x03", "latin1");
 const EMPTY = Buffer.alloc(0);
-/** The first byte of a PKCS#8 X25519 key up to its 32 bytes. */
+/** The DER bytes that precede the 32 key bytes in a PKCS#8 X25519 key. */
 const PKCS8_PREFIX = Buffer.from("302e020100300506032b656e04220420", "hex");
 
 /** RFC 9180, 4.1 and 5.1, for one message: its nonce is the base nonce. */

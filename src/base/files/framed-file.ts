@@ -1,7 +1,7 @@
 /**
- * A file format that shows any damage. It has a magic line, frames of `length u32 · crc u32 · payload`, then an empty
- * frame and the SHA-256 of everything before it. Each CRC-32 (as in zlib) covers its payload and continues from the CRC
- * before. So a frame that is missing, doubled or moved is found at its place.
+ * A file format that detects corruption: a magic line, frames of `length u32 · crc u32 · payload`, then an empty frame
+ * and the SHA-256 of everything before it. Each CRC-32 (as in zlib) covers its payload and is seeded with the previous
+ * CRC, so a missing, duplicated or reordered frame is detected where it occurs.
  */
 import { createHash } from "node:crypto";
 import { crc32 } from "node:zlib";
@@ -9,7 +9,7 @@ import { RoostError } from "../errors.ts";
 
 const HEADER_BYTES = 8;
 const HASH_BYTES = 32;
-/** A frame that claims to be longer is damaged. Without this limit it could use up the memory. */
+/** Keeps a corrupt length field from exhausting memory. */
 const MAX_FRAME_BYTES = 16 * 2 ** 20;
 
 export class FrameWriter {
@@ -40,7 +40,7 @@ export class FrameWriter {
   }
 }
 
-/** Reads the format from pieces of any size. `what` names the file in errors. */
+/** Parses the format incrementally, from chunks of any size. `what` names the file in errors. */
 export class FrameReader {
   readonly #what: string;
   readonly #magic: Buffer;
@@ -58,8 +58,8 @@ export class FrameReader {
   }
 
   /**
-   * Returns the payloads that are complete with these bytes.
-   * @throws `damaged` with the place
+   * Returns the payloads that these bytes complete.
+   * @throws `damaged` with the offset
    */
   push(bytes: Uint8Array): Uint8Array[] {
     this.#rest = this.#rest.length === 0 ? Buffer.from(bytes) : Buffer.concat([this.#rest, bytes]);

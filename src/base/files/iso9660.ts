@@ -1,16 +1,16 @@
 /**
- * Writes a small ISO 9660 image: files in one directory, with their names as they are (ECMA-119, and Joliet for names with lower-case
- * letters and dashes). The same files and time give the same bytes.
+ * Writes a small ISO 9660 image with files in one directory (ECMA-119, plus Joliet to preserve lowercase letters and dashes in names).
+ * The output is deterministic for the same files and time.
  *
- *     sector 16  primary descriptor, 17 Joliet's, 18 the end of descriptors
- *            19  path tables: little-endian and big-endian, for each of the two
- *            23  the root, 24 the root with Joliet's names; two more for each directory on the way to the files
+ *     sector 16  primary descriptor, 17 Joliet descriptor, 18 terminator
+ *            19  path tables: little-endian and big-endian, for each descriptor
+ *            23  root directory, 24 Joliet root directory; two more for each directory in the path
  *                then the files
  */
 
 const SECTOR_BYTES = 2_048;
 
-/** The two descriptions of the same files: names in capital letters, and names as they are. */
+/** The two directory trees: ISO 9660 with uppercase names, and Joliet with the original names. */
 const TREES = [
   {
     descriptor: 16,
@@ -30,9 +30,9 @@ interface Extent {
 }
 
 /**
- * @param label the volume's name, at most 16 characters
- * @param files by name; a few, for the directory takes one sector
- * @param path the directory of the files, from the root down
+ * @param label the volume label, at most 16 characters
+ * @param files by name; the directory must fit in one sector
+ * @param path the directory that holds the files, from the root down
  */
 export function buildIsoImage(label: string, files: ReadonlyMap<string, Uint8Array>, timeMs: number, path: readonly string[] = []): Buffer {
   const time = new Date(timeMs);
@@ -69,7 +69,7 @@ function volumeDescriptor(
   const isJoliet = tree.kind === 2;
   block.writeUInt8(tree.kind, 0);
   block.write("CD001\x01", 1, "latin1");
-  // Texts that are not given are blanks.
+  // Unused text fields are padded with spaces.
   for (const [from, to] of [
     [8, 72],
     [190, 813],
@@ -119,7 +119,7 @@ function buildPathTable(tree: Tree, path: readonly string[], order: "little" | "
 
 function buildDirectory(tree: Tree, depth: number, entries: readonly Buffer[], time: Date): Buffer {
   const dir = Buffer.concat([
-    // The directory itself, and the one above it, which for the root is the same.
+    // The `.` and `..` entries. The root is its own parent.
     dirRecord("\0", dirExtent(tree, depth), time, true),
     dirRecord("\x01", dirExtent(tree, Math.max(0, depth - 1)), time, true),
     ...entries,
@@ -148,7 +148,7 @@ function utf16(text: string): Buffer {
   return Buffer.from(text, "utf16le").swap16();
 }
 
-/** Numbers stand there in both orders of bytes. */
+/** ISO 9660 stores numbers in both byte orders. */
 function writeBothEndian16(block: Buffer, at: number, value: number): void {
   block.writeUInt16LE(value, at);
   block.writeUInt16BE(value, at + 2);

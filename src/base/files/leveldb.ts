@@ -1,4 +1,4 @@
-/** What the package `level` does not tell about LevelDB. LevelDB's own error is the cause of the errors that `level` throws. */
+/** LevelDB details that the `level` package does not expose. It wraps LevelDB's error as the cause of its own. */
 
 /** LevelDB's code, such as `LEVEL_CORRUPTION`, `LEVEL_IO_ERROR` or `LEVEL_LOCKED`; empty if the error has none. */
 export function levelErrorCode(error: unknown): string {
@@ -18,13 +18,12 @@ export function listJournals(names: readonly string[]): string[] {
 }
 
 /**
- * How often a database must be compacted until nothing is left of what was deleted or overwritten, each time after a deletion of the first and the
- * last possible key. LevelDB may put what it had in memory into a file on a level that a compaction does not rewrite. The second time there is
- * something above that file that overlaps with all of it.
+ * Number of compactions needed to purge all deleted or overwritten data, each after deleting the first and last possible keys. LevelDB may flush
+ * its memtable to a level that the first compaction does not rewrite. On the second pass, a file above it overlaps its whole range.
  */
 export const COMPACTION_PASSES = 2;
 
-/** Compacts all files between two keys. The package can do it, though its type does not say so. */
+/** Compacts all files between two keys. The package supports this, although its types do not declare it. */
 export async function compactFiles<Key>(db: object, first: Key, last: Key): Promise<void> {
   await (db as { compactRange(start: Key, end: Key): Promise<void> }).compactRange(first, last);
 }

@@ -1,15 +1,15 @@
-/** Keeps a file short that others append to. */
+/** Copy-and-truncate rotation for files that other processes append to. */
 import { open, stat, truncate, writeFile } from "node:fs/promises";
 
 /**
- * A file of more than `maxBytes` begins anew; its end is kept beside it, as `.0`. Who has it open for appending goes on at the beginning. The few
- * bytes that come while the end is read are lost.
+ * Truncates a file larger than `maxBytes` and saves its tail as `.0`. Writers in append mode continue at the start. Bytes written while the tail
+ * is being read are lost.
  */
 export async function rotateFile(path: string, maxBytes: number): Promise<void> {
   const { size } = await stat(path);
   if (size <= maxBytes) return;
   const end = await readFrom(path, size - maxBytes, maxBytes);
-  // Made short first: where the disk is full there is room for the end only then.
+  // Truncate first: on a full disk, that frees the space for the tail.
   await truncate(path);
   await writeFile(`${path}.0`, end, { mode: 0o600 });
 }

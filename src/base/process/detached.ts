@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { closeSync, openSync } from "node:fs";
 
 export interface DetachedProcess {
-  /** How it ended, for people; null while it runs. */
+  /** Describes how the process exited; null while it is running. */
   exitReason(): string | null;
 }
 

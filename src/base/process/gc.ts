@@ -1,4 +1,4 @@
-/** Garbage collection at a time when nobody waits. In an idle process V8 otherwise keeps for hours what a busy time needed. */
+/** Garbage collection during idle periods. Otherwise V8 holds on to its peak memory for hours. */
 import { readFileSync } from "node:fs";
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -20,20 +20,18 @@ export function collectGarbage(): void {
 }
 
 /**
- * Sets V8 up for a process that runs for months (docs/design/008-write-latency.md). V8's defaults are made for web pages that are open for a while:
- * - By default V8 collects the whole heap when it has grown by only a tenth. It uses helper threads, for which a busy host has no core. Here heaps
- *   may grow to four times the live data. Collecting begins at a tenth of the way, because it must not be rare either: all headers and handles of
- *   the calls since the last collection are freed at once.
- * - By default V8 compiles a function after 400 calls, and optimizes it after 3,000. An agent calls hundreds of
- *   functions for each request, and gets few requests in a second. So here it does both sooner. Sooner still,
- *   the compilers would take half of all CPU from an agent's first requests.
- * - By default V8 drops compiled code if two collections found none of the objects that it was made for. The objects of a request live for a
- *   millisecond, so here the code is kept for longer.
- * - By default V8 collects some seconds after a busy time to save memory, which drops all of this at once. Here idle-memory.ts decides when to
- *   collect. `--no-memory-reducer` would hold only until the first `collectGarbage`.
+ * Tunes V8 for a long-running daemon (docs/design/008-write-latency.md). Its defaults target web pages:
+ * - V8 runs a full collection once the heap has grown by a tenth, using helper threads that a busy host has no cores for. We let heaps grow to
+ *   four times the live data. Marking starts a tenth of the way there, because rare collections are costly too: they free the headers and handles
+ *   of all calls since the last one at once.
+ * - V8 compiles a function after 400 calls and optimizes it after 3,000. An agent calls hundreds of functions per request but gets few requests
+ *   per second, so we lower both thresholds. Any lower, and the compilers would take half the CPU during the first requests.
+ * - V8 discards compiled code when two collections find none of the objects it was specialized for. Request objects live for a millisecond, so we
+ *   retain code for longer.
+ * - V8's memory reducer collects a few seconds after a burst, discarding all of the above. idle-memory.ts decides when to collect instead.
+ *   `--no-memory-reducer` would only last until the first `collectGarbage`.
  *
- * Applies to all threads. Call it after the process has started: V8 does not use cached code
- * that was compiled with other options, so starting would take twice as long.
+ * Applies to all threads. Call it after startup: V8 ignores a code cache that was built with different flags, which would double the startup time.
  */
 export function tuneV8ForDaemon(): void {
   for (const flag of [
@@ -47,7 +45,7 @@ export function tuneV8ForDaemon(): void {
     setFlagsFromString(flag);
 }
 
-/** Collecting a heap of this size takes as long as callers of the API can wait. */
+/** Collecting a larger heap would block API callers for too long. */
 const MAX_HEAP_BYTES = 256 * 2 ** 20;
 
 /** Collects garbage whenever the process is idle and has grown enough. Returns a stop function. See idle-memory.ts for `collectOthers`. */

@@ -1,44 +1,44 @@
 /**
- * Returns memory to the system after a busy time. A start alone leaves 30 MB unused, a load leaves hundreds. V8 returns them only when it allocates
- * again. An idle agent hardly allocates, so it would hold the memory for hours.
+ * Returns memory to the system after a burst. Startup alone leaves 30 MB unused, and heavy load hundreds. V8 only releases memory when it
+ * allocates again, and an idle agent barely allocates.
  */
 import type { Clock } from "../clock.ts";
 
 const SAMPLE_INTERVAL_MS = 1_000;
-/** How many looks together decide whether the process is idle. */
+/** Number of samples that decide whether the process is idle. */
 const IDLE_SAMPLES = 4;
 /** A process is idle below this CPU usage. A leader's ticks alone use 3%; one client that writes continuously uses 13%. */
 const IDLE_CPU_RATIO = 0.1;
 /** The host has a free core if its idle time adds up to this share of one core. Below 1, because this process uses some CPU too. */
 const FREE_CORE_RATIO = 0.9;
-/** So much memory must have gathered since the last collection. */
+/** Minimum memory growth since the last collection. */
 const MIN_GROWTH_BYTES = 12 * 2 ** 20;
 /**
- * After a minute without work, `MIN_GROWTH_BYTES` are enough to collect. More memory is collected sooner: 180 MiB after 4 s. A collection also drops
- * compiled code, so the next requests are slower. So do not collect a little memory in each pause between two requests.
+ * After a minute of idleness, `MIN_GROWTH_BYTES` triggers a collection. More growth triggers it sooner: 180 MiB after 4 s. Collecting also discards
+ * compiled code and slows down the next requests, so it is not worth doing for a little memory in every pause.
  */
 const LONG_IDLE_MS = 60_000;
 /**
- * For this long after its start the process is being set up, and nodes join it. During this time it collects without waiting, and a quarter of
- * `MIN_GROWTH_BYTES` is enough. Later it may be in use, and would have to compile its code again after each pause.
+ * During startup, collect without waiting and at a quarter of `MIN_GROWTH_BYTES`. Later the process may be serving requests, and would have to
+ * recompile its code after each pause.
  */
 const WARMUP_MS = 20_000;
-/** Collecting may take this part of the time. */
+/** Maximum fraction of time spent collecting. */
 const MAX_GC_RATIO = 0.02;
 
 export interface IdleMemoryEffects {
   clock: Pick<Clock, "monotonicMs" | "after">;
-  /** CPU time of all threads. Wall time would not do: on an overloaded host every process looks busy by it. */
+  /** CPU time of all threads. Wall time would make every process on an overloaded host look busy. */
   cpuMs: () => number;
-  /** How long the host's cores were idle, added up, ms. */
+  /** Total idle time of the host's cores. */
   hostIdleMs: () => number;
-  /** Memory that the process has from the system, and the used part of the heap, bytes. */
+  /** Resident set size and used heap. */
   memory: () => { residentBytes: number; heapBytes: number };
   /** Collects this thread's garbage. */
   collect: () => void;
   /**
-   * Collects the garbage of the threads that others wait for. Called a second or more after each `collect`, when a core is free. Without a free
-   * core V8's helper threads cannot run either, and collecting takes ten times as long.
+   * Collects garbage in the latency-sensitive threads. Called at least a second after each `collect`, when a core is free. Without one, V8's
+   * helper threads cannot run and collecting takes ten times as long.
    */
   collectOthers: () => void;
 }
@@ -49,7 +49,7 @@ interface Sample {
   hostIdleMs: number;
 }
 
-/** Starts looking; returns a function that stops it. A heap of more than `heapMaxBytes` would take too long to collect, so it is left to V8. */
+/** Starts sampling and returns a stop function. A heap above `heapMaxBytes` would take too long to collect, so it is left to V8. */
 export function collectWhenIdle(effects: IdleMemoryEffects, heapMaxBytes: number): () => void {
   const { clock, memory } = effects;
   const sample = (): Sample => ({ atMs: clock.monotonicMs(), cpuMs: effects.cpuMs(), hostIdleMs: effects.hostIdleMs() });
@@ -60,13 +60,13 @@ export function collectWhenIdle(effects: IdleMemoryEffects, heapMaxBytes: number
   let leftBytes = -Infinity;
   let notBeforeMs = 0;
   /**
-   * CPU time of the first of two collections, ms. A second one follows in the next calm second. V8 frees the memory behind buffers and streams, a
-   * third of what a load leaves, only after their objects were found dead and the event loop has turned once.
+   * CPU time of the first of two collections; the second follows in the next idle second. V8 frees the memory behind buffers and streams, a third
+   * of what load leaves behind, only after their objects were collected and the event loop has turned once.
    */
   let firstCostMs: number | null = null;
   let othersWait = false;
 
-  /** Returns how long it took, ms of CPU. */
+  /** Returns the CPU time that it took, in ms. */
   const collect = (now: Sample): number => {
     effects.collect();
     othersWait = true;

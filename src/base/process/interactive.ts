@@ -1,11 +1,11 @@
-/** Programs that a person uses at the terminal of this process, such as an editor. */
+/** Runs interactive programs, such as an editor, on this process's terminal. */
 import { spawn } from "node:child_process";
 import { precondition } from "../errors.ts";
 
-/** Runs a program until the person leaves it. Returns its exit code, or as a shell does 128 and more if a signal ended it. */
+/** Runs a program until the user exits it. Returns its exit code, or 128 and up if a signal killed it, as shells do. */
 export async function runInteractive([program, ...args]: readonly [string, ...string[]]): Promise<number> {
   const child = spawn(program, args, { stdio: "inherit" });
-  // The terminal sends Ctrl-C to both processes. SIGTERM comes to this one only.
+  // The terminal sends Ctrl-C to both processes, but SIGTERM reaches only this one.
   const passOn = (): void => void child.kill("SIGTERM");
   process.on("SIGTERM", passOn);
   return await new Promise<number>((resolve, reject) => {
@@ -17,8 +17,8 @@ export async function runInteractive([program, ...args]: readonly [string, ...st
 const SIGNAL_EXIT_BASE = 128;
 
 /**
- * Runs a program with one more argument until the person leaves it.
- * @param command may have arguments, such as `code --wait`. So a shell reads it, as git does with the same variables.
+ * Runs a command with one extra argument until the user exits it.
+ * @param command may include arguments, such as `code --wait`, so it is run through a shell, as git does
  */
 export async function runInteractiveWith(command: string, argument: string): Promise<void> {
   const code = await runInteractive(["/bin/sh", "-c", `${command} "$1"`, "sh", argument]);

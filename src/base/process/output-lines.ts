@@ -1,4 +1,4 @@
-/** Reads what a program prints while it runs, line by line. Programs that end by themselves are for run.ts. */
+/** Streams a long-running program's output line by line. For programs that run to completion, see run.ts. */
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import { RoostError } from "../errors.ts";
@@ -7,8 +7,8 @@ import { cleanEnvironment, killProcessGroup, lastOutputLine } from "./run.ts";
 const MAX_STDERR_LENGTH = 2_000;
 
 /**
- * The program ends when nobody reads any more, and at the signal.
- * @throws RoostError `unavailable` if it cannot be run, or fails
+ * Kills the program when the caller stops iterating or the signal aborts.
+ * @throws RoostError `unavailable` if it cannot be started, or fails
  */
 export async function* streamLines(program: string, args: readonly string[], signal: AbortSignal): AsyncGenerator<string> {
   const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: ["ignore", "pipe", "pipe"] });

@@ -1,12 +1,12 @@
-/** Decides which threads run first when the host has too few cores for all. */
+/** Thread priorities for hosts that are short of CPU. */
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
 
-/** Runs before this process's main thread, before guests and other programs. */
+/** Outranks this process's main thread, guests and other programs. */
 const HIGH_PRIORITY = -10;
 /**
- * How much V8's helpers give way to the calling thread (nice value). They get a third of its time if both want the same core. With less, the
- * program would wait too long for compiled code.
+ * Nice offset of V8's helper threads. When they compete with the calling thread for a core, they get a third of its share. With less,
+ * compilation would lag too far behind.
  */
 const HELPER_NICE = 5;
 
@@ -16,14 +16,14 @@ const HELPER_THREAD_NAME = "V8Worker";
 
 /**
  * Gives the calling thread priority over all others.
- * @throws Error without the right to it (CAP_SYS_NICE)
+ * @throws Error without CAP_SYS_NICE
  */
 export function raiseThreadPriority(): void {
   // On Linux, 0 means the calling thread only.
   setPriority(0, HIGH_PRIORITY);
 }
 
-/** Lets V8's helper threads run last. Their work can wait, while the thread whose core they take may have a request to answer. */
+/** Deprioritizes V8's helper threads. Their work can wait, while the thread that they displace may be serving a request. */
 export function lowerHelperPriority(): void {
   const nice = Math.min(getPriority(0) + HELPER_NICE, constants.priority.PRIORITY_LOW);
   for (const id of readdirSync(TASKS_DIR)) if (threadName(id) === HELPER_THREAD_NAME) setPriority(Number(id), nice);
@@ -33,6 +33,6 @@ function threadName(id: string): string | null {
   try {
     return readFileSync(`${TASKS_DIR}/${id}/comm`, "utf8").trim();
   } catch {
-    return null; // the thread has ended meanwhile
+    return null; // the thread has exited
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Runs programs of the host to their end: without a shell, with a limit, and in a process group of their own, so that whatever they started ends
- * with them. Programs that run as long as the agent are for supervised.ts.
+ * Runs host programs to completion: without a shell, with a limit, and in their own process group, so that their children are killed with them.
+ * For long-running programs, see supervised.ts.
  */
 import { spawn } from "node:child_process";
 import type { Stats } from "node:fs";
@@ -8,41 +8,41 @@ import { RoostError } from "../errors.ts";
 import { formatBytes } from "../units.ts";
 
 export interface RunOptions {
-  /** What it is run for, for errors: `copying an image`. Default: the program's name. */
+  /** Names the operation in errors: `copying an image`. Default: the program's name. */
   what?: string;
-  /** Standard input. Default: none. Secrets go here, for all users of the host can read arguments. */
+  /** Standard input. Pass secrets here, because all users of the host can read arguments. */
   input?: string;
   /** Default: `/`. */
   cwd?: string;
   /** Default: a PATH and a locale, nothing else of the agent's environment. */
   env?: NodeJS.ProcessEnv;
-  /** Exit codes that are answers. With others the program has failed. Default: 0 only. */
+  /** Exit codes that count as success. Default: only 0. */
   okExitCodes?: readonly number[];
   /** Limit of the standard output. Default: 1 MiB. */
   maxBytes?: number;
-  /** At a time limit or an abort: how long the program may clean up after SIGTERM. Default: it gets SIGKILL at once. */
+  /** Time between SIGTERM and SIGKILL after a timeout or abort. Default: immediate SIGKILL. */
   graceMs?: number;
-  /** Texts that no error may show, whatever the program prints. */
+  /** Strings to redact from errors. */
   secrets?: readonly string[];
-  /** Called with each part of the standard output as it comes. */
+  /** Called with each chunk of standard output. */
   onOutput?: (part: string) => void;
-  /** Debian's package of the program, for the hint where it is not installed. */
+  /** The Debian package to suggest if the program is missing. */
   package?: string;
 }
 
-/** Nothing runs without a limit: a time, a signal, or both. An aborted run rejects with the signal's reason, if it has one. */
+/** Every run needs a timeout, a signal, or both. An aborted run rejects with the signal's reason, if it has one. */
 export type RunLimit = { timeoutMs: number; signal?: AbortSignal | undefined } | { timeoutMs?: undefined; signal: AbortSignal };
 
 export interface RunResult {
   code: number;
   stdout: string;
-  /** The end of it. */
+  /** Truncated to its tail. */
   stderr: string;
 }
 
-/** A program that could not be run, failed, or was ended at its limit. The message has its last words. */
+/** A program failed to start, exited with an error, or hit a limit. The message includes its last line of output. */
 export class ProgramError extends RoostError {
-  /** Exit code, or the signal that ended it; null if it never ran or was ended by its limit. */
+  /** The exit code or fatal signal; null if the program never started or hit a limit. */
   readonly exit: number | NodeJS.Signals | null;
   readonly stderr: string;
 
@@ -54,12 +54,11 @@ export class ProgramError extends RoostError {
 }
 
 const MAX_BYTES = 2 ** 20;
-/** Of the standard error. */
 const MAX_STDERR_LENGTH = 4_000;
 const MAX_LAST_LINE_LENGTH = 300;
-/** A process that hangs in the kernel does not die of SIGKILL. This long after it, nobody waits for it any more. */
+/** How long to wait after SIGKILL. A process in uninterruptible sleep may never exit. */
 const KILL_TIMEOUT_MS = 2_000;
-/** Tools for administrators lie where a user's PATH may not lead. */
+/** Admin tools are in directories that a user's PATH may lack. */
 const SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /**
@@ -126,18 +125,18 @@ export function runProgram(program: string, args: readonly string[], options: Ru
         reject(failure({ kind: "unavailable", reason }, code ?? by));
       });
     });
-    // A program that ends without reading all of it is told by its exit code.
+    // Ignore EPIPE: if the program exits early, its exit code reports the failure.
     child.stdin?.on("error", () => {});
     child.stdin?.end(options.input);
   });
 }
 
-/** What a program gets whose environment nobody says. */
+/** The default environment for child processes. */
 export function cleanEnvironment(): NodeJS.ProcessEnv {
   return { PATH: [process.env["PATH"], SYSTEM_PATH].filter(Boolean).join(":"), LC_ALL: "C.UTF-8" };
 }
 
-/** Ends a process and all that it started, if it leads a group. */
+/** Signals a process and, if it leads a group, its children. */
 export function killProcessGroup(pid: number | undefined, signal: NodeJS.Signals): void {
   if (pid === undefined) return;
   try {
@@ -147,7 +146,7 @@ export function killProcessGroup(pid: number | undefined, signal: NodeJS.Signals
   }
 }
 
-/** The last line that says anything. */
+/** The last non-blank line. */
 export function lastOutputLine(text: string): string {
   return (text.trim().split("\n").at(-1) ?? "").trim().slice(0, MAX_LAST_LINE_LENGTH);
 }
@@ -162,7 +161,7 @@ function spawnError(program: string, { what, package: packageName }: RunOptions,
   return new ProgramError({ kind: "unavailable", reason }, { exit: null, stderr: "" }, hint, { cause: error });
 }
 
-/** The reason that was given with the abort, where there is one: who aborts knows best why. */
+/** Prefers the signal's own reason, which is more specific. */
 function abortError(signal: AbortSignal, what: string): Error {
   const reason: unknown = signal.reason;
   if (reason instanceof Error && reason.name !== "AbortError") return reason;
@@ -177,7 +176,7 @@ function maskSecrets(text: string, secrets: readonly string[]): string {
   return secrets.reduce((shown, secret) => (secret === "" ? shown : shown.replaceAll(secret, "***")), text);
 }
 
-/** Why a file that the host's owner has provided is not run, for people; null: it may be. */
+/** Why an admin-provided file is unsafe to execute, or null if it is safe. */
 export function checkTrustedFile({ mode, uid }: Stats): string | null {
   if ((mode & 0o022) !== 0) return "not run because it is writable by other users; fix that with `chmod go-w`";
   return uid === 0 || uid === process.getuid?.() ? null : `not run because it is owned by user ${uid}`;

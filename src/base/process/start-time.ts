@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 export function readStartTicks(pid: number, procPath = "/proc"): string | null {
   try {
     const stat = readFileSync(`${procPath}/${pid}/stat`, "latin1");
-    // The second field is the command in parentheses. It may contain blanks and parentheses itself.
+    // The second field is the command in parentheses, and may itself contain spaces and parentheses.
     return stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19] ?? null;
   } catch {
     return null;

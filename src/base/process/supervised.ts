@@ -9,23 +9,23 @@ import { cleanEnvironment, killProcessGroup, lastOutputLine } from "./run.ts";
 import { readStartTicks } from "./start-time.ts";
 
 export interface SupervisedOptions {
-  /** For the log and for people: `the DHCP server of network default`. */
+  /** Names the program in logs and messages: `the DHCP server of network default`. */
   what: string;
   program: string;
   /** Must keep the program in the foreground. */
   args: readonly string[];
-  /** Names the process, so that the next agent ends what a killed agent has left running. Another file for each program. */
+  /** A PID file, unique per program, so that the next agent can kill a process that a crashed agent left behind. */
   pidPath: string;
 }
 
-/** Between an end and the next start, ms; doubled after each end that comes soon after a start. */
+/** Restart backoff, doubled each time the program exits soon after starting. */
 const RESTART_DELAY_MS = { first: 1_000, most: 60_000 };
-/** After SIGTERM the program gets SIGKILL. */
+/** Time between SIGTERM and SIGKILL. */
 const GRACE_MS = 3_000;
 const POLL_MS = 20;
 const MAX_STDERR_LENGTH = 2_000;
 
-/** Starts the program again whenever it ends, until `stop`. */
+/** Restarts the program whenever it exits, until `stop`. */
 export class SupervisedProcess {
   readonly #options: SupervisedOptions;
   readonly #effects: { clock: Clock; log: Logger };
@@ -41,24 +41,24 @@ export class SupervisedProcess {
     this.#effects = effects;
   }
 
-  /** How it ended last, with its last words, for people; null while it runs. */
+  /** How it last exited, with its last line of output; null while it is running. */
   get problem(): string | null {
     return this.#problem;
   }
 
-  /** Resolves when the program was started for the first time. Whether it can do its work shows later, in `problem`. */
+  /** Resolves once the program has been spawned. Later failures appear in `problem`. */
   async start(): Promise<void> {
     this.#shouldRun = true;
     await killStaleProcess(this.#options.pidPath);
     if (this.#shouldRun) await this.#start();
   }
 
-  /** Sends SIGHUP, at which many programs read their files again. One that is not running reads them when it starts. */
+  /** Sends SIGHUP to make the program reload its configuration. If it is not running, it loads it at the next start. */
   reload(): void {
     this.#child?.kill("SIGHUP");
   }
 
-  /** Resolves when nothing of it runs any more. */
+  /** Resolves once the program and its children have exited. */
   async stop(): Promise<void> {
     this.#shouldRun = false;
     this.#cancel();
@@ -84,7 +84,7 @@ export class SupervisedProcess {
     this.#exited = new Promise((resolve) => {
       const end = (how: string): void => {
         this.#child = null;
-        // What it started must not keep its ports and files.
+        // Its children must not hold on to its ports and files.
         killProcessGroup(child.pid, "SIGKILL");
         if (this.#shouldRun) this.#scheduleRestart(how, lastOutputLine(output), clock.monotonicMs() - startedMs);
         resolve();
@@ -114,7 +114,7 @@ export class SupervisedProcess {
   }
 }
 
-/** Ends the process that the file names, with all it started. Its pid may belong to another process by now, which is left alone. */
+/** Kills the process group named in the PID file, unless the PID has been reused. */
 export async function killStaleProcess(pidPath: string): Promise<void> {
   const text = await readFile(pidPath, "utf8").catch(() => "");
   const [, pidText, ticks] = /^(\d+) (\d+)\n$/.exec(text) ?? [];

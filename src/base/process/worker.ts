@@ -1,7 +1,7 @@
 import { getAsset } from "node:sea";
 import { type ResourceLimits, Worker } from "node:worker_threads";
 
-// Replaced by text at build time (scripts/bundle.ts); absent when the sources run as they are.
+// Substituted at build time (scripts/bundle.ts); undefined when running from source.
 declare const __ROOST_VERSION__: string | undefined;
 
 /**

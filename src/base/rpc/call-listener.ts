@@ -16,7 +16,7 @@ import type { TlsIdentity } from "./rpc.ts";
 import { CALLER_QUOTA, type CallerQuota, CallerQuotas } from "./caller-memory-quota.ts";
 
 export interface CallListenerOptions {
-  /** Called before any of the request is read. A status, or a RoostError thrown, refuses the call; null accepts it. */
+  /** Called before the request body is read. Return a status or throw a RoostError to reject the call; return null to accept it. */
   admit: (info: CallInfo, headers: IncomingHttpHeaders) => Status | null;
   toStatus: (error: RoostError, info: CallInfo) => Status;
   /** Whose quota this call's connection uses; null: it has no limit; undefined: it is unauthenticated. Default: the certificate's name. */
@@ -33,14 +33,14 @@ export interface CallListenerOptions {
 export type StreamHandler = (stream: ServerHttp2Stream, call: Call, headers: IncomingHttpHeaders) => void;
 
 const MAX_STREAMS = 256;
-/** The most memory that nghttp2 may use for one connection: for its windows, and for responses that the client does not read. */
+/** nghttp2's memory limit per connection, covering flow-control windows and unread responses. */
 export const MAX_SESSION_MIB = 256;
 /** Large enough that requests of many callers on one connection do not wait for each other. */
 export const STREAM_WINDOW_BYTES = 2 ** 20;
 const SESSION_WINDOW_BYTES = 8 * 2 ** 20;
 const PING_INTERVAL_MS = 10_000;
 const PING_TIMEOUT_MS = 5_000;
-/** How long a live client needs at most to close its side. */
+/** How long to wait for a live client to close its side. */
 export const LINGER_MS = 500;
 
 export class CallListener {

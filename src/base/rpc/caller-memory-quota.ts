@@ -1,15 +1,15 @@
 /**
- * Limits the memory that one known caller can hold at a port, with all his connections together. Without it any viewer, or a stolen worker,
- * could fill a voter with open calls and with answers that he does not read. connection-limits.ts limits callers who are not known.
+ * Limits the memory that one authenticated caller can hold on a port, across all their connections. Otherwise any viewer, or a compromised worker,
+ * could exhaust a voter's memory with open calls and unread responses. connection-limits.ts covers unauthenticated callers.
  */
 import { RoostError } from "../errors.ts";
 
-/** Bytes. Except for the first they are estimates of what each thing takes: `npm run bench -- floods` shows the sum. */
+/** In bytes. All but the first are estimated costs; `npm run bench -- floods` measures the total. */
 export const CALLER_QUOTA = {
   most: 24 * 2 ** 20,
   connection: 96 * 1024,
   call: 16 * 1024,
-  /** A call in which the caller can send ahead while nobody reads. */
+  /** A streaming call, where the caller can send ahead of the reader. */
   pipe: 256 * 1024,
 } as const;
 
@@ -20,7 +20,7 @@ export function quotaExceededError(): RoostError {
   return new RoostError({ kind: "exhausted", reason: QUOTA_EXCEEDED_MESSAGE });
 }
 
-/** A connection, a stream or an answer. */
+/** A connection, stream or response. */
 interface Closable {
   once(event: "close", listener: () => void): unknown;
 }
@@ -28,7 +28,7 @@ interface Closable {
 export class CallerQuotas {
   readonly #used = new Map<string, number>();
 
-  /** @param caller null: there is no limit */
+  /** @param caller null for no limit */
   get(caller: string | null): CallerQuota {
     return new CallerQuota(this.#used, caller);
   }
@@ -43,7 +43,7 @@ export class CallerQuota {
     this.#caller = caller;
   }
 
-  /** False if nothing is left. The last thing may exceed the share, so that a single large answer is never refused. */
+  /** False if the quota is used up. The last allocation may exceed it, so that a single large response is never rejected. */
   acquire(bytes: number): boolean {
     if (this.#caller === null || bytes === 0) return true;
     const used = this.#used.get(this.#caller) ?? 0;
@@ -58,7 +58,7 @@ export class CallerQuota {
     else this.#used.delete(this.#caller);
   }
 
-  /** Takes until the thing closes. It must not have closed yet. */
+  /** Charges the quota until the object closes. It must still be open. */
   hold(thing: Closable, bytes: number): boolean {
     if (this.#caller === null) return true;
     if (!this.acquire(bytes)) return false;

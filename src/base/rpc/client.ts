@@ -1,4 +1,4 @@
-/** The gRPC client: tries several endpoints, sets a deadline for every call, and turns faults back into RoostErrors. */
+/** The gRPC client: fails over between endpoints, sets a deadline on every call, and converts errors back into RoostErrors. */
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import grpc from "@grpc/grpc-js";
 import { asRoostError, canTryOtherNode, RoostError } from "../errors.ts";
@@ -16,7 +16,7 @@ export interface ClientOptions {
   token?: string;
   /** The name that the server's certificate must carry. By default any node will do; with a node's id only that node. */
   serverName?: string;
-  /** Ids of the nodes that may answer; any by default. A node that was removed still has its certificate. */
+  /** Ids of the nodes to accept; any by default. A removed node still has a valid certificate. */
   nodes?: readonly string[];
   /** Time to connect to one endpoint before the next one is tried, ms. */
   connectMs?: number;
@@ -44,8 +44,8 @@ export interface RpcClient {
     limits: { signal?: AbortSignal; timeoutMs?: number },
   ): AsyncIterable<ResponseOut<S, M>>;
   /**
-   * Opens a stream in both directions to one endpoint. `more` is read once the first answer is here: an endpoint that refuses `first` gets nothing else.
-   * When `more` ends, the server learns it and may still answer.
+   * Opens a bidirectional stream to one endpoint. `more` is only read after the first response, so an endpoint that rejects `first` receives nothing
+   * else. When `more` ends, the stream is half-closed and the server may still respond.
    */
   connect<S extends ServiceName, M extends DuplexMethod<S>>(
     service: S,
@@ -57,14 +57,14 @@ export interface RpcClient {
 }
 
 const CONNECT_TIMEOUT_MS = 3_000;
-/** If an endpoint is silent for this long, the next one is tried at the same time. To connect takes some ms, and 200 ms across an ocean. */
+/** After this long without a connection, the next endpoint is tried in parallel. Connecting takes a few ms, or 200 ms across an ocean. */
 const HEDGE_DELAY_MS = 250;
 
 export function isSocketPath(endpoint: string): boolean {
   return endpoint.startsWith("/") || endpoint.startsWith(".");
 }
 
-/** @param refused called with the reason if the node that answers is not accepted */
+/** @param refused called with the reason if the server is not an accepted node */
 function openChannel(endpoint: string, options: ClientOptions, refused: (why: string) => void): grpc.Client {
   const channelOptions: grpc.ChannelOptions = {
     ...KEEPALIVE,
@@ -102,7 +102,6 @@ function checkServerNode(nodes: readonly string[] | undefined, { subject }: Peer
     : new Error(`the server identifies as ${String(subject.CN)}, which is not a known node of this cluster`);
 }
 
-/** What is sent with each call. */
 function buildMetadata({ token }: ClientOptions): grpc.Metadata {
   const metadata = new grpc.Metadata();
   if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
@@ -112,7 +111,7 @@ function buildMetadata({ token }: ClientOptions): grpc.Metadata {
 export function createClient(options: ClientOptions): RpcClient {
   if (options.endpoints.length === 0) throw new RoostError({ kind: "unavailable", reason: "no endpoint is configured" });
   const clients = new Map<string, grpc.Client>();
-  /** Endpoint → why the server that answers there is not accepted. */
+  /** Why each endpoint's server was rejected. */
   const refusals = new Map<string, string>();
   let first = 0;
   const clientOf = (endpoint: string): grpc.Client => {
@@ -123,8 +122,8 @@ export function createClient(options: ClientOptions): RpcClient {
   const order = (): string[] => [...options.endpoints.slice(first), ...options.endpoints.slice(0, first)];
 
   /**
-   * Finds the first endpoint that accepts a connection. Null if none does; the reasons are then in `failures`. The next endpoint is tried when one
-   * fails or is silent for a moment, because a dead machine does not refuse connections.
+   * Finds the first endpoint that accepts a connection, or returns null with the reasons in `failures`. The next endpoint is tried as soon as one
+   * fails or is slow, because a dead machine does not refuse connections.
    */
   const connected = (endpoints: readonly string[], deadlineMs: number, failures: Map<string, RoostError>): Promise<string | null> =>
     new Promise((resolve) => {
@@ -157,7 +156,7 @@ export function createClient(options: ClientOptions): RpcClient {
       begin();
     });
 
-  /** Calls `attempt` at one endpoint after the other, until one neither fails to connect nor leaves the call to other nodes. */
+  /** Calls `attempt` on each endpoint in turn, until one is reachable and does not defer to another node. */
   const tryEach = async <T>(deadlineMs: number, attempt: (client: grpc.Client, endpoint: string) => Promise<T>): Promise<T> => {
     const failures = new Map<string, RoostError>();
     const all = order();
@@ -183,7 +182,7 @@ export function createClient(options: ClientOptions): RpcClient {
     if (errors.length === 1 && last !== undefined) throw last;
     const reasons = errors.map((error) => (error.fault.kind === "unavailable" ? error.fault.reason : error.message));
     const reason = reasons.join("; ");
-    // All nodes refused for good, for example because they were removed. Report `precondition`, so that no caller goes on waiting for them.
+    // If all nodes refused permanently, for example because they were removed, report `precondition` so that callers stop retrying.
     const isFinal = errors.length > 0 && errors.every((error) => error.fault.kind === "precondition");
     throw new RoostError(isFinal ? { kind: "precondition", reason, elsewhere: true } : { kind: "unavailable", reason }, last?.hint);
   };
@@ -242,7 +241,7 @@ export function createClient(options: ClientOptions): RpcClient {
   };
 }
 
-/** Hint for the error that nothing answers on this host's socket. */
+/** The hint when nothing is listening on the local socket. */
 export const NO_AGENT_HINT = "start the agent on this host with `roost up`, or check `--socket` and ROOST_SOCKET";
 
 function waitForReady(client: grpc.Client, endpoint: string, untilMs: number, refusal: () => string | undefined): Promise<void> {
@@ -250,7 +249,7 @@ function waitForReady(client: grpc.Client, endpoint: string, untilMs: number, re
     const channel = client.getChannel();
     const fail = (reason: string): void =>
       reject(new RoostError({ kind: "unavailable", reason: `${endpoint}: ${reason}` }, isSocketPath(endpoint) ? NO_AGENT_HINT : undefined));
-    // Fail as soon as a connection is refused. Waiting for the deadline would delay every change to another endpoint.
+    // Fail as soon as the connection is refused; waiting for the deadline would delay failover to the next endpoint.
     const step = (): void => {
       const state = channel.getConnectivityState(true);
       if (state === grpc.connectivityState.READY) return resolve();
@@ -268,7 +267,7 @@ interface MethodCodec {
   responseDeserialize: (bytes: Buffer) => object;
 }
 
-/** Leaves the types, here only: grpc-js needs codecs, and the mapped types above have checked that they match. */
+/** The only untyped step: grpc-js needs codecs, and the mapped types above have already checked that they match. */
 function getMethodCodec<S extends ServiceName>(service: S, method: MethodName<S>): MethodCodec {
   const definition = serviceDefinition(`roost.v1.${service}`) as unknown as Record<string, MethodCodec | undefined>;
   const found = definition[method];
@@ -327,7 +326,7 @@ async function* readResponses<T>(
   }
 }
 
-/** Sends no more than the server takes. */
+/** Respects backpressure. */
 async function sendAll(requests: AsyncIterable<object>, call: grpc.ClientDuplexStream<object, object>): Promise<void> {
   let isOver = false;
   const over = new Promise<void>((resolve) => call.once("close", resolve)).then(() => void (isOver = true));

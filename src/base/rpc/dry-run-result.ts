@@ -1,4 +1,4 @@
-/** What a change would do (docs/reference/rest.md#dry-runs). */
+/** The result of a dry run (docs/reference/rest.md#dry-runs). */
 
 export interface DryRunResult<Response = unknown> {
   /** What the call would return; null if it stopped at a step in `skipped`. */

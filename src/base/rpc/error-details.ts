@@ -1,4 +1,4 @@
-/** How faults travel: as ErrorDetail and google.rpc.Status in trailers. The caller turns them back into the same RoostError. */
+/** Errors travel in trailers, as ErrorDetail and google.rpc.Status. The client converts them back into the same RoostError. */
 import grpc from "@grpc/grpc-js";
 import protobuf from "protobufjs";
 import type { ErrorDetail, ErrorDetail__Output } from "../../gen/roost/v1/common.ts";
@@ -63,7 +63,7 @@ export function toDetail(info: ErrorInfo, hint?: string): ErrorDetail {
 
 function detailMessage(info: ErrorInfo): string {
   if (info.kind === "precondition") return info.reason;
-  // The faults themselves are in `violations`. Trailers are too small to repeat them.
+  // The details are in `violations`, and trailers are too small to repeat them.
   return info.kind === "invalid" && info.violations.length > 1 ? `${info.violations.length} validation errors` : describeError(info);
 }
 
@@ -114,8 +114,8 @@ function toErrorInfo(detail: ErrorDetail__Output): ErrorInfo {
 }
 
 /**
- * Makes trailers with the fault in roost's own form and in google.rpc's.
- * @param code the gRPC status that was chosen for the fault
+ * Builds trailers that carry the error in both roost's and google.rpc's format.
+ * @param code the gRPC status for the error
  */
 export function errorTrailers(info: ErrorInfo, hint: string | undefined, code: number): grpc.Metadata {
   const detail = toDetail(info, hint);
@@ -136,7 +136,7 @@ export function errorTrailers(info: ErrorInfo, hint: string | undefined, code: n
   return trailers;
 }
 
-/** The fault that the server sent, or else the fault that is nearest to the gRPC status. */
+/** The error that the server sent, or else the closest match for the gRPC status. */
 export function fromServiceError(error: grpc.ServiceError, context: { endpoint: string; timeoutMs: number }): RoostError {
   const raw = error.metadata?.get(ERROR_TRAILER)[0];
   if (raw instanceof Buffer) {

@@ -5,7 +5,7 @@ import { UNAUTHENTICATED } from "./connection-limits.ts";
 import { CALLER_QUOTA, type CallerQuota, QUOTA_EXCEEDED_MESSAGE, CallerQuotas, quotaExceededError } from "./caller-memory-quota.ts";
 import { formatBytes } from "../units.ts";
 
-/** What the client's certificate says, once TLS has verified it. */
+/** The contents of a client certificate that TLS has verified. */
 export interface ClientCertificate {
   /** Its common name. */
   name: string;
@@ -17,22 +17,22 @@ export interface ClientCertificate {
   endsMs: number;
 }
 
-/** What every handler is told: who calls, until when, and whether the caller is gone. */
+/** What every handler receives: the caller, the deadline and a cancellation signal. */
 export interface CallInfo {
   /** `/roost.v1.VmService/ListVms` */
   path: string;
   certificate: ClientCertificate | null;
-  /** What the caller sent as `authorization: Bearer TEXT`; nobody has looked at it yet. Null: nothing. */
+  /** The unverified bearer token, or null if there is none. */
   token: string | null;
-  /** The caller's IP address; empty: it uses the local socket. */
+  /** The caller's IP address; empty for the local socket. */
   from: string;
   /** Wall clock time at which the caller gives up, ms; Infinity if it set no deadline. */
   deadlineMs: number;
-  /** Aborted when the caller is gone, or when its deadline is past. */
+  /** Aborted when the caller disconnects or the deadline passes. */
   readonly signal: AbortSignal;
 }
 
-/** How a call ended. `trailers` are additional ones; values are texts, or base64 if the name ends in -bin. */
+/** The final status of a call. `trailers` holds extra trailers: strings, or base64 if the name ends in -bin. */
 export interface Status {
   code: number;
   details: string;
@@ -62,11 +62,11 @@ export const MAX_RESPONSE_BYTES = 64 * 2 ** 20;
 
 const UNIT_MS: Record<string, number> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
 const CONTENT_TYPE = "application/grpc";
-/** Each message begins with one byte that says whether it is compressed, and four bytes for its length. */
+/** Each message starts with a one-byte compression flag and a four-byte length. */
 const HEADER_BYTES = 5;
 const UNLIMITED = new CallerQuotas().get(null);
 
-/** The abort signal is made only when a handler asks for it, because most calls end before anybody could cancel them. */
+/** The abort signal is created lazily, because most calls finish before they could be cancelled. */
 export class Call implements CallInfo {
   readonly path: string;
   readonly certificate: ClientCertificate | null;
@@ -75,7 +75,7 @@ export class Call implements CallInfo {
   readonly deadlineMs: number;
   #abort: AbortController | null = null;
   #done = false;
-  /** For what this call keeps in memory. */
+  /** Charged for the memory that this call holds. */
   quota = UNLIMITED;
   maxRequestBytes: number = UNAUTHENTICATED.requestBytes;
 
@@ -113,12 +113,12 @@ function parseTimeoutMs(text: string): number {
   return match === null ? Infinity : Number(match[1]) * (UNIT_MS[match[2] ?? ""] ?? Infinity);
 }
 
-/** Cuts the incoming bytes into messages. The pieces of a large message are joined once, when it is complete. */
+/** Splits incoming bytes into messages. A large message's chunks are concatenated only once, when it is complete. */
 export class MessageReader {
   readonly #maxBytes: number;
   #parts: Buffer[] = [];
   #bytes = 0;
-  /** How many bytes must have arrived before the next message can be cut. */
+  /** Bytes needed before the next message can be extracted. */
   #neededBytes = HEADER_BYTES;
 
   constructor(maxBytes: number) {
@@ -130,12 +130,12 @@ export class MessageReader {
     return this.#bytes === 0;
   }
 
-  /** Length of the incomplete message with its head, bytes; 0 as long as it is unknown. */
+  /** Length of the incomplete message including its header; 0 while unknown. */
   get pendingBytes(): number {
     return this.#neededBytes > HEADER_BYTES ? this.#neededBytes : 0;
   }
 
-  /** Returns the messages that are complete with this chunk, or why the call cannot go on. They may be views of larger buffers. */
+  /** Returns the messages that this chunk completes, or an error status. The messages may be views of larger buffers. */
   push(chunk: Buffer): Buffer[] | Status {
     const messages = this.#split(chunk);
     if (this.#bytes > 0) this.#compact();
@@ -143,8 +143,8 @@ export class MessageReader {
   }
 
   /**
-   * Copies the bytes of an incomplete message, so that they keep little memory. A chunk is a view of all that was read with it, up to 64 KiB, and
-   * there may be thousands of chunks of one byte.
+   * Copies an incomplete message to release the buffers behind it. Each chunk is a view of a read buffer of up to 64 KiB, and there may be
+   * thousands of one-byte chunks.
    */
   #compact(): void {
     const last = this.#parts.pop()!;
@@ -185,7 +185,7 @@ export class MessageReader {
 
 const SMALL_BYTES = 4_096;
 
-/** Joins the parts in memory of their own. */
+/** Concatenates into a new, unpooled buffer. */
 function concatCopy(...parts: readonly Buffer[]): Buffer {
   const whole = Buffer.allocUnsafeSlow(parts.reduce((sum, { length }) => sum + length, 0));
   let at = 0;
@@ -210,11 +210,11 @@ export function beginResponse(stream: ServerHttp2Stream, statusOf: () => Status 
     const status = statusOf();
     stream.sendTrailers(status === null ? OK_TRAILERS : toTrailers(status));
   });
-  // To respond to a caller who has left already would throw.
+  // Responding on a closed stream would throw.
   if (!stream.destroyed && !stream.closed) stream.respond(HEADERS, { waitForTrailers: true });
 }
 
-/** Ends a call for which nothing was sent yet. What the caller still sends is not read. */
+/** Fails a call before any response was sent. Further input is discarded. */
 export function sendError(stream: ServerHttp2Stream, status: Status): void {
   // A stream that is paused would never close.
   if (stream.isPaused()) stream.resume();
@@ -227,12 +227,12 @@ function toTrailers({ code, details, trailers }: Status): Record<string, string 
   return { ...trailers, "grpc-status": String(code), ...(details === "" ? {} : { "grpc-message": percentEncode(details) }) };
 }
 
-/** Writes bytes outside of printable ASCII, and the percent sign, as %XX of their UTF-8. */
+/** Percent-encodes `%` and all UTF-8 bytes outside printable ASCII. */
 function percentEncode(text: string): string {
   return text.toWellFormed().replaceAll(/[^\u0020-\u007e]+|%/gu, (part) => encodeURIComponent(part));
 }
 
-/** Only a POST with gRPC's content type is a call. Anything else gets an ordinary HTTP answer. */
+/** Only a POST with gRPC's content type is a call. Anything else gets a plain HTTP response. */
 export function isGrpc(method: unknown, contentType: unknown): boolean {
   return method === "POST" && typeof contentType === "string" && contentType.startsWith(CONTENT_TYPE);
 }

@@ -1,6 +1,6 @@
 /**
- * Messages of the API as JSON: the names of proto/ in camelCase, numbers as numbers, bytes in base64. Answers have every field. Messages and optional
- * fields that are not there are null. Requests are checked strictly, because a field that is ignored does something else than its author meant.
+ * API messages as JSON: proto field names in camelCase, numbers as numbers, bytes as base64. Responses include every field; unset messages and
+ * optional fields are null. Requests are validated strictly, because silently ignoring a field would not do what the caller intended.
  */
 import { isObject } from "../text/input-shape.ts";
 import protobuf from "protobufjs";
@@ -27,10 +27,10 @@ export function getMethodTypes(path: string): MethodTypes {
   return { request: messageType(declared.requestType), response: messageType(declared.responseType) };
 }
 
-/** The fields of a message that somebody wants. Null in place of a mask: all fields. */
+/** The requested fields of a message. A null mask selects all fields. */
 export type FieldMask = Map<protobuf.Field, FieldMask | null>;
 
-/** In the query of a GET it names the fields of the answer. */
+/** The query parameter that selects the response fields of a GET. */
 export const FIELDS_PARAM = "fields";
 
 /**
@@ -71,22 +71,22 @@ function fieldToJson(field: protobuf.Field, value: unknown, mask: FieldMask | nu
 function valueToJson({ type, resolvedType }: protobuf.Field, value: unknown, mask: FieldMask | null): unknown {
   if (resolvedType instanceof protobuf.Type) return toJson(resolvedType, value as object, mask);
   if (type === "bytes") return Buffer.from(value as Uint8Array).toString("base64");
-  // As in protocol buffers, a whole number has no fraction.
+  // Truncate integer fields, as protobuf does.
   return typeof value === "number" && type !== "double" && type !== "float" ? Math.trunc(value) : value;
 }
 
 const EMPTY = { text: "", flag: false, number: 0 } as const;
 
-/** No answer has an enum. */
+/** No response contains an enum. */
 function scalarKind({ type }: protobuf.Field): keyof typeof EMPTY {
   return type === "string" || type === "bytes" ? "text" : type === "bool" ? "flag" : "number";
 }
 
 /**
- * Reads a request.
- * @param fields by name. Texts also count as numbers and booleans in a `query`, which has nothing but texts.
+ * Validates and encodes a request.
+ * @param fields by name. In a `query`, strings are also accepted for numbers and booleans.
  * @returns the encoded message
- * @throws RoostError `invalid` with every fault
+ * @throws RoostError `invalid` with every violation
  */
 export function encodeRequest(type: protobuf.Type, fields: Record<string, unknown>, from: "body" | "query"): Uint8Array {
   const violations: Violation[] = [];
@@ -107,7 +107,7 @@ function readMessage(type: protobuf.Type, value: unknown, reading: ReadContext):
   const read: Record<string, unknown> = {};
   for (const [key, one] of Object.entries(value)) {
     const inner = { ...reading, place: `${reading.place}${key}` };
-    // Programs that have read proto/ write memory_mib, which is as right (https://protobuf.dev/programming-guides/json/).
+    // The proto name, such as memory_mib, is also valid (https://protobuf.dev/programming-guides/json/).
     const field = findField(type, key) ?? findField(type, camelCase(key));
     if (field === undefined) addViolation(inner, `unknown field${didYouMean(key, Object.keys(type.fields))}`);
     else if (one !== null) read[field.name] = readField(field, one, inner);
@@ -138,7 +138,7 @@ function readValue({ type, resolvedType }: protobuf.Field, value: unknown, readi
   if (resolvedType instanceof protobuf.Enum) return readEnum(resolvedType, value, reading);
   if (type === "string") return typeof value === "string" ? value : addViolation(reading, `expected a string, not ${formatValue(value)}`);
   if (type === "bytes") {
-    // They came as they are.
+    // Raw bytes from the request body.
     if (value instanceof Uint8Array) return value;
     const isBase64 = typeof value === "string" && /^[A-Za-z0-9+/]*={0,2}$/.test(value);
     return isBase64 ? Buffer.from(value, "base64") : addViolation(reading, `expected base64-encoded bytes, not ${formatValue(value)}`);
@@ -170,7 +170,7 @@ function shortName({ name }: protobuf.Enum, value: string): string {
   return value.slice(prefix.length).toLowerCase();
 }
 
-/** Nobody reads more, and the answer would be many times as large as the request. */
+/** Keeps the error response from being many times larger than the request. */
 const MAX_VIOLATIONS = 1_000;
 
 function addViolation({ place, violations }: ReadContext, message: string): undefined {

@@ -1,8 +1,8 @@
-/** Limits of how many parts a request consists. An empty message takes two bytes in a request, and hundreds when it is decoded. */
+/** Limits the number of elements in a request. An empty message takes two bytes on the wire, but hundreds once decoded. */
 import protobuf from "protobufjs";
 import { invalid, type RoostError } from "../errors.ts";
 
-/** Messages and numbers. A text counts a fifth. 500 definitions with 40 labels each are well below it. */
+/** Messages and numbers count as one, strings as a fifth. 500 definitions with 40 labels each are well below the limit. */
 const MAX_PARTS = 50_000;
 const STRING_WEIGHT = 0.2;
 const MAX_DEPTH = 32;
@@ -15,11 +15,11 @@ function tooManyPartsError(): RoostError {
   );
 }
 
-/** Counts what the decoder itself reads. A second parser could be made to see something else. */
+/** Counts inside the real decoder, because a separate parser could be tricked into seeing something else. */
 class CountingReader extends protobuf.BufferReader {
   #parts = 0;
 
-  /** Each part begins with its tag, and most go on with a length or a number. */
+  /** Each element starts with a tag, usually followed by a length or a number. */
   override uint32(): number {
     this.#parts += 0.5;
     if (this.#parts > MAX_PARTS) throw tooManyPartsError();
@@ -32,7 +32,7 @@ class CountingReader extends protobuf.BufferReader {
   }
 }
 
-/** The same decoder, which throws `invalid` at a request of too many parts. */
+/** Wraps a decoder to throw `invalid` for a request with too many elements. */
 export function withPartLimit<T>(decode: (bytes: Buffer) => T): (bytes: Buffer) => T {
   // The decoders of protobufjs take a reader in place of the bytes.
   return (bytes) => decode(bytes.length < MAX_PARTS ? bytes : (new CountingReader(bytes) as unknown as Buffer));

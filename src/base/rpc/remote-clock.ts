@@ -3,8 +3,8 @@ import { connect } from "node:http2";
 import { invalid, RoostError } from "../errors.ts";
 
 /**
- * Returns milliseconds since 1970, with an error of half a second. They come from the date header that every HTTP answer has, even a refusal. The
- * node's certificate is not checked, because a wrong clock may be the reason why it would fail. So use the answer only to inform people.
+ * Returns the time in ms since 1970, accurate to half a second, from the Date header of any HTTP response. The node's certificate is not verified,
+ * because a wrong clock may be what makes it fail, so use the result only for diagnostics.
  */
 export function readRemoteClock(address: string, limits: { timeoutMs: number; signal: AbortSignal }): Promise<number> {
   return new Promise((resolve, reject) => {

@@ -1,12 +1,12 @@
 /**
- * Limits the memory of large requests, for each caller and in all. A request of several frames is read only when there is room for all of it.
- * Until then its caller has to wait, because HTTP/2 lets nobody send more than a window ahead. If too much waits already, the request is refused.
+ * Limits the memory used by large requests, per caller and in total. A multi-frame request is read only once there is memory for all of it. Until
+ * then, HTTP/2 flow control blocks the caller. If too much is already queued, the request is rejected.
  */
 export const REQUEST_MEMORY = {
-  /** Requests that are read or answered, bytes. */
+  /** Bytes of requests that are being read or served. */
   most: 24 * 2 ** 20,
   mostOfOne: 8 * 2 ** 20,
-  /** What has arrived of requests that wait, bytes. */
+  /** Bytes already received for queued requests. */
   waitingMost: 24 * 2 ** 20,
   waitingMostOfOne: 8 * 2 ** 20,
 } as const;
@@ -17,7 +17,7 @@ export interface LargeRequest {
   bytes: number;
   /** How much of it the caller can send before it is read. */
   aheadBytes: number;
-  /** Called once when there is room. */
+  /** Called once, when memory is available. */
   read: () => void;
 }
 
@@ -27,7 +27,7 @@ export class RequestMemory {
   /** The oldest first. */
   readonly #waiting = new Set<LargeRequest>();
 
-  /** Calls `read` at once or later. Returns false if it never will. */
+  /** Calls `read` now or later. Returns false if the request is rejected. */
   acquire(request: LargeRequest): boolean {
     const { caller } = request;
     if (this.#hasCapacity(request)) {
@@ -42,7 +42,7 @@ export class RequestMemory {
     return true;
   }
 
-  /** The call is over, or its caller has left while it waited. To be called once for each request that was taken. */
+  /** Call once for each accepted request, when it finishes or its caller disconnects. */
   release(request: LargeRequest): void {
     if (this.#waiting.delete(request)) return this.#waits.add(request.caller, -waitingBytes(request));
     this.#inUse.add(request.caller, -request.bytes);
@@ -68,7 +68,7 @@ function waitingBytes({ bytes, aheadBytes }: LargeRequest): number {
   return Math.min(bytes, aheadBytes);
 }
 
-/** Sums for each caller, and of all. */
+/** Totals per caller and overall. */
 class ByteCounts {
   readonly #byCaller = new Map<string, number>();
   all = 0;

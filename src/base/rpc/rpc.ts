@@ -62,9 +62,9 @@ export type Response<S extends ServiceName, M extends MethodName<S>> = Sent<Mess
 export type RequestOut<S extends ServiceName, M extends MethodName<S>> = Messages<S, M>["request"];
 export type ResponseOut<S extends ServiceName, M extends MethodName<S>> = Messages<S, M>["response"];
 
-/** Methods whose answers are streams. By convention these are exactly the methods called Watch… or Download…. */
+/** Server-streaming methods. By convention, exactly those named Watch… or Download…. */
 export type StreamMethod<S extends ServiceName> = Extract<MethodName<S>, `Watch${string}` | `Download${string}`>;
-/** Methods to which both sides send at any time. By convention these are exactly the methods called Connect…. */
+/** Bidirectional streaming methods. By convention, exactly those named Connect…. */
 export type DuplexMethod<S extends ServiceName> = Extract<MethodName<S>, `Connect${string}`>;
 export type UnaryMethod<S extends ServiceName> = Exclude<MethodName<S>, StreamMethod<S> | DuplexMethod<S>>;
 
@@ -77,7 +77,7 @@ export type ServiceMethods<S extends ServiceName, C> = {
   [M in DuplexMethod<S>]: (requests: AsyncIterable<RequestOut<S, M>>, context: C) => AsyncIterable<Response<S, M>>;
 };
 
-/** After this idle time a call's connection is probed. If the other side does not answer within the second time, the connection is closed. */
+/** The idle time before a keepalive ping, and how long to wait for its reply before closing the connection. */
 export const KEEPALIVE = {
   "grpc.keepalive_time_ms": 10_000,
   "grpc.keepalive_timeout_ms": 5_000,

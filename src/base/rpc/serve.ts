@@ -9,17 +9,17 @@ import { withPartLimit } from "./message-complexity.ts";
 export interface Adapter<C> {
   /** Throws RoostError to refuse the call. */
   createContext: (info: CallInfo, request: unknown) => C;
-  /** Lets a call with one request wait before it begins. Absent: all begin at once. */
+  /** Queues unary calls before they start. If absent, all start immediately. */
   throttle?<T>(context: C, info: CallInfo, begin: () => Promise<T>): Promise<T>;
   /** Wraps each unary call, to measure it. */
   measure?<T>(info: CallInfo, run: () => Promise<T>): Promise<T>;
-  /** Called before each further answer of a stream, and each second while both sides send; throws to end it. */
+  /** Called before each streamed response, and every second on a duplex stream. Throw to end the stream. */
   recheck?(context: C, info: CallInfo): void;
-  /** The gRPC status and trailers for a fault. */
+  /** The gRPC status and trailers for an error. */
   toStatus: (error: RoostError, info: CallInfo) => { code: grpc.status; details: string; metadata: grpc.Metadata };
 }
 
-/** Makes a server that reports faults as the adapter says. */
+/** Creates a server that reports errors through the adapter. */
 export function createServer(
   adapter: Pick<Adapter<unknown>, "toStatus">,
   { admit = () => null, ...options }: Partial<Pick<CallListenerOptions, "admit" | "quotaKey" | "isMember">> = {},
@@ -82,7 +82,7 @@ export function serve<C>(server: Pick<GrpcServer, "add">, definition: grpc.Servi
   }
 }
 
-/** A stream may last for weeks, and its caller may lose his rights meanwhile. */
+/** A stream may last for weeks, and its caller's permissions may be revoked in that time. */
 async function* withRecheck(answers: AsyncIterable<unknown>, turn: () => Promise<void>, check: () => void): AsyncGenerator<unknown> {
   await turn();
   for await (const answer of answers) {

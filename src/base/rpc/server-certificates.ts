@@ -1,4 +1,4 @@
-/** Reads the certificates that a server shows at an address, whoever it is. */
+/** Fetches the certificates that a server presents, without trusting it. */
 import { X509Certificate } from "node:crypto";
 import { connect as connectTls, type DetailedPeerCertificate } from "node:tls";
 import { certificateNodeId } from "./peer-certificate.ts";
@@ -31,16 +31,16 @@ export function fetchServerChain(address: string, timeoutMs: number): Promise<Ui
   });
 }
 
-/** Returns the id of the node that listens there, even if its certificate has ended; null if there is none of this CA. */
+/** Returns the id of the node at this address, even if its certificate has expired; null if this CA did not issue it. */
 export async function identifyNode(address: string, caPem: string, timeoutMs: number): Promise<string | null> {
   const [own] = await fetchServerChain(address, timeoutMs).catch(() => []);
   return own === undefined ? null : certificateNodeId(new X509Certificate(own), caPem);
 }
 
-/** What is wrong with a certificate of the right CA that has ended, or for a client whose clock is wrong. */
+/** Errors for a certificate from the right CA that has expired, or for a client whose clock is wrong. */
 const VALIDITY_ERRORS: ReadonlySet<string> = new Set(["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"]);
 
-/** Whether somebody answers there with a certificate that these CAs did not sign. False if nobody answers in time. */
+/** True if the server presents a certificate that these CAs did not sign. False if it does not respond in time. */
 export function hasCaMismatch(address: string, caPem: string, timeoutMs: number): Promise<boolean> {
   const { host, port } = parseAddress(address) ?? { host: "", port: 0 };
   return new Promise((resolve) => {

@@ -70,8 +70,8 @@ export function listenError(address: string, error: Error & { code?: string }): 
 }
 
 /**
- * Lets the server listen at `path`. The socket is made in a private directory and then moved to its place with mode 0600. So there is no
- * moment at which others could connect. Returns a function that removes it.
+ * Listens at `path`. The socket is created in a private directory and then moved into place with mode 0600, so other users never have a window
+ * to connect. Returns a function that removes it.
  */
 export async function listenUnix(listener: Server, path: string): Promise<() => Promise<void>> {
   if (await isListening(path)) {

@@ -1,16 +1,16 @@
 /**
- * Reads what people write (YAML or JSON, read into plain objects) into the shape that the API takes, and writes it again. Only the shape is checked:
- * known keys, types and units. Each fault names its field. What the values mean is checked elsewhere.
+ * Converts user input (YAML or JSON, parsed into plain objects) to the API's shape and back. Only the shape is validated here: known keys, types
+ * and units. Each violation names its field.
  */
 import type { Violation } from "../errors.ts";
 import { didYouMean } from "./suggest.ts";
 import { formatBytesExact, type ParsedQuantity, parseBytes, parseMib } from "../units.ts";
 
-/** How people write one kind of value. */
+/** Converts one kind of value between its written form and the API's. */
 export interface FieldCodec {
-  /** The value for the API; undefined after a fault. */
+  /** The value for the API; undefined after a violation. */
   read: (written: unknown, field: string, violations: Violation[]) => unknown;
-  /** As people write it; undefined if it says nothing and may be left out. */
+  /** The written form; undefined if it can be omitted. */
   write: (value: unknown) => unknown;
 }
 
@@ -20,8 +20,8 @@ export type Fields = Readonly<Record<string, FieldCodec>>;
 export const text: FieldCodec = {
   read(value, field, violations) {
     if (typeof value === "string") return value;
-    // YAML reads `name: 42` as a number, but people mean the text. A number that
-    // would be printed differently arrives here as text already (base/text/yaml.ts).
+    // YAML reads `name: 42` as a number, but a string is meant. Numbers that would
+    // not print back the same already arrive as strings (base/text/yaml.ts).
     if (typeof value === "number" || typeof value === "boolean") return String(value);
     const empty = value === null ? '; use "" for an empty string' : "";
     violations.push({ field, message: `expected a string, not ${describeType(value)}${empty}` });
@@ -66,7 +66,7 @@ function size(parse: (text: string) => ParsedQuantity, format: (size: number) =>
 export const mib = size(parseMib, (count) => formatBytesExact(count * 2 ** 20));
 export const bytes = size(parseBytes, formatBytesExact);
 
-/** Texts by name, such as labels. */
+/** A map of strings, such as labels. */
 export const stringMap: FieldCodec = {
   read(value, field, violations) {
     if (!isObject(value)) {
@@ -78,7 +78,7 @@ export const stringMap: FieldCodec = {
   write: (value) => (Object.keys(value as object).length === 0 ? undefined : value),
 };
 
-/** A list of texts. A single text counts as a list of one. */
+/** A list of strings. A single string counts as a list of one. */
 export const stringList: FieldCodec = {
   read(value, field, violations) {
     if (typeof value === "string" || typeof value === "number") return [String(value)];
@@ -100,7 +100,7 @@ export function list(form: FieldCodec): FieldCodec {
   };
 }
 
-/** An object with these fields. One that is empty is written too, because its presence may mean something. */
+/** An object with these fields. An empty one is still written, because its presence may be significant. */
 export function object(fields: Fields): FieldCodec {
   return {
     read: (value, field, violations) => readObject(value, fields, field, violations),
@@ -108,7 +108,7 @@ export function object(fields: Fields): FieldCodec {
   };
 }
 
-/** Ends the API's name of a field that is a size. People write the unit with the value instead. */
+/** The unit suffix of a size field in the API. In the written form, the unit goes with the value. */
 export const SIZE_UNIT = /(?:Mib|Bytes)$/;
 
 /** The key that people write for a field of the API: `cpu-pinning` for `cpuPinning`, `memory` for `memoryMib`. */

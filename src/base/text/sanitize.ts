@@ -1,6 +1,6 @@
 /**
- * Removes from text what could deceive a terminal or a reader: control characters, line ends, and marks that change the direction of the
- * text after them (https://www.unicode.org/reports/tr9/).
+ * Neutralizes characters that could deceive a terminal or a reader: control characters, line breaks and bidirectional overrides
+ * (https://www.unicode.org/reports/tr9/).
  */
 // oxlint-disable-next-line no-control-regex -- control characters are what it looks for
 const UNSAFE_CHAR = /[\u0000-\u001F\u007F-\u009F\u061C\u200E\u200F\u2028-\u202E\u2066-\u2069]/u;
@@ -14,7 +14,7 @@ export function isPrintable(text: string): boolean {
   return !UNSAFE_CHAR.test(text);
 }
 
-/** An absolute path in its plain form: no empty, `.` or `..` part, and not the root. */
+/** True for a normalized absolute path other than the root: no empty, `.` or `..` segments. */
 export function isCanonicalPath(path: string): boolean {
   const parts = path.slice(1).split("/");
   return (
@@ -34,7 +34,7 @@ export function findInvisibleChars(value: unknown, path = ""): string | null {
   return null;
 }
 
-/** Puts the text on one line, with a visible sign for each character that is not plain: ␛ for an escape. */
+/** Puts the text on one line, replacing each unsafe character with a visible symbol, such as ␛ for escape. */
 export function sanitize(text: string): string {
   return UNSAFE_CHAR.test(text) ? replaceUnsafe(text.replaceAll(LINE_ENDS, " ")) : text;
 }
@@ -44,7 +44,7 @@ export function sanitizeLines(text: string): string {
   return UNSAFE_CHAR.test(text) ? text.split("\n").map(replaceUnsafe).join("\n") : text;
 }
 
-/** For JSON text: writes the characters that JSON leaves as they are, but that are not plain, as escapes. The meaning stays the same. */
+/** Escapes the unsafe characters that JSON.stringify leaves alone. The parsed value is unchanged. */
 export function sanitizeJson(text: string): string {
   return text.replaceAll(UNSAFE_CHARS, (character) =>
     character === "\n" ? character : `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,

@@ -24,7 +24,7 @@ export function suggest(word: string, known: readonly string[]): string | null {
   let best: string | null = null;
   let bestDistance = Infinity;
   for (const candidate of known) {
-    // It cannot be near, and comparing a word of a megabyte with all names would take minutes.
+    // Too long to be a typo, and comparing a megabyte-long word with every name would take minutes.
     if (word.length > 2 * candidate.length + 1) continue;
     const distance = editDistance(word.toLowerCase(), candidate.toLowerCase());
     if (distance < bestDistance) [best, bestDistance] = [candidate, distance];

@@ -1,10 +1,10 @@
-/** Reads YAML so that texts stay as people wrote them. */
+/** Parses YAML without reformatting scalars. */
 import { type Document, parseDocument, visit } from "yaml";
 import { invalid, RoostError } from "../errors.ts";
 
 /**
- * YAML reads `007` as 7, `1e3` as 1000 and `1.10` as 1.1. As a VM's name or a label's value that would be wrong. So a value stays the written text
- * if it would be printed differently. Code that expects a number or a boolean has to check that text.
+ * YAML reads `007` as 7, `1e3` as 1000 and `1.10` as 1.1, which would corrupt a VM name or label value. So a scalar that would not print back the
+ * same stays a string. Code that expects a number or boolean must handle that.
  */
 export function keepAsWritten(document: Document): void {
   visit(document, {
@@ -17,8 +17,8 @@ export function keepAsWritten(document: Document): void {
 }
 
 /**
- * The plain data of a file with one document; null for an empty one.
- * @throws `invalid` with each fault of the YAML and its line
+ * Parses a single-document file; null if it is empty.
+ * @throws `invalid` with each syntax error and its line
  */
 export function readYaml(path: string, text: string, hint: string): unknown {
   const document = parseDocument(text, { prettyErrors: true });

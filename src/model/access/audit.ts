@@ -1,14 +1,14 @@
-/** What was done or refused, and for whom. Nothing of it is a secret. */
+/** Audit log entries: what was done or denied, and by whom. They never contain secrets. */
 
 export interface AuditEntry {
   atMs: number;
-  /** `user:alice`, with a token `user:alice/ci`; `anonymous` for whoever has shown nothing. */
+  /** `user:alice`, `user:alice/ci` with a token, or `anonymous` without credentials. */
   actor: string;
   /** An IP address, or `socket`: the local socket of the node. */
   from: string;
   /** A command, such as `vm.create`, or a method of the API, such as `Login`. */
   action: string;
-  /** Names of what it was about. */
+  /** Names of the affected objects. */
   subject: string;
   /** What was done; empty if it was refused. */
   done: string;
@@ -16,12 +16,12 @@ export interface AuditEntry {
   refused: string;
 }
 
-/** A change that somebody asked for, as the cluster keeps it. */
+/** A requested change, as stored in the replicated state. */
 export interface AuditRow extends AuditEntry {
   revision: number;
 }
 
-/** The cluster keeps so many changes, and none for longer. Each node keeps them in memory. A user with `rowsOfOne` pushes out no rows of others. */
+/** Retention limits; every node holds the rows in memory. A user with `rowsOfOne` rows evicts only their own. */
 export const AUDIT_LIMITS = { rows: 10_000, rowsOfOne: 2_500, ageMs: 400 * 86_400_000, textLength: 300 } as const;
 
 export const LOCAL_SOCKET = "socket";

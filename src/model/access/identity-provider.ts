@@ -1,23 +1,23 @@
-/** The identity provider (OpenID Connect) at which users may log in, and the roles that follow from what it says of them. */
+/** The OpenID Connect provider for single sign-on, and the mapping from its claims to roles. */
 import { objectSchema, list, oneOf, optional, text } from "../../base/schema.ts";
 import { applyGrantChanges, type Grants, hasRole, type Role, ROLES } from "./rbac.ts";
 
 export interface Provider {
-  /** URL, below which `/.well-known/openid-configuration` is. */
+  /** The base URL of `/.well-known/openid-configuration`. */
   issuer: string;
   clientId: string;
   /** Sealed. Absent: a public client. */
   secret?: string;
-  /** What the cluster asks the provider for, such as `openid profile email groups`. */
+  /** The requested scopes, such as `openid profile email groups`. */
   scope: string;
-  /** The claim that is the user's name in the cluster. */
+  /** The claim to use as the username. */
   nameClaim: string;
   rules: RoleRule[];
 }
 
 /** A user who has this value in this claim gets the role. */
 export interface RoleRule {
-  /** Parts of claims within claims are joined by dots: `realm_access.roles`. */
+  /** Nested claims use dots: `realm_access.roles`. */
   claim: string;
   value: string;
   role: Role;
@@ -36,7 +36,7 @@ export const providerSchema = objectSchema<Provider>({
 
 export type OidcClaims = Readonly<Record<string, unknown>>;
 
-/** A claim's values as texts; none if it is absent. */
+/** A claim's values as strings; empty if it is absent. */
 export function getClaimValues(claims: OidcClaims, name: string): string[] {
   let value: unknown = Object.hasOwn(claims, name) ? claims[name] : undefined;
   if (value === undefined && name.includes(".")) {

@@ -1,14 +1,14 @@
-/** What a user may do, and where: roles in the whole cluster and in single vdcs. */
+/** RBAC: cluster-wide and per-vdc roles. */
 import { objectSchema, oneOf, optional, record, type Schema } from "../../base/schema.ts";
 
-/** `viewer` looks. `operator` also works with VMs. `admin` also changes nodes, pools, settings and users. Each may do what those before it may. */
+/** `viewer` reads, `operator` also manages VMs, and `admin` also manages nodes, pools, settings and users. */
 export const ROLES = ["viewer", "operator", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
 export interface Grants {
-  /** In the whole cluster, with all its vdcs; absent: none. */
+  /** The cluster-wide role, which applies in all vdcs. */
   role?: Role;
-  /** In single vdcs, by their names; absent: none. */
+  /** Roles by vdc name. */
   vdcs?: Record<string, Role>;
 }
 
@@ -17,7 +17,7 @@ export const grantsSchema: Schema<Grants> = objectSchema<Grants>({
   vdcs: optional(record(oneOf(...ROLES))),
 });
 
-/** Roles to be given, or with `none` taken away; what is not named stays as it is. */
+/** Roles to grant, or to revoke with `none`. Omitted ones are unchanged. */
 export interface GrantChanges {
   role?: Role | "none";
   vdcs?: Record<string, Role | "none">;
@@ -28,7 +28,7 @@ export const grantChangesSchema: Schema<GrantChanges> = objectSchema<GrantChange
   vdcs: optional(record(oneOf(...ROLES, "none"))),
 });
 
-/** Where a right is needed: in a vdc, or (null) in the whole cluster. */
+/** Where a permission applies: a vdc, or null for the whole cluster. */
 export type Scope = string | null;
 
 function roleRank(role: Role | undefined): number {
@@ -39,7 +39,7 @@ function vdcRole({ vdcs = {} }: Grants, vdc: string): Role | undefined {
   return Object.hasOwn(vdcs, vdc) ? vdcs[vdc] : undefined;
 }
 
-/** The higher one of the cluster's role and the vdc's own. */
+/** The higher of the cluster-wide role and the vdc role. */
 export function effectiveRole(grants: Grants, scope: Scope): Role | undefined {
   const own = scope === null ? undefined : vdcRole(grants, scope);
   return roleRank(own) > roleRank(grants.role) ? own : grants.role;
@@ -49,14 +49,14 @@ export function hasRole(grants: Grants, wanted: Role, scope: Scope): boolean {
   return roleRank(effectiveRole(grants, scope)) >= roleRank(wanted);
 }
 
-/** Names of the vdcs in which the grants give at least this role, without those that only the cluster's role covers; sorted. */
+/** Sorted names of the vdcs with an explicit grant of at least this role. The cluster-wide role is not considered. */
 export function listVdcsWithRole(grants: Grants, wanted: Role): string[] {
   return Object.keys(grants.vdcs ?? {})
     .filter((vdc) => roleRank(vdcRole(grants, vdc)) >= roleRank(wanted))
     .toSorted();
 }
 
-/** Where whoever makes these changes has to be an admin. */
+/** The scopes in which the caller must be an admin to make these changes. */
 export function listAffectedScopes({ role, vdcs = {} }: GrantChanges): Scope[] {
   return [...(role === undefined ? [] : [null]), ...Object.keys(vdcs).toSorted()];
 }
@@ -69,7 +69,7 @@ export function applyGrantChanges(grants: Grants, changes: GrantChanges): Grants
   return { ...(role === undefined || role === "none" ? {} : { role }), ...(vdcs.length === 0 ? {} : { vdcs: Object.fromEntries(vdcs) }) };
 }
 
-/** What both allow: a token's own grants are never more than its user's. */
+/** What both allow. A token never has more permissions than its user. */
 export function intersectGrants(grants: Grants, limit: Grants): Grants {
   const lower = (scope: Scope): Role | undefined =>
     ROLES[Math.min(roleRank(effectiveRole(grants, scope)), roleRank(effectiveRole(limit, scope))) - 1];

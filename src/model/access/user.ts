@@ -1,4 +1,4 @@
-/** Users and their API tokens as the cluster keeps them. It keeps no secret of theirs, only hashes. */
+/** Users and their API tokens. Passwords and token secrets are stored only as hashes. */
 import { objectSchema, list, number, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 import { type Grants, grantsSchema, hasRole, intersectGrants } from "./rbac.ts";
@@ -6,19 +6,18 @@ import { type Grants, grantsSchema, hasRole, intersectGrants } from "./rbac.ts";
 export interface User {
   id: string;
   name: string;
-  /** For people: who that is. Absent: nothing was said. */
   description?: string;
   grants: Grants;
   tokens: ApiToken[];
-  /** Certificates and sessions that were made before this revision are refused. */
+  /** Certificates and sessions issued before this revision are rejected. */
   credentialsSince: number;
-  /** Serial numbers of single certificates that are refused, too. Absent: none. */
+  /** Serial numbers of individually revoked certificates. */
   revokedSerials?: string[];
-  /** Issuer and subject of the identity provider at which he logs in, which also says what his roles are. Absent: the cluster does. */
+  /** Issuer and subject, for a user whose login and roles come from the identity provider. */
   subject?: string;
-  /** An argon2id hash, sealed. Absent: he has no password. */
+  /** A sealed argon2id hash; absent if the user has no password. */
   passwordHash?: string;
-  /** Sessions that began before this revision have ended. Absent: none was ended. */
+  /** Sessions started before this revision are revoked. */
   sessionsSince?: number;
   /** The id of the one session that is exempt from `sessionsSince`, because it enabled two-factor authentication. */
   keptSession?: string;
@@ -27,7 +26,7 @@ export interface User {
   createdAtMs: number;
   /** An actor, such as `user:alice`. */
   createdBy: string;
-  /** Wall clock. The row of a deleted user stays, so that his certificates are not good for the next user of that name. Absent: not deleted. */
+  /** Wall clock. A deleted user's row is kept, so that their certificates are not valid for a new user with the same name. */
   deletedAtMs?: number;
   revision: number;
 }
@@ -45,13 +44,13 @@ export interface Totp {
 export const totpSchema = objectSchema<Totp>({ secret: text, lastStep: wholeNumber, recoveryHashes: list(text) });
 
 export interface ApiToken {
-  /** Of its user's own choice; no other token of his has it. */
+  /** Unique among the user's tokens. */
   name: string;
   /** SHA-256 in hex of its secret, which has 256 random bits. */
   secretHash: string;
-  /** At most these; never more than its user has at the time of the call. */
+  /** An upper bound, intersected with the user's current grants on each call. */
   grants: Grants;
-  /** Of the methods that change something it may call only these, such as `RestartVm`. Absent: all that its grants allow. */
+  /** Restricts the mutating methods that it may call, such as `RestartVm`. Absent: all that its grants allow. */
   only?: string[];
   createdAtMs: number;
   expiresAtMs: number;
@@ -107,13 +106,13 @@ export function isActive({ deletedAtMs }: User): boolean {
   return deletedAtMs === undefined;
 }
 
-/** The user with this name; undefined if there is none any more. */
+/** Undefined if the user does not exist or was deleted. */
 export function findUserByName({ users, userIdByName }: Pick<View, "users" | "userIdByName">, name: string): User | undefined {
   const user = users?.get(userIdByName?.get(name) ?? "");
   return user !== undefined && isActive(user) ? user : undefined;
 }
 
-/** Those who may give a role there, by name. */
+/** The users who can grant roles in this scope, sorted by name. */
 export function listAdmins(users: Iterable<User>, vdc: string | null): string[] {
   return [...users]
     .filter((user) => isActive(user) && hasRole(user.grants, "admin", vdc))

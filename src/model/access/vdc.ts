@@ -1,4 +1,4 @@
-/** Virtual datacenters: a part of the cluster's VMs, and how much these may take together. */
+/** Virtual datacenters: groups of VMs with a shared quota. */
 import { objectSchema, nullable, optional, type Schema, wholeNumber } from "../../base/schema.ts";
 import { formatBytes, formatMib } from "../../base/units.ts";
 import { definitionBytes } from "../vm/validate.ts";
@@ -6,32 +6,31 @@ import type { TrashedVm } from "../storage/trash.ts";
 import type { Volume } from "../storage/volume.ts";
 import { DEFAULT_VDC, listDefinitions, isSameSpec, type Vm, type VmDefinition } from "../vm/vm.ts";
 
-/** VMs name it by its name, which never changes. */
+/** VMs refer to it by name, which never changes. */
 export interface Vdc {
   name: string;
-  /** For people. Absent: nothing was said. */
   description?: string;
   quota: Quota;
   createdAtMs: number;
   revision: number;
 }
 
-/** What is counted of all that the vdc has. VMs that are off count like those that run, so that each of them can be started. */
+/** A vdc's resource usage. Stopped VMs count too, so that all of them can be started. */
 export interface VdcUsage {
   vms: number;
   cpus: number;
   memoryMib: number;
-  /** The sizes of its disks and images, also of those in the trash: what they take once they are full. */
+  /** The provisioned size of its disks and images, including those in the trash. */
   diskBytes: number;
   /** Addresses that its VMs have in virtual networks. */
   ips: number;
-  /** Of the definitions of its VMs, which each node keeps in memory. */
+  /** The size of its VM definitions, which every node holds in memory. */
   definitionBytes: number;
 }
 
-/** The most that a vdc may take. Absent: no limit. */
+/** An absent field means no limit. */
 export type Quota = Partial<VdcUsage>;
-/** Null takes a limit away; what is absent stays as it is. */
+/** Null removes a limit; absent fields are unchanged. */
 export type QuotaChanges = { [K in keyof VdcUsage]?: VdcUsage[K] | null };
 
 export const quotaChangesSchema: Schema<QuotaChanges> = objectSchema<QuotaChanges>({
@@ -43,7 +42,7 @@ export const quotaChangesSchema: Schema<QuotaChanges> = objectSchema<QuotaChange
   definitionBytes: optional(nullable(wholeNumber)),
 });
 
-/** What people call each of them, and how they read its values. */
+/** The display name and formatter of each resource. */
 export const USAGE_LABELS: { readonly [K in keyof VdcUsage]: { name: string; text: (value: number) => string } } = {
   vms: { name: "VMs", text: String },
   cpus: { name: "CPUs", text: String },
@@ -65,7 +64,6 @@ export function applyQuotaChanges(quota: Quota, changes: QuotaChanges): Quota {
   return Object.fromEntries(all.filter(([, value]) => value !== undefined && value !== null));
 }
 
-/** Of a vdc's VMs, disks and what else it has. */
 export function sumUsage(...parts: readonly VdcUsage[]): VdcUsage {
   const sum = { ...ZERO_USAGE };
   for (const part of parts) for (const key of USAGE_KEYS) sum[key] += part[key];
@@ -73,8 +71,8 @@ export function sumUsage(...parts: readonly VdcUsage[]): VdcUsage {
 }
 
 /**
- * Without its disks, which have rows of their own. Where a change waits for the VM's next start, the larger amount counts, so that it can start then,
- * and all addresses that it has until then.
+ * Excludes disks, which have their own rows. While a change is pending a restart, the larger of the old and new amounts counts, so that the
+ * restart cannot exceed the quota, and so do the addresses of both definitions.
  */
 function vmUsage(vm: Vm): Partial<VdcUsage> {
   const all = listDefinitions(vm);
@@ -88,12 +86,12 @@ function vmUsage(vm: Vm): Partial<VdcUsage> {
   };
 }
 
-/** A VM that is being deleted counts until no node holds it any more. */
+/** A VM that is being deleted counts until its claim ends. */
 function countsTowardQuota({ desired, claim }: Vm): boolean {
   return !desired.deleted || claim !== null;
 }
 
-/** Files that VMs use as they are belong to whoever put them there. How many copies of an image there are is the cluster's own decision. */
+/** Files used in place are not counted, and neither are the extra copies of an image that the cluster makes. */
 function volumeUsage({ inPlace, copy, sizeBytes }: Volume): Partial<VdcUsage> {
   return inPlace === true || copy === true ? {} : { diskBytes: sizeBytes ?? 0 };
 }
@@ -106,16 +104,16 @@ export class UsageByVdc {
     return this.#byVdc.get(vdc) ?? ZERO_USAGE;
   }
 
-  /** In order of their names. */
+  /** Sorted by name. */
   all(): [vdc: string, usage: VdcUsage][] {
     return [...this.#byVdc].toSorted(([a], [b]) => (a < b ? -1 : 1));
   }
 
-  /** Each replace takes the row of before out of its vdc's sum, and puts the new one in. */
+  /** Subtracts the old row from its vdc's total and adds the new one. */
   replaceVm(before: Vm | null, row: Vm | null): void {
     const was = before !== null && countsTowardQuota(before) ? before : null;
     const is = row !== null && countsTowardQuota(row) ? row : null;
-    // Most changes of a VM are about its state.
+    // Most updates only change the VM's state.
     if (isSameSpec(was, is)) return;
     if (was !== null) this.#add(getVdcName(was.definition), vmUsage(was), -1);
     if (is !== null) this.#add(getVdcName(is.definition), vmUsage(is), 1);

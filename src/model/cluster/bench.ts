@@ -1,4 +1,4 @@
-/** Rows of roost.v1.BenchService: a key-value store for measuring and for tests of consistency, nothing else. */
+/** Rows of roost.v1.BenchService, a key-value store used only for benchmarks and consistency tests. */
 export interface BenchRow {
   value: Uint8Array;
   /** Index of the command that wrote it. */

@@ -1,46 +1,46 @@
-/** What exists once in each cluster. */
+/** The cluster's singleton row, join tokens and generations. */
 import { hash32 } from "../placement/hash.ts";
 import type { Keyring } from "./keyring.ts";
 import type { ClusterShutdown, Outage } from "./shutdown.ts";
 import type { Settings, VdcSettings } from "../settings.ts";
 
 export interface Cluster {
-  /** Made once and never changed. */
+  /** Immutable. */
   id: string;
   name: string;
   /** Raised by `cluster recover` and restores. It is the upper part of every VM's generation. */
   generation: number;
-  /** The level that every node's program can apply (src/state/feature-levels.ts). */
+  /** The feature level that all nodes support (src/state/feature-levels.ts). */
   level: number;
   createdAtMs: number;
   /** PEM. */
   caCertificate: string;
-  /** The CA's key, PEM: a secret (src/model/cluster/keyring.ts). It is in the replicated state, so that every voter can let nodes join. */
+  /** The CA's private key, as sealed PEM (src/model/cluster/keyring.ts). It is replicated so that any voter can admit nodes. */
   caKey: string;
-  /** The CA that is to replace this one; `key` is a secret. It signs nothing before all nodes trust it. Absent: the CA is not being replaced. */
+  /** The incoming CA during a rotation; `key` is sealed. It signs nothing until all nodes trust it. */
   nextCa?: { certificate: string; key: string };
-  /** The CA of before, PEM. It is still trusted, and signs nothing. Absent: there is none. */
+  /** The outgoing CA during a rotation, as PEM. It is still trusted, but no longer signs. */
   formerCa?: string;
-  /** Absent: an older program wrote the state, and its secrets are in clear text. */
+  /** Absent in state from older versions, whose secrets are in plain text. */
   keyring?: Keyring;
-  /** Some settings are here only if somebody set them. Read them through `resolveSettings`. */
+  /** Some settings are present only once they are set. Read them through `resolveSettings`. */
   settings: Settings;
-  /** Settings of single vdcs, by vdc name. `settings` applies to what is missing here. */
+  /** Per-vdc overrides of `settings`, by vdc name. */
   vdcSettings?: Record<string, VdcSettings>;
   /** Concurrency limits per driver, device or backup manager kind, sorted by full name (src/model/task/limit-settings.ts). */
   limits?: Record<string, string | number>;
   /** The longest `ha.claimMs` that an acknowledgement still in force may have granted. At least as long as the present setting. */
   longestClaimMs: number;
-  /** The cluster is being switched off, or is not completely on again; absent: it is on. */
+  /** Present from the start of a cluster shutdown until the cluster has fully started again. */
   shutdown?: ClusterShutdown;
-  /** All hosts were off at once, and VMs wait for the nodes on which they ran; absent: they do not. */
+  /** Present after all hosts lost power, while VMs are waiting for the nodes they last ran on. */
   outage?: Outage;
   nextPeerId: number;
   nextVmNumber: number;
   nextTaskNumber: number;
 }
 
-/** All CAs whose certificates are accepted, PEM, the one that signs first. */
+/** All trusted CAs as PEM, the signing one first. */
 export function trustedCas({ caCertificate, nextCa, formerCa }: Cluster): string {
   return caCertificate + (nextCa?.certificate ?? "") + (formerCa ?? "");
 }
@@ -69,15 +69,15 @@ export interface TokenScope {
 export const GENERATIONS_PER_CLUSTER_GENERATION = 2 ** 32;
 
 /**
- * How far one recover can raise the cluster generation. Revisions begin at 2^36 times the generation. So a cluster can be recovered some 250 times
- * before they exceed the whole numbers that JSON can keep.
+ * How far one recovery can raise the cluster generation. Revisions start at 2^36 times the generation, so a cluster can be recovered about 250
+ * times before they exceed the safe integer range.
  */
 const MAX_GENERATION_STEP = 1_000;
 
 /**
- * The generation in which a cluster goes on after a recover or restore. Two operators who do not know of each other may each go on with a part of
- * the cluster, or with a backup. In the same generation their nodes would take each other for one cluster, but with two histories. So the new
- * generation also depends on `who` goes on. The nodes of the lower one are then told that they were left out.
+ * The generation after a recovery or restore. Two operators might independently recover different parts of the cluster. With the same generation,
+ * their nodes would treat each other as one cluster with two histories. So the new generation also depends on `who` recovers, and nodes with the
+ * lower one learn that they were left out.
  */
 export function nextGeneration(last: number, who: string): number {
   return last + 1 + (hash32(`${last} ${who}`) % MAX_GENERATION_STEP);

@@ -3,8 +3,8 @@ import { objectSchema, list, object, text, wholeNumber } from "../../base/schema
 import type { View } from "../view.ts";
 
 /**
- * A table's rows as a sum of hashes: 128 bits of each row's SHA-256, added lane by lane (4 × 32 bits). So the order of rows does not matter. Rows
- * that differ by accident give equal sums with a probability of 2⁻¹²⁸. This is no protection against rows that somebody makes on purpose.
+ * An order-independent hash of a table: 128 bits of each row's SHA-256, summed in four 32-bit lanes. Accidental differences go undetected with a
+ * probability of 2⁻¹²⁸. It does not resist deliberately crafted rows.
  */
 export interface TableDigest {
   table: string;
@@ -36,7 +36,7 @@ export interface DigestReport {
   tables: TableDigest[];
 }
 
-/** Key `asked` has the newest question. Every other key is a node's id and has that node's newest answer. */
+/** The key `asked` holds the latest request. Every other key is a node id and holds that node's latest report. */
 export type DigestRow = DigestRequest | DigestReport;
 
 export interface DigestMismatch {
@@ -48,7 +48,7 @@ export interface DigestMismatch {
   otherId: string;
 }
 
-/** Where two answers for the same index differ. Empty if they agree. */
+/** The differences between two reports for the same index. */
 export function diffDigests(report: DigestReport, other: DigestReport): DigestMismatch[] {
   const names = new Set([...report.tables, ...other.tables].map(({ table }) => table));
   return [...names].toSorted().flatMap((table) => {
@@ -69,7 +69,7 @@ export interface DigestVerdict {
   tables: TableDigest[];
   agreeing: string[];
   differing: DigestMismatch[];
-  /** Nodes that should have answered and have not. */
+  /** Nodes that have not reported yet. */
   missing: string[];
 }
 

@@ -1,6 +1,6 @@
 /**
- * Who can read the secrets of the replicated state (docs/design/020-secrets.md). Whoever writes a secret there seals it to the cluster's public key
- * (src/base/crypto/hpke.ts). Only voters have the private key.
+ * Encryption of secrets in the replicated state (docs/design/020-secrets.md). Any node can seal a secret to the cluster's public key
+ * (src/base/crypto/hpke.ts), but only voters have the private key.
  */
 import { objectSchema, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Provider } from "../access/identity-provider.ts";
@@ -13,9 +13,9 @@ export interface Keyring {
   publicKey: string;
   /** The private key, sealed to each voter's own public key; by node id. */
   copies: Record<string, KeyCopy>;
-  /** The private key, sealed to the recovery key, which lies with the operator; absent: there is none. */
+  /** The private key, sealed to the operator's recovery key, if there is one. */
   recovery?: KeyCopy;
-  /** Raft index up to which logs may have secrets in clear text, because an older program wrote them; absent: none ever had. */
+  /** Logs up to this Raft index may contain plain-text secrets from an older version. */
   clearUpTo?: number;
 }
 
@@ -33,20 +33,20 @@ export const keyringSchema = objectSchema<Keyring>({
   clearUpTo: optional(wholeNumber),
 });
 
-/** A secret of the state. `place` is its own, so that no sealed text can be taken for that of another place. */
+/** A secret in the state. `place` is unique to it, so that a ciphertext cannot be reused in another field. */
 export interface Secret {
   place: string;
   text: string;
 }
 
-/** How a sealed secret looks: `sealed:` + the beginning of the public key + `:` + what was sealed. */
+/** The format of a sealed secret: `sealed:<public key prefix>:<ciphertext>`. */
 const SEALED_PATTERN = /^sealed:([\w-]{8}):([\w-]+)$/;
 
 export function formatSealed(publicKey: string, sealed: string): string {
   return `sealed:${publicKey.slice(0, 8)}:${sealed}`;
 }
 
-/** What was sealed; null for clear text, as programs of before level 4 wrote it. */
+/** The ciphertext, or null for plain text written before level 4. */
 export function parseSealed(secret: string): string | null {
   return SEALED_PATTERN.exec(secret)?.[2] ?? null;
 }
@@ -62,7 +62,7 @@ export function fencingSecretPath(nodeId: string, device: string, option: string
   return `fencing/${nodeId}/${device}/${option}`;
 }
 
-/** The cluster's row with each secret in it replaced. Every secret of that table is here, and nowhere else. */
+/** Maps every secret in the cluster row. This is the only list of them. */
 export function mapClusterSecrets(cluster: Cluster, replace: (secret: Secret) => string): Cluster {
   const { caKey, nextCa } = cluster;
   const next = nextCa === undefined ? {} : { nextCa: { ...nextCa, key: replace({ place: NEXT_CA_KEY, text: nextCa.key }) } };
@@ -97,7 +97,7 @@ export function receiverSecretPath(name: string): string {
   return `receiver/${name}`;
 }
 
-/** A node's power devices with each secret in them replaced. */
+/** Maps every secret in a node's fence devices. */
 export function mapFencingSecrets(fencing: Fencing, replace: (secret: Secret) => string): Fencing {
   const devices = fencing.devices.map((device) => {
     const secrets = Object.entries(device.secrets).map(([option, text]) => {

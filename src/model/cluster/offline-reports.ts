@@ -1,14 +1,14 @@
-/** What the commands for a stopped agent (src/offline) report to the command line. */
+/** Options and results of the offline commands (src/offline), which run while the agent is stopped. */
 
 export interface RecoverOptions {
   dataDir: string;
-  /** Names of nodes that the operator has seen off. */
+  /** Names of nodes that the operator has confirmed are powered off. */
   off: readonly string[];
-  /** False: only say what would happen. */
+  /** False for a dry run. */
   yes: boolean;
   /** Continue although another remaining node has newer data, or although this node cannot read the cluster's secrets. */
   acceptLoss: boolean;
-  /** For a node that did not vote, and so cannot read the cluster's secrets. */
+  /** Needed on a non-voter, which cannot decrypt the cluster's secrets. */
   recoveryKeyFile: string | null;
 }
 
@@ -19,16 +19,16 @@ export interface RecoverReport {
   generation: number;
   lastTerm: number;
   lastIndex: number;
-  /** Entries of the log that are kept, although this node did not know whether they were committed. */
+  /** Log entries that are kept although they may not have been committed. */
   uncertain: number;
-  /** The node can read the cluster's secrets, which is needed to let nodes join, and for power devices. */
+  /** Whether the node can decrypt the cluster's secrets, which it needs to admit nodes and to use fence devices. */
   hasSecrets: boolean;
   nodes: RecoverNode[];
 }
 
 export interface RecoverNode {
   name: string;
-  /** `goes on`, `survives` (it answers), `off` (the operator said so), `unknown`. */
+  /** `goes on`: this node. `survives`: it is responding. `off`: confirmed by the operator. */
   fate: "goes on" | "survives" | "off" | "unknown";
   lastTerm: number | null;
   lastIndex: number | null;
@@ -41,14 +41,14 @@ export interface RejoinReport {
   node: string;
   from: number;
   generation: number;
-  /** Suffix of what is put aside; empty if the node was not left out, and goes on with what it has. */
+  /** Suffix of the files that were moved aside; empty if the node was not left out and keeps its data. */
   aside: string;
-  /** Names of VMs that run here and that the cluster does not know. They are ended when the node is back. */
+  /** Names of VMs running here that the cluster does not know about. They are killed when the node rejoins. */
   unknown: string[];
 }
 
 export interface ReaddressReport {
-  /** On which it was noted. */
+  /** The node on which the change was recorded. */
   node: string;
   /** API addresses, host:port. */
   nodes: { name: string; from: string; to: string }[];
@@ -59,13 +59,13 @@ export interface RestoreReport {
   node: string;
   clusterId: string;
   clusterName: string;
-  /** Null before it is done, because each restore gets another one. */
+  /** Null in a dry run, because each restore gets a different one. */
   generation: number | null;
   revision: number;
   createdAtMs: number;
   vms: number;
   /** This host can read the backup's secrets; false: the recovery key is needed. */
   hasSecrets: boolean;
-  /** Nodes of the backup. `off`: the operator said so. The others must be accounted for before anything starts. */
+  /** The backup's nodes. Those not confirmed `off` must be accounted for before any VM starts. */
   nodes: { name: string; off: boolean; vms: number }[];
 }

@@ -3,24 +3,24 @@ import { isResponsive, type Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
 
-// What the cluster must remember while it is switched off in good order, and on again.
+// A planned shutdown and the restart that follows.
 
 export interface ClusterShutdown {
   /**
-   * The present phase.
-   * - `stopping`: VMs are shut down, the lowest priority first.
-   * - `off`: nothing runs any more, and all agents end.
-   * - `starting`: the hosts are on again, and VMs start, the highest priority first.
+   * The current phase.
+   * - `stopping`: VMs are shutting down, lowest priority first.
+   * - `off`: no VMs are running, and all agents exit.
+   * - `starting`: the hosts are back and VMs are starting, highest priority first.
    */
   phase: "stopping" | "off" | "starting";
   actor: string;
   /** Wall clock, ms. */
   beganMs: number;
-  /** How long the guests of one priority may take, ms. After that they are ended by force. */
+  /** How long each priority group may take to shut down before it is forced off. */
   limitMs: number;
-  /** Ids of the VMs that ran and are to run again. */
+  /** Ids of the VMs to start again. */
   vms: string[];
-  /** From phase `off` on: node id → the run of its agent that ends. If the node reports another run, its host is on again. */
+  /** From phase `off` on: node id → the agent run that must exit. A different run means that the host is back. */
   runs: Record<string, string>;
 }
 
@@ -32,7 +32,7 @@ export function isVmInactive(view: Pick<View, "nodes">, vm: Vm): boolean {
   return (vm.desired.power === "off" || INACTIVE_STATES.has(vm.state)) && !holders.some(isResponsive);
 }
 
-/** Those of the listed VMs that still exist, by priority. The highest comes first, as in a start. */
+/** The listed VMs that still exist, highest priority first. */
 export function sortByPriority(view: Pick<View, "vms">, ids: readonly string[]): Vm[] {
   const vms = ids.flatMap((id) => view.vms.get(id) ?? []).filter((vm) => !vm.desired.deleted);
   return vms.toSorted((a, b) => b.definition.ha.priority - a.definition.ha.priority || a.number - b.number);
@@ -50,12 +50,12 @@ export function shouldStopWithCluster(view: Pick<View, "cluster" | "nodes">, me:
   return [...view.nodes.values()].every((node) => node.state === "removed" || node.run === shutdown.runs[node.id]);
 }
 
-// What the cluster remembers after all its hosts were off at once without a shutdown, as after a power cut.
+// An unplanned outage of all hosts, such as a power cut.
 
 export interface Outage {
-  /** When the first hosts were on again, wall clock ms. */
+  /** When the first hosts came back, wall clock ms. */
   sinceMs: number;
-  /** Node id → the boot of its host before. If the node reports another one, its host is on again. */
+  /** Node id → its boot id before the outage. A different one means that the host is back. */
   boots: Record<string, string>;
 }
 
@@ -70,7 +70,7 @@ export function listMissingNodes({ nodes }: Pick<View, "nodes">, { boots }: Outa
   return [...nodes.values()].filter(({ id, state, info }) => state !== "removed" && info !== null && info.bootId === boots[id]);
 }
 
-/** The node that the VM waits for after all hosts were off; null: it may start anywhere. VMs that run may move. */
+/** The node that the VM is waiting for after an outage, or null if it may start anywhere. Running VMs may migrate. */
 export function getAwaitedHome({ cluster, nodes }: Pick<View, "cluster" | "nodes">, { claim, desired, homeNodeId }: Vm): string | null {
   if (cluster?.outage === undefined || claim !== null || desired.nodeId !== null || homeNodeId === null) return null;
   const home = nodes.get(homeNodeId);

@@ -1,23 +1,23 @@
-/** Backups of the cluster's own state that nodes make by schedule. Each node that has a place for them may make the next one. */
+/** Scheduled backups of the cluster state. Any voter with a destination may make the next one. */
 import { formatDuration } from "../../base/units.ts";
 import type { Problem } from "../health/alert.ts";
 import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
 
-/** What a node has last said of its backups. */
+/** A node's latest report on its backups. */
 export interface StateBackupStatus {
   nodeId: string;
-  /** Where it puts them, for people. */
+  /** The destination, for display. */
   place: string;
   /** The last one that succeeded; absent: none yet. */
   last?: { atMs: number; bytes: number; index: number };
-  /** Why the last try failed; absent: it did not. */
+  /** Why the last attempt failed, if it did. */
   problem?: string;
 }
 
 /** A node waits this much longer than the one before it, so that only one makes the backup. */
 const STAGGER_MS = 120_000;
-/** A backup may be missed once, because its node was away. */
+/** Tolerates one missed backup, for example while its node was down. */
 const OVERDUE_INTERVALS = 2;
 
 export function latestStateBackup(view: Pick<View, "backups">): StateBackupStatus | undefined {
@@ -26,8 +26,8 @@ export function latestStateBackup(view: Pick<View, "backups">): StateBackupStatu
 }
 
 /**
- * Whether this node should make one now. The leader is the first whose turn it is, then the other voters by their number. Nodes that do not vote never
- * make one: if one of them was stolen, it could say that there is a backup.
+ * Whether this node should make a backup now. The leader goes first, then the other voters by peer id. Non-voters never make one, because a
+ * compromised one could falsely report success.
  */
 export function isStateBackupDue(view: View, { nodeId, leading }: { nodeId: string; leading: boolean }, nowMs: number): boolean {
   const everyMs = resolveSettings(view.cluster)["state.backupMs"];
@@ -39,7 +39,7 @@ export function isStateBackupDue(view: View, { nodeId, leading }: { nodeId: stri
   return nowMs - lastMs >= everyMs + Math.min(everyMs / 2, turn * STAGGER_MS);
 }
 
-/** Empty as long as no node has a place for backups. */
+/** Empty if no node has a backup destination. */
 export function stateBackupProblems(view: View, nowMs: number): Problem[] {
   const rows = [...view.backups.values()];
   const everyMs = resolveSettings(view.cluster)["state.backupMs"];

@@ -1,4 +1,4 @@
-/** Checks names and types in expressions, so that a mistake is refused when it is written. Otherwise it would show only when a VM stays pending. */
+/** Type-checks expressions, so that a mistake is rejected on input instead of leaving a VM pending. */
 import { didYouMean } from "../../base/text/suggest.ts";
 import { type Expression, type ExpressionError, parseExpression } from "./parse.ts";
 
@@ -43,7 +43,7 @@ export function checkRank(text: string): CheckResult {
   return checkExpression(text, "number", { ...NODE_VALUES, ...LOAD_VALUES }, "rank must be a number, such as freeMemoryMib");
 }
 
-/** The fault on one line, with its place: `"cpus >" at 7: a value is missing`. */
+/** Formats the error with its position: `"cpus >" at column 7: expected a value`. */
 export function formatExpressionError(text: string, error: ExpressionError): string {
   return `${JSON.stringify(text)} at column ${error.at + 1}: ${error.message}`;
 }

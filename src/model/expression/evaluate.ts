@@ -48,7 +48,7 @@ export function evaluateCondition(expression: Expression, lookup: Lookup): boole
   return evaluate(expression, lookup) === true;
 }
 
-/** The value of a rank. It is 0 if a value is missing, is no number, or is divided by zero. */
+/** Evaluates a rank. A missing value, a non-number or a division by zero gives 0. */
 export function evaluateRank(expression: Expression, lookup: Lookup): number {
   const value = toNumber(evaluate(expression, lookup));
   return Number.isFinite(value) ? value : 0;

@@ -22,7 +22,7 @@ export type Expression =
 export type Comparison = "=" | "!=" | "<" | "<=" | ">" | ">=";
 export type Arithmetic = "+" | "-" | "*" | "/";
 
-/** What is wrong, and where: `at` is the position in the text, from 0. */
+/** `at` is a zero-based offset into the text. */
 export interface ExpressionError {
   at: number;
   message: string;
@@ -30,7 +30,7 @@ export interface ExpressionError {
 
 export type ParseResult = { ok: true; expression: Expression } | { ok: false; fault: ExpressionError };
 
-/** Longest text that is accepted, and how deep it may nest. */
+/** Limits on length and nesting. */
 export const MAX_EXPRESSION_LENGTH = 1024;
 const MAX_DEPTH = 64;
 
@@ -88,7 +88,7 @@ function tokenize(text: string): Token[] {
   return found;
 }
 
-/** Reduces signs with the same meaning to one spelling. */
+/** Maps synonymous operators to one spelling. */
 function normalizeOperator(sign: string): string {
   return sign === "==" ? "=" : sign === "&&" ? "&" : sign === "||" ? "|" : sign;
 }
@@ -190,7 +190,7 @@ class Parser {
     return null;
   }
 
-  /** If this sign comes next, takes it and returns its position; otherwise returns -1. */
+  /** Consumes the token if it comes next and returns its position; otherwise returns -1. */
   private accept(text: string): number {
     const token = this.peek();
     if (token.kind !== "sign" || token.text !== text) return -1;

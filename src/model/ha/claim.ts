@@ -1,7 +1,7 @@
 /**
- * How a claim begins and ends in the replicated state. It is given only to a VM that has none, and ended only by a proof about its holder.
- * The types ensure both, and test/tidy.test.ts checks that no other code under src/state removes a claim. (In a live migration the holder itself
- * hands the claim over, src/state/vm/migration.ts.)
+ * Granting and ending claims. A claim is granted only to a VM that has none, and ends only with a proof about its holder. The types enforce both,
+ * and test/tidy.test.ts checks that no other code under src/state removes a claim. (In a live migration the holder hands the claim over; see
+ * src/state/vm/migration.ts.)
  */
 import { assert } from "../../base/errors.ts";
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
@@ -9,7 +9,7 @@ import type { View } from "../view.ts";
 import type { Claim, Vm } from "../vm/vm.ts";
 import type { Proof } from "./proof.ts";
 
-/** A VM that no node has the right to run. */
+/** A VM that no node is allowed to run. */
 export type UnclaimedVm = Vm & { claim: null };
 
 export function isUnclaimed(vm: Vm): vm is UnclaimedVm {
@@ -20,20 +20,20 @@ export function grantClaim(vm: UnclaimedVm, claim: Claim): Vm {
   return { ...vm, claim, generation: claim.generation };
 }
 
-/** Ends the VM's claim. A proof about another node than the holder is a bug of the caller. */
+/** Ends the VM's claim. The proof must be about the holder. */
 export function endClaim(vm: Vm, proof: Proof): UnclaimedVm {
   assert(vm.claim === null || vm.claim.nodeId === proof.nodeId, `vm ${vm.id}: a ${proof.kind} of ${proof.nodeId} ends no claim of another`);
   return { ...vm, claim: null };
 }
 
-/** The proof by which the holder confirms that nothing of the VM runs any more. */
+/** The holder's own confirmation that the VM is no longer running. */
 export function releaseProof(claim: Claim): Proof & { kind: "release" } {
   return { kind: "release", nodeId: claim.nodeId, generation: claim.generation };
 }
 
 // Which nodes hold claims of a VM: its own claim and, during a migration, that of the target.
 
-/** All claims of the VM. Each takes room on its node, is in the node's claim set, and needs a proof to end. */
+/** All claims of the VM. Each uses capacity on its node, is in the node's claim set, and needs a proof to end. */
 export function listClaims(vm: Pick<Vm, "claim" | "migration">): Claim[] {
   const incoming = vm.migration?.claim;
   return [...(vm.claim === null ? [] : [vm.claim]), ...(incoming === undefined ? [] : [incoming])];
@@ -59,7 +59,7 @@ export function canKeeperKill(view: Pick<View, "cluster" | "nodes">, nodeId: str
   return view.nodes.get(nodeId)?.info?.keeperCannotKill !== true || clusterLevel(view) < LEVEL_5;
 }
 
-/** Another node holds the VM under exactly this generation: what runs of it on a host that they share is the other's. */
+/** True if another node holds exactly this generation, so that the domain on a shared host belongs to that node. */
 export function isClaimedByOtherNode(vm: Pick<Vm, "claim" | "migration">, generation: number, nodeId: string): boolean {
   return listClaims(vm).some((claim) => claim.nodeId !== nodeId && claim.generation === generation);
 }

@@ -1,6 +1,6 @@
 /**
- * The options that a fence agent may get from roost. The agents run as root, and have options that name a program to run (`sudo_path`,
- * `ssh_options`) or a file to write (`debug_file`). So this is a list of those that are known to do neither. Names are those of the project fence-agents.
+ * The allowlist of fence agent options. Agents run as root, and some options name a program to run (`sudo_path`, `ssh_options`) or a file to write
+ * (`debug_file`). The ones here are known to do neither. The names come from the fence-agents project.
  */
 import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
@@ -8,7 +8,7 @@ import { type FenceDevice, REDFISH } from "./fencing.ts";
 
 const splitWords = (text: string): string[] => text.split(" ");
 
-/** Every agent may get these: which device, who asks, how long it may take. */
+/** Allowed for every agent: device address, credentials and timeouts. */
 const COMMON_OPTIONS = splitWords(
   "ip ipaddr ipport username login password passwd plug port switch ssh secure ssl ssl_secure ssl_insecure notls inet4_only inet6_only " +
     "method missing_as_off delay login_timeout shell_timeout power_timeout power_wait retry_on separator quiet verbose",
@@ -16,7 +16,7 @@ const COMMON_OPTIONS = splitWords(
 const IPMI_OPTIONS = splitWords("lanplus auth cipher privlvl target hexadecimal_kg ipmitool_timeout");
 const SNMP_OPTIONS = splitWords("snmp_version community snmp_auth_prot snmp_sec_level snmp_priv_prot snmp_priv_passwd");
 
-/** What an agent may get besides. One that is not here, such as an operator's own, gets the common ones. */
+/** Additional options by agent. An unlisted agent, such as a custom one, gets only the common options. */
 const AGENT_OPTIONS: ReadonlyMap<string, readonly string[]> = new Map([
   ...splitWords("fence_ipmilan fence_ipmilanplus fence_idrac fence_ilo3 fence_ilo4 fence_ilo5 fence_imm").map(
     (agent) => [agent, IPMI_OPTIONS] as const,
@@ -35,17 +35,17 @@ const AGENT_OPTIONS: ReadonlyMap<string, readonly string[]> = new Map([
   ["fence_vmware_rest", ["api_path", "filter"]],
 ]);
 
-/** These go to the device as they are, and never into a command line of the node. */
+/** Sent to the device verbatim, and never put on a command line. */
 const FREE_TEXT_OPTIONS = new Set(["password", "passwd", "snmp_priv_passwd", "community"]);
-/** Agents put values into command lines: a blank would begin another argument, such as ssh's ProxyCommand, and a dash an option. */
+/** Agents put values on command lines, where a space could inject an argument such as ssh's ProxyCommand, and a dash an option. */
 const SINGLE_WORD = /^(?!-)[^\s'"`$;&|<>()]*$/;
-/** Names of machines and outlets may have blanks. They are sent to the device. */
+/** Machine and outlet names may contain spaces. They are only sent to the device. */
 const NAME_PATTERN = /^(?!-)[^'"`$;&|<>()\n]*$/;
 const NAME_OPTIONS = new Set(["plug", "port"]);
 
 type Device = Pick<FenceDevice, "agent" | "options" | "secrets">;
 
-/** The device's options that its agent does not get, each with why. Redfish has no program, and checks its own. */
+/** Reports the options that are not allowed. Redfish runs no program and validates its own. */
 export function validateFenceOptions({ agent, options, secrets }: Device): Violation[] {
   if (agent === REDFISH) return [];
   const known = [...COMMON_OPTIONS, ...(AGENT_OPTIONS.get(agent) ?? [])];
@@ -66,7 +66,7 @@ export function validateFenceOptions({ agent, options, secrets }: Device): Viola
   });
 }
 
-/** The device with the options that its agent may get. An older one may have others, of which `roost doctor` tells. */
+/** Drops disallowed options. Devices configured by older versions may have some, which `roost doctor` reports. */
 export function filterFenceOptions<D extends Device>(device: D): D {
   const refused = new Set(validateFenceOptions(device).map(({ field }) => field));
   const good = (all: Record<string, string>): Record<string, string> =>

@@ -4,7 +4,7 @@ import type { Violation } from "../../base/errors.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import { parseSealed } from "../cluster/keyring.ts";
 
-/** One power device of a node, as an operator configured it. */
+/** A node's fence device, as configured by an operator. */
 export interface FenceDevice {
   /** Unique among the node's devices. */
   name: string;
@@ -13,9 +13,9 @@ export interface FenceDevice {
   /** `redfish`, or a program that follows the contract of fence-agents, such as `fence_ipmilan`. */
   agent: string;
   options: Record<string, string>;
-  /** Options that only agents may read, each a secret (src/model/cluster/keyring.ts). They appear in no answer, log, event or export. */
+  /** Sealed options (src/model/cluster/keyring.ts). They never appear in responses, logs, events or exports. */
   secrets: Record<string, string>;
-  /** Time from the request until the device must be seen off, ms. */
+  /** How long the device may take to report power off. */
   timeoutMs: number;
 }
 
@@ -32,33 +32,33 @@ export interface Fencing {
   nodeId: string;
   /** By level, then name. */
   devices: FenceDevice[];
-  /** The attempt under way, or the last one. */
+  /** The current or most recent attempt. */
   attempt: FenceAttempt | null;
   /** Raft index of the last change of this row. */
   revision: number;
 }
 
-/** `cancelled`: the node gave a sign of life first, or nothing waits for it to be off any more. Only `done` gives a proof. */
+/** `cancelled`: the node responded again, or no VM is waiting for it any longer. Only `done` is a proof. */
 export type FenceAttemptState = "open" | "done" | "failed" | "cancelled";
 
-/** An attempt to switch a node off. It is committed before anything is done, so that a new leader goes on with it (docs/design/012-fencing.md). */
+/** An attempt to power off a node. It is committed before any action, so that a new leader can resume it (docs/design/012-fencing.md). */
 export interface FenceAttempt {
   /** Raft index of the command that began it. */
   id: number;
   state: FenceAttemptState;
-  /** True: the leader began it by itself. False: `actor` ordered it, and it gets only one round of all nodes that can try. */
+  /** True if the leader started it automatically. An attempt requested by `actor` gets only one round through the available nodes. */
   auto: boolean;
   actor: string;
   why: string;
   /** Wall clock, ms. */
   beganAtMs: number;
-  /** `tries`: number of tries so far. `round`: the present round. `tried`: nodes that have made a try in it. */
+  /** `tries`: the total so far. `round`: the current round. `tried`: the nodes that have tried in this round. */
   tries: number;
   round: number;
   tried: string[];
-  /** The try under way; null between two tries. */
+  /** The try in progress; null between tries. */
   current: { number: number; executorId: string; term: number } | null;
-  /** The last few failures and the end, in words. */
+  /** The last few failures and the result, for display. */
   steps: FenceStep[];
 }
 
@@ -81,7 +81,7 @@ export const FENCING_LIMITS = {
   timeoutDefaultMs: 30_000,
 } as const;
 
-/** A sealed text is longer than the text by no more than this factor, where its length matters. */
+/** An upper bound on how much sealing grows a long value. */
 const SEALED_SIZE_FACTOR = 2;
 
 /** Redfish is built into roost. Every other agent is a program. */
@@ -99,7 +99,7 @@ export function isSecretOption(name: string): boolean {
   return SECRET_PATTERN.test(name);
 }
 
-/** Finds everything that is wrong with a device and that shows without its agent. */
+/** Validates everything that can be checked without running the fence agent. */
 export function validateFenceDevice(device: FenceDevice): Violation[] {
   const violations: Violation[] = [];
   const { name, level, agent, options, secrets, timeoutMs } = device;
@@ -131,7 +131,7 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
     else if (key.endsWith("_script")) violations.push({ field, message: "options that run a script on the node are not supported" });
     else if (value.length > FENCING_LIMITS.optionLength * (parseSealed(value) === null ? 1 : SEALED_SIZE_FACTOR))
       violations.push({ field, message: `expected at most ${FENCING_LIMITS.optionLength} characters` });
-    // The agents' contract is one option on each line.
+    // Fence agents read one option per line.
     else if (/[\0\r\n]/.test(value) && agent !== REDFISH) violations.push({ field, message: "expected a single line" });
   }
   for (const key of Object.keys(options)) {

@@ -1,8 +1,8 @@
-/** What renews a node's claims: the node's heartbeat and the leader's answer. Agent, keeper and leader use these types. */
+/** The heartbeat and acknowledgement that renew a node's claims. Shared by the agent, keeper and leader. */
 
 /**
- * Revisions of cluster generation g begin at g times this. Nodes of the old generation may live on behind a network cut, and keepers and
- * watchers remember its revisions: these must never look newer than the new ones. At 20,000 writes a second this is enough for 40 days.
+ * Revisions in cluster generation g start at g times this. Nodes of the old generation may survive behind a partition, and keepers and watchers
+ * remember its revisions, which must never look newer than the new ones. At 20,000 writes per second this lasts 40 days.
  */
 export const REVISIONS_PER_GENERATION = 2 ** 36;
 
@@ -17,7 +17,7 @@ export interface VmGeneration {
   generation: number;
 }
 
-/** A node's sign of life. The keeper makes all of it, so that nothing else can renew its deadlines. */
+/** Created entirely by the keeper, so that nothing else can renew its deadlines. */
 export interface Heartbeat {
   bootId: string;
   /** Chosen by each keeper at its start. So acknowledgements of an earlier keeper's heartbeats do not count. */
@@ -30,8 +30,8 @@ export interface Heartbeat {
 }
 
 /**
- * The leader's answer. It is sent only if a quorum still knew the leader after the heartbeat had arrived. Its
- * claim set includes everything from earlier terms (docs/design/001-threads.md).
+ * The leader's reply. It is sent only after a quorum has confirmed the leader since the heartbeat arrived. Its claim
+ * set includes everything from earlier terms (docs/design/001-threads.md).
  */
 export interface Acknowledgement {
   bootId: string;

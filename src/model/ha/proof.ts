@@ -1,6 +1,6 @@
 /**
- * Why it is certain that a VM runs nowhere, so that it may be placed elsewhere. No code path places a claimed VM again without a proof. It
- * is recorded with each recovery. Times are durations on the leader's monotonic clock, ms.
+ * Evidence that a VM is not running anywhere, so that it may be placed again. A claimed VM is never placed again without one, and each failover
+ * records its proof. Times are durations on the leader's monotonic clock, in ms.
  */
 import { objectSchema, number, oneOf, text, wholeNumber } from "../../base/schema.ts";
 import type { Node } from "../node/node.ts";
@@ -24,7 +24,7 @@ export const expiryProofSchema = objectSchema<Proof & { kind: "expiry" }>({
 });
 export const operatorProofSchema = objectSchema<Proof & { kind: "operator" }>({ kind: oneOf("operator"), nodeId: text, user: text });
 
-/** Why the node's claims cannot run out by time alone, as text for people; null if they can. */
+/** Why the node's claims cannot expire, or null if they can. */
 export function checkExpirable(node: Node): string | null {
   if (node.leftOut !== undefined) return "it was left out of a recovery or restore, so it must rejoin or be fenced first";
   if (node.info === null) return "it has never reported in, so its guardian is unknown";

@@ -1,21 +1,21 @@
-/** Which VMs stand still, and which are ended, when their node has had no quorum for as long as a claim lasts. */
+/** Decides which VMs are frozen and which are killed when their node loses quorum and its claims expire. */
 import { splitReference } from "../vm/validate.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { getCacheMode } from "../storage/disk.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
 
-/** What a node's keeper does with the VMs whose deadline comes near. */
+/** What a node's keeper does with VMs that approach their deadline. */
 export interface DeadlineRules {
-  /** How long before the deadline it begins to kill. */
+  /** How long before the deadline it starts killing. */
   killLeadMs: number;
-  /** Ids of the VMs that it freezes; the others are ended. */
+  /** Ids of the VMs to freeze; the others are killed. */
   freezable: readonly string[];
-  /** A VM that was frozen for this long is ended. */
+  /** A VM that stays frozen this long is killed. */
   freezeMs: number;
 }
 
-/** Null if the state is not here yet. */
+/** Null until the state has been loaded. */
 export function deadlineRules(view: View, nodeId: string): DeadlineRules | null {
   if (view.cluster === null) return null;
   const settings = getSettings(view);
@@ -27,7 +27,7 @@ export function deadlineRules(view: View, nodeId: string): DeadlineRules | null 
   return { killLeadMs: settings["ha.killLeadMs"], freezable: freezable.toSorted(), freezeMs: settings["ha.freezeMs"] };
 }
 
-/** Why the VM is ended at its deadline on this node, and not frozen; null if it is frozen. */
+/** Why the VM would be killed at its deadline instead of frozen, or null if it would be frozen. */
 export function checkFreezable(view: View, vm: Vm, nodeId: string): string | null {
   const { onQuorumLoss } = vm.definition.ha;
   if (onQuorumLoss === "kill") return "its on-quorum-loss is set to kill";
@@ -35,7 +35,7 @@ export function checkFreezable(view: View, vm: Vm, nodeId: string): string | nul
   const node = view.nodes.get(nodeId);
   const name = node?.name ?? nodeId;
   if (node?.info?.actions?.includes("freeze") !== true) return `${name} cannot freeze VMs`;
-  // The host would have to write its cache before the VM stands still, which may take longer than there is time.
+  // The host would have to flush its cache before the VM is frozen, which may not finish by the deadline.
   const cached = vm.definition.disks.find((disk) => !disk.readonly && isCached(view, disk));
   return cached === undefined ? null : `its disk ${cached.target} uses the host's cache; set \`cache: none\` to allow freezing`;
 }

@@ -6,14 +6,14 @@ export interface NodeRun {
   /** The guest executed nothing before `fromMs`, and nothing after `toMs`, which is null while it runs. Wall clock of the node, ms since 1970. */
   fromMs: number;
   toMs: number | null;
-  /** False: the VM was found running, and began some time before `fromMs`. */
+  /** False if the VM was already running when it was found, so it started at some time before `fromMs`. */
   sawBegin: boolean;
   /** The VM certainly ran between these times. They are equal if it was seen once or never. */
   sureFromMs: number;
   sureToMs: number;
   /** How the run ended, for people; empty while it runs. */
   ended: string;
-  /** True: the host went down, so nobody saw the end of the run. `toMs` is when the host was back. */
+  /** True if the host went down, so the end was not observed. `toMs` is then when the host came back. */
   hostWentDown: boolean;
   /** The target's generation if a live migration ended this run, otherwise null. The guest was paused before the handover. */
   movedTo: number | null;
@@ -24,7 +24,7 @@ export interface NodeRun {
 /** One node's records of its runs. */
 export interface NodeRuns {
   runs: NodeRun[];
-  /** Time of the oldest record that is kept, wall clock ms. Nothing is known of the time before. 0: nothing was ever recorded. */
+  /** Wall clock time of the oldest retained record, or 0 if nothing was ever recorded. */
   sinceMs: number;
   /** Records that could not be written. */
   lost: number;

@@ -5,8 +5,8 @@ import { isResponsive, type Node } from "../node/node.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
 
-// Checks whether an election fits into a claim. While there is no leader, no heartbeat is acknowledged. If that lasts longer than the time that the
-// claims have left, each death of a leader ends the HA VMs of the whole cluster.
+// An election must fit into a claim. No heartbeat is acknowledged without a leader, so if an election outlasts the claims, every leader failure
+// kills the HA-protected VMs of the whole cluster.
 
 /** Raft starts an election after 10 to 20 ticks without a leader's heartbeat. */
 export const ELECTION_TICKS = 10;
@@ -20,7 +20,7 @@ export function electionBudgetMs(settings: Settings): number {
   return settings["ha.claimMs"] - settings["ha.killLeadMs"] - settings["ha.heartbeatMs"];
 }
 
-/** The answering nodes whose elections may last longer than the claims allow. A node that has not reported its time counts as quick enough. */
+/** Responsive nodes whose elections may outlast the claims. A node that has not reported its timing is assumed to be fast enough. */
 export function listSlowElectionNodes(view: View, settings: Settings): Node[] {
   const budgetMs = electionBudgetMs(settings);
   return [...view.nodes.values()]
@@ -28,7 +28,7 @@ export function listSlowElectionNodes(view: View, settings: Settings): Node[] {
     .toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-/** What is wrong with these nodes, and what to do about it; null if there are none. */
+/** Describes the nodes whose elections are too slow, and the fix; null if there are none. */
 export function checkElectionTiming(view: View, settings: Settings): { reason: string; todo: string } | null {
   const slow = listSlowElectionNodes(view, settings);
   if (slow.length === 0) return null;
@@ -47,11 +47,11 @@ export function checkElectionTiming(view: View, settings: Settings): { reason: s
   };
 }
 
-// Checks whether a watchdog's time-out fits into a claim. The keeper pets the device only while it would still reset the host by the deadline.
+// A watchdog's timeout must fit into a claim. The keeper pets the device only while it would still reset the host by the deadline.
 
 /** How often the keeper pets a watchdog. The device may act this much before the deadline. */
 export const WATCHDOG_PET_MS = 50;
-/** The time that an acknowledgement must be allowed to take. */
+/** The time allowed for an acknowledgement to arrive. */
 const ACK_BUDGET_MS = 250;
 
 /** The longest time-out that a watchdog may have, ms. */

@@ -1,6 +1,6 @@
 /**
- * Firewalls: who may begin a connection to some VMs. A VM that no firewall names is open to all. Rules are kept as people write them:
- * `tcp/80`, `udp/5000-5010`, `icmp`, `any`, each for everybody or for some: `tcp/22@10.0.0.0/8`, `tcp/5432@app=web`. Pure.
+ * Firewalls restrict inbound connections to VMs; a VM without one accepts all. Rules are stored as written: `tcp/80`, `udp/5000-5010`, `icmp` or
+ * `any`, optionally with a source: `tcp/22@10.0.0.0/8`, `tcp/5432@app=web`. Pure.
  */
 import type { Violation } from "../../base/errors.ts";
 import { objectSchema, list, record, text } from "../../base/schema.ts";
@@ -12,10 +12,10 @@ import { parseCidr } from "./ipv4.ts";
 export interface Firewall {
   /** Also the row's key. */
   name: string;
-  /** It is for the VMs of these names, also later ones, and for all VMs that have all these labels. */
+  /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. */
   vms: string[];
   labels: Record<string, string>;
-  /** What may come in. */
+  /** Inbound rules. */
   allow: string[];
 }
 
@@ -25,7 +25,7 @@ export interface FirewallRule {
   protocol: "tcp" | "udp" | "icmp" | "any";
   /** First and last port; null: all. */
   ports: readonly [first: number, last: number] | null;
-  /** From a block of addresses (`10.0.0.0/8`), or from VMs with a label; null: from everybody. */
+  /** The source: a CIDR block, VMs with a label, or null for any. */
   from: { block: string } | { label: readonly [key: string, value: string] } | null;
 }
 
@@ -55,7 +55,6 @@ function parseSource(source: string): FirewallRule["from"] | undefined {
   return parseCidr(block) === null ? undefined : { block };
 }
 
-/** Everything that is wrong with a firewall that somebody asks for. */
 export function validateFirewall({ name, vms, labels, allow }: Firewall): Violation[] {
   const violations: Violation[] = validateLabels(labels, "labels");
   if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
@@ -78,7 +77,7 @@ export function firewallAppliesTo({ vms, labels }: Firewall, definition: Pick<Vm
   return wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value);
 }
 
-/** The rules of all firewalls that the VM is behind; null: it is behind none, and everything may come to it. */
+/** The rules of all firewalls that apply to the VM, or null if none applies and all traffic is allowed. */
 export function listFirewallRules(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): string[] | null {
   const firewalls = [...view.firewalls.values()].filter((firewall) => firewallAppliesTo(firewall, definition));
   return firewalls.length === 0 ? null : [...new Set(firewalls.flatMap(({ allow }) => allow))].toSorted();

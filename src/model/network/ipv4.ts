@@ -11,13 +11,13 @@ export function formatIp(ip: number): string {
   return [24, 16, 8, 0].map((shift) => (ip >>> shift) & 0xff).join(".");
 }
 
-/** Both ends belong to it. */
+/** Inclusive at both ends. */
 export interface IpRange {
   first: number;
   last: number;
 }
 
-/** The block of addresses with this prefix length in which `ip` is. */
+/** The CIDR block with this prefix length that contains `ip`. */
 export function cidrRange(ip: number, prefix: number): IpRange {
   const size = 2 ** (32 - prefix);
   const first = Math.floor(ip / size) * size;

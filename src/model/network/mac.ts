@@ -1,4 +1,4 @@
-/** Finds NICs with the same MAC address. Where their frames meet, switches and DHCP servers take two VMs for one. */
+/** Finds duplicate MAC addresses. On the same segment, switches and DHCP servers would confuse the two VMs. */
 import type { VmDefinition } from "../vm/vm.ts";
 
 export interface NicRef {

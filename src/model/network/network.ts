@@ -1,10 +1,10 @@
 /**
- * Virtual networks: a range of addresses for VMs, the same on every node. Pure.
+ * Virtual networks: an address range for VMs that spans all nodes. Pure.
  *
- * The subnet of a network holds, from its lower end: the range that VMs get leases of, the nodes' own addresses, the gateway, the broadcast
- * address. Each node has the gateway's address, and one of its own by which it reaches VMs on other nodes.
+ * From the bottom up, a subnet holds the lease range, the nodes' addresses, the gateway and the broadcast address. Every node has the gateway
+ * address, plus a unique one from which it reaches VMs on other nodes.
  *
- * A network on a LAN has only the range. The rest of its subnet belongs to others, and so does its gateway.
+ * A network on a LAN has only the lease range. The gateway and the rest of the subnet are not managed by roost.
  */
 import { objectSchema, list, optional, text, wholeNumber } from "../../base/schema.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -13,17 +13,16 @@ import type { VmDefinition } from "../vm/vm.ts";
 import { cidrRange, formatIp, type IpRange, rangesOverlap, parseIp } from "./ipv4.ts";
 import type { ForwardedPort } from "./port-forward.ts";
 
-/** @param number the network's own */
 export function networkBridgeName({ number }: { number: number }): string {
   return `roost${number}`;
 }
 
-/** Whoever got onto such a bridge without its network could send by others' addresses. */
+/** A NIC attached to such a bridge directly, bypassing its network, could spoof addresses. */
 export function isNetworkBridge(bridge: string): boolean {
   return /^roost\d+$/.test(bridge);
 }
 
-/** Linux: IFNAMSIZ is 16, with the closing zero. */
+/** IFNAMSIZ is 16 on Linux, including the terminating NUL. */
 export function isBridgeName(name: string): boolean {
   return /^[A-Za-z0-9_.-]{1,15}$/.test(name) && !/^\.+$/.test(name);
 }
@@ -31,14 +30,14 @@ export function isBridgeName(name: string): boolean {
 export interface Network {
   id: string;
   name: string;
-  /** From 1, no other network has it: the names of its interfaces and its VXLAN id follow from it. */
+  /** Unique, starting at 1. Determines its interface names and VXLAN id. */
   number: number;
-  /** VMs get the addresses from the one after `base` on, `size` of them: 10.0.0.0 and 250 give 10.0.0.1 to 10.0.0.250. */
+  /** VMs get the `size` addresses after `base`: 10.0.0.0 and 250 give 10.0.0.1 to 10.0.0.250. */
   base: string;
   size: number;
-  /** Length of the subnet's prefix, bits. */
+  /** The subnet's prefix length. */
   prefix: number;
-  /** Largest packet that the VMs may send, bytes. VXLAN adds 50 to it on the wire between the nodes. */
+  /** The VMs' MTU. VXLAN adds 50 bytes between nodes. */
   mtu: number;
   /** A fixed network: VMs get these addresses only, sorted. `size` is their number, and `base` the address before the first. */
   fixed?: FixedAddress[];
@@ -46,7 +45,7 @@ export interface Network {
   lan?: Lan;
   /** Absent: the subnet's last address before the broadcast address; on a LAN, none. */
   gateway?: string;
-  /** On a LAN the VMs ask these servers; absent: the gateway. Elsewhere the nodes ask them for the VMs; absent: those of the host. */
+  /** On a LAN, the VMs' DNS servers (default: the gateway). Otherwise the nodes' upstream servers (default: the host's). */
   dns?: string[];
   createdAtMs: number;
   revision: number;
@@ -58,14 +57,14 @@ export interface FixedAddress {
   mac?: string;
 }
 
-/** A network outside of roost, which the nodes reach by a bridge that their owner made. */
+/** An external network that the nodes reach through an existing host bridge. */
 export interface Lan {
   bridge: string;
   /** IEEE 802.1Q; absent: frames have no tag. */
   vlan?: number;
 }
 
-/** What is chosen when a network is made. */
+/** The fields that the user provides. */
 export type NewNetwork = Omit<Network, "number" | "createdAtMs" | "revision">;
 
 export const fixedAddressSchema = objectSchema<FixedAddress>({ ip: text, mac: optional(text) });
@@ -83,10 +82,10 @@ export const newNetworkSchema = objectSchema<NewNetwork>({
   dns: optional(list(text)),
 });
 
-/** The network of VMs that name none. */
+/** The network for VMs that do not specify one. */
 export const DEFAULT_NETWORK = "default";
 
-/** VMs find each other as `web1`, or `web1.roost.internal`. ICANN keeps `internal` for private use. */
+/** VMs resolve each other as `web1` or `web1.roost.internal`. ICANN reserves `internal` for private use. */
 export const DNS_DOMAIN = "roost.internal";
 
 /** What VXLAN over IPv4 adds to each packet, bytes (RFC 7348): outer Ethernet, IP and UDP headers, and its own. */
@@ -95,12 +94,12 @@ export const MTU = { usual: 1_500 - VXLAN_OVERHEAD_BYTES, lan: 1_500, min: 576, 
 
 export const PREFIX_LENGTH = { shortest: 8, longest: 30 } as const;
 
-/** A subnet that is chosen by roost has room for so many nodes. */
+/** The number of node addresses in a subnet that roost sizes itself. */
 const RESERVED_NODE_ADDRESSES = 254;
 /** The subnet's first address, the gateway, the broadcast address. */
 const RESERVED_ADDRESSES = 3;
 
-/** The longest prefix whose subnet has room for the range, for nodes and for the gateway; the shortest there is if none has. */
+/** The longest prefix that fits the range, the nodes and the gateway, or the shortest allowed one if none does. */
 export function computePrefixLength(base: number, size: number): number {
   let prefix: number = PREFIX_LENGTH.longest;
   while (prefix > PREFIX_LENGTH.shortest && base + size + RESERVED_NODE_ADDRESSES + RESERVED_ADDRESSES - 1 > cidrRange(base, prefix).last)
@@ -143,7 +142,7 @@ export function findNetworkByName(view: Pick<View, "networks" | "networkIdByName
   return view.networks.get(view.networkIdByName.get(name) ?? "") ?? null;
 }
 
-/** The definition for another VM like this one: it gets addresses of its own. */
+/** The definition without its addresses, for creating a similar VM. */
 export function withoutAddresses(definition: VmDefinition): VmDefinition {
   const nics = definition.nics.map((nic) => {
     const { ip: _, ...rest } = nic;
@@ -152,7 +151,7 @@ export function withoutAddresses(definition: VmDefinition): VmDefinition {
   return { ...definition, nics };
 }
 
-/** The name of the network of VMs that name none; null: there is none. */
+/** The name of the default network, or null if it does not exist. */
 export function defaultNetwork(view: Pick<View, "networkIdByName">): string | null {
   return view.networkIdByName.has(DEFAULT_NETWORK) ? DEFAULT_NETWORK : null;
 }
@@ -166,12 +165,12 @@ export function withBridges(view: Pick<View, "networks" | "networkIdByName">, de
   return { ...definition, nics };
 }
 
-/** Null: a LAN without a way out. */
+/** Null for a LAN without a gateway. */
 export function getGateway(network: NewNetwork): string | null {
   return network.gateway ?? (network.lan === undefined ? formatIp(subnetRange(network).last - 1) : null);
 }
 
-/** The DNS servers that VMs are told. */
+/** The DNS servers announced to VMs. */
 export function getNameServers(network: NewNetwork): string[] {
   if (network.lan !== undefined && network.dns !== undefined) return network.dns;
   const gateway = getGateway(network);
@@ -179,8 +178,8 @@ export function getNameServers(network: NewNetwork): string[] {
 }
 
 /**
- * The nodes' own addresses, by node id. A node gets the one that its peer id counts to from the gateway down, or the next one that is free. So
- * it keeps its address when other nodes come and go. A node for which none is left is not in the answer. On a LAN nodes get none.
+ * The nodes' addresses, by node id. Each is found by counting down from the gateway by peer id, skipping used ones, so it is stable as other nodes
+ * come and go. Nodes for which no address is left are omitted. On a LAN, nodes get none.
  */
 export function nodeAddresses(network: NewNetwork, nodes: Iterable<{ id: string; peerId: number }>): Map<string, string> {
   if (network.lan !== undefined) return new Map();
@@ -196,18 +195,18 @@ export function nodeAddresses(network: NewNetwork, nodes: Iterable<{ id: string;
   return new Map([...taken].map(([slot, id]) => [id, formatIp(highest - slot)]));
 }
 
-/** The MAC address that belongs to an IPv4 address: 02:00 and its four bytes. So 10.200.0.1 has 02:00:0a:c8:00:01, and each tells the other. */
+/** Derives a MAC address from an IPv4 address: 02:00 followed by its four bytes, so 10.200.0.1 gives 02:00:0a:c8:00:01. */
 export function ipToMac(ip: string): string {
   return `02:00:${ipToHex(ip).match(/../g)?.join(":") ?? ""}`;
 }
 
-/** The IPv4 address that `ipToMac` made it of; null if it was made otherwise. */
+/** The inverse of `ipToMac`; null for any other MAC address. */
 export function macToIp(mac: string): string | null {
   const bytes = /^02:00:((?:[0-9a-f]{2}:){3}[0-9a-f]{2})$/.exec(mac)?.[1];
   return bytes === undefined ? null : formatIp(Number.parseInt(bytes.replaceAll(":", ""), 16));
 }
 
-/** The interface that a VM with this address has on its node: no two networks overlap, so no two VMs have the same. */
+/** The name of the tap interface for this address. It is unique, because networks never overlap. */
 export function tapName(ip: string): string {
   return `rg${ipToHex(ip)}`;
 }
@@ -217,7 +216,7 @@ function ipToHex(ip: string): string {
   return mustParseIp(ip).toString(16).padStart(8, "0");
 }
 
-/** Where a new cluster may have its network `default`, in this order: rarely used elsewhere. */
+/** Candidate subnets for the `default` network, in order of preference. They are rarely used elsewhere. */
 const DEFAULT_SUBNETS = [
   ...Array.from({ length: 55 }, (_, i) => `10.${200 + i}.0.0`),
   ...Array.from({ length: 100 }, (_, i) => `10.${100 + i}.0.0`),
@@ -226,7 +225,7 @@ const DEFAULT_SUBNETS = [
 const DEFAULT_PREFIX = 16;
 const DEFAULT_SIZE = 64_000;
 
-/** The range of a cluster's network `default`, where none of `taken` is; null if all is taken. */
+/** A range for the `default` network that avoids `taken`; null if no candidate is free. */
 export function defaultRange(taken: readonly IpRange[]): Pick<Network, "base" | "size" | "prefix"> | null {
   for (const base of DEFAULT_SUBNETS) {
     const range = { base, size: DEFAULT_SIZE, prefix: DEFAULT_PREFIX };
@@ -235,7 +234,7 @@ export function defaultRange(taken: readonly IpRange[]): Pick<Network, "base" | 
   return null;
 }
 
-/** Of a row, where it was checked. */
+/** For stored addresses, which are already validated. */
 function mustParseIp(text: string): number {
   return parseIp(text) ?? 0;
 }
@@ -248,7 +247,7 @@ export function findDefaultRouteNic<Nic extends { network?: string }>(view: View
   });
 }
 
-// An address of a network that a VM has, from its creation until it is deleted.
+// A lease holds an address for a VM, from its creation until its deletion.
 
 export interface Lease {
   /** Also the row's key, since no two networks overlap. */

@@ -1,4 +1,4 @@
-/** Forwards: a port of every node leads to a port of a VM. Pure. */
+/** Port forwards, from a port on every node to a port of a VM. Pure. */
 import type { Violation } from "../../base/errors.ts";
 import { splitHostPort, webPort } from "../../base/host-port.ts";
 import { objectSchema, oneOf, wholeNumber } from "../../base/schema.ts";
@@ -6,18 +6,18 @@ import type { Node } from "../node/node.ts";
 
 export interface ForwardedPort {
   protocol: "tcp" | "udp";
-  /** Of the nodes. */
+  /** The port on the nodes. */
   port: number;
   vmPort: number;
 }
 
 export const forwardedPortSchema = objectSchema<ForwardedPort>({ protocol: oneOf("tcp", "udp"), port: wholeNumber, vmPort: wholeNumber });
 
-/** UDP ports between the nodes: that of VXLAN (RFC 7348), and the one that roost takes for WireGuard. */
+/** UDP ports used between nodes, for VXLAN (RFC 7348) and WireGuard. */
 export const VXLAN_PORT = 4789;
 export const WIREGUARD_PORT = 7713;
 
-/** Without these a node could not be reached, or its VMs not. */
+/** Forwarding these would cut off a node or its VMs. */
 const RESERVED_PORTS: Readonly<Record<string, string>> = {
   "22/tcp": "SSH",
   "67/udp": "DHCP",
@@ -26,7 +26,7 @@ const RESERVED_PORTS: Readonly<Record<string, string>> = {
   [`${WIREGUARD_PORT}/udp`]: "WireGuard",
 };
 
-/** `2222/tcp`. No two forwards of a cluster have the same. */
+/** `2222/tcp`. Unique within a cluster. */
 export function formatPort({ port, protocol }: { port: number; protocol: string }): string {
   return `${port}/${protocol}`;
 }

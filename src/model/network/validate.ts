@@ -1,4 +1,4 @@
-/** What can be wrong with a network that is to be made. Fields are named as the API names them. Pure. */
+/** Validates a new network. Field names match the API. Pure. */
 import type { Violation } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import { isValidName, NAME_RULE } from "../vm/validate.ts";
@@ -19,7 +19,7 @@ import {
   subnetRange,
 } from "./network.ts";
 
-/** resolv.conf(5) takes three servers, and IEEE 802.1Q keeps the VLAN 4095 for itself. */
+/** resolv.conf(5) allows three servers, and IEEE 802.1Q reserves VLAN 4095. */
 const LIMITS = { fixed: 1_024, dns: 3, vlan: 4_094 } as const;
 
 type Expect = (isGood: boolean, field: string, message: string) => void;

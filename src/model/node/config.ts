@@ -1,6 +1,6 @@
 /**
- * All options of one node. Each can be set in the config file, in the environment and by a flag; a later one of these wins. What the whole
- * cluster shares are settings (src/model/settings.ts), not options.
+ * Per-node options. Each can be set in the config file, the environment or a flag, in increasing order of precedence. Cluster-wide values are
+ * settings (src/model/settings.ts).
  */
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { DEFAULT_API_PORT } from "../../base/host-port.ts";
@@ -33,7 +33,7 @@ export type ConfigKey = keyof NodeConfig;
 export interface ConfigRule {
   flag: string;
   env: string;
-  /** Empty if the node decides it itself; `about` says how. */
+  /** Empty if the default is computed; `about` explains how. */
   initial: string;
   expected: string;
   about: string;
@@ -217,7 +217,7 @@ export function flagName(key: ConfigKey): string {
   return `--${fileKey(key)}`;
 }
 
-/** Finds the option that people call `simulated-cpus` or `simulatedCpus`; null if there is none. */
+/** Finds an option by either spelling, `simulated-cpus` or `simulatedCpus`. */
 export function findConfigKey(written: string): ConfigKey | null {
   return CONFIG_KEYS.find((key) => key === written || fileKey(key) === written) ?? null;
 }
@@ -241,16 +241,16 @@ export const SAVED_KEYS = [
 type SavedKey = (typeof SAVED_KEYS)[number];
 export type SavedOptions = Partial<Record<SavedKey, string>>;
 
-/** As the value of a flag it makes roost forget the stored value. */
+/** Passing this as a flag's value clears the saved value. */
 export const RESET_VALUE = "default";
 const isSavedKey = (key: ConfigKey): key is SavedKey => SAVED_KEYS.some((one) => one === key);
 
-/** Where a node's config file may be, the first one that exists counts. The second is the host's own, which the Debian package brings. */
+/** Config file locations; the first that exists wins. The second is the system-wide file from the Debian package. */
 export function configPaths(data: string): string[] {
   return [`${data}/config.yaml`, ...(data === CONFIG_RULES.data.initial ? ["/etc/roost/config.yaml"] : [])];
 }
 
-/** A config file that says nothing and explains all options. */
+/** A config file with every option documented and commented out. */
 export function configTemplate(): string {
   const options = CONFIG_KEYS.filter((key) => key !== "data").map((key) => {
     const { about, expected, initial } = CONFIG_RULES[key];
@@ -287,7 +287,7 @@ export interface ConfigSources {
 
 /**
  * Merges the sources.
- * @throws `invalid` with every fault: unknown keys of the file, and values that are not allowed
+ * @throws `invalid` with all unknown keys and invalid values
  */
 export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSources): ResolvedConfig {
   const violations: Violation[] = [];
@@ -334,7 +334,7 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
 export function toFlags(values: NodeConfig): string[] {
   return CONFIG_KEYS.filter((key) => !isIdentityKey(key)).flatMap((key) => {
     const value = values[key];
-    // A flag cannot have an empty value, but it can make roost forget the stored one.
+    // A flag cannot be empty, but it can clear the saved value.
     if (value === "") return isSavedKey(key) ? [flagName(key), RESET_VALUE] : [];
     return [flagName(key), value];
   });

@@ -10,7 +10,7 @@ export type NodeState = "joining" | "ready" | "not-ready" | "disabled" | "draini
 /** `learner`: becoming a Raft voter. `follower`: not a Raft peer; replicates from a voter. `none`: unconfirmed or removed. */
 export type PeerRole = "voter" | "learner" | "follower" | "none";
 
-/** Longest planned restart, ms. While a node is parked, its death frees no VM. */
+/** The longest planned restart. If a parked node fails, its VMs do not fail over until the park ends. */
 export const MAX_PARK_MS = 3_600_000;
 
 export interface Node {
@@ -22,7 +22,7 @@ export interface Node {
   stateSinceMs: number;
   /** Who changed the state, and why. */
   stateWhy: string;
-  /** An operator disabled the node, so nothing new is placed here. This outlasts silence, expiry and restarts, until the node is enabled again. */
+  /** Set by an operator to stop new placements. It persists across outages and restarts until the node is enabled. */
   disabled?: boolean;
   /** Set if the certificate expired while the node was away (wall clock ms). The node is disabled until it presents a join token. */
   lapsed?: number;
@@ -37,31 +37,31 @@ export interface Node {
   witness?: boolean;
   /** The node is never promoted to voter. Set by its join token or by an admin. */
   nonVoter?: true;
-  /** An operator removes the node for good. First Raft removes it, then the row becomes `removed`. */
+  /** Set while the node is being removed. It leaves Raft first, and then the row becomes `removed`. */
   removing?: { atMs: number; actor: string };
   /**
-   * The cluster generation that left the node out. The node may run VMs that this state does not know of, and nodes that are gone may have
-   * acknowledged it. Nothing is placed until its hello or a fence accounts for it, and time proves nothing about it.
+   * The cluster generation that left the node out. It may be running VMs that this state does not know about, and the old voters may still be
+   * acknowledging it, so its claims cannot expire. Nothing is placed until it rejoins or is fenced.
    */
   leftOut?: number;
-  /** While the node does not answer: what its leader said about that. A new leader says it again, because its wait begins anew. */
+  /** The leader's report while the node is unreachable. A new leader replaces it, because its timer starts over. */
   silence?: Unreachability;
   zone: string;
   labels: Record<string, string>;
-  /** VMs of one partition are never placed in another one. Absent: the partition without a name. */
+  /** VMs are only placed within their own partition. Absent: the unnamed partition. */
   partition?: string;
   /** host:port of the public API, and of the peer port. */
   apiAddress: string;
   peerAddress: string;
   joinedAtMs: number;
-  /** The join token with which the node came. If the join is not confirmed, the token gets this use back. Null for the first node. */
+  /** The token that the node joined with, refunded if the join is not confirmed. Null for the first node. */
   tokenId: string | null;
   /** What the agent reported when it last became ready; null before that. */
   info: NodeInfo | null;
   /** `run`: the agent run that reported last, if any. `formerRuns`: the few before it, whose late reports are ignored. */
   run?: string;
   formerRuns?: string[];
-  /** A planned restart is under way for so long, ms from its command, and expiry proofs wait for it. 0 if the node is not parked. */
+  /** The length of a planned restart, counted from its command. Claims do not expire during it. 0 if the node is not parked. */
   parkedMs: number;
   /** Wall clock time at which the last park ends, for people. */
   parkedUntilMs?: number;
@@ -73,20 +73,20 @@ export interface Node {
   revision: number;
 }
 
-/** What must still happen before a node is empty, and how. It is in the node's row, so that every leader goes on with it. */
+/** The progress and options of a drain. Stored in the node's row, so that a new leader can resume it. */
 export interface Drain {
   actor: string;
   /** Wall clock, ms. */
   beganMs: number;
-  /** After this time the drain is given up and the node is as it was, ms; 0: never. */
+  /** After this long the drain is aborted and the node returns to service; 0 for no limit. */
   limitMs: number;
-  /** A VM that cannot move while it runs is shut down and started elsewhere, if its disks are there. */
+  /** Allows restarting a VM on another node if it cannot be live-migrated and its disks are shared. */
   allowRestart: boolean;
-  /** How many VMs leave at the same time. */
+  /** Number of concurrent migrations. */
   parallel: number;
-  /** True: nothing runs on the node any more. */
+  /** True once the node is empty. */
   done: boolean;
-  /** VMs that cannot leave now, and why, sorted by name. The leader tries again and again. */
+  /** VMs that cannot currently be migrated, with the reasons, sorted by name. The leader keeps retrying. */
   blocked: DrainBlock[];
   /** VMs that the drain has asked to shut down, to start them elsewhere. */
   restarting: string[];
@@ -98,13 +98,13 @@ export interface DrainBlock {
   reasons: string[];
 }
 
-/** The state as people read it: `not ready`. */
+/** The state in a sentence: `not ready`, `in maintenance`. */
 export function formatNodeState({ state }: Pick<Node, "state">): string {
   return state === "maintenance" ? "in maintenance" : state.replace("-", " ");
 }
 export const drainBlockSchema = objectSchema<DrainBlock>({ vmId: text, name: text, reasons: list(text) });
 
-/** True if the node is heard of and may be asked. */
+/** True if the node is sending heartbeats and can be called. */
 export function isResponsive(node: { readonly state: string }): boolean {
   return (
     node.state === "ready" ||
@@ -116,8 +116,8 @@ export function isResponsive(node: { readonly state: string }): boolean {
 }
 
 /**
- * Why a node's agent should not stop now, for people; null if it may. Without it no majority of the voters would be left, and then VMs under HA end
- * on all nodes. A single voter stops alone.
+ * Why the node's agent should not stop now, or null if it is safe. Stopping it must not lose quorum, which would stop the HA-protected VMs on all
+ * nodes. A cluster with a single voter is exempt.
  */
 export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; state: string; role: string }>, nodeId: string): string | null {
   const voters = [...nodes].filter(({ role }) => role === "voter" || role === "witness");
@@ -128,28 +128,28 @@ export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; stat
   return `${formatList(away)} of ${voters.length} voters ${away.length === 1 ? "is" : "are"} unreachable; stopping ${own.name} too would lose quorum and stop the HA-protected VMs on all nodes`;
 }
 
-/** Why no VM can be started on a node that answers. */
+/** Why a responsive node cannot start VMs. */
 export interface NotReadyReason {
-  /** In a few words, for people: `libvirtd does not answer`. */
+  /** A short phrase, such as `libvirtd is not responding`. */
   why: string;
-  /** The hypervisor's daemon does not answer, so nobody can say what its VMs do. */
+  /** The hypervisor daemon is not responding, so the states of its VMs are unknown. */
   blind: boolean;
-  /** The host shuts down, and its VMs are to leave it while they run. Absent: no. */
+  /** The host is shutting down, and its VMs should be live-migrated away. */
   leaving?: true;
 }
 
 export interface Unreachability {
   term: number;
-  /** When the node was last heard of. */
+  /** The time of the node's last heartbeat. */
   sinceMs: number;
-  /** When the claims of the node's VMs under HA are certainly over, unless the node is heard of again. Null if no time ends them. */
+  /** When the claims of its HA-protected VMs will have expired, unless it responds again. Null if they cannot expire. */
   claimsEndMs: number | null;
 }
 
-/** How long VMs under HA wait for their node's agent after it was stopped in good order, ms. */
+/** How long HA-protected VMs wait for an agent that was stopped gracefully. */
 export const PARK_MS = 10 * 60_000;
 
-/** The answer to every request of a node that was removed for good. */
+/** The response to every request from a removed node. */
 export function nodeRemovedError(name: string, why: string): RoostError {
   return new RoostError(
     { kind: "precondition", reason: `node ${name} was removed from the cluster (${why})`, elsewhere: true },
@@ -163,9 +163,9 @@ export function listExcludedNodes(view: { readonly nodes: ReadonlyMap<string, No
   return nodes.toSorted((a, b) => a.peerId - b.peerId);
 }
 
-/** How the problem text begins for a node that others can no longer find. The address follows. */
+/** Prefix of the problem reported by a node whose address is gone. Other nodes match on it, so do not reword it. */
 export const ADDRESS_LOST_PREFIX = "its host has lost the address";
-/** How it begins for a node that browsers cannot reach. The reason follows, and after a semicolon what to do. */
+/** Prefix of the problem reported by a node that browsers cannot reach. The reason follows, then a semicolon and the fix. */
 export const WEB_DOWN_PREFIX = "it is not serving the web UI or the REST API";
 /** What level-4 nodes report instead. */
 const LEGACY_WEB_DOWN_PREFIX = "it serves neither the web page nor REST";
@@ -174,23 +174,23 @@ export function isWebDownProblem(problem: string): boolean {
   return problem.startsWith(WEB_DOWN_PREFIX) || problem.startsWith(LEGACY_WEB_DOWN_PREFIX);
 }
 
-/** What the agent found out about its node. Each report replaces all of it. */
+/** What the agent discovered about its node. Each report replaces the previous one. */
 export interface NodeInfo {
   bootId: string;
-  /** The level that the node's program can apply; absent: 1. */
+  /** The feature level that the node supports; 1 if absent. */
   level?: number;
   version: string;
-  /** When the node's certificate ends, wall clock ms; absent: not reported. */
+  /** When the node's certificate expires, wall clock ms. */
   certificateEndsMs?: number;
-  /** The CAs that the node trusts, and the one that signed its certificate, by their fingerprints; absent: its program does not say. */
+  /** Fingerprints of the CAs that the node trusts and of its own issuer. Older versions do not report them. */
   cas?: { trusted: string[]; own: string };
-  /** What the cluster seals its secrets' key to for this node, once it votes; absent: its program knows no such keys. */
+  /** The key to which the cluster's private key is sealed once this node votes. Older versions have none. */
   publicKey?: string;
   driver: string;
   hypervisor: string;
   /** Sessions that the driver allows at the same time; absent or null: as many as there are CPUs. */
   maxSessions?: number | null;
-  /** `vdcs`: the driver knows vdcs. `devices`: it is a cloud's driver and handles network devices as well. Absent: no. */
+  /** `vdcs`: the driver supports vdcs. `devices`: it is a cloud driver that also manages network devices. */
   vdcs?: boolean;
   devices?: boolean;
   /** Network devices and backup managers that this node has drivers for. */
@@ -199,15 +199,15 @@ export interface NodeInfo {
   hardwareAccelerated: boolean;
   cpus: number;
   cpuModel: string;
-  /** Which CPUs belong together; absent: not found out, so nothing can be pinned here. */
+  /** Absent if detection failed, which disables pinning on this node. */
   cpuTopology?: CpuTopology;
-  /** CPU models that a guest can have here, sorted; absent: not found out, so any model is accepted. */
+  /** Supported guest CPU models, sorted. If absent, any model is accepted. */
   cpuModels?: string[];
-  /** CPU features that a guest can have here, sorted, by libvirt's names; absent: not found out. */
+  /** Supported guest CPU features by libvirt name, sorted; absent if unknown. */
   cpuFeatures?: string[];
   /** The versioned PC machine types of its QEMU, sorted. Absent: not known. */
   machineTypes?: string[];
-  /** What VMs can have here besides a BIOS, sorted; absent: nothing. */
+  /** Supported firmware besides BIOS, sorted. */
   firmwares?: Firmware[];
   /** VMs can have a TPM here. Absent: no. */
   tpm?: true;
@@ -216,18 +216,18 @@ export interface NodeInfo {
   cpuUsedPercent?: number;
   /** What the programs in the probes directory printed, by key, sorted. */
   values?: Record<string, string>;
-  /** What the driver can do besides starting and ending VMs, sorted; absent: not reported. */
+  /** What the driver supports besides starting and stopping VMs, sorted. */
   actions?: string[];
   /** Why no VM can be started on the node; absent if VMs can be. The node's state follows from it. */
   notReady?: NotReadyReason;
-  /** What is wrong with the node itself, each in a few words: `disk stuck`, `no guardian: file does not act`. */
+  /** Short descriptions of problems with the node itself, such as a stuck disk. */
   problems?: string[];
-  /** Ids of VMs that could not be ended in time, so that the guardian reset this host before the present boot. Absent: none. */
+  /** Ids of the VMs that could not be killed in time, causing the guardian to reset this host before its current boot. */
   resetFor?: string[];
-  /** What went wrong with the probes, for people: `gpu.sh: line 3 is not KEY=VALUE`. */
+  /** Probe errors, for display. */
   probeProblems?: string[];
   memoryMib: number;
-  /** Memory kept for the node itself, MiB. */
+  /** Memory reserved for the host. */
   reserveMib: number;
   /** What resets the host when agent and keeper are both gone. If null, expiry proves nothing. */
   guardian: string | null;
@@ -235,12 +235,12 @@ export interface NodeInfo {
   keeperCannotKill?: true;
   /** The time-out of the watchdog that its keeper uses; absent: it uses none. */
   watchdogMs?: number;
-  /** The longest time that the node waits without a leader before it looks for another one, ms; absent: not reported. */
+  /** The node's maximum election timeout. */
   electionMs?: number;
   pools: PoolStatus[];
-  /** Bridges on which VMs can be here, those of virtual networks too. */
+  /** Bridges that VMs can attach to, including those of virtual networks. */
   bridges: string[];
-  /** VMs that no roost has made, sorted by id. Those that run take room. Absent: there are none. */
+  /** VMs that roost does not manage, sorted by id. Running ones use capacity. */
   foreign?: UnmanagedVm[];
   /** Virtual networks; absent: not reported. */
   networks?: NetworkStatus[];
@@ -250,7 +250,7 @@ export interface NodeInfo {
   addresses?: string[];
 }
 
-/** A VM of the node's hypervisor that belongs to no roost. */
+/** A VM on the node's hypervisor that roost does not manage. */
 export interface UnmanagedVm {
   id: string;
   name: string;
@@ -259,7 +259,7 @@ export interface UnmanagedVm {
   cpus: number;
 }
 
-/** What the VMs that roost did not make take from the node. */
+/** The resources used by unmanaged VMs. */
 export function unmanagedUsage(info: Pick<NodeInfo, "foreign"> | null): { memoryMib: number; cpus: number } {
   const running = (info?.foreign ?? []).filter(({ isRunning }) => isRunning);
   const sum = (of: (vm: UnmanagedVm) => number): number => running.reduce((total, vm) => total + of(vm), 0);
@@ -299,20 +299,20 @@ export interface PoolStatus {
   problem: string;
   totalBytes: number;
   freeBytes: number;
-  /** Space that the pool's volumes take once their guests have filled them, bytes. Absent: another node counts it, or nobody could. */
+  /** The provisioned size of the pool's volumes. Absent if another node reports it, or if it is unknown. */
   promisedBytes?: number;
-  /** The file system on which a shared pool is; absent: not found out. */
+  /** The file system of a shared pool, if detected. */
   mount?: PoolMount;
   /** Set if this node's options forbid the directory of a pool that predates the rule: the reason, and the command that fixes it. */
   outside?: { why: string; todo: string };
 }
 
-/** A virtual network as one node has it. */
+/** A virtual network as one node sees it. */
 export interface NetworkStatus {
   networkId: string;
-  /** `outgoing`: the node may make no bridges. Its VMs reach out, and nobody reaches them. */
+  /** `outgoing`: the node cannot create bridges, so its VMs only have outbound connectivity. */
   mode: "bridged" | "outgoing";
-  /** Why VMs here are not on the network as they should be, for people; empty if they are. */
+  /** Why the network is not working on this node; empty if it is. */
   problem: string;
 }
 

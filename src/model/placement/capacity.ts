@@ -6,13 +6,13 @@ import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { getVmSize, type Vm } from "../vm/vm.ts";
 
-/** What the VMs take from one node. */
+/** The resources that VMs use on one node. */
 export interface NodeUsage {
   /** VMs with a claim on the node, in any state, including `prolog` and `boot`. A migrating VM counts on both nodes. */
   vms: number;
   memoryMib: number;
   cpus: number;
-  /** Logical CPUs that single VMs have for themselves. The vCPUs of these VMs are in `cpus` too. */
+  /** Logical CPUs dedicated to single VMs. Their vCPUs are also counted in `cpus`. */
   exclusiveCpus: number;
   /** The same sums with the stopped VMs whose home is this node, for the score of stopped VMs. Stopped VMs reserve nothing. */
   placedVms: number;
@@ -20,24 +20,24 @@ export interface NodeUsage {
   placedCpus: number;
 }
 
-/** Sums over the cluster. They are mutable: `addVm` and `replaceVm` keep them up to date, so that no decision has to add up again. */
+/** Cluster-wide totals, updated incrementally by `addVm` and `replaceVm` so that no decision has to recompute them. */
 export interface Usage {
   readonly nodes: Map<string, NodeUsage>;
   /** vCPUs of all VMs in the cluster, wherever they are. The score of running VMs divides by this. */
   totalCpus: number;
 }
 
-/** Something that takes room but is in no view yet. */
+/** Capacity that is allocated but not in the view yet. */
 export interface Reservation {
   memoryMib: number;
   cpus: number;
-  /** The CPUs of it that single VMs have for themselves; absent: none. */
+  /** Its dedicated CPUs, if any. */
   pinned?: readonly PinnedCpus[];
 }
 
 /** Hard limits of a node. */
 export interface NodeLimits {
-  /** (physical memory − reserve) × `scheduler.memoryRatio`, whole MiB. What VMs take that roost did not make is not in it. */
+  /** (physical memory − reserve) × `scheduler.memoryRatio`, in whole MiB, less what unmanaged VMs use. */
   memoryMib: number;
   /** logical CPUs × `scheduler.cpuRatio`, whole vCPUs; Infinity if no ratio is set. */
   cpus: number;

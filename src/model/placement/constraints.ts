@@ -1,6 +1,6 @@
 /**
- * May this VM be on this node? These are the hard constraints in order, each with a code and its numbers. The scheduler filters with
- * them, and the state runs the same checks again when a plan is applied.
+ * The hard constraints on placing a VM on a node, in order, each with a code and its numbers. The scheduler filters with
+ * them, and the state machine runs them again when it applies a plan.
  */
 import { formatCount } from "../../base/text/plural.ts";
 import { formatMib, formatMibPair } from "../../base/units.ts";
@@ -44,7 +44,7 @@ export type RejectionCode =
 /** Why a node cannot take a VM. */
 export interface Rejection<Code extends string = string> {
   code: Code;
-  /** For people. It begins with the node's name: `n2: needs 512 MiB, 200 MiB free of 2048`. */
+  /** For display. It starts with the node's name: `n2: bridge br1 does not exist`. */
   detail: string;
   /** The numbers in `detail`; their names end with the unit. Empty if the reason has none. */
   numbers: Readonly<Record<string, number>>;
@@ -53,11 +53,11 @@ export interface Rejection<Code extends string = string> {
 export interface PlacementOptions {
   /** Sums that the caller keeps. Without them, the node's claims are added up from the view. */
   usage?: Usage | undefined;
-  /** Room that is promised on nodes but is not in the view yet, by node id. */
+  /** Capacity that is allocated but not in the view yet, by node id. */
   inFlight?: ReadonlyMap<string, Reservation> | undefined;
   /** `preferred`: a VM that asks for its own CPUs may be placed without them (HA recovery). Absent: `needed`. */
   pinning?: "needed" | "preferred" | undefined;
-  /** Where VMs are that the same plan has placed before. The view does not know it yet. */
+  /** Locations of VMs placed earlier in the same plan, which are not in the view yet. */
   where?: LocationOverrides | undefined;
 }
 
@@ -79,7 +79,7 @@ const DEFAULT_SETTINGS = Object.freeze(defaultSettings());
 /** Plans ask for the settings once for each VM and node. */
 const settingsCache = new WeakMap<object, Settings>();
 
-/** All settings, with the defaults of those that nobody set. */
+/** All settings, with defaults filled in. */
 export function getSettings({ cluster }: Pick<View, "cluster">): Settings {
   if (cluster === null) return DEFAULT_SETTINGS;
   let settings = settingsCache.get(cluster);
@@ -93,7 +93,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     code: "requested-node",
     kind: "fixed",
     about: "the node is the requested one, if a node was requested",
-    // This check comes first: if one node was asked for, what is wrong with the others does not matter.
+    // This check comes first: if a node was requested, problems on the other nodes are irrelevant.
     check: (context, vm, node) => {
       const wanted = vm.desired.nodeId;
       if (wanted === null || wanted === node.id) return null;
@@ -239,7 +239,7 @@ export function listRequiredPools(definition: VmDefinition): string[] {
   return [...names];
 }
 
-/** Names of the pools that the VM needs as long as it exists, each once. A disk that was copied needs its source no more. */
+/** Unique names of the pools that the VM needs throughout its life. A cloned disk no longer needs its source. */
 export function listPersistentPools(definition: VmDefinition, level: number): string[] {
   const disks = level < LEVEL_5 ? definition.disks : definition.disks.filter((disk) => !isReadOnlyImage(disk));
   return listRequiredPools({ ...definition, disks: disks.map((disk) => (isOwnDisk(disk) ? { ...disk, source: null } : disk)) });
@@ -259,7 +259,7 @@ export function findLocalPool(view: Pick<View, "cluster" | "pools" | "poolIdByNa
   return null;
 }
 
-/** What VMs other than `vm` hold on the node, with plans on their way. */
+/** What other VMs have allocated on the node, including in-flight plans. */
 function reservedByOthers(context: PlacementContext, vm: Vm, node: Node): Reservation {
   const sums = context.usage === undefined ? sumClaims(context.view, node.id) : nodeUsage(context.usage, node.id);
   const inFlight = context.inFlight?.get(node.id);
@@ -422,7 +422,7 @@ export function nodeName(view: View, nodeId: string): string {
   return view.nodes.get(nodeId)?.name ?? nodeId;
 }
 
-/** The node's facts. Every check after `node-unknown` can rely on them. If they are missing, the chain is in the wrong order, which is a bug. */
+/** The node's info, which every check after `node-unknown` can rely on. */
 function requireNodeInfo(node: Node): NodeInfo {
   if (node.info === null) throw new TypeError(`node ${node.name} has no info; the node-unknown check must run first`);
   return node.info;
@@ -432,7 +432,7 @@ function rejection(code: RejectionCode, node: Node, why: string, numbers: Readon
   return { code, detail: `${node.name}: ${why}`, numbers };
 }
 
-/** What the node lacks of a NIC's network, and why as far as it has told. */
+/** Describes why the NIC's network is missing on the node. */
 function describeMissingNetwork(view: View, { network: name, bridge }: NicDefinition, info: NodeInfo): string {
   if (name === undefined) return `bridge ${bridge} does not exist`;
   const id = view.networkIdByName.get(name);

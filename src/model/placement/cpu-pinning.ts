@@ -1,7 +1,6 @@
 /**
- * Logical CPUs that only one VM uses: which ones are free on a node, which ones a VM gets, and whether those it was
- * given are still right when a plan is applied. Such a CPU counts for no other VM: the vCPU ratio applies only to the CPUs that
- * are left. One CPU is always left for the host and for VMs without pinning.
+ * Dedicated CPUs: which are free on a node, which a VM gets, and whether they are still free when the plan is applied. The
+ * vCPU ratio applies only to the remaining CPUs. One CPU is always left for the host and for unpinned VMs.
  */
 import { formatCount } from "../../base/text/plural.ts";
 import { findClaim } from "../ha/claim.ts";
@@ -10,7 +9,7 @@ import type { Node, NumaNode } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 
-/** CPUs of a node that one VM has for itself. */
+/** The CPUs dedicated to one VM. */
 export interface PinnedCpus {
   readonly cpus: readonly number[];
   /** Memory that the VM takes from the NUMA node of these CPUs, MiB; 0 if it did not ask for a single NUMA node. */
@@ -26,7 +25,7 @@ export function numaMemoryMib(vm: Vm): number {
   return vm.definition.cpuPinning?.numa === "one" ? vm.definition.memoryMib : 0;
 }
 
-/** CPUs that VMs other than `vm` hold on the node, with those of plans on their way. O(VMs on the node). */
+/** CPUs dedicated to other VMs on the node, including in-flight plans. O(VMs on the node). */
 export function listPinnedCpus(
   view: Pick<View, "vms" | "claimsByNode">,
   vm: Vm,
@@ -43,8 +42,8 @@ export function listPinnedCpus(
 }
 
 /**
- * Chooses the CPUs that the VM gets, in order; null if there are not enough. If single NUMA nodes have enough, it takes the one with the fewest
- * left over, so that the others stay whole. Otherwise, if the VM allows it, it takes CPUs of several NUMA nodes, the emptiest first.
+ * Chooses the VM's CPUs, or returns null if there are not enough. It prefers the tightest-fitting NUMA node, to keep the others whole. Failing
+ * that, and if the VM allows it, it spans NUMA nodes, emptiest first.
  */
 export function chooseCpus(node: Node, vm: Vm, held: readonly PinnedCpus[]): number[] | null {
   const numa = node.info?.cpuTopology?.numa ?? [];
@@ -64,7 +63,7 @@ export function chooseCpus(node: Node, vm: Vm, held: readonly PinnedCpus[]): num
     .slice(0, requested);
 }
 
-/** Why the VM cannot have these CPUs for itself on the node; null if it can. */
+/** Why these CPUs cannot be dedicated to the VM, or null if they can. */
 export function checkPinnedCpus(node: Node, vm: Vm, cpus: readonly number[], held: readonly PinnedCpus[]): string | null {
   const numa = node.info?.cpuTopology?.numa ?? [];
   const of = new Map(numa.flatMap((one) => one.cpus.map((cpu) => [cpu, one] as const)));

@@ -1,6 +1,6 @@
 /**
- * Can this VM move to that node while it runs? Everything that prevents it is found and named before anything begins. The usual checks say
- * whether the node has a place for the VM. This file checks what only a running guest needs.
+ * Finds everything that prevents a live migration, before it starts. The placement checks decide whether the VM fits on the target; this file
+ * checks the additional needs of a running guest.
  */
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import type { Node } from "../node/node.ts";
@@ -12,7 +12,7 @@ import type { Vm } from "../vm/vm.ts";
 export interface MigrationBlocker {
   /** Codes in addition to those of a placement. */
   code: "not-running" | "under-way" | "local-disks" | "driver" | "acceleration" | "host-cpu";
-  /** For people, with names: `its disks in pool local are on n1 alone`. */
+  /** For display. */
   detail: string;
 }
 
@@ -22,7 +22,7 @@ export function isLiveMigratable(view: Pick<View, "cluster">, vm: Vm): boolean {
   return clusterLevel(view) >= LEVEL_5 && vm.diskTrouble === undefined && !isStoppedBySignal(vm);
 }
 
-/** Why the VM cannot leave its node while it runs, whatever the target is; null if it can. */
+/** Why the VM cannot be live-migrated to any target, or null if it can. */
 export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   const { name } = vm.definition;
   if (vm.migration !== undefined) {
@@ -45,7 +45,7 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   return source === undefined ? null : checkMigrationSupport(source);
 }
 
-/** What the running guest needs and `target` does not have, apart from a place; null if nothing. */
+/** Why `target` is incompatible with the running guest, or null if it is compatible. */
 export function findTargetBlocker(view: View, vm: Vm, target: Node): MigrationBlocker | null {
   const source = view.nodes.get(vm.claim?.nodeId ?? "");
   const without = checkMigrationSupport(target);

@@ -1,6 +1,6 @@
 /**
- * What is kept of each plan: enough to make it again from the state's history, and to see at a glance how it came about. It is compact,
- * because it goes through the log with the plan, and every replica keeps it.
+ * The stored record of a plan: enough to reproduce it from the state's history and to summarize how it was decided. It is compact, because it
+ * goes through the log and every replica stores it.
  */
 import {
   flag,
@@ -30,19 +30,19 @@ export interface Certificate {
   readonly scoring: string | null;
   /** VM ids in the order of the request. */
   readonly vms: readonly string[];
-  /** Room that was promised beyond the view: node id, MiB, vCPUs. */
+  /** In-flight capacity that was not in the view. */
   readonly inFlight: readonly (readonly [nodeId: string, memoryMib: number, cpus: number, pinned?: readonly PinnedCpus[] | undefined])[];
-  /** Room that was kept for failures: VM indexes, node ids, why. Absent: none was asked for. */
+  /** Capacity reserved for failover: VM indexes, node ids and the reason. */
   readonly reserve?: readonly (readonly [vms: readonly number[], nodes: readonly string[], why: string])[];
   readonly method: string;
   readonly proven: boolean;
-  /** Number of VMs placed by each way; null if it was not tried. */
+  /** Number of VMs placed by each method; null if it was not tried. */
   readonly placed: { readonly balanced: number; readonly compact: number | null; readonly search: number | null };
   readonly searchSteps: number;
   readonly nodes: readonly string[];
   /** In the order in which they were decided. */
   readonly decisions: readonly CompactDecision[];
-  /** Hash of everything the plan answered: placements, reasons, method, proof. */
+  /** Hash of the plan's result: placements, reasons, method and proof. */
   readonly digest: string;
 }
 
@@ -78,13 +78,13 @@ export const certificateSchema = objectSchema<Certificate>({
   digest: text,
 });
 
-/** One VM's part of a plan. The VM's row still has it when the whole certificate is gone. */
+/** One VM's part of a plan. It is stored in the VM's row, so it outlives the certificate. */
 export interface VmDecision {
   /** Raft index of the command that carried the decision, and of the view on which it was made. */
   index: number;
   viewIndex: number;
   atMs: number;
-  /** Null if no node would do. */
+  /** Null if no node was suitable. */
   nodeId: string | null;
   score: number | null;
   refused: Record<string, number>;
@@ -92,7 +92,7 @@ export interface VmDecision {
   top: { nodeId: string; score: number }[];
   method: string;
   proven: boolean;
-  /** Why the VM was live-migrated: `by user:root`, `drain of n1`. Such a decision records only this, the node and the indexes. */
+  /** Why the VM was live-migrated, such as `draining n1`. Such a decision records only this, the node and the indexes. */
   moved?: string;
 }
 

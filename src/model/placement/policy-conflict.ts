@@ -1,6 +1,6 @@
 /**
- * Finds `must` policies that no placement can satisfy, whatever the sizes of the VMs. This needs no planning, so such policies are refused
- * when they are written. If it reports a conflict, there is one. If it reports none, VMs may still find no place.
+ * Finds `must` policies that no placement can satisfy, regardless of VM sizes. This needs no planning, so they are rejected on input. The check
+ * is sound but not complete: without a reported conflict, VMs may still be unplaceable.
  */
 import { isHardPolicy, listPolicyMembers, type Policy, satisfiesPolicy } from "./policy.ts";
 import type { View } from "../view.ts";
@@ -10,7 +10,7 @@ export type ConflictView = Pick<View, "vms" | "nodes" | "policies" | "zoneRoles"
 export interface PolicyConflict {
   /** Each of them is needed for the conflict: without it the others can be satisfied, as far as this check sees. */
   policies: Policy[];
-  /** What does not go together, for people. */
+  /** Describes the conflict. */
   why: string;
 }
 
@@ -30,8 +30,8 @@ export function findPolicyConflict(view: ConflictView, policy: Policy, others: r
 }
 
 /**
- * Removes elements for as long as `holds` stays true. For the rest, `holds` is true, and false without any one of its elements. `holds(all)` must
- * be true. The list is gone through again until nothing more can be removed, because additional elements may also make `holds` false.
+ * Shrinks the set until removing any one element makes `holds` false. `holds(all)` must be true. It repeats until nothing changes, because `holds`
+ * is not necessarily monotonic.
  */
 export function minimizeSet<T>(all: readonly T[], holds: (set: readonly T[]) => boolean): T[] {
   let minimal = [...all];
@@ -45,7 +45,7 @@ export function minimizeSet<T>(all: readonly T[], holds: (set: readonly T[]) => 
   return minimal;
 }
 
-/** Most checks of a member on a node. If more are needed, nothing is reported, because commands must apply in milliseconds. */
+/** Budget of member-on-node checks. Beyond it no conflict is reported, because commands must apply in milliseconds. */
 const MAX_CHECKS = 2_000_000;
 
 /** The most checks that one contradiction can take. `minimizeSet` repeats them for each of its tries. */

@@ -7,10 +7,10 @@ import type { View } from "../view.ts";
 
 export const POLICY_LIMITS = { policies: 1_000, members: 1_000, targets: 1_000, weight: 1_000 } as const;
 
-/** Words that name zones by their role. So a policy cannot name a zone that is called like this. */
+/** These refer to zones by role, so a policy cannot refer to a zone with such a name. */
 const ZONE_ROLES: readonly string[] = ["primary", "secondary"];
 
-/** Returns every fault, with the field's name as in the API's Policy. The caller checks whether the policy's own name is taken. */
+/** Returns all violations, with field names as in the API's Policy. The caller checks that the policy's name is unique. */
 export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles">): Violation[] {
   const violations: Violation[] = [];
   const add = (field: string, message: string): void => void violations.push({ field, message });

@@ -11,11 +11,11 @@ export interface Policy {
   enabled: boolean;
   /** VM ids. */
   members: string[];
-  /** VMs with all these labels are members too. Absent or empty: no VM is a member because of its labels. */
+  /** VMs with all these labels are members too. Absent or empty matches none. */
   memberLabels?: Record<string, string>;
   /** `must-not` and `prefer-not` are only for policies about nodes. */
   strength: "must" | "must-not" | "prefer" | "prefer-not";
-  /** Of preferences: the highest weight counts first, then the lowest id. */
+  /** Orders preferences: highest weight first, then lowest id. */
   weight: number;
   target: PolicyTarget;
   revision: number;
@@ -101,7 +101,7 @@ export function isHardPolicy(policy: Policy): boolean {
   return policy.strength === "must" || policy.strength === "must-not";
 }
 
-/** True if the answer changes with where other VMs are. */
+/** True if the result depends on where other VMs are. */
 export function isInterVmPolicy(policy: Policy): boolean {
   return policy.target.kind === "vms";
 }
@@ -143,7 +143,7 @@ const STRENGTH_LABELS: Record<Policy["strength"], string> = {
   "prefer-not": "should not",
 };
 
-/** What the policy asks, for people: `policy apart: different nodes`. */
+/** Describes the rule: `policy apart: must be on different nodes`. */
 export function describePolicy(view: PolicyView, policy: Policy): string {
   const target = policy.target;
   const wish = STRENGTH_LABELS[policy.strength];

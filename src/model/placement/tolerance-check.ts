@@ -1,6 +1,6 @@
 /**
- * The small checker of N+k proofs. It trusts nothing that the scheduler says, and shares no code with its planning. It goes through
- * every loss itself, and uses only the check that is used when a placement is applied (`checkPlacement`). O(losses × VMs lost).
+ * An independent checker for N+k proofs. It trusts nothing from the scheduler and shares no planning code with it. It enumerates every failure and
+ * uses only the check that is run when a placement is applied (`checkPlacement`). O(failures × displaced VMs).
  */
 import { formatCount } from "../../base/text/plural.ts";
 import { computeUsage, getNodeLimits, nodeUsage, replaceVm, type Usage } from "./capacity.ts";
@@ -22,7 +22,7 @@ import {
 import type { View } from "../view.ts";
 import { getVmSize, type Vm } from "../vm/vm.ts";
 
-/** Everything that is wrong with the proof, in words. Empty if the proof holds for this view. */
+/** Describes every flaw in the proof. Empty if it holds for this view. */
 export function validateToleranceProof(view: View, proof: ToleranceProof): string[] {
   if (proof.viewIndex !== view.index) return [`the proof is for revision ${proof.viewIndex}, not ${view.index}`];
   const violations = proof.evidence.flatMap((one) =>
@@ -60,7 +60,7 @@ function listAffectedVms(view: View, lost: readonly string[]): Vm[] {
   return [...listDisplacedVms(view), ...lost.flatMap((id) => listVmsAtRisk(view, id))];
 }
 
-/** Checks that each lost VM has one place, and that the VMs may be put there one after the other. */
+/** Checks that each displaced VM has exactly one target, and that the placements are valid in sequence. */
 function validatePlacements(view: View, { lost, moves }: Evidence & { kind: "places" }): string[] {
   const where = `failure of ${formatNodeNames(view, lost)}`;
   const after = simulateFailure(view, lost);
@@ -154,7 +154,7 @@ function validateCapacity(view: View, { all, among, more }: FailureSet): string[
   return [];
 }
 
-/** Groups VMs by the nodes that the checks of rows allow them. Each group has the most memory and the most vCPUs that one of its VMs needs. */
+/** Groups VMs by the nodes that pass their fixed checks. Each group records the largest memory and vCPU count among its VMs. */
 function groupByEligibleNodes(view: View, vms: readonly Vm[]): { nodes: Node[]; memoryMib: number; cpus: number; example: Vm }[] {
   const context = { view, settings: getSettings(view) };
   const fixed = PLACEMENT_CHECKS.filter(({ kind }) => kind === "fixed");
@@ -181,8 +181,8 @@ function groupByEligibleNodes(view: View, vms: readonly Vm[]): { nodes: Node[]; 
 }
 
 /**
- * Everything on which the checks of rows can depend, except the node. What differs from VM to VM and decides nothing is left out, or each VM would be
- * checked on each node. A new field of the definition counts until it is named here.
+ * Everything that the fixed checks depend on, apart from the node. Irrelevant per-VM fields are omitted, or every VM would be checked against
+ * every node. A new definition field is included unless it is excluded here.
  */
 function constraintKey(view: View, vm: Vm): string {
   const { definition } = vm;

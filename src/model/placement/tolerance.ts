@@ -1,7 +1,7 @@
 /**
- * N+k: would every VM under HA find a place again if these nodes died? This file defines the question, and
- * the evidence that answers it. The scheduler looks for evidence (src/scheduler/tolerance/tolerance.ts). A small checker
- * verifies it and trusts nothing (tolerance-check.ts). docs/design/013-admission.md.
+ * N+k: could every HA-protected VM fail over if these nodes failed? This file defines the goal and the evidence for it.
+ * The scheduler searches for evidence (src/scheduler/tolerance/tolerance.ts), and an independent checker verifies it
+ * (tolerance-check.ts). See docs/design/013-admission.md.
  */
 import { formatCount } from "../../base/text/plural.ts";
 import { formatMib, formatMibPair } from "../../base/units.ts";
@@ -29,9 +29,9 @@ export interface FailureSet {
 }
 
 export type Evidence =
-  /** Arithmetic: so much room is left that the lost VMs fit, in whatever order and wherever each of them is put. */
+  /** By arithmetic: enough capacity remains for the displaced VMs to fit in any order and placement. */
   | { readonly kind: "room"; readonly losses: FailureSet }
-  /** A place for every VM that is lost with these nodes. */
+  /** A placement for every VM that these nodes' failure displaces. */
   | { readonly kind: "places"; readonly lost: readonly string[]; readonly moves: readonly (readonly [vmId: string, nodeId: string])[] };
 
 /** Shows that a goal is met in a view: each loss is covered by some evidence. */
@@ -48,11 +48,11 @@ export interface Shortfall {
   readonly zone: string | null;
   /**
    * The reason.
-   * - `node`: the VM may be on none of the nodes that are left.
-   * - `vm`: no node that is left has room for the VM.
-   * - `sum`: the VMs need more than is free in total on the nodes where they may be.
-   * - `slots`: there are more VMs of `size` and above than fit on these nodes, counted node by node.
-   * - `search`: everything was tried.
+   * - `node`: the VM is not allowed on any remaining node.
+   * - `vm`: no remaining node has enough capacity for the VM.
+   * - `sum`: the VMs need more than the total free capacity of their eligible nodes.
+   * - `slots`: more VMs of at least `size` exist than fit on these nodes, counted per node.
+   * - `search`: an exhaustive search failed.
    */
   readonly kind: "node" | "vm" | "sum" | "slots" | "search";
   readonly vmIds: readonly string[];
@@ -64,12 +64,12 @@ export interface Shortfall {
   readonly size: number;
 }
 
-/** True if the node already counts as dead for this question. Its VMs need a new place anyway. */
+/** True if the node already counts as failed. Its VMs need a new node anyway. */
 export function isNodeDown(node: Node): boolean {
   return node.state === "unreachable" || node.state === "fenced";
 }
 
-/** Ids of the nodes that may still die, and whose death matters: VMs could be placed there, or VMs under HA run there. Sorted. */
+/** Sorted ids of the live nodes whose failure matters: they accept VMs or run HA-protected ones. */
 export function listLiveNodes(view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "pools" | "poolIdByName">): string[] {
   const found: string[] = [];
   for (const node of view.nodes.values()) {
@@ -86,7 +86,7 @@ export function isAtRisk(view: Pick<View, "cluster" | "pools" | "poolIdByName">,
   return findLocalPool(view, vm.definition) === null;
 }
 
-/** VMs under HA that have no living node now. They need a place whatever dies next. */
+/** HA-protected VMs without a live node. They need capacity in addition to any further failure. */
 export function listDisplacedVms(view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "pools" | "poolIdByName">): Vm[] {
   const found: Vm[] = [];
   for (const vm of view.vms.values()) if (vm.state === "recovering" && vm.claim === null && isAtRisk(view, vm)) found.push(vm);
@@ -101,15 +101,15 @@ export function listVmsAtRisk(view: Pick<View, "cluster" | "vms" | "claimsByNode
   });
 }
 
-/** Zone name → its mortal nodes. Only named zones that have more of them than the goal allows to die anyway. */
+/** Zone name → its live nodes. Includes only named zones with more nodes than the goal already covers. */
 export function listLiveZones(view: Pick<View, "nodes">, mortal: readonly string[], { nodes }: ToleranceGoal): Map<string, string[]> {
   const zones = Map.groupBy(mortal, (id) => view.nodes.get(id)?.zone ?? "");
   return new Map([...zones].filter(([zone, ids]) => zone !== "" && ids.length > nodes));
 }
 
 /**
- * True if smaller losses must be checked too. Usually a cluster that survives a loss also survives a smaller one: fewer VMs are lost, and more room
- * is left. This is not so if a `must` policy ties VMs to one node, because a member that still lives leaves the others no choice.
+ * True if smaller failures must be checked too. Usually surviving a failure implies surviving any subset, since fewer VMs are displaced and more
+ * capacity remains. A `must` policy that keeps VMs together breaks this, because a surviving member pins the others to its node.
  */
 export function mustCheckSubsets(view: Pick<View, "policies">): boolean {
   return [...view.policies.values()].some(
@@ -117,13 +117,13 @@ export function mustCheckSubsets(view: Pick<View, "policies">): boolean {
   );
 }
 
-// Says in words what a failure would do, with the numbers.
+// Human-readable descriptions of shortfalls.
 
 const MAX_LISTED = 3;
 
 type VmVisibility = (vmId: string) => boolean;
 
-/** `if n1 died, 3 VMs (a, b, c) would need 6144 MiB, with 4096 MiB free for them`. `mayName` says which VMs the reader may know. */
+/** `if n1 failed, db would need 6 GiB, but only 4 GiB would be free`. `mayName` hides the VMs that the reader may not see. */
 export function describeShortfall(view: Pick<View, "nodes" | "vms">, impossible: Shortfall, mayName: VmVisibility = () => true): string {
   const { kind, vmIds, resource, needed, available, size } = impossible;
   const loss = `if ${describeFailure(view, impossible)} failed`;

@@ -1,11 +1,11 @@
-/** A VM that is off gets its own disks in another pool. What the state, the agents and the messages have to agree on. Pure. */
+/** Moving a stopped VM's disks to another pool: the rules shared by the state machine, the agents and messages. Pure. */
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";
 import { listPossibleNvramDisks } from "./nvram.ts";
 import { isOwnDisk } from "./written-disks.ts";
 
-/** What has to be copied: the VM's own disks that lie elsewhere, and the files that its firmware and TPM may have beside them. */
+/** What must be copied: the VM's own disks in other pools, and any firmware or TPM state. */
 export function listDisksToMove({ disks }: Pick<VmDefinition, "disks">, pool: string): DiskDefinition[] {
   return [...disks, ...listPossibleNvramDisks(disks)].filter((disk) => isOwnDisk(disk) && disk.pool !== pool);
 }
@@ -20,13 +20,13 @@ export function findDiskMoveTask(tasks: readonly (Task | undefined)[]): Task | u
   return tasks.find((task) => task?.action === "move-disks");
 }
 
-/** The command for people. A VM that runs has to be shut down first, and is started again. */
+/** The command to suggest. A running VM must be shut down first and started again afterwards. */
 export function formatDiskMoveCommand(name: string, pool: string, runs: boolean): string {
   const move = `roost vm move-disks ${name} --pool ${pool} --wait`;
   return runs ? `roost vm shutdown ${name} --wait && ${move} && roost vm start ${name}` : move;
 }
 
-/** What frees a VM that a local pool ties to its node, for people. */
+/** Explains how to stop a VM from depending on a local pool. */
 export function localPoolHint({ pools }: Pick<View, "pools">, { name, disks }: VmDefinition, runs: boolean): string {
   const shared = [...pools.values()].filter((pool) => pool.shared).map((pool) => pool.name);
   if (disks.every((disk) => !isOwnDisk(disk) || shared.includes(disk.pool)))

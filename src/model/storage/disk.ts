@@ -1,10 +1,10 @@
 /** A VM's disk as pools, hypervisors and guests see it: its address, its cache mode and its serial number. */
 import type { DiskDefinition } from "../vm/vm.ts";
 
-/** Where a disk's bytes are, in words that pools and hypervisors share. */
+/** A disk's location, in terms shared by pools and hypervisors. */
 export type DiskAddress = FileAddress | BlockAddress | NetworkAddress;
 
-/** A file that this node sees. The path is absolute, without links. */
+/** A file on this node. The path is absolute, with symlinks resolved. */
 export interface FileAddress {
   kind: "file";
   path: string;
@@ -16,37 +16,36 @@ export interface BlockAddress {
   path: string;
 }
 
-/** The VM's own process speaks to the storage, and the host has no device of it. */
+/** QEMU connects to the storage directly, without a device on the host. */
 export interface NetworkAddress {
   kind: "network";
   protocol: "rbd" | "iscsi";
   /** `pool/image` of RBD, `target IQN/LUN` of iSCSI. */
   name: string;
   hosts: { name: string; port: number }[];
-  /** Who logs in. The secret is one that the hypervisor knows by its id (a UUID). */
+  /** Credentials. `secretId` is the UUID of a secret stored in the hypervisor. */
   auth?: { user: string; secretId: string };
-  /** Of iSCSI: the IQN that the VM's process logs in as. */
+  /** For iSCSI: the initiator IQN. */
   initiator?: string;
 }
 
-/** For people. */
 export function formatDiskAddress(address: DiskAddress): string {
   return address.kind === "network" ? `${address.protocol}:${address.name}` : address.path;
 }
 
-/** What a dead node still had in its page cache would be written after the next owner began: none, where a second node can open the disk. */
+/** Shared disks default to no caching, because a failed node could flush its page cache after the next owner has started writing. */
 export function getCacheMode(disk: Pick<DiskDefinition, "cache">, pool: { shared: boolean }): DiskDefinition["cache"] {
   return disk.cache === "default" && pool.shared ? "none" : disk.cache;
 }
 
-// How a guest tells its virtio disks apart. It names them vda, vdb and so on by the order in which it finds them, so its vdb may be roost's vdc.
+// Serial numbers identify virtio disks to the guest. It names them in discovery order, so its vdb may be roost's vdc.
 
 /** @param target the disk's name in roost: `vdb` */
 export function diskSerial(target: string): string {
   return `roost-${target}`;
 }
 
-/** The link that udev makes of the serial number in a Linux guest. */
+/** The symlink that udev derives from the serial number in a Linux guest. */
 export function guestDiskPath(target: string): string {
   return `/dev/disk/by-id/virtio-${diskSerial(target)}`;
 }

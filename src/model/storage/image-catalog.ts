@@ -1,20 +1,20 @@
 /**
- * Cloud images that can be imported by name. Their checksums and the keys of their makers are not here, because those grow old: a node reads them at the
- * import (storage/images/cloud-images.ts).
+ * Cloud images that can be imported by name. Checksums and signing keys would go stale here, so a node looks them up at import time
+ * (storage/images/cloud-images.ts).
  */
 
 export interface KnownImage {
   maker: string;
-  /** Address of the directory that has the image and the list of checksums. */
+  /** URL of the directory with the image and its checksum file. */
   folder: string;
   list: string;
   /** @param arch as these distributions call it: amd64, arm64 */
   file: (arch: string) => string;
-  /** Absent: the makers do not sign the list. */
+  /** Absent if the publisher does not sign the checksum file. */
   signed?: {
-    /** The file beside the list that has its OpenPGP signature. */
+    /** The detached OpenPGP signature, next to the checksum file. */
     signature: string;
-    /** Path of the makers' keys on a node, and the Debian package that brings them. */
+    /** Path of the publisher's keyring on a node, and the Debian package that provides it. */
     keyring: string;
     package: string;
   };
@@ -43,10 +43,10 @@ export const KNOWN_IMAGES: ReadonlyMap<string, KnownImage> = new Map([
   ["ubuntu-26.04", ubuntu("26.04")],
 ]);
 
-/** The file of an image in its pool begins with this. */
+/** Prefix of image file names in a pool. */
 export const IMAGE_PREFIX = "image-";
 
-/** Of an upload whose sender says no name: `Debian 13.qcow2` becomes `debian-13`. */
+/** The default name for an upload: `Debian 13.qcow2` becomes `debian-13`. */
 export function deriveImageName(file: string): string {
   const plain = file.replace(/\.\w+$/, "").toLowerCase();
   return plain
@@ -55,7 +55,7 @@ export function deriveImageName(file: string): string {
     .replaceAll(/^-|-$/g, "");
 }
 
-/** The name of the image whose file a `POOL/FILE` is; null if it is no image's. */
+/** The name of the image at `POOL/FILE`, or null if the file is not an image. */
 export function parseImageName(reference: string): string | null {
   const [, file = ""] = reference.split("/");
   return file.startsWith(IMAGE_PREFIX) ? file.slice(IMAGE_PREFIX.length) : null;

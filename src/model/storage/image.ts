@@ -1,6 +1,6 @@
 /**
- * Images: what VMs are made from, under a name that the whole cluster knows. An image has no row of its own. It is a volume with the field
- * `image`, or several if nodes have copies in pools of their own. Pure.
+ * Images: cluster-wide named templates for disks. An image has no row of its own. It is a volume with the `image` field set, or several if nodes
+ * have copies in their local pools. Pure.
  */
 import { RoostError } from "../../base/errors.ts";
 import { IMAGE_PREFIX, parseImageName } from "./image-catalog.ts";
@@ -27,8 +27,8 @@ export function requireImageNameFree(view: Pick<View, "volumes">, name: string):
 }
 
 /**
- * What a disk of each image is copied from, `POOL/FILE` by the image's name. A VM may be made while its image still arrives: its start waits for that.
- * @param made what the disks of a VM were copied from. Its definition may go on naming these images when they are deleted.
+ * Image name → `POOL/FILE` to copy disks from. A VM may be created while its image is still importing; its start then waits.
+ * @param made the sources of a VM's existing disks. Its definition may keep referring to these images after they are deleted.
  */
 export function imageSources(view: Pick<View, "volumes">, made: readonly (string | null)[] = []): Map<string, string> {
   const sources = new Map<string, string>();
@@ -43,10 +43,10 @@ export function imageSources(view: Pick<View, "volumes">, made: readonly (string
   return sources;
 }
 
-/** A node may be lost for good, so an image in pools of the nodes' own is kept on this many. */
+/** Images in local pools are replicated to this many nodes, to survive the loss of one. */
 const MIN_IMAGE_COPIES = 2;
 
-/** What is to be copied to another node: images that VMs there are waiting for, and those that only one node has. */
+/** The copies to make: images that VMs on a node are waiting for, and images with only one copy. */
 export function listMissingCopies(view: View): { name: string; nodeId: string }[] {
   const local = new Map([...groupImageCopies(view)].filter(([, copies]) => isLocal(copies)));
   if (local.size === 0) return [];
@@ -77,12 +77,12 @@ export function listMissingCopies(view: View): { name: string; nodeId: string }[
   return [...wanted.values()];
 }
 
-/** True if nodes have it in pools of their own, so that others can get it from them. */
+/** True if the image is in local pools, from which other nodes can fetch it. */
 function isLocal(copies: readonly Volume[]): boolean {
   return copies.some(({ state, nodeId }) => state === "ready" && nodeId !== null) && copies.every(({ state }) => state !== "deleting");
 }
 
-/** Images in pools of the nodes' own that the VM needs to start, or to get new disks and CDs while it runs, each with the copy that the node has. */
+/** The local images that the VM needs to start or to hot-plug disks and CDs, each with the node's copy. */
 export function listRequiredImages(
   view: Pick<View, "volumes">,
   images: ReadonlyMap<string, readonly Volume[]>,

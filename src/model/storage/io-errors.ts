@@ -1,26 +1,25 @@
 /**
- * Guests that their hypervisor paused because a disk could not be read or written. Nothing is lost by this. The guest continues at the same
- * place, and repeats the same request. Pure.
+ * Guests that the hypervisor paused after a disk I/O error. No data is lost: on resume, the failed request is retried. Pure.
  */
 import { objectSchema, list, oneOf, text } from "../../base/schema.ts";
 import type { Vm } from "../vm/vm.ts";
 
 export interface DiskIoError {
-  /** `io-error`: any problem except missing space, as far as the hypervisor knows. */
+  /** `io-error` is anything other than a full pool. */
   cause: "no-space" | "io-error";
-  /** Targets of the disks; empty: the hypervisor did not say. */
+  /** Disk targets; empty if the hypervisor did not report them. */
   disks: string[];
 }
 
 export const diskIoErrorSchema = objectSchema<DiskIoError>({ cause: oneOf("no-space", "io-error"), disks: list(text) });
 
 const INITIAL_DELAY_MS = 5_000;
-/** If a guest is paused again sooner than this after it was let go on, that did not help. */
+/** A resume counts as failed if the guest is paused again within this time. */
 const STABLE_AFTER_MS = 60_000;
-/** How many times in a row the guest is let go on automatically without success. */
+/** Consecutive failed automatic resumes before giving up. */
 export const MAX_RESUME_ATTEMPTS = 5;
 
-/** `pool local is full on n1: disk vda cannot be written`. */
+/** `cannot write to disk vda because pool local is full on n1`. */
 export function formatDiskIoError({ definition }: Pick<Vm, "definition">, { cause, disks }: DiskIoError, node: string): string {
   const troubled = definition.disks.filter(({ target }) => disks.includes(target));
   const pools = [...new Set((troubled.length === 0 ? definition.disks : troubled).map(({ pool }) => pool))].join(", ");
@@ -30,7 +29,7 @@ export function formatDiskIoError({ definition }: Pick<Vm, "definition">, { caus
     : `I/O error on ${which} in pool ${pools} on ${node}`;
 }
 
-/** When the guest may go on, if its pools work, wall clock ms; null: this did not help, and an operator must decide. */
+/** When to resume the guest if its pools are healthy, wall clock ms; null if resuming has not helped and an operator must act. */
 export function resumeAtMs({ history, stateSinceMs }: Pick<Vm, "history" | "stateSinceMs">): number | null {
   let tries = 0;
   for (let i = history.length - 1; i >= 2; i -= 2) {

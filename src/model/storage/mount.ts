@@ -14,9 +14,9 @@ export interface PoolMount {
   source: string;
   /** The mount point: the pool's directory, or one above it. */
   at: string;
-  /** Mount options, with commas between. */
+  /** Comma-separated mount options. */
   options: string;
-  /** For NFS version 4: how long the server keeps the locks of a silent client, ms. Absent: it has no lease, or it is not known. */
+  /** For NFSv4: how long the server holds an unresponsive client's locks. Absent if there is no lease or it is unknown. */
   leaseMs?: number;
 }
 
@@ -26,12 +26,12 @@ export interface MountFinding {
   do: string;
 }
 
-/** A longer lease is reported. The least that a Linux server accepts is 10 s. */
+/** Longer leases are reported. A Linux server's minimum is 10 s. */
 const SHORT_LEASE_MS = 15_000;
 /** Time from lease expiry to VM start. The server expires leases every few seconds, and a locked disk is retried every 5 s. */
 const AFTER_LEASE_MS = 10_000;
 
-/** Other file systems that several hosts can mount, with what is known of them. */
+/** Display names of other shared file systems. */
 const NETWORK_FILESYSTEMS: Readonly<Record<string, string>> = {
   ceph: "CephFS",
   "fuse.glusterfs": "GlusterFS",
@@ -43,7 +43,7 @@ const NETWORK_FILESYSTEMS: Readonly<Record<string, string>> = {
   "9p": "9P",
 };
 
-/** How long after a dead node's last heartbeat its disks there may still be locked, ms; Infinity: until it is back. */
+/** How long a failed node's disks may stay locked after its last heartbeat; Infinity means until it returns. */
 export function lockTimeoutMs(mount: PoolMount): number {
   if (isNfs3(mount)) return hasNoLocks(mount) ? 0 : Infinity;
   return mount.leaseMs === undefined ? 0 : mount.leaseMs + AFTER_LEASE_MS;

@@ -1,14 +1,13 @@
 /**
- * NVRAM: volumes in which parts of a VM's machine keep what must outlive a power-off. Its UEFI firmware keeps there what to boot and which keys it
- * trusts, and its TPM the keys with which the guest opens its disks. They are made, marked and deleted like disks of the VM, and lie in the pool of its
- * first own disk. So they are wherever the VM can run.
+ * NVRAM: volumes for machine state that must survive a power-off, namely UEFI boot entries and trusted keys, and the TPM's keys. They are created,
+ * marked and deleted like the VM's disks, and are stored in the pool of its first own disk, so they are available wherever the VM can run.
  */
 import type { DiskDefinition, Firmware, VmDefinition } from "../vm/vm.ts";
 import { isOwnDisk } from "./written-disks.ts";
 
 type Machine = Pick<VmDefinition, "firmware" | "tpm" | "disks">;
 
-/** Each firmware has a volume of its own, because one that was made without secure boot has no keys for it. */
+/** Each firmware has its own volume, because one created without secure boot lacks the keys. */
 const FIRMWARE_TARGETS: Readonly<Record<Firmware, string>> = { uefi: "nvram", "uefi-secure": "nvramsecure" };
 const TPM_TARGET = "tpm";
 
@@ -17,7 +16,7 @@ export function listNvramDisks({ firmware, tpm, disks }: Machine): DiskDefinitio
   return toDisks(disks, [...(firmware === undefined ? [] : [FIRMWARE_TARGETS[firmware]]), ...(tpm === true ? [TPM_TARGET] : [])]);
 }
 
-/** All that the VM may have, also those of a firmware that it had before. */
+/** All NVRAM volumes that the VM might have, including those of a previous firmware. */
 export function listPossibleNvramDisks(disks: readonly DiskDefinition[]): DiskDefinition[] {
   return toDisks(disks, [...Object.values(FIRMWARE_TARGETS), TPM_TARGET]);
 }

@@ -17,22 +17,22 @@ export interface Pool {
   shared: boolean;
   /** Two nodes have seen this shared pool at once. From then on a directory without its marker is a missing mount, never marked again. */
   proven?: true;
-  /** An operator said, at that Raft index, that this node shall use the directory as it is. */
+  /** At this Raft index, an operator told this node to use the directory with its current contents. */
   takeOver?: { nodeId: string; index: number };
-  /** Each node has it only where its own options allow its directory. Absent: the pool is older than that rule, and stays where it is. */
+  /** Nodes use the pool only if their options allow its directory. Absent for pools that predate this rule. */
   confined?: true;
   createdAtMs: number;
   revision: number;
 }
 
-/** The pool that each cluster has from its beginning. It is local to each node, in the node's data directory. */
+/** The pool that every cluster starts with. It is local, in each node's data directory. */
 export const DEFAULT_POOL = "default";
 
 export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> {
   return { id, name: DEFAULT_POOL, kind: "dir", shared: false };
 }
 
-/** The pool for disks and images whose owner names none: the shared one, because HA recovers VMs there; else `default`. Null if it is not clear which. */
+/** The pool to use when none is specified: the shared one, because it allows failover, or else `default`. Null if that is ambiguous. */
 export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): string | null {
   const all = [...pools.values()];
   const shared = all.filter((pool) => pool.shared);
@@ -45,19 +45,19 @@ export function poolSecretPath(poolId: string, key: string): string {
   return `pool/${poolId}/${key}`;
 }
 
-/** All that the pool's driver was given. */
+/** All settings to pass to the pool's driver. */
 export function poolSettings({ path, settings }: Pick<Pool, "path" | "settings">): Record<string, string> {
   return { ...(path === undefined ? {} : { path }), ...settings };
 }
 
-/** Where the pool is, for people, and to distinguish pools of the same kind: the path of a directory, or `portal=san target=iqn.x`. */
+/** The pool's location, for display and to detect duplicates: a directory path, or `portal=san target=iqn.x`. */
 export function poolLocation({ path, settings = {} }: Pick<Pool, "path" | "settings">): string {
   const others = Object.keys(settings).toSorted();
   if (path === undefined && others.length === 0) return "each node's data directory";
   return [...(path === undefined ? [] : [path]), ...others.map((key) => `${key}=${settings[key]}`)].join(" ");
 }
 
-/** A pool as it is asked for. */
+/** The fields that the user provides. */
 export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "createdAtMs" | "revision">>({
   id: text,
   name: text,
@@ -70,9 +70,9 @@ export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "createdAtMs" |
   takeOver: optional(object({ nodeId: text, index: wholeNumber })),
 });
 
-// How full a pool may become. Guests need the rest for their disks, so no new volumes are made long before the pool is full. Pure.
+// Space thresholds. New volumes are refused well before a pool is full, because existing disks need space to grow. Pure.
 
-/** Shares of a pool's size. */
+/** Fractions of a pool's size. */
 const WARN_RATIO = 0.8;
 const FULL_RATIO = 0.95;
 
@@ -81,14 +81,14 @@ export interface PoolSpace {
   freeBytes: number;
 }
 
-/** `full`: no new volumes are made. `low`: an operator should know. */
+/** `full` refuses new volumes; `low` warns the operator. */
 export function getSpaceLevel({ totalBytes, freeBytes }: PoolSpace): "enough" | "low" | "full" {
   // Some remote file systems do not report a size.
   const used = totalBytes === 0 ? 0 : 1 - freeBytes / totalBytes;
   return used >= FULL_RATIO ? "full" : used >= WARN_RATIO ? "low" : "enough";
 }
 
-/** `97 % full, 1.2GiB free of 40GiB`. */
+/** `97% full, 1.2 GiB free of 40 GiB`. */
 export function formatPoolSpace({ totalBytes, freeBytes }: PoolSpace): string {
   const percent = Math.floor(100 * (1 - freeBytes / Math.max(1, totalBytes)));
   return `${percent}% full, ${formatBytes(freeBytes)} free of ${formatBytes(totalBytes)}`;

@@ -3,7 +3,7 @@ import type { Vm } from "../vm/vm.ts";
 import { isOwnDisk } from "./written-disks.ts";
 
 export interface TrashedVm {
-  /** As it was, off; its volumes keep their rows. */
+  /** The stopped VM as it was when deleted. Its volumes keep their rows. */
   vm: Vm;
   /** Policies that named it. */
   policyIds: string[];
@@ -11,10 +11,10 @@ export interface TrashedVm {
   by: string;
 }
 
-/** No more are kept, because their definitions are in memory. */
+/** Limited because their definitions are held in memory. */
 export const MAX_TRASHED_VMS = 10_000;
 
-/** True if there is something to keep: disks of its own that were made. */
+/** True if the VM has its own disks and they have been created. */
 export function hasDataToKeep({ definition, homeNodeId, claim }: Vm): boolean {
   return (claim !== null || homeNodeId !== null) && definition.disks.some(isOwnDisk);
 }

@@ -29,36 +29,36 @@ export interface Volume {
   generation?: number;
   /** The volume that this is a second copy of: the new copy during a move to another pool, and the old one in the trash afterwards. */
   copyOf?: string;
-  /** The image that it is, or a copy of (image.ts). */
+  /** The image that this volume is a copy of (image.ts). */
   image?: string;
   /** It is copied from another node that has the image, and not from `source`. */
   copy?: true;
-  /** A file that VMs use as it is. It is never deleted, and its row is deleted with the last of these VMs. */
+  /** An existing file that VMs use in place. The file is never deleted; the row is deleted with the last of these VMs. */
   inPlace?: true;
-  /** It was taken away from this VM, by its name, and is deleted when `trash.keepMs` is over. Absent: no. */
+  /** Set if it was removed from the named VM. It is deleted after `trash.keepMs`. */
   removed?: { vm: string; atMs: number };
   /**
-   * It is the copy of a disk that moves to this pool, and no VM has it yet. The VM's mark of this generation says which files the move has made, and
-   * only those are deleted. Absent: no.
+   * Set on the new copy during a disk move, until the VM switches to it. The VM's mark for this generation records which files the move created, and
+   * only those are deleted.
    */
   moveGeneration?: number;
-  /** `planned`: it is made when its VM starts. `making`: its data are being copied, and the row is deleted if this fails. */
+  /** `planned`: created when its VM starts. `making`: its data is being copied, and the row is deleted if that fails. */
   state: "planned" | "making" | "ready" | "deleting";
   /**
-   * The source of its data: `POOL/FILE`, a path on the node that copied it, an address (`isUrlSource`), an upload (`parseUploadSource`) or another volume
-   * (`parseCaptureSource`); empty: none.
+   * Where its data came from: `POOL/FILE`, a path on the copying node, a URL (`isUrlSource`), an upload (`parseUploadSource`) or another volume
+   * (`parseCaptureSource`). Empty for a blank volume.
    */
   source: string;
   /**
-   * What data from an address or an upload must have, sha256 or sha512 in hex. Absent: nobody said. If nobody said one of an image, its node adds the
-   * sha256 of what it has got, with which the copies on other nodes are compared.
+   * The expected sha256 or sha512 of a download or upload, in hex. For an image without one, the importing node records the sha256 of what it
+   * received, to verify the copies on other nodes.
    */
   checksum?: string;
   createdAtMs: number;
   revision: number;
 }
 
-/** Facts that only the node that made it knows. */
+/** Reported by the node that created the volume. */
 export type VolumeMetadata = Pick<Volume, "format" | "sizeBytes" | "checksum">;
 
 export const volumeMetadataSchema = objectSchema<VolumeMetadata>({
@@ -77,19 +77,19 @@ export function isUrlSource(source: string): boolean {
   return /^https?:\/\//i.test(source);
 }
 
-/** What a source `upload:NAME/BYTES` means; null if it is none. The size is there so that nothing half becomes a volume. */
+/** Parses `upload:NAME/BYTES`. The size keeps a partial upload from becoming a volume. */
 export function parseUploadSource(source: string): { name: string; bytes: number } | null {
   const [, name, bytes] = /^upload:([\w-]{1,64})\/(\d{1,15})$/.exec(source) ?? [];
   return name === undefined ? null : { name, bytes: Number(bytes) };
 }
 
-/** The `POOL/FILE` of the volume that a source `volume:POOL/FILE what it was` means, and what that was, for people; null if it is none. */
+/** Parses `volume:POOL/FILE description`. The description is for display. */
 export function parseCaptureSource(source: string): { reference: string; what: string } | null {
   const [, reference, what = ""] = /^volume:(\S+) (.+)$/.exec(source) ?? [];
   return reference === undefined ? null : { reference, what };
 }
 
-/** A source for people. */
+/** Formats a source for display. */
 export function formatSource(source: string): string {
   return parseCaptureSource(source)?.what ?? (parseUploadSource(source) === null ? source : "an upload");
 }
@@ -139,7 +139,7 @@ export function inheritVolumeIds(wanted: VmDefinition, present: readonly DiskDef
   return { ...wanted, disks };
 }
 
-/** The rows that the disks of a VM get if they have none yet. They are `planned` until the disks were made. */
+/** Rows for the VM's disks that have none yet. They are `planned` until the disks are created. */
 export function buildVmVolumes(vm: Vm, atMs: number, revision: number): Volume[] {
   const { definition, homeNodeId, id: vmId } = vm;
   return definition.disks.map((disk): Volume => {
@@ -165,7 +165,7 @@ export function buildVmVolumes(vm: Vm, atMs: number, revision: number): Volume[]
   });
 }
 
-/** The node that has it on its own disk. Null: all nodes see it, or it is not made yet. */
+/** The node that stores it locally. Null if it is shared or not created yet. */
 export function volumeNodeId(view: Pick<View, "vms" | "trash" | "pools" | "poolIdByName">, { pool, nodeId, vmId }: Volume): string | null {
   if (view.pools.get(view.poolIdByName.get(pool) ?? "")?.shared !== false) return null;
   const vm = view.vms.get(vmId ?? "") ?? view.trash.get(vmId ?? "")?.vm;
@@ -185,7 +185,7 @@ export function listVolumeUsers(view: VolumeView, volume: Volume): Vm[] {
   return owner === undefined ? listReferencingVms(view, volume) : [owner];
 }
 
-/** Disks of the VM that other VMs need. VMs that were deleted do not count, so that two of them cannot keep each other. */
+/** The VM's disks that other VMs use. Deleted VMs do not count, so that two of them cannot block each other. */
 export function listSharedDisks(view: VolumeView, vm: Vm): { volume: Volume; users: Vm[] }[] {
   return vm.definition.disks.flatMap((disk) => {
     const volume = findAttachedVolume(view, vm.id, disk);
@@ -212,7 +212,7 @@ function listReferencingVms(view: VolumeView, volume: Volume): Vm[] {
     .toSorted((a, b) => a.number - b.number);
 }
 
-/** All VMs. One in the trash may come back. */
+/** Includes VMs in the trash, because they can be restored. */
 export function listVmsWithTrashed({ vms, trash }: Pick<View, "vms" | "trash">): Vm[] {
   return [...vms.values(), ...[...(trash?.values() ?? [])].map(({ vm }) => vm)];
 }

@@ -1,10 +1,10 @@
 /**
- * Which disks of a VM may have the only copy of some data. A guest may write as soon as a start of it has begun. Only if that start was undone, and
- * nothing of it ever ran, this does not count. The volume of a written disk is never made again automatically.
+ * Tracks which disks may hold the only copy of some data. A disk counts as written once a start has begun, unless that start was rolled back before
+ * the guest ran. A written disk's volume is never recreated automatically.
  */
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
 
-/** Its volume is made for the VM: a copy of the source, or empty. Other disks use the source itself. */
+/** True if the disk has its own volume, cloned or blank. Other disks use their source in place. */
 export function isOwnDisk(disk: Pick<DiskDefinition, "source" | "clone">): boolean {
   return disk.clone || disk.source === null;
 }
@@ -19,7 +19,7 @@ export function isWritten(vm: Pick<Vm, "written" | "history">, target: string): 
   return vm.written === undefined ? vm.history.some(({ state }) => state === "running") : Object.hasOwn(vm.written, target);
 }
 
-/** Says it for each disk that the VM has now, so that a disk which is added later does not seem to have been written. */
+/** Records the current disks explicitly, so that a disk added later does not appear to be written. */
 export function initWritten(vm: Vm): Vm {
   if (vm.written !== undefined) return vm;
   const written = vm.definition.disks.filter((disk) => isOwnDisk(disk) && isWritten(vm, disk.target));
@@ -34,20 +34,20 @@ export function markWritten(vm: Vm, generation: number, disks: readonly DiskDefi
   return { ...row, written: Object.fromEntries(own.map(({ target }) => [target, since(target)])) };
 }
 
-/** The start of this generation was undone, and nothing of it ran. */
+/** This generation's start was rolled back before the guest ran. */
 export function unmarkWritten(vm: Vm, generation: number): Vm {
   if (vm.written === undefined) return vm;
   return { ...vm, written: Object.fromEntries(Object.entries(vm.written).filter(([, since]) => since !== generation)) };
 }
 
-/** The VM does not have these disks any more. If it gets others with the same targets, they are made anew. */
+/** Forgets removed disks, so that new ones with the same targets are created from scratch. */
 export function forgetDisks(vm: Vm, targets: readonly string[]): Vm {
   if (targets.length === 0) return vm;
   const written = Object.fromEntries(Object.entries(vm.written ?? {}).filter(([target]) => !targets.includes(target)));
   return { ...vm, written, givenUp: [...new Set([...(vm.givenUp ?? []), ...targets])].toSorted() };
 }
 
-/** The data of these disks are lost for good. If the volumes are still missing at the next start, they are made again. */
+/** Writes off these disks' data. Volumes that are still missing at the next start are recreated. */
 export function markAbandoned(vm: Vm, targets: readonly string[]): Vm {
   const kept = vm.definition.disks.filter(({ target }) => isWritten(vm, target) && !targets.includes(target));
   const written = Object.fromEntries(kept.map(({ target }) => [target, vm.written?.[target] ?? 0]));

@@ -1,4 +1,4 @@
-/** Whose turn it is. If tasks touch the same thing, and one of them changes it, the older one goes first. All others run at the same time. Pure. */
+/** Task ordering. When tasks touch the same thing and one of them changes it, the older goes first. All others run concurrently. Pure. */
 import type { View } from "../view.ts";
 import { JOBS } from "./definitions.ts";
 import type { Task, ResourceUse } from "./task.ts";
@@ -13,7 +13,7 @@ export function queueKey({ object, jobs }: Pick<Task, "object" | "jobs">): strin
   return jobs.some(({ name }) => JOBS[name].background) ? backgroundQueue(object.id) : object.id;
 }
 
-/** Everything that a task touches: its queue, which it has for itself, and what it uses. */
+/** Everything that a task touches: its queue, exclusively, and its `uses`. */
 export function listTaskUses(task: Task): readonly ResourceUse[] {
   return [{ kind: task.object.kind, id: queueKey(task), access: "exclusive" }, ...(task.uses ?? [])];
 }
@@ -32,7 +32,7 @@ export function* conflictingTaskIds({ id, access }: ResourceUse, { tasksByObject
   if (access === "exclusive") yield* tasksByUse.get(useKey({ id, access: "shared" })) ?? [];
 }
 
-/** An older task that must end before this one may begin; undefined: it is this task's turn. */
+/** An older task that must finish before this one can start, if any. */
 export function findBlockingTask(view: Queues & { tasks: Pick<View["tasks"], "get"> }, task: Task): Task | undefined {
   for (const use of listTaskUses(task)) {
     for (const id of conflictingTaskIds(use, view)) {

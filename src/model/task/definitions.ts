@@ -29,7 +29,7 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   ...mapVmJobs(job),
 };
 
-/** The tree as the jobs of a new task, in the order in which it is written. */
+/** Flattens the tree into a new task's jobs, in source order. */
 export function flattenJobs(tree: JobTree): Job[] {
   const jobs: Job[] = [];
   appendJobs(tree, "", [], jobs);
@@ -119,7 +119,7 @@ export const JOBS: Record<JobName, JobRule> = {
   reconfigure: {
     // New disks may be copied.
     limit: "vm.configureTimeoutMs",
-    // What the VM did not get waits for its next start.
+    // Whatever could not be hot-plugged takes effect at the next start.
     undo: null,
     pool: "compute",
     takes: "configure",
@@ -128,7 +128,7 @@ export const JOBS: Record<JobName, JobRule> = {
   },
   migrate: {
     limit: "vm.migrateTimeoutMs",
-    // If it is given up, the source has always kept the VM, and the row says whether the target still has something of it.
+    // An aborted migration leaves the VM on its source, and the VM's row tracks any leftovers on the target.
     undo: null,
     pool: "compute",
     takes: "none",
@@ -142,7 +142,7 @@ export function isHypervisorJob(name: JobName): name is HypervisorJob {
   return Object.hasOwn(JOBS, name) && JOBS[name].pool === "compute";
 }
 
-/** Names of the steps in a job's course: the same whatever the driver. */
+/** Driver-independent names of job steps. `handedOver` is stored by an applier and matched by the API, so do not reword it. */
 export const STEPS = {
   downloaded: "download finished",
   copyStarted: "disk copy started",

@@ -22,18 +22,18 @@ export function listReadyJobs(task: Task): ReadyJob[] {
   return turns;
 }
 
-/** After it, a domain of the claim's generation may run. */
+/** True if the job may leave a domain of the claim's generation running. */
 export function canRunGuest(job: Job, undo: boolean): boolean {
   return job.name === "power-on" && !undo;
 }
 
-/** It waits, and all before it is done. */
+/** True if it is waiting and all its predecessors are done. */
 export function canStartJob(task: Task, job: Job): boolean {
   if (job.state !== "waiting" || (task.state !== "waiting" && task.state !== "running")) return false;
   return job.after.every((path) => findJob(task, path)?.state === "done");
 }
 
-/** Jobs are undone in reverse order: nothing after this one is left to undo, or still needs an answer. */
+/** Jobs are undone in reverse order, so all later jobs must be undone and have no outstanding result. */
 export function canUndoJob(task: Task, job: Job): boolean {
   if (job.state !== "undo-waiting" || task.state !== "rolling-back") return false;
   const later = new Set([job.path]);
@@ -65,7 +65,7 @@ export function isStartTask(task: Task): boolean {
   return task.action === "deploy" || task.action === "recover";
 }
 
-/** A task that ends with the VM off, or gone. */
+/** A task that ends with the VM stopped or deleted. */
 export function isStopTask(task: Task): boolean {
   return task.action === "shutdown" || task.action === "force-shutdown" || task.action === "delete";
 }

@@ -1,6 +1,6 @@
 /**
- * How many operations run at the same time on one connection: a node's hypervisor or a cloud endpoint, a network device, a backup manager. It
- * says which pool a job's slot comes from, and how large the pool is. The orchestrator, the appliers and `roost limits` use it.
+ * Concurrency limits per connection: a node's hypervisor or cloud endpoint, a network device or a backup manager. Determines which slot pool a job
+ * uses and its size. Shared by the orchestrator, the appliers and `roost limits`.
  */
 import { findPlaceJob } from "./flow.ts";
 import type { Job, Task } from "./task.ts";
@@ -27,11 +27,11 @@ export interface Connection {
   /** Of the node, device or manager. */
   id: string;
   driver: string;
-  /** How many sessions its driver allows; null: it does not say. */
+  /** The driver's session limit, if it reports one. */
   sessions: number | null;
-  /** Its driver knows vdcs, so a limit can apply to each of them. */
+  /** Whether its driver supports per-vdc limits. */
   vdcs: boolean;
-  /** It is needed for a recovery. These have slots of their own, because they must end within seconds. */
+  /** Failovers have their own slots, because they must finish within seconds. */
   recovery?: true;
 }
 
@@ -54,7 +54,7 @@ export function computeConnection(node: Node): Connection {
   return { pool: "compute", id: node.id, driver: info?.driver ?? "", sessions, vdcs: info?.vdcs === true };
 }
 
-/** The slot that a job holds from when it is sent until it is answered; null: it needs none. */
+/** The slot that a job holds from dispatch until its result; null if it needs none. */
 export function getJobSlot(cluster: Cluster | null, task: Task, job: Job, connection: Connection): Slot | null {
   const { takes } = JOBS[job.name];
   if (takes === "none") return null;

@@ -1,4 +1,4 @@
-/** To which node a job goes, and under which generation. The orchestrator and the appliers use the same answer. */
+/** Chooses a job's node and generation. Shared by the orchestrator and the appliers, so that they agree. */
 import { findJobConnection, isSlotFree, getJobSlot, type Slot } from "./limits.ts";
 import { isStopTask } from "./flow.ts";
 import { JOBS } from "./definitions.ts";
@@ -16,10 +16,10 @@ export interface JobTarget {
 }
 
 /**
- * For a VM's job: the node of the claim; without a claim the VM's home, which has the volumes to delete. For any other job: the node that the task
- * names. Null: no node now.
+ * A VM's job goes to the node with the claim or, without one, to the VM's home node, which has the volumes to delete. Any other job goes to the node
+ * that the task names. Null if there is currently no target.
  *
- * @param vm the VM of the task; undefined if the task is about something else, or the VM does not exist any more
+ * @param vm the task's VM; undefined if the task is about something else, or the VM no longer exists
  */
 export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarget | null {
   if (task.object.kind !== "vm") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: 0 };
@@ -28,16 +28,16 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
   if (job.name === "copy-disks") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: vm.generation };
   // It is on its way into the trash.
   if (vm.desired.keepDisks === true && job.name === "unconfigure") return null;
-  // Both nodes must have the same devices until it has arrived.
+  // Both nodes must have the same devices until the migration finishes.
   if (vm.state === "migrating" && job.name === "reconfigure") return null;
   if (vm.claim !== null) return { nodeId: vm.claim.nodeId, generation: vm.claim.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };
-  // Jobs for a VM that is off: its entries on a device, or its backup.
+  // Jobs for a stopped VM: its entries on a device, or its backup.
   if (vm.homeNodeId !== null && JOBS[job.name].pool !== "compute") return { nodeId: vm.homeNodeId, generation: vm.generation };
   return null;
 }
 
-/** Why a job cannot be sent to that node, in words, or the slot that it would hold. */
+/** The slot that the job would hold on that node, or why it cannot be sent there. */
 export function admitJob(
   cluster: Cluster | null,
   task: Task,
@@ -45,7 +45,7 @@ export function admitJob(
   node: Node,
   used: (key: string) => number,
 ): { ok: true; slot: Slot | null } | { ok: false; why: string; slot: Slot | null } {
-  // A job for a node that does not answer would only hold a slot.
+  // A job sent to an unreachable node would only tie up a slot.
   if (!isResponsive(node)) return { ok: false, why: `node ${node.name} is ${node.state}`, slot: null };
   if (JOBS[job.name].pool === null) return { ok: true, slot: null };
   const connection = findJobConnection(task, job, node);

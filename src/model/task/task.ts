@@ -1,16 +1,15 @@
 /**
- * Tasks: every change of the world on one object, as a tree of jobs held as data. The rows live in the replicated
- * state, which is the queue; the leader's orchestrator sends jobs, agents do them and answer. What each action and
- * job is stands in definitions.ts.
+ * A task is an operation on one object, stored as a tree of jobs. The replicated state is the queue: the leader's
+ * orchestrator dispatches jobs, and agents run them and report the results. definitions.ts defines each action and job.
  */
 import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
 import type { VmJob, WorkerJob } from "./worker-jobs.ts";
 
-/** What somebody asked for, or the cluster by itself. Each has one definition. */
+/** An operation requested by a user or by the cluster. Each has one definition. */
 export type TaskAction =
   | "deploy"
-  /** Again elsewhere, after its claim ended with a proof. */
+  /** Restarts the VM elsewhere after its claim ended with a proof. */
   | "recover"
   | "shutdown"
   | "force-shutdown"
@@ -20,29 +19,29 @@ export type TaskAction =
   | "unpause"
   | "delete"
   | "migrate"
-  /** The VM gets and loses disks and NICs while it runs. */
+  /** Hot-plugs or unplugs disks and NICs. */
   | "reconfigure"
-  /** A VM that is off gets its own disks in another pool. */
+  /** Moves a stopped VM's disks to another pool. */
   | "move-disks"
-  /** What a network device or a backup manager does for a VM; they wait in pools of their own. */
+  /** Operations on network devices and backup managers, which have their own slot pools. */
   | "update-devices"
   | "backup"
-  /** An image file of a node becomes a volume of a pool. */
+  /** Imports an image file as a volume. */
   | "import-volume"
-  /** Another node gets an image that one node has. */
+  /** Copies an image from one node to another. */
   | "copy-image"
   | "delete-volume"
   | VmJob;
 
 export type JobName = HypervisorJob | WorkerJob;
 
-/** What is done to a VM: planned by the agent's reconcile. */
+/** Jobs on a VM, which the agent's reconciler carries out. */
 export type HypervisorJob =
   /** The scheduler chooses a node and the VM gets its claim there; undone by releasing it. Never sent to an agent. */
   | "place"
-  /** Disks are prepared; undone by deleting what this generation made. */
+  /** Prepares the disks; undone by deleting those that this generation created. */
   | "configure"
-  /** Started paused, claim confirmed, resumed; undone by ending the domain. */
+  /** Starts the domain paused, confirms the claim and resumes it; undone by destroying the domain. */
   | "power-on"
   /** The guest is asked to power off. */
   | "shutdown"
@@ -56,10 +55,10 @@ export type HypervisorJob =
   /** The guest is asked to reboot. */
   | "reboot"
   | "reset"
-  /** To another node while it runs. Never sent to an agent: the VM's row is what both nodes work by, and what becomes of it is noted here. */
+  /** Live migration. Never sent to an agent: both nodes act on the VM's row, and this job only records the outcome. */
   | "migrate";
 
-/** A definition's shape: one job, or several one after the other, or all at once; nested as deep as needed. */
+/** One job, a sequence or a parallel group, nested to any depth. */
 export type JobTree =
   | { kind: "job"; name: JobName }
   | { kind: "sequence"; of: readonly JobTree[] }
@@ -71,7 +70,7 @@ export type JobState =
   | "sent"
   | "done"
   | "failed"
-  /** It cannot be repeated, and nobody knows whether it happened. */
+  /** It is not repeatable, and its outcome is unknown. */
   | "unknown"
   /** Never sent, because the task ended before. */
   | "skipped"
@@ -79,7 +78,7 @@ export type JobState =
   | "undo-sent"
   | "undone";
 
-/** A moment in the course of a job; the same names whatever the driver. */
+/** A milestone within a job. The names are the same for all drivers. */
 export interface Step {
   atMs: number;
   name: string;
@@ -104,26 +103,26 @@ export const jobProgressSchema = objectSchema<JobProgress>({
 });
 
 export interface Job {
-  /** Place in the tree: `0`, `1`, `1.0`; with task and attempt the key of what is sent. */
+  /** Position in the tree: `0`, `1`, `1.0`. With the task and attempt, it identifies a dispatch. */
   path: string;
   name: JobName;
-  /** Paths of the jobs that come right before it: the tree's order, so that the row needs no definition to be read. */
+  /** Paths of its direct predecessors, stored so that the row can be read without the task's definition. */
   after: string[];
   state: JobState;
-  /** How often it was sent, its undo included. An answer to another attempt is refused. */
+  /** Number of dispatches, including undos. A result for another attempt is rejected. */
   attempt: number;
   /** Where it was sent last, and under which claim; null before. */
   nodeId: string | null;
   generation: number;
   /** Pool whose slot it holds while sent; null: none. */
   slot: string | null;
-  /** A job that cannot be repeated: the run of the agent that began it, committed before it acts. */
+  /** For a non-repeatable job: the agent run that started it, committed before it acts. */
   begunBy: string | null;
-  /** When, by the clock of the node that does it: clocks of nodes may be hours apart. Null for one that says nothing before it acts. */
+  /** By the executing node's clock, which may be hours off. Null if the job does not report before it acts. */
   begunAtMs: number | null;
   sentAtMs: number | null;
   endedAtMs: number | null;
-  /** What went wrong last, also of an undo that is tried again. */
+  /** The latest error, including that of an undo that is being retried. */
   error: TaskError | null;
   /** Undo or retry not before this, wall clock ms. */
   retryAtMs: number;
@@ -135,7 +134,7 @@ export interface Job {
 }
 
 export interface TaskError {
-  /** `timeout`, `disk-held`, `cancelled`, `lost`, or the fault's kind. */
+  /** `timeout`, `disk-held`, `cancelled`, `lost`, or the error's kind. */
   code: string;
   message: string;
   /** What to do; empty: nothing in particular. */
@@ -151,7 +150,7 @@ export const FINISHED_STATES: ReadonlySet<TaskState> = new Set<TaskState>(["done
 /** What a task can be about. */
 export type ObjectKind = "vm" | "volume" | "image" | "network" | "node";
 
-/** Something that a task needs beside its object: `shared` with other tasks that only read it, or `exclusive`. */
+/** Something that a task needs besides its object: `shared` with other readers, or `exclusive`. */
 export interface ResourceUse {
   kind: ObjectKind;
   id: string;
@@ -165,21 +164,20 @@ export interface Task {
   action: TaskAction;
   /** What it changes. No two tasks change one object at the same time (conflicts.ts). */
   object: { kind: ObjectKind; id: string; name: string };
-  /** Absent: nothing. */
   uses?: readonly ResourceUse[];
-  /** Whose share of the slots it takes. */
+  /** The vdc whose slots it uses. */
   vdc: string;
   state: TaskState;
   /** `user:alice`, `scheduler`, `node:ID`. */
   actor: string;
-  /** Why it was made: `asked`, `attempt 2 of 6 after: …`, `proof: expiry of n1`. */
+  /** Why it was created: `asked` for a plain user request, or a description such as `n1 stopped responding`. */
   cause: string;
-  /** It turns a VM off that starts again at once, by a task of its own. Absent: no. */
+  /** It stops a VM that a separate task then starts again. */
   restarts?: true;
   createdAtMs: number;
   startedAtMs: number | null;
   endedAtMs: number | null;
-  /** Revision in which it ended; the oldest ended go first when there are more than `tasks.kept`. */
+  /** The revision at which it finished. Beyond `tasks.kept`, the oldest finished tasks are deleted. */
   endedRevision: number | null;
   /** For `migrate`: where to. For tasks of volumes, and for `move-disks`: the node that does their jobs. */
   targetNodeId: string | null;
@@ -188,15 +186,15 @@ export interface Task {
   /** The device or backup manager that its jobs of such a kind go to; null: none. */
   connection: string | null;
   jobs: Job[];
-  /** Somebody wants it to end; `by` names who or which task overtakes it. */
+  /** Set when cancellation is requested. `by` names the user or the superseding task. */
   cancel: { by: string; atMs: number } | null;
-  /** The first failure, for people. */
+  /** The first failure. */
   error: TaskError | null;
-  /** Of a delete that took its VM's row: the states that the VM went through. It goes with the task (`tasks.kept`). */
+  /** For a delete that removed its VM's row: the VM's state history, retained as long as the task (`tasks.kept`). */
   vmHistory?: HistoryEntry[];
 }
 
-/** What a worker is to do: one job of one task, in one attempt. */
+/** Identifies one attempt of one job of a task. */
 export interface JobKey {
   taskId: string;
   path: string;
@@ -211,12 +209,12 @@ export function taskId(number: number): string {
   return `t${number}`;
 }
 
-/** True for what `taskId` gives; ids of other objects are UUIDs. */
+/** True for ids from `taskId`; other objects have UUIDs. */
 export function isTaskId(id: string): boolean {
   return TASK_ID.test(id);
 }
 
-/** The worker has it: to be done, or to be undone. */
+/** True while a worker is running or undoing it. */
 export function isDispatched(job: Job): boolean {
   return job.state === "sent" || job.state === "undo-sent";
 }

@@ -1,4 +1,4 @@
-/** What a guest is told at its first boot, by cloud-init or a program that reads the same. Pure. */
+/** A guest's first-boot configuration, for cloud-init and compatible tools. Pure. */
 import { REDACTED, type ReceivedDefinition } from "./definition-format.ts";
 import type { Violation } from "../../base/errors.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";
@@ -9,16 +9,16 @@ const MAX_FILES = 32;
 const MAX_PASSWORD_LENGTH = 256;
 const MAX_RERUNS = 1_000_000;
 
-/** As in authorized_keys(5), without options: the kind, the key, and perhaps a comment. */
+/** As in authorized_keys(5), without options: type, key and optional comment. */
 const PUBLIC_KEY =
   /^(?:ssh-(?:ed25519|rsa)|ecdsa-sha2-nistp\d+|sk-(?:ssh-ed25519|ecdsa-sha2-nistp256)@openssh\.com) [A-Za-z0-9+/]+={0,2}(?: .*)?$/;
-/** Dots divide the labels of a full name (RFC 1123). */
+/** A hostname or FQDN (RFC 1123). */
 const HOST_NAME = /^(?=.{1,253}$)[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?(?:\.[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?)*$/i;
 const USER = /^[a-z_][a-z0-9_-]{0,31}$/;
 /** crypt(5): method, salt, hash. */
 const PASSWORD_HASH = /^\$[a-z0-9]+\$[./A-Za-z0-9=,$-]+$/;
 
-/** What may contain secrets is hidden, but one sees that it is there. */
+/** Replaces values that may contain secrets with a placeholder. */
 export function redactContext({ password, userData, files, ...others }: ContextDefinition): ContextDefinition {
   return {
     ...others,
@@ -47,12 +47,12 @@ type ContextInput = NonNullable<ReceivedDefinition["context"]>;
 
 const EMPTY: ContextInput = { hostname: "", user: "", sshKeys: [], password: "", userData: "", files: {}, format: "", reruns: 0 };
 
-/** A VM from an image gets a seed in any case, because a cloud image without one does not set up its network. */
+/** A VM created from an image always gets a seed, because a cloud image without one does not configure its network. */
 export function contextOrDefault({ context, disks, os }: ReceivedDefinition): ContextInput | null {
   return context ?? (os !== "windows" && disks.some(({ image, device }) => image !== "" && device !== "cdrom") ? EMPTY : null);
 }
 
-/** What differs, and is done by cloud-init only once; by the names that people write. */
+/** The manifest keys of changed fields that cloud-init applies only once. */
 export function diffFirstBootFields(before: ContextDefinition, after: ContextDefinition): string[] {
   const fields = [
     ["user", "user"],
@@ -64,7 +64,7 @@ export function diffFirstBootFields(before: ContextDefinition, after: ContextDef
   return fields.flatMap(([field, name]) => (JSON.stringify(before[field]) === JSON.stringify(after[field]) ? [] : [name]));
 }
 
-/** The row, without what was not said, and what is wrong; fields are those of the context, as people write them. */
+/** Returns the row without unset fields, and the violations, named by manifest key. */
 export function validateGuestContext(input: ContextInput): { context: ContextDefinition; faults: Violation[] } {
   const { hostname, user, password, userData, files, format, reruns } = input;
   const violations: Violation[] = [];
@@ -93,7 +93,7 @@ export function validateGuestContext(input: ContextInput): { context: ContextDef
       `files.${path}`,
       "expected an absolute path in the guest",
     );
-  // A hidden password or user-data is refused above, like any other text that is none.
+  // A redacted password or user-data is already rejected above, as invalid.
   for (const [path, text] of Object.entries(files))
     expect(text !== REDACTED, `files.${path}`, "expected the file's contents, which were redacted when this definition was exported");
   return {
@@ -103,7 +103,7 @@ export function validateGuestContext(input: ContextInput): { context: ContextDef
       ...(sshKeys.length === 0 ? {} : { sshKeys }),
       ...(password === "" ? {} : { password }),
       ...(userData === "" ? {} : { userData }),
-      // In one order, so that the same files give the same bytes everywhere.
+      // Sorted, so that the same files serialize to the same bytes.
       ...(paths.length === 0 ? {} : { files: Object.fromEntries(Object.entries(files).toSorted(([a], [b]) => (a < b ? -1 : 1))) }),
       ...(format === "configdrive" ? { format } : {}),
       ...(reruns === 0 ? {} : { reruns }),

@@ -1,16 +1,16 @@
-/** Shows people in what a VM's definitions differ, with the names and units that they write in files. */
+/** Describes the differences between VM definitions, with the keys and units of a manifest. */
 import { type DefinitionInput, writeDefinition } from "./definition-format.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 
-/** Longer values are cut: a guest's files can have pages. */
+/** Longer values, such as guest files, are truncated. */
 const MAX_VALUE_LENGTH = 60;
 
-/** What the VM will be from its next start on. */
+/** The definition that applies after the next restart. */
 export function desiredDefinition({ definition, nextDefinition }: Vm__Output): DefinitionInput {
   return nextDefinition ?? definition ?? {};
 }
 
-/** A line for each value that differs: `memory: 1GiB → 2GiB, after a restart`. Empty if the VM is as it was. */
+/** One line per changed value: `memory: 1GiB → 2GiB, after a restart`. */
 export function describeChanges(before: Vm__Output, after: Vm__Output): string[] {
   const valuesIn = (definition: DefinitionInput): Values => withDevices(flattenValues(writeDefinition(definition)));
   const [was, is, now] = [valuesIn(desiredDefinition(before)), valuesIn(desiredDefinition(after)), valuesIn(after.definition ?? {})];
@@ -29,7 +29,7 @@ export function describeChanges(before: Vm__Output, after: Vm__Output): string[]
 type Values = Map<string, string>;
 
 const DEVICE_PATTERN = /^(?:disks|nics)\[[^\]]*\]/;
-/** What tells people most about a device. */
+/** The fields that best identify a device. */
 const SUMMARY_FIELDS = ["source", "pool", "size", "network", "bridge", "ip"];
 
 function formatDevice(device: string, values: Values): string {
@@ -48,7 +48,7 @@ function truncate(text = "none"): string {
   return text.length > MAX_VALUE_LENGTH ? `${text.slice(0, MAX_VALUE_LENGTH)}…` : text;
 }
 
-/** All values by their place: `ha.priority`, `disks[vda].size`. */
+/** All values by path: `ha.priority`, `disks[vda].size`. */
 function flattenValues(plain: unknown, place = "", values = new Map<string, string>()): Map<string, string> {
   if (Array.isArray(plain)) plain.forEach((item: unknown, i) => flattenValues(item, `${place}[${itemKey(item) ?? i}]`, values));
   else if (typeof plain === "object" && plain !== null)
@@ -58,7 +58,7 @@ function flattenValues(plain: unknown, place = "", values = new Map<string, stri
   return values;
 }
 
-/** Disks are known by their target, and NICs by their address. So a new one does not make all after it look changed. */
+/** Disks are keyed by target and NICs by address, so that inserting one does not make the later ones look changed. */
 function itemKey(item: unknown): string | null {
   if (typeof item !== "object" || item === null) return null;
   const { target, mac } = item as { target?: string; mac?: string };

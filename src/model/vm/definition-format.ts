@@ -1,8 +1,7 @@
 /**
- * VM definitions as people write them (YAML or JSON, read into plain objects), and as the API takes them. The form follows from
- * the messages in proto/: `cpu_pinning` is the key `cpu-pinning`, and `memory_mib` is `memory`, with a unit in its value. So a new field needs nothing here.
- * Only the shape is checked. The server checks what the values mean (src/model/vm/validate.ts), and calls the fields by the same names, so that all
- * faults can be shown together.
+ * Converts VM definitions between manifests (YAML or JSON, parsed into plain objects) and the API. The format is derived from proto/, so a new field
+ * needs no change here: `cpu_pinning` is the key `cpu-pinning`, and `memory_mib` is `memory`, with the unit in its value. Only the shape is validated
+ * here. The server validates the values (src/model/vm/validate.ts) under the same field names, so that all errors can be shown together.
  */
 import { descriptor } from "../../gen/descriptor.ts";
 import type { VmDefinition, VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
@@ -25,20 +24,20 @@ import {
   writeObject,
 } from "../../base/text/input-shape.ts";
 
-/** What a caller says of a VM. Absent, null, empty and 0 all mean that nothing was said. */
+/** A definition as a caller sends it. Absent, null, empty and 0 all mean unset. */
 export type DefinitionInput = VmDefinition;
-/** The same as the server receives it: what was not said is there as empty, 0 or null. */
+/** A definition as the server receives it, with unset fields as empty, 0 or null. */
 export type ReceivedDefinition = VmDefinition__Output;
 
-/** Stands in answers where a secret of the guest is that the caller may not see. */
+/** Replaces guest secrets that the caller may not see. Exported files contain it and validation matches on it, so do not reword it. */
 export const REDACTED = "(hidden: only operators see it)";
 
-/** Stands above what `roost vm export` prints. */
+/** The header of `roost vm export`. */
 export const EXPORT_NOTE = `# This is the VM's definition, without its data. \`roost vm create\` gives the VM new disks, copied from their sources.
 # To create a second VM alongside this one, change the name and remove mac and ip.
 `;
 
-/** Keys of what the caller was not shown: `context.password`, `context.files./etc/key`. */
+/** Keys of the redacted values: `context.password`, `context.files./etc/key`. */
 export function listRedactedKeys({ context }: Pick<ReceivedDefinition, "context">): string[] {
   if (context === null) return [];
   const files = Object.entries(context.files).map(([path, content]) => [`files.${path}`, content]);
@@ -46,15 +45,15 @@ export function listRedactedKeys({ context }: Pick<ReceivedDefinition, "context"
   return texts.flatMap(([key, value]) => (value === REDACTED ? [`context.${key}`] : []));
 }
 
-/** Reads one definition. If it has faults, the parts that could be read are returned too, so that they can be checked as well. */
+/** Parses one definition. Despite violations, it returns the parts that parsed, so that they can be validated too. */
 export function readDefinition(plain: unknown): { input: DefinitionInput; violations: Violation[] } {
   const violations: Violation[] = [];
   const input: DefinitionInput = readObject(plain, vmFields(), "", violations) ?? {};
-  // For the API an empty list says nothing.
+  // The API cannot distinguish an empty list from an unset one.
   return { input: input.nics?.length === 0 ? { ...input, noNics: true } : input, violations };
 }
 
-/** Writes the definition as people do, without losing anything: reading it back gives the same definition. */
+/** Converts a definition to manifest form. It round-trips without loss. */
 export function writeDefinition(definition: DefinitionInput): Record<string, unknown> {
   const written = writeObject(definition, vmFields());
   return definition.noNics === true ? { ...written, nics: [] } : written;
@@ -76,7 +75,7 @@ function vmFields(): Fields {
   return fields;
 }
 
-/** How a message's field stands in the descriptor. */
+/** A message field in the descriptor. */
 interface MessageField {
   type: string;
   rule?: "repeated";

@@ -1,4 +1,4 @@
-/** Single values of a definition, as `roost vm set` and the page's form change them. */
+/** Changes to single values of a definition, from `roost vm set` and the web UI. */
 import { type DefinitionInput, readDefinition, writeDefinition } from "./definition-format.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseIntOption, parseKeyValue } from "../../base/text/option-values.ts";
@@ -28,7 +28,7 @@ export interface SetOptions {
   plan?: boolean;
 }
 
-/** The options as a file would say them, so that they are read and checked in the same way. */
+/** Applies the options in manifest form, so that they are parsed and validated the same way. */
 export function applySetOptions(definition: DefinitionInput, options: SetOptions): DefinitionInput {
   const { name, cpus, memory, description, diskSize = [], label = [], removeLabel = [], ha, priority, restart } = options;
   const plain = writeDefinition(definition);
@@ -67,7 +67,7 @@ export function applySetOptions(definition: DefinitionInput, options: SetOptions
   return input;
 }
 
-/** In a file a bare number is MiB. Somebody who types one for a disk means GiB, if he comes from Proxmox VE. */
+/** Requires a unit: a bare number is MiB in a manifest, but users coming from Proxmox VE would mean GiB. */
 export function parseDiskSize(option: string, text: string): string {
   if (/^[\d.]+$/.test(text)) throw invalid(option, `expected a size with a unit, such as ${text}GiB`);
   return text;

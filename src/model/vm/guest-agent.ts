@@ -1,4 +1,4 @@
-/** What the cluster knows of a running guest through its guest agent. Pure. */
+/** What the cluster knows about a running guest from its guest agent. Pure. */
 import { parseIp } from "../network/ipv4.ts";
 
 export interface GuestAddress {
@@ -6,19 +6,19 @@ export interface GuestAddress {
   ip: string;
 }
 
-/** Somebody has asked that the guest's file systems stand still. It is written before the guest is told, and removed after they go on. */
+/** A request to freeze the guest's file systems. It is committed before the freeze and removed after the thaw. */
 export interface QuiesceRequest {
-  /** The actor. Nobody else ends it before its time. */
+  /** The requesting actor, who alone may thaw early. */
   owner: string;
   /** Wall clock. */
   sinceMs: number;
   forMs: number;
-  /** Of the command that asked for it. */
+  /** Raft index of the request. */
   index: number;
 }
 
 export interface Guest {
-  /** What the guest has said last. It may lie. Absent: its agent has never answered. */
+  /** As last reported by the guest, which is untrusted. Absent if its agent has never responded. */
   addresses?: GuestAddress[];
   quiesced?: QuiesceRequest;
 }
@@ -26,7 +26,7 @@ export interface Guest {
 export const QUIESCE_MS = { least: 1_000, usual: 30_000, most: 600_000 } as const;
 const MAX_ADDRESSES_PER_NIC = 4;
 
-/** A few IPv4 addresses for each of the VM's own NICs, in the order of the NICs. All else that the guest says is dropped. */
+/** Keeps a few IPv4 addresses for each of the VM's NICs, in NIC order, and drops everything else that the guest reports. */
 export function filterGuestAddresses(nics: readonly { mac: string }[], reported: readonly GuestAddress[]): GuestAddress[] {
   return nics.flatMap(({ mac }) => {
     const ips = new Set(reported.filter((one) => one.mac.toLowerCase() === mac && isHostAddress(one.ip)).map(({ ip }) => ip));
@@ -40,11 +40,11 @@ function isHostAddress(ip: string): boolean {
 }
 
 export interface DisplayAddress extends GuestAddress {
-  /** `lease`: roost has given it. `confirmed`: and the guest says that it has it. `guest`: only the guest says so. */
+  /** `lease`: assigned by roost. `confirmed`: also reported by the guest. `guest`: only reported by the guest. */
   source: "lease" | "confirmed" | "guest";
 }
 
-/** For a NIC with a lease only the lease counts, because the network lets no other address out. */
+/** For a NIC with a lease only the lease counts, because the network drops other source addresses. */
 export function listDisplayAddresses(nics: readonly { mac: string; ip?: string }[], { addresses = [] }: Guest = {}): DisplayAddress[] {
   return nics.flatMap(({ mac, ip }): DisplayAddress[] => {
     const reported = addresses.filter((one) => one.mac === mac);

@@ -27,7 +27,7 @@ export function canTransition(from: VmState, to: VmState): boolean {
   return TRANSITIONS[from].includes(to);
 }
 
-/** What a user can ask of a VM, as far as it is built. */
+/** The actions that a user can request. */
 export type VmAction =
   | "start"
   | "shutdown"

@@ -1,4 +1,4 @@
-/** Makes the row of a new VM. Used when the command is applied, and by code that asks what would become of such a VM. */
+/** Builds the row of a new VM, for the applier and for simulations. */
 import { LEVEL_5 } from "../cluster/feature-level.ts";
 import { type Cluster, GENERATIONS_PER_CLUSTER_GENERATION } from "../cluster/cluster.ts";
 import { isOwnDisk } from "../storage/written-disks.ts";
@@ -9,14 +9,14 @@ export interface NewVm {
   number: number;
   definition: VmDefinition;
   hold: boolean;
-  /** The only node that will do; null for any. */
+  /** The requested node; null for any. */
   nodeId: string | null;
   power: "on" | "off";
-  /** Of a domain that is adopted, on the node of `nodeId`. */
+  /** The hypervisor's definition of an imported domain on `nodeId`. */
   hardware?: string;
 }
 
-/** @param localPools names of the VM's pools that are local to a node. A VM with such a pool is not under HA unless its definition says so. */
+/** @param localPools names of the VM's node-local pools. A VM with one is not HA-protected unless its definition says so. */
 export function newVm(
   wish: NewVm,
   localPools: readonly string[],

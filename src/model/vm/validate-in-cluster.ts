@@ -1,4 +1,4 @@
-/** Compares what a definition asks for with what the cluster has. Faults that no waiting can cure are reported when the VM is created. */
+/** Validates a definition against the cluster, to reject at creation what would otherwise stay pending forever. */
 import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { formatMib, formatMibPair } from "../../base/units.ts";
@@ -13,8 +13,8 @@ import type { View } from "../view.ts";
 import type { VmDefinition } from "./vm.ts";
 
 /**
- * Finds the faults of definitions against the view: unknown pools, and requests for more than any node could give even if it were empty. `onlyNode`
- * is the node that was asked for by name, if there was one. The nodes are read once for all definitions of a batch.
+ * Returns a validator for unknown references and for requests that no node could satisfy even when empty. `onlyNode` is the requested node, if any.
+ * The nodes are read once for a whole batch of definitions.
  */
 export function createViewValidator(view: View, onlyNode: Node | null): (definition: VmDefinition) => Violation[] {
   const offer = computeMaxCapacity(view, onlyNode);
@@ -37,7 +37,7 @@ interface MaxCapacity {
   archs: string[];
 }
 
-/** Null if it cannot be said what is impossible: there is no node, or one has not reported yet what it has. */
+/** Null if the limits are unknown: the cluster has no nodes, or one has not reported its resources yet. */
 function computeMaxCapacity(view: View, onlyNode: Node | null): MaxCapacity | null {
   const nodes = onlyNode === null ? [...view.nodes.values()].filter(canRejoin) : [onlyNode];
   if (nodes.length === 0 || nodes.some((node) => node.info === null)) return null;
@@ -76,7 +76,7 @@ function validatePoolRefs(definition: VmDefinition, view: View): Violation[] {
   return violations;
 }
 
-/** Networks that are not there, and addresses that a VM cannot have in them. */
+/** Finds unknown networks, and addresses that they cannot lease. */
 function validateNetworkRefs({ nics }: VmDefinition, view: View): Violation[] {
   return nics.flatMap(({ network: name, ip, bridge }, i) => {
     if (name === undefined) return [];
@@ -108,7 +108,7 @@ function validateVdcRef({ vdc }: VmDefinition, view: View): Violation[] {
   ];
 }
 
-/** Finds misspelt names of probe values, which would keep the VM pending for ever. The values of nodes that are away count too. */
+/** Finds misspelled probe names, which would leave the VM pending forever. Values from unreachable nodes count too. */
 function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
   const violations: Violation[] = [];
   // Collect the known names only if a definition uses a probe value. Most do not, and a batch has hundreds of definitions.

@@ -1,6 +1,6 @@
 /**
- * Checks a VM definition. From what a user wrote it makes the complete VmDefinition with its defaults, or it returns every fault,
- * field by field. Pure. validate-in-cluster.ts checks whether pools and nodes exist.
+ * Validates a VM definition and fills in its defaults, or returns every violation by field. Pure. References to pools and
+ * nodes are checked in validate-in-cluster.ts.
  */
 import { LEVEL_5 } from "../cluster/feature-level.ts";
 import type { ReceivedDefinition } from "./definition-format.ts";
@@ -24,23 +24,23 @@ import { DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
 import type { BootDefinition, ContextDefinition, CpuDefinition, DiskDefinition, HaDefinition, NicDefinition, VmDefinition } from "./vm.ts";
 
 export interface DefinitionContext {
-  /** Id of the VM to be made. MAC addresses that the user does not give are derived from it. */
+  /** Id of the new VM, from which unspecified MAC addresses are derived. */
   vmId: string;
   /** Used if the definition names no architecture. */
   arch: string;
-  /** The network of NICs that name none; absent or null: there is none. */
+  /** The default network for NICs, if there is one. */
   network?: string | null;
-  /** The pool of disks that name none; absent or null: they must name one. */
+  /** The default pool for disks. Without one, each disk must specify its pool. */
   pool?: string | null;
-  /** What the disks of each image are copied from, `POOL/FILE` by name; absent: there are no images. */
+  /** Image name → `POOL/FILE` to copy disks from. */
   images?: ReadonlyMap<string, string>;
-  /** Targets of disks that the VM has lost, and whose data are still there. Disks without a target get others. Absent: none. */
+  /** Targets of removed disks whose data still exists. They are not assigned to new disks. */
   existingTargets?: readonly string[];
   /** Finds a volume by its id or `POOL/FILE`. Absent: the disks that name one are complete already. */
   findVolume?: (text: string) => Volume | undefined;
 }
 
-/** `partial` has everything that was valid, and something legal for the rest. Use it only to find more faults. */
+/** `partial` has the valid fields and placeholders for the rest. Use it only to find more violations. */
 export type DefinitionResult = { ok: true; definition: VmDefinition } | { ok: false; violations: Violation[]; partial: VmDefinition };
 
 const ARCHS = ["x86_64", "aarch64", "riscv64", "ppc64le", "s390x"] as const;
@@ -53,23 +53,23 @@ export const MAX_DISK_BYTES = 2 ** 50;
 const MAX_PRIORITY = 1_000;
 const TARGET_PREFIX: Record<DiskDefinition["bus"], string> = { virtio: "vd", sata: "sd", scsi: "sd", ide: "hd" };
 
-/** What a user may say in one field, and what becomes of it. */
+/** How one field is validated and updated. */
 interface FieldRule<Field extends keyof VmDefinition> {
   /**
-   * Checks what was said, and returns what the row keeps: a default if nothing was said, or undefined for no field at all, so that older definitions
-   * keep the same bytes. `key` is the field's name as people write it.
+   * Validates the value and returns what the row stores: a default if it is unset, or undefined to omit the field, so that older definitions
+   * serialize to the same bytes. `key` is the field's manifest key.
    */
   check: (value: ReceivedDefinition[Field], key: string, errors: Validator, context: DefinitionContext) => VmDefinition[Field];
   /**
-   * True: a change holds at once for a VM that runs. False: the VM gets it at its next start. A function, where a part of the field can change at
-   * once: returns what the VM has until then.
+   * True if a change applies to a running VM immediately, false if it needs a restart. If only part of the field can change live, a function that
+   * returns the value in effect until the restart.
    */
   live: boolean | ((running: VmDefinition[Field], wanted: VmDefinition[Field]) => VmDefinition[Field]);
-  /** The field came with this level; absent: the oldest. Below it some nodes would not do what it says, so no VM may have it. */
+  /** The feature level that introduced the field. Below it some nodes would ignore the field, so no VM may set it. */
   level?: number;
 }
 
-/** Every field of a definition. The compiler asks for a line for each field of the API's message. */
+/** Every field of a definition. The compiler requires an entry for each field of the API message. */
 const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]: FieldRule<Field> } = {
   name: { live: true, check: (value, key, errors) => errors.name(key, value) },
   description: { live: true, check: validateDescription },
@@ -119,7 +119,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   },
   watchdog: { live: false, check: (value) => value || undefined },
   restart: { live: true, check: (value, key, errors) => errors.choice(key, value, VM_CHOICES.restart, "on-failure") },
-  // Whether the VM has a deadline is promised to its node's keeper, and holds until the VM ends there.
+  // The node's keeper relies on whether the VM has a deadline, so that is fixed until the VM stops there.
   ha: { live: (running, { priority }) => ({ ...running, priority }), check: validateHa },
   protected: { live: true, check: (value) => value || undefined },
 };
@@ -132,7 +132,7 @@ interface AnyRule {
 
 const RULES: readonly (readonly [field: string, rule: AnyRule])[] = Object.entries(FIELDS);
 
-/** Checks everything before it returns, so that a user sees all faults at once. Field names are those of the YAML form. */
+/** Collects all violations, so that the user sees them at once. Field names are manifest keys. */
 export function validateDefinition(input: ReceivedDefinition, context: DefinitionContext): DefinitionResult {
   const errors = new Validator();
   const row: Record<string, unknown> = {};
@@ -153,7 +153,7 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
   return errors.all.length === 0 ? { ok: true, definition } : { ok: false, violations: errors.all, partial: definition };
 }
 
-/** The fields that a definition has and that came after the oldest level, as people write their names. */
+/** The manifest keys of the definition's fields that need a feature level above the minimum. */
 export function listGatedFields(definition: VmDefinition): { key: string; level: number }[] {
   return [
     ...RULES.flatMap(([field, { level }]) =>
@@ -163,7 +163,7 @@ export function listGatedFields(definition: VmDefinition): { key: string; level:
   ];
 }
 
-/** What a VM that runs has after a change: the new value where it can take that at once, and elsewhere the old one until its next start. */
+/** The running VM's definition after a change: new values for live fields, and old ones for fields that need a restart. */
 export function applyLiveFields(running: VmDefinition, wanted: VmDefinition): VmDefinition {
   const row: Record<string, unknown> = {};
   for (const [name, { live }] of RULES) {
@@ -175,13 +175,13 @@ export function applyLiveFields(running: VmDefinition, wanted: VmDefinition): Vm
   return row as unknown as VmDefinition;
 }
 
-/** The fields in which two definitions differ, as people write their names. */
+/** The manifest keys of the fields that differ. */
 export function diffDefinitions(before: VmDefinition, after: VmDefinition): string[] {
   const has = (definition: VmDefinition, field: string): unknown => definition[field as keyof VmDefinition] ?? null;
   return RULES.filter(([field]) => !isDeepEqual(has(before, field), has(after, field))).map(([field]) => toYamlKey(field));
 }
 
-/** Compares parts of definitions. The order of keys says nothing. */
+/** Deep equality, ignoring key order. */
 export function isDeepEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
   const sorted = (_key: string, part: unknown): unknown =>
@@ -191,14 +191,14 @@ export function isDeepEqual(a: unknown, b: unknown): boolean {
   return JSON.stringify(a, sorted) === JSON.stringify(b, sorted);
 }
 
-/** How many bytes the definition takes in the state, roughly. */
+/** The definition's approximate size in the state. */
 export function definitionBytes(definition: VmDefinition | undefined): number {
   return definition === undefined ? 0 : JSON.stringify(definition).length;
 }
 
 /**
- * True for a name that is also a DNS label (RFC 1123): lower-case letters, digits, and dashes inside. It must not look like an id. Ids are names in
- * node certificates, and a row that is called like another row's id could never be found.
+ * True for a valid DNS label (RFC 1123) that does not look like an id. Ids are used as names in node certificates, and a row named like another
+ * row's id could never be found.
  */
 export function isValidName(text: string): boolean {
   return text.length <= VM_LIMITS.nameLength && /^[a-z0-9](?:[a-z0-9-]*[a-z0-9])?$/.test(text) && !isUuid(text);
@@ -257,7 +257,7 @@ class Validator {
     return value;
   }
 
-  /** Undefined if there is none, or a faulty one. */
+  /** Undefined if it is unset or invalid. */
   expression(field: string, value: string, check: typeof checkRank): string | undefined {
     if (value === "") return undefined;
     const checked = check(value);
@@ -271,7 +271,7 @@ function quote(value: string): string {
   return JSON.stringify(value.length > 80 ? `${value.slice(0, 77)}…` : value);
 }
 
-/** Characters that nobody sees are refused for all texts of a request, before anything is looked at here. */
+/** Invisible characters are already rejected, for all strings in a request. */
 function validateDescription(value: string, key: string, errors: Validator): string | undefined {
   const { descriptionLength } = VM_LIMITS;
   if (value.length > descriptionLength) errors.add(key, `expected at most ${descriptionLength} characters, not ${value.length}`);
@@ -304,7 +304,7 @@ function validateBoot(boot: ReceivedDefinition["boot"], key: string, errors: Val
   return { kernel, initrd: initrd === "" ? null : initrd, cmdline };
 }
 
-/** Whether the VM can have its boot order, firmware and TPM, with everything else that it has. */
+/** Checks that the boot order, firmware and TPM are compatible with the rest of the definition. */
 function validateMachine(definition: VmDefinition, errors: Validator): void {
   const { arch, boot, bootOrder, disks, firmware, cpus, sockets = 1, machineType = LATEST_MACHINE_TYPE } = definition;
   if (cpus % sockets !== 0) errors.add("sockets", `expected a number that divides cpus (${cpus}), not ${sockets}`);
@@ -350,7 +350,7 @@ function validateDisks(disks: ReceivedDefinition["disks"], key: string, errors: 
   for (const target of context.existingTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
   return disks.map((disk, i) => {
     const from = resolveDiskSource(resolveDiskVolume(disk, `${key}[${i}]`, errors, context), `${key}[${i}]`, errors, context);
-    // The copy of an image stays beside the image, unless there is a pool in which HA protects it.
+    // A clone stays in its image's pool, unless a shared pool is available for HA.
     const takesUsual = from.source === "" || (isImageCopy(disk) && context.pool !== DEFAULT_POOL);
     const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
     return validateDisk({ ...from, pool }, `${key}[${i}]`, taken, errors);
@@ -387,7 +387,7 @@ function resolveDiskSource(disk: DiskInput, field: string, errors: Validator, { 
     ? `; import it first with \`roost image import ${disk.image}\``
     : `${didYouMean(disk.image, [...images.keys()])}; ${known}`;
   errors.add(`${field}.image`, `image ${quote(disk.image)} not found${way}`);
-  // Something legal, so that nothing else is said about a missing source.
+  // A valid placeholder, to avoid follow-up errors about a missing source.
   return { ...disk, source: [...images.values()][0] ?? "default/unknown" };
 }
 
@@ -439,8 +439,8 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
 }
 
 /**
- * The place that a disk takes on the bus, as the target that it would have there from the beginning. A disk keeps its target when its bus changes,
- * because its data are found by that.
+ * The disk's position on the bus, expressed as the target that it would have had there. A disk keeps its target when its bus changes, because the
+ * target identifies its data.
  */
 function targetOnBus(bus: DiskDefinition["bus"], target: string): string {
   return TARGET_PREFIX[bus] + target.slice(2);
@@ -472,7 +472,7 @@ function validateContext(value: ReceivedDefinition["context"], key: string, erro
 type DiskInput = ReceivedDefinition["disks"][number];
 type NicInput = ReceivedDefinition["nics"][number];
 
-/** Who says nothing gets one NIC, where there is a network for it. */
+/** Defaults to one NIC, if there is a default network. */
 function nicsOrDefault({ nics, noNics }: ReceivedDefinition, { network = null }: DefinitionContext): NicInput[] {
   return nics.length > 0 || noNics || network === null ? nics : [{ network, ip: "", bridge: "", mac: "", model: "", script: "" }];
 }
@@ -485,7 +485,7 @@ function validateNics(nics: readonly NicInput[], key: string, errors: Validator,
     if (nic.script !== "" && !isScriptName(nic.script))
       errors.add(`${key}[${i}].script`, `expected the name of a file in the nodes' nic-scripts directory, not ${quote(nic.script)}`);
     const model = errors.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
-    // On a network it follows from the address.
+    // On a network, the MAC address is derived from the IP address.
     if (nic.mac === "" && place.network !== undefined) return { ...place, mac: "", model };
     const mac = nic.mac === "" ? generateMac(context.vmId, i) : nic.mac.toLowerCase();
     if (!isUnicastMac(mac)) errors.add(`${key}[${i}].mac`, `expected a unicast MAC address such as 52:54:00:12:34:56, not ${quote(mac)}`);
@@ -496,12 +496,12 @@ function validateNics(nics: readonly NicInput[], key: string, errors: Validator,
   });
 }
 
-/** No path, so that it leads out of no directory. */
+/** A plain file name, which cannot escape its directory. */
 export function isScriptName(name: string): boolean {
   return /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(name);
 }
 
-/** On a virtual network, perhaps with an address in it, or on a bridge of the node. */
+/** A NIC attaches to a virtual network, optionally with an address, or to a host bridge. */
 function validateNicAttachment(
   { network: value, ip, bridge }: NicInput,
   field: string,
@@ -568,7 +568,7 @@ function validateHa(value: ReceivedDefinition["ha"], key: string, errors: Valida
   if (!Number.isSafeInteger(priority) || priority < 0 || priority > MAX_PRIORITY) {
     errors.add(`${key}.priority`, `expected a whole number from 0 to ${MAX_PRIORITY}, not ${priority}`);
   }
-  // Files of older versions say `stop`.
+  // Older manifests use `stop`.
   const loss = value?.onQuorumLoss === "stop" ? "" : (value?.onQuorumLoss ?? "");
   return {
     enabled: value?.enabled ?? null,

@@ -1,4 +1,4 @@
-/** What a VM is: the definition that users write, and the row that the cluster keeps. */
+/** A VM: the definition that users write, and the row that the cluster stores. */
 import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Infer } from "../../base/schema.ts";
 import type { Guest } from "./guest-agent.ts";
@@ -7,7 +7,7 @@ import type { VmDecision } from "../placement/plan-record.ts";
 import type { Proof } from "../ha/proof.ts";
 import type { DiskIoError } from "../storage/io-errors.ts";
 
-/** What a user may choose, the default first where it is always the same. */
+/** The allowed values. Where the default is fixed, it comes first. */
 export const VM_CHOICES = {
   restart: ["never", "on-failure", "always"],
   diskFormat: ["qcow2", "raw"],
@@ -34,9 +34,9 @@ const boot = object({
 const disk = object({
   /** The volume that holds the disk's data. Absent for a file that is used in place, and below feature level 5. */
   volumeId: optional(text),
-  /** The pool where the disk's volume is, or will be made. */
+  /** The pool of the disk's volume. */
   pool: text,
-  /** The `POOL/FILE` from which the disk is made; null for an empty disk. */
+  /** The `POOL/FILE` that the disk is created from; null for a blank disk. */
   source: nullable(text),
   /** Size in bytes; null: that of the source. */
   sizeBytes: nullable(wholeNumber),
@@ -54,13 +54,13 @@ const disk = object({
 });
 
 const nic = object({
-  /** The virtual network that it is on. Absent: it is on a bridge that the nodes' operator made. */
+  /** Its virtual network. Absent if it is attached to a host bridge. */
   network: optional(text),
   /** The address that the VM has in the network. Absent: it has none, or it is chosen when the VM is created. */
   ip: optional(text),
-  /** The bridge on the node. That of a virtual network is made by roost. */
+  /** The bridge on the node. For a virtual network, roost creates it. */
   bridge: text,
-  /** Empty: it follows from the address, which is chosen when the VM is created. */
+  /** If empty, it is derived from the IP address when the VM is created. */
   mac: text,
   model: oneOf(...VM_CHOICES.nicModel),
   /** The name of a program that the node runs when the NIC comes up. */
@@ -70,31 +70,31 @@ const nic = object({
 const context = object({
   /** Absent: the VM's name. */
   hostname: optional(text),
-  /** The account that keys and password are for. Absent: the image's own. */
+  /** The account that gets the keys and password. Absent: the image's default account. */
   user: optional(text),
   /** Public keys, one line each. */
   sshKeys: optional(list(text)),
-  /** Its hash, as crypt(5) has it. */
+  /** A crypt(5) hash. */
   password: optional(text),
-  /** For cloud-init, as it is. */
+  /** Passed to cloud-init verbatim. */
   userData: optional(text),
   /** Contents by absolute path in the guest. */
   files: optional(record(text)),
-  /** Of the seed. Absent: NoCloud. */
+  /** The seed's format. Absent: NoCloud. */
   format: optional(oneOf("configdrive")),
-  /** How often cloud-init was asked to do its work again. Absent: never. */
+  /** Number of times a cloud-init rerun was requested. */
   reruns: optional(wholeNumber),
 });
 
 const ha = object({
-  /** Null: under HA if the VM can be recovered, which is so if all its pools are shared. */
+  /** Null: HA-protected if all its pools are shared. */
   enabled: nullable(flag),
   /** VMs with a higher number are recovered first. */
   priority: number,
   /**
-   * What happens to the VM at its deadline, when its node has had no quorum for that long. `freeze`: it stands still until there is a quorum
-   * again. `kill`: it is ended. `keep`: the VM has no deadline, and is placed elsewhere only after a release, a fence or an operator's word.
-   * `stop`: nothing was said, so the setting `ha.onQuorumLoss` decides. Older programs have no other word for it.
+   * What happens at the VM's deadline when its node has lost quorum. `freeze`: it is suspended until quorum returns. `kill`: it is terminated.
+   * `keep`: it has no deadline, and fails over only after a release, power fencing or an operator's confirmation. `stop`: unset, so
+   * `ha.onQuorumLoss` applies; the name is kept for compatibility with older versions.
    */
   onQuorumLoss: oneOf("stop", ...VM_CHOICES.onQuorumLoss),
 });
@@ -107,13 +107,12 @@ const cpu = object({
 });
 
 /**
- * What a user asks for. It does not depend on the driver, fits on a page, and can be exported and read back unchanged.
- * The fields have the names of the API's message, so a row is sent as it is. Rows of older programs lack newer fields: those are optional.
- * src/model/vm/validate.ts has the check and the default of each field.
+ * What the user asks for. It is driver-independent and round-trips through export. The fields are named as in the API message, so a row can be
+ * sent as is. Newer fields are optional, because rows from older versions lack them. Validation and defaults are in src/model/vm/validate.ts.
  */
 export const vmDefinitionSchema = object({
   name: text,
-  /** For people; may have lines. Absent: none. */
+  /** May span several lines. */
   description: optional(text),
   /** The tenant, which can have settings of its own; absent means `default`. */
   vdc: optional(text),
@@ -127,10 +126,10 @@ export const vmDefinitionSchema = object({
   boot: nullable(boot),
   disks: list(disk),
   nics: list(nic),
-  /** What the guest is told at its first boot. Absent: it gets no seed. */
+  /** First-boot configuration. Absent: the VM gets no cloud-init seed. */
   context: optional(context),
   labels: record(text),
-  /** The VM may only be on nodes of this partition. Absent: the partition without a name. */
+  /** The VM runs only on nodes in this partition. Absent: the unnamed partition. */
   partition: optional(text),
   /** A condition over a node's values that must hold. */
   requirements: optional(nullable(text)),
@@ -144,19 +143,19 @@ export const vmDefinitionSchema = object({
   bootOrder: optional(list(text)),
   /** The guest's hardware clock shows the node's local time. Absent: UTC. */
   clock: optional(oneOf("local")),
-  /** What starts the guest. `uefi-secure`: with secure boot. Absent: a BIOS. */
+  /** `uefi-secure` enables secure boot. Absent: BIOS. */
   firmware: optional(oneOf("uefi", "uefi-secure")),
   /** A versioned machine type, or `latest`. Absent: the VM keeps the one that it last ran with. */
   machineType: optional(text),
   /** The guest has a TPM 2.0. Absent: no. */
   tpm: optional(oneOf(true)),
-  /** The guest is told that it runs on Hyper-V, whose interface Windows knows. Absent: it is not. */
+  /** Enables Hyper-V enlightenments for Windows guests. */
   os: optional(oneOf("windows")),
   /** The guest has a watchdog device. If the guest stops feeding it, the guest has crashed. Absent: no. */
   watchdog: optional(oneOf(true)),
   restart: oneOf(...VM_CHOICES.restart),
   ha,
-  /** The VM cannot be deleted until this is removed. Absent: no. */
+  /** Deletion protection. */
   protected: optional(oneOf(true)),
 });
 
@@ -186,32 +185,32 @@ export type VmState =
   | "unknown"
   | "deleted";
 
-/** A node's right to run a VM. Each new placement has a higher generation. */
+/** A node's permission to run a VM. Each new placement has a higher generation. */
 export interface Claim {
   nodeId: string;
   generation: number;
-  /** True for VMs under HA: the right ends at a deadline, which heartbeats renew. */
+  /** True for HA-protected VMs: the claim expires unless heartbeats renew it. */
   deadline: boolean;
   /** Wall clock of the placement, ms. */
   sinceMs: number;
   /** Logical CPUs of the node that only this VM uses while it holds the claim: one for each vCPU, in their order. Absent: not pinned. */
   cpus?: number[];
-  /** Why the VM got no CPUs of its own although it asked: an HA recovery found no node with enough free ones. */
+  /** Why the VM runs without the dedicated CPUs that it requested: no node had enough during a failover. */
   unpinned?: string;
 }
 
 /**
- * A live migration under way. The VM's claim is the source's until the source has released
- * it. Then the target's `claim` takes its place, and this field is removed.
+ * A live migration in progress. The source holds the VM's claim until it releases it. Then the target's `claim` replaces it, and this field is
+ * removed.
  *
- * `aborting`: the source keeps the VM, and the target has not confirmed yet that nothing is left of what had arrived. Until then the VM is placed
- * nowhere else: a recovery needs proof for both nodes.
+ * `aborting`: the VM stays on the source, and the target has not yet confirmed its cleanup. Until then the VM is not placed anywhere else, and a
+ * failover needs a proof for both nodes.
  */
 export interface Migration {
   phase: "incoming" | "aborting";
   /** The claim that the target will have, with the next generation. The target may prepare the guest, paused, but may not run it. */
   claim: Claim;
-  /** Why the migration is given up; null while it goes on. */
+  /** Why the migration was aborted; null while it is in progress. */
   why: string | null;
   /** Migrate even if QEMU holds the only current copy of a disk. Since level 5. */
   force?: true;
@@ -229,7 +228,7 @@ export interface DesiredState {
   keepDisks?: true;
   /** The scheduler does not place the VM until a user deploys it by hand. */
   hold: boolean;
-  /** The only node that will do; from `--node`. */
+  /** The node requested with `--node`. */
   nodeId: string | null;
 }
 
@@ -238,7 +237,7 @@ export interface HistoryEntry {
   atMs: number;
   nodeId: string | null;
   generation: number;
-  /** Who or what moved the VM there, and why; for people. */
+  /** Why the VM entered this state, for display. */
   why: string;
 }
 
@@ -246,7 +245,7 @@ export interface HistoryEntry {
 export interface PendingReason {
   code: string;
   nodes: number;
-  /** An example with numbers: `n2: needs 512 MiB, 200 MiB free of 2048`. */
+  /** An example from one node: `n2: bridge br1 does not exist`. */
   detail: string;
 }
 
@@ -256,18 +255,18 @@ export interface Vm {
   id: string;
   /** A small number in order of creation. It breaks ties in HA order. */
   number: number;
-  /** What the VM is. While a node has a claim for it, this is what it runs with. */
+  /** The current definition. While the VM has a claim, this is what it is running with. */
   definition: VmDefinition;
-  /** Of an adopted VM: the hypervisor's own definition that it had before. Its guest keeps that machine. Absent: roost made the VM. */
+  /** For an imported VM: the hypervisor's original definition, so that the guest keeps the same virtual hardware. */
   hardware?: string;
   /**
-   * Of an adopted VM that has not run since: its node, whose hypervisor still has a definition of its own and could start that. So the VM starts only
-   * there, and the driver then takes that definition away. Absent: nobody else can start it.
+   * For an imported VM that has not run yet: its node, whose hypervisor still has its own definition and could start it. The VM must start there
+   * first, so that the driver can remove that definition.
    */
   definedOn?: string;
-  /** What the VM will be when its claim has ended, and what it starts with next. Absent: no change waits for that. */
+  /** The definition that takes effect when the claim ends. Absent if no change is pending a restart. */
   nextDefinition?: VmDefinition;
-  /** Its node was asked to give the running VM these disks and NICs, and may have done so. Absent: no. */
+  /** Disks and NICs that its node was asked to hot-plug, and may already have. */
   plugging?: Devices;
   /**
    * Disk targets and MAC addresses that the guest was asked to release and still has. QEMU cannot withdraw such a request, and the guest acts on it at
@@ -280,9 +279,9 @@ export interface Vm {
   layout?: MachineLayout & { generation: number };
   /** The VM has one CPU socket unless its definition says otherwise. Absent: one socket per vCPU, or an adopted VM's own topology. */
   singleSocket?: true;
-  /** Raft index of the last change of what users want the VM to be. Absent: it is as it was created. */
+  /** Raft index of the last user change to the definition. Absent if it is unchanged since creation. */
   definitionRevision?: number;
-  /** Somebody restarts the VM so that it takes its next definition: when its claim ends, it starts again. Absent: no. */
+  /** The VM is restarting to apply `nextDefinition`, so it starts again when its claim ends. */
   renews?: true;
   createdAtMs: number;
   /** Raft index of the last change of this row. Updates use it as their etag. */
@@ -290,7 +289,7 @@ export interface Vm {
   desired: DesiredState;
   state: VmState;
   stateSinceMs: number;
-  /** Why the VM is in this state, if that is not obvious; for people. */
+  /** Why the VM is in this state, if that is not obvious. */
   reason: string | null;
   pendingReasons: PendingReason[];
   /** The scheduler's last few decisions about the VM, oldest first; absent before the first. */
@@ -302,45 +301,45 @@ export interface Vm {
   generation: number;
   /** Disks to which a guest may have written, by target, with the first generation that may have; see src/model/storage/written-disks.ts. */
   written?: Record<string, number>;
-  /** Targets of disks whose data an operator gave up, so that the next start may make them anew. Absent: none. */
+  /** Targets of disks whose data an operator wrote off, so that the next start may recreate them. */
   givenUp?: string[];
-  /** For a paused VM: the disk trouble because of which its hypervisor stopped it. Removed when the state changes. */
+  /** The I/O error that paused the VM. Cleared when the state changes. */
   diskTrouble?: DiskIoError;
-  /** The last time that the VM was frozen, so that it is told once. `endedMs`: by its node's boot clock. Absent: never. */
+  /** The most recent freeze, so that it is reported only once. `endedMs` is by its node's boot clock. */
   frozen?: { generation: number; endedMs: number };
-  /** Goes along in a live migration, and ends with the claim. Absent: nothing is known. */
+  /** Survives a live migration, and is cleared with the claim. */
   guest?: Guest;
   /** The node that has the VM's node-local volumes; null if the VM never ran or has none. */
   homeNodeId: string | null;
-  /** True if the VM is under HA, according to its definition and its pools. */
+  /** True if the VM is HA-protected, given its definition and pools. */
   underHa: boolean;
-  /** Warnings that last: `disks are local to n1: cannot be recovered elsewhere`. */
+  /** Persistent warnings, such as why the VM is not HA-protected. */
   warnings: string[];
-  /** Starts that failed since the VM last ran well. They decide how long the next pause is, and when to give up. */
+  /** Failed starts since the last stable run. Determines the backoff and when to give up. */
   failures: number;
   /**
-   * How many times in a row the VM ended soon after its start although nothing was wrong with it: its guest powered off although it is to run
-   * always, or its host ended it. Each time the next start waits longer. Absent: not the last time.
+   * How many times in a row the VM stopped soon after starting without a failure: its guest powered off despite `restart: always`, or its host
+   * terminated it. Each time increases the backoff.
    */
   endedSoon?: number;
-  /** The guest was asked to power off and did not do so in time. If it still does, that is what the user wanted. Absent: no. */
+  /** A shutdown request timed out. If the guest still powers off later, that counts as intended. */
   mayStillObey?: true;
-  /** How many times in a row another node had one of the VM's disks open. Absent: not the last time. */
+  /** Consecutive starts that found one of the VM's disks locked by another node. */
   heldTries?: number;
   /** The scheduler does not place the VM before this time, wall clock ms; 0: at once. */
   retryAtMs: number;
   history: HistoryEntry[];
-  /** The failover under way, or the last one. */
+  /** The current or most recent failover. */
   failover: Failover | null;
 }
 
-/** What a VM can get and lose while it runs. */
+/** The hot-pluggable devices. */
 export type Devices = Pick<VmDefinition, "disks" | "nics">;
 
-/** What users have made of the VM. */
+/** The user-controlled parts of a VM's row. */
 export type VmSpec = Pick<Vm, "definition" | "nextDefinition" | "plugging">;
 
-/** What the VM is, what it may be by now, and what it will be, as far as they differ. Whatever one of them names is in use. */
+/** The VM's current, hot-plugging and next definitions. Anything that one of them refers to is in use. */
 export function listDefinitions({ definition, nextDefinition, plugging }: VmSpec): VmDefinition[] {
   return [
     definition,
@@ -349,12 +348,12 @@ export function listDefinitions({ definition, nextDefinition, plugging }: VmSpec
   ];
 }
 
-/** Rows are never changed in place, so the same objects say the same. */
+/** Rows are immutable, so comparing references is enough. */
 export function isSameSpec(a: VmSpec | null, b: VmSpec | null): boolean {
   return a?.definition === b?.definition && a?.nextDefinition === b?.nextDefinition && a?.plugging === b?.plugging;
 }
 
-/** The room that the VM takes. If a change waits for its next start, the larger amount counts, so that the VM can start again wherever it may be. */
+/** The capacity that the VM uses. While a change is pending a restart, the larger amount counts, so that the VM can restart in place. */
 export function getVmSize({
   definition,
   nextDefinition,
@@ -366,7 +365,7 @@ export function getVmSize({
   };
 }
 
-/** The time line of one VM's recovery, in wall clock ms of the leader. `lastHeartbeatMs` is computed from its monotonic clock. */
+/** The timeline of one VM's failover, in the leader's wall clock ms. `lastHeartbeatMs` is derived from its monotonic clock. */
 export interface Failover {
   fromNodeId: string;
   toNodeId: string | null;
@@ -374,7 +373,7 @@ export interface Failover {
   /** Proof for the node to which the VM was migrating, if it was. Together with `proof` it frees the VM. */
   incomingProof?: Proof;
   lastHeartbeatMs: number;
-  /** The leader that made the proof had never heard of the node: the leader before it died too, so an election is part of the time. */
+  /** The leader that made the proof never received a heartbeat from the node, so the failover time includes an election. */
   leaderChanged: boolean;
   suspectMs: number;
   proofMs: number;
@@ -394,7 +393,7 @@ export const VM_LIMITS = {
   descriptionLength: 1_000,
   cpuFeatures: 64,
   historyEntries: 64,
-  /** Most bytes of one definition as JSON, and of all definitions together. Each node keeps them in memory. */
+  /** Size limits of one definition as JSON, and of all together. Every node holds them in memory. */
   definitionBytes: 16 * 1024,
   definitionsBytes: 32 * 2 ** 20,
 } as const;

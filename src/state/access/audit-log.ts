@@ -1,4 +1,4 @@
-/** The audit log of changes: a row for each command that a user asked for, whether it was applied or refused. */
+/** The audit log: one row for each command that a user requested, whether it was applied or rejected. */
 import { describeError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { AUDIT_LIMITS, type AuditRow, LOCAL_SOCKET, truncateAuditText } from "../../model/access/audit.ts";
@@ -10,7 +10,7 @@ import type { Event, Outcome } from "../outcome.ts";
 import type { RowChange, State } from "../state.ts";
 import { Table } from "../table.ts";
 
-/** Keys of rows, oldest first. Rows may go from the middle. */
+/** Row keys, oldest first. Rows can be removed from the middle. */
 class KeyQueue {
   readonly #keys: string[] = [];
   #isSorted = true;
@@ -20,7 +20,7 @@ class KeyQueue {
   }
 
   add(key: string): void {
-    // A checkpoint or database may give them in another order.
+    // A checkpoint or database may load them in a different order.
     this.#isSorted &&= key > (this.#keys.at(-1) ?? "");
     this.#keys.push(key);
   }
@@ -36,7 +36,7 @@ class KeyQueue {
   }
 }
 
-/** A user counts together with his tokens. */
+/** A user's tokens count as that user. */
 const actorUser = (actor: string): string => actor.split("/")[0] ?? actor;
 
 export class AuditRows extends Table<AuditRow> {
@@ -57,19 +57,18 @@ export class AuditRows extends Table<AuditRow> {
     super.write(key, row);
   }
 
-  /** @returns undefined if there is none */
   oldest(after = 0): AuditRow | undefined {
     return this.get(this.#all.at(after));
   }
 
-  /** The row that goes when the log is full and the actor adds one. Whoever has much of the log pushes out only his own rows. */
+  /** The row to evict when the log is full. An actor with a large share of the log evicts only their own rows. */
   nextEviction(actor: string): AuditRow | undefined {
     const own = this.#byUser.get(actorUser(actor));
     return own !== undefined && own.size >= AUDIT_LIMITS.rowsOfOne ? this.get(own.at(0)) : this.oldest();
   }
 }
 
-/** The row of a command. Up to two old ones go for it, until there are few enough and none is too old. */
+/** Records a command and evicts up to two old rows, so that the log converges to its size and age limits. */
 export function recordAudit(
   state: State,
   envelope: Envelope,
@@ -78,7 +77,7 @@ export function recordAudit(
 ): RowChange[] {
   const { actor, atMs, command, via = LOCAL_SOCKET } = envelope;
   const isUserRequest = actor.startsWith("user:") || actor === "anonymous";
-  // What benchmarks write, and how far a reader has come, is no change of the cluster.
+  // Benchmark writes and subscription cursors do not change the cluster.
   if (!isUserRequest || state.cluster === null || command.type === "bench.put" || command.type === "subscription.acknowledge") return [];
   // The node that serves a login records it.
   if (command.type === "user.use-totp") return [];
@@ -106,7 +105,7 @@ export function recordAudit(
 
 const SUBJECT_FIELDS = ["vmId", "nodeId", "userId", "volumeId", "policyId", "taskId"] as const;
 
-/** Names of what a command is about. Of its other fields nothing is taken, because some are secrets. */
+/** Names the command's subjects. No other fields are recorded, because some are secrets. */
 function describeSubject(state: State, command: Command): string {
   if (command.type === "vm.create") return formatList(command.vms.map(({ definition }) => definition.name));
   if (command.type === "resource.delete") {

@@ -5,24 +5,24 @@ import { grantChangesSchema, grantsSchema } from "../../model/access/rbac.ts";
 import { apiTokenSchema, totpSchema } from "../../model/access/user.ts";
 import { command } from "../define-command.ts";
 
-// Users, their roles and their API tokens. The node that proposes a command has checked who may ask for it (src/api/services/access/user.ts).
+// Users, roles and API tokens. The proposing node has already checked permissions (src/api/services/access/user.ts).
 
 export const USER_COMMANDS = {
   /** `passwordHash` is sealed, and needs level 5. */
   "user.create": command({ id: text, name: text, description: text, grants: grantsSchema, passwordHash: optional(text) }),
-  /** What is absent stays as it is. */
+  /** Absent fields are unchanged. */
   "user.update": command({ userId: text, description: optional(text), grants: optional(grantChangesSchema) }),
   "user.end-sessions": command({ userId: text }),
   /** Ends one session, which would otherwise last until `endsMs`. */
   "session.end": command({ id: text, endsMs: number }, { level: 5 }),
-  /** `hash`: of argon2id, sealed; null: he has no password any more. Sessions end. */
+  /** `hash` is a sealed argon2id hash, or null to remove the password. Revokes all sessions. */
   "user.set-password": command({ userId: text, hash: nullable(text) }),
   /** Ends all of the user's sessions except `keepSession`. `ifRevision` is that of the row against which the password was verified. */
   "user.enable-totp": command({ userId: text, ifRevision: wholeNumber, totp: totpSchema, keepSession: nullable(text) }, { level: 5 }),
   "user.disable-totp": command({ userId: text }, { level: 5 }),
   "user.use-totp": command({ userId: text, step: wholeNumber }, { level: 5 }),
   "user.use-recovery-code": command({ userId: text, hash: text }, { level: 5 }),
-  /** From now on his present password, certificates, tokens and sessions are refused. */
+  /** Revokes the user's password, certificates, tokens and sessions. */
   "user.revoke": command({ userId: text }),
   "user.revoke-certificate": command({ userId: text, serial: text }),
   "user.delete": command({ userId: text }),
@@ -34,6 +34,6 @@ export const USER_COMMANDS = {
 export const PROVIDER_COMMANDS = {
   "provider.set": command({ provider: providerSchema }),
   "provider.unset": command({}),
-  /** A user has logged in there for the first time, or his claims give other roles than before. */
+  /** A user logged in through the provider for the first time, or their claims now map to different roles. */
   "provider.enter": command({ id: text, name: text, subject: text, grants: grantsSchema }),
 };

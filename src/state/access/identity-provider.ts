@@ -1,4 +1,4 @@
-/** The identity provider, and the users who log in there. */
+/** Appliers for the identity provider and its users. */
 import { RoostError } from "../../base/errors.ts";
 import { formatGrants } from "../../model/access/rbac.ts";
 import { isActive } from "../../model/access/user.ts";

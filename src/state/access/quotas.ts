@@ -1,6 +1,6 @@
 /**
- * What vdcs may take, checked when a command is applied: two requests that race cannot exceed it together. The check looks at the rows that
- * the command changes and not at what it is called, so it holds for each new way to make a VM or disk larger.
+ * Enforces vdc quotas in the applier, so that concurrent requests cannot exceed them together. It inspects the changed rows instead of the
+ * command type, so it covers every way to grow a VM or disk.
  */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -10,10 +10,10 @@ import { COMMANDS } from "../commands.ts";
 import { isNodeReport } from "../authorization.ts";
 import type { Transaction } from "../transaction.ts";
 
-/** @throws RoostError `exhausted` with what is used, asked and allowed; `invalid` for a vdc that is not there, or a disk of unknown size */
+/** @throws RoostError `exhausted` with the amounts; `invalid` for an unknown vdc or a disk of unknown size */
 export function requireQuotas(tx: Transaction): void {
   const { type } = tx.envelope.command;
-  // Agents say what is, and the leader does what was asked before: refusing that would help nobody.
+  // Agents report facts and the leader carries out earlier requests, so rejecting those would not help.
   if (isNodeReport(type) || COMMANDS[type].byLeader) return;
   const { state } = tx;
   const more = new UsageByVdc();
@@ -66,7 +66,7 @@ function requireQuota(vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): voi
   );
 }
 
-/** Each node keeps all of them in memory, whatever vdcs there are. */
+/** A cluster-wide limit, because every node holds all definitions in memory. */
 function requireDefinitionSpace(more: number, used: number): void {
   const limit = VM_LIMITS.definitionsBytes;
   if (more <= 0 || used + more <= limit) return;

@@ -10,7 +10,7 @@ import type { Transaction } from "../transaction.ts";
 import { removeUserSubscriptions } from "../cluster/subscriptions.ts";
 import { requireSealedText } from "../cluster/secrets.ts";
 
-/** No certificate is valid for longer. So after this time nothing of a deleted user is left. */
+/** The maximum certificate lifetime. After it, a deleted user's row can be dropped. */
 const REVOCATION_RETENTION_MS = 5 * 365 * 86_400_000;
 
 export function requireUser(tx: Transaction, id: string): User {
@@ -19,7 +19,7 @@ export function requireUser(tx: Transaction, id: string): User {
   return user;
 }
 
-/** Without an admin, only root of a node could give access again. */
+/** Without an admin, only root on a node could restore access. */
 function requireAdmin(tx: Transaction, without: User, after: User | null): void {
   const isAdmin = (user: User): boolean => hasRole(user.grants, "admin", null);
   if (!isAdmin(without) || (after !== null && isAdmin(after))) return;
@@ -58,7 +58,7 @@ export function create(tx: Transaction, command: Command<"user.create">): Comman
     grants,
     tokens: [],
     ...(passwordHash === undefined ? {} : { passwordHash }),
-    // Certificates that were made for this name before there were users stay valid.
+    // Certificates issued for this name before any user existed stay valid.
     credentialsSince: former === undefined ? 0 : tx.index,
     createdAtMs: tx.atMs,
     createdBy: tx.envelope.actor,
@@ -167,7 +167,7 @@ export function remove(tx: Transaction, { userId }: Command<"user.delete">): Com
 export function addToken(tx: Transaction, { userId, token }: Command<"user.add-token">): CommandResult {
   const user = requireUser(tx, userId);
   const { name } = token;
-  // Tokens that have ended are deleted when a new one is made, so no timer is needed.
+  // Expired tokens are pruned when a new one is created, so no timer is needed.
   const tokens = user.tokens.filter(({ expiresAtMs }) => expiresAtMs > tx.atMs);
   if (tokens.some((other) => other.name === name)) {
     throw new RoostError(

@@ -1,6 +1,6 @@
 /**
- * Rows of roost.v1.BenchService. A value of a hundred bytes in an array of its own takes four hundred bytes more, and work of the garbage collector. So
- * short values are stored as text with one letter for each byte, which V8 stores as bytes (docs/design/008-write-latency.md).
+ * Rows of roost.v1.BenchService. A 100-byte value in its own array costs another 400 bytes and burdens the garbage collector, so short values are
+ * stored as Latin-1 strings, which V8 keeps at one byte per character (docs/design/008-write-latency.md).
  */
 import { encodeLatin1, decodeLatin1 } from "../../base/text/latin1.ts";
 import type { BenchRow } from "../../model/cluster/bench.ts";
@@ -14,7 +14,7 @@ interface CompactRow {
   index: number;
 }
 
-/** Like a Map of rows, but each `get` makes the row again. */
+/** Like a Map of rows, but each `get` rebuilds the row. */
 export class BenchRows implements TableRows<BenchRow> {
   readonly #rows = new Map<string, CompactRow | BenchRow>();
 
@@ -45,7 +45,7 @@ export class BenchRows implements TableRows<BenchRow> {
     return [...this.#rows.keys()].toSorted();
   }
 
-  /** Each row is made when it is used, because making all at once takes long. */
+  /** Rows are built lazily, because building all at once is slow. */
   snapshot(): RowsSnapshot<BenchRow> {
     const kept = [...this.#rows.values()];
     return { keys: [...this.#rows.keys()], row: (at) => expandRow(kept[at] as CompactRow | BenchRow) };

@@ -1,4 +1,4 @@
-/** Replaces the cluster's CA while everything runs: first all nodes trust the next one, then it signs, then the one of before is forgotten. */
+/** Online CA rotation: all nodes first trust the new CA, then it starts signing, then the old one is dropped. */
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import type { Command } from "../commands.ts";

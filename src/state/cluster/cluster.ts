@@ -1,4 +1,4 @@
-/** The cluster's own row: made once, and then its settings. */
+/** Appliers for the cluster row: initialization, settings and feature level. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { MIN_LEVEL } from "../../model/cluster/feature-level.ts";
@@ -25,7 +25,7 @@ import type { Command } from "../commands.ts";
 import { reassessHa } from "../vm/transitions.ts";
 import { bindLegacyDisks } from "../storage/volume-attachments.ts";
 
-/** How many limits for single kinds of drivers are kept. This is far more than there are kinds. */
+/** Maximum number of per-driver limits, far more than there are drivers. */
 const MAX_DRIVER_LIMITS = 256;
 
 export function init(tx: Transaction, command: Command<"cluster.init">): CommandResult {
@@ -141,7 +141,7 @@ function sortKeys<Row>(rows: Record<string, Row>): Record<string, Row> {
   return Object.fromEntries(Object.entries(rows).toSorted(([a], [b]) => (a < b ? -1 : 1)));
 }
 
-/** From now on commands of the level may be proposed. Checked again, because a node may have joined since the leader looked. */
+/** Enables the level's commands. Checks the nodes again, because one may have joined since the leader decided. */
 export function raiseLevel(tx: Transaction, command: Command<"level.raise">): CommandResult {
   const cluster = tx.requireCluster();
   const { level } = cluster;
@@ -172,7 +172,7 @@ function emitLevel(tx: Transaction, from: number, to: number): void {
   tx.emit("cluster.level", id, name, `feature level raised from ${from} to ${to}, now that all nodes support it`);
 }
 
-/** The leader says that nothing is in force any more that was granted with an earlier, longer `ha.claimMs`. */
+/** The leader confirms that all claims granted under an earlier, longer `ha.claimMs` have expired. */
 export function shortenClaims(tx: Transaction, command: Command<"claims.shorten">): CommandResult {
   const cluster = tx.requireCluster();
   if (tx.envelope.term !== tx.term)

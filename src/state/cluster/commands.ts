@@ -23,7 +23,7 @@ import { newPoolSchema } from "../../model/storage/pool.ts";
 import { command } from "../define-command.ts";
 import { joiningNodeSchema } from "../node/commands.ts";
 
-// The cluster itself: how it is made, its level, settings and join tokens, and the comparison of its replicas.
+// The cluster itself: creation, feature level, settings, join tokens and replica comparison.
 
 export const CLUSTER_COMMANDS = {
   "cluster.init": command({
@@ -36,7 +36,7 @@ export const CLUSTER_COMMANDS = {
     node: joiningNodeSchema,
     /** The level of the new cluster, which its first node can apply. A log without it is too old to replay. */
     level: optional(wholeNumber),
-    /** The network of VMs that name none; absent: there is none. */
+    /** The default network, if any. */
     network: optional(newNetworkSchema),
     /** The first pool, which is local to each node; absent: there is none. */
     pool: optional(newPoolSchema),
@@ -45,25 +45,25 @@ export const CLUSTER_COMMANDS = {
   "cluster.recover": command(
     {
       generation: wholeNumber,
-      /** The one node that goes on. */
+      /** The surviving node. */
       keepNodeId: text,
       /** The node that continues, if it is new (a restore) or has new addresses; null if it has not changed. */
       node: nullable(joiningNodeSchema),
-      /** Nodes that an operator has seen off. Their claims end. */
+      /** Nodes that an operator confirmed are powered off. Their claims end. */
       off: list(text),
-      /** `recover of n1`, `restore of a backup`. */
+      /** A noun phrase, such as `recovery on n1`. */
       why: text,
     },
     { byLeader: true },
   ),
-  /** Every node can apply what the level brings. */
+  /** All nodes support the level. */
   "level.raise": command({ level: wholeNumber }, { byLeader: true }),
   /** Each replica hashes its tables as they are at this command's index. */
   "digest.ask": command({
     /** Why: `verify`, `periodic`. */
     why: text,
   }),
-  /** What the replica of a node had at the index that was asked about. */
+  /** A node's digests at the requested index. */
   "digest.report": command({ nodeId: text, index: wholeNumber, tables: list(tableDigestSchema) }),
   "token.create": command({
     id: text,
@@ -83,22 +83,22 @@ export const CLUSTER_COMMANDS = {
   }),
   /** Several of the cluster's settings as one change: checked together, all or none. */
   "settings.profile": command({ profile: text, values: partialSettingsSchema }),
-  /** A vdc uses the cluster's value again, or a kind of driver the general limit. */
+  /** Removes a vdc's or a driver's override. */
   "setting.reset": command({
     key: text,
     /** Empty for a limit of one kind of driver. */
     vdc: text,
   }),
-  /** After `ha.claimMs` was made smaller: nothing that was granted with the longer one is in force any more. Valid in its term only. */
+  /** After `ha.claimMs` was lowered: all claims granted with the longer value have expired. Valid only in its term. */
   "claims.shorten": command({ claimMs: number }, { byLeader: true }),
-  /** All VMs are shut down, then all agents stop; when the hosts are on again the same VMs start. */
+  /** Shuts down all VMs, then stops all agents. The same VMs start when the hosts come back. */
   "cluster.shut-down": command({
-    /** How long the guests of one priority may take before they are ended by force, ms. */
+    /** How long each priority group may take to shut down before it is forced off. */
     limitMs: number,
   }),
-  /** No VM runs any more. The agents that run now shall end. */
+  /** All VMs have stopped, so the running agents should exit. */
   "cluster.off": command({}, { byLeader: true }),
-  /** All hosts were off, and nobody had shut the cluster down: VMs wait for the nodes on which they ran, until `cluster.start`. */
+  /** All hosts lost power without a shutdown. VMs wait for the nodes they last ran on, until `cluster.start`. */
   "cluster.outage": command(
     {
       /** Node id → the boot that it reported before. */
@@ -106,43 +106,43 @@ export const CLUSTER_COMMANDS = {
     },
     { byLeader: true },
   ),
-  /** Start the VMs that ran, whichever nodes are there. Also cancels a shutdown. */
+  /** Starts the VMs that were running, on whichever nodes are up. Also cancels a shutdown. */
   "cluster.start": command({}),
   /** These VMs are being started, or need no start. */
   "cluster.started": command({ vms: list(text) }, { byLeader: true }),
 };
 
-// The key that opens the secrets in the state, and which nodes have it (docs/design/020-secrets.md).
+// The key that decrypts the state's secrets, and which nodes have it (docs/design/020-secrets.md).
 
 export const SECRETS_COMMANDS = {
   /** Seals all secrets with another key: the first one after an upgrade, or a new one after a node has stopped voting. */
   "secrets.seal": command({
-    /** The earlier public key; null: the secrets are in clear text. */
+    /** The previous public key; null if the secrets are in plain text. */
     before: nullable(text),
     keyring: keyringSchema,
     /** Every secret by its place, sealed with the new key. */
     secrets: record(text),
     /** Revision of the state that they were read from. */
     revision: wholeNumber,
-    /** `n3 does not vote any more`. */
+    /** For display. */
     why: text,
   }),
   /** These voters have the key from now on, by node id. */
   "secrets.share": command({ publicKey: text, copies: record(keyCopySchema) }),
-  /** The CA is to be replaced by this one, whose key is sealed. */
+  /** Starts a rotation to this CA, whose key is sealed. */
   "ca.rotate": command({ certificate: text, key: text }),
   /** The next CA signs from now on. `key`: its key, sealed for its new place. */
   "ca.issue": command({ certificate: text, key: text }),
-  /** The CA of before is not trusted any more. `without`: nodes that have no certificate of the new one yet, and need a token to come back. */
+  /** Stops trusting the old CA. `without`: nodes that have no new certificate yet and need a token to rejoin. */
   "ca.end": command({ certificate: text, without: list(text) }),
-  /** A node that was away while the CA was replaced shows a join token for its new certificate. */
+  /** A node that missed a CA rotation presents a join token to get a new certificate. */
   "node.recertify": command({ nodeId: text, tokenId: text, secretHash: text }),
-  /** From now on another recovery key opens the secrets, and the earlier one does not. */
+  /** Replaces the recovery key. */
   "secrets.recovery": command({ publicKey: text, copy: keyCopySchema }),
 };
 
 export const BACKUP_COMMANDS = {
-  /** `made`: the new backup; null: the try has failed, because of `problem`. */
+  /** `made` is the new backup, or null if it failed with `problem`. */
   "backup.report": command({
     nodeId: text,
     place: text,
@@ -157,11 +157,11 @@ export const BENCH_COMMANDS = {
 };
 
 export const ALERT_COMMANDS = {
-  /** What the leader has found: new problems, each with the id of its alert, and the ids of alerts that are over. */
+  /** New problems, each with its alert id, and the ids of resolved alerts. */
   "alert.change": command({ begin: list(object({ id: text, problem: problemSchema })), end: list(text) }, { byLeader: true }),
-  /** The leader has tried to send these alerts to a receiver. `problem`: why it failed; null: it did not. */
+  /** The leader tried to send these alerts to a receiver. `problem` is null on success. */
   "alert.sent": command({ receiver: text, alertIds: list(text), problem: nullable(text) }, { byLeader: true }),
-  /** null: no pause any more. */
+  /** Null resumes notifications. */
   "receiver.pause": command({ name: text, untilMs: nullable(wholeNumber) }),
 };
 

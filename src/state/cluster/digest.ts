@@ -1,4 +1,4 @@
-/** Compares the replicas. One node asks, all answer for the same index, and a difference is an event. */
+/** Compares the replicas: one node requests digests, all report for the same index, and any difference emits an event. */
 import { type DigestReport, diffDigests } from "../../model/cluster/digest.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -15,7 +15,7 @@ export function requestDigest(tx: Transaction, command: Command<"digest.ask">): 
 export function report(tx: Transaction, command: Command<"digest.report">): CommandResult {
   const node = requireOwnNode(tx, command.nodeId);
   const request = tx.get("digests", "asked");
-  // There is a newer question meanwhile.
+  // Superseded by a newer request.
   if (request?.kind !== "asked" || request.revision !== command.index) return { ids: [] };
   const row: DigestReport = { kind: "reported", nodeId: node.id, revision: command.index, tables: command.tables };
   tx.put("digests", node.id, row);

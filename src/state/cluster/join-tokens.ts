@@ -13,7 +13,7 @@ const MAX_TOKENS = 1_000;
 
 export function create(tx: Transaction, command: Command<"token.create">): CommandResult {
   tx.requireCluster();
-  // Old tokens are deleted when a new one is made, so no timer is needed.
+  // Expired tokens are pruned when a new one is created, so no timer is needed.
   let alive = 0;
   for (const token of tx.rows("tokens")) {
     if (token.expiresAtMs < tx.atMs || token.usesLeft <= 0) tx.put("tokens", token.id, null);
@@ -53,7 +53,6 @@ export function revoke(tx: Transaction, command: Command<"token.revoke">): Comma
   return { ids: [command.id] };
 }
 
-/** A token as somebody shows it. */
 export interface PresentedToken {
   tokenId: string;
   secretHash: string;
@@ -79,7 +78,7 @@ export function requireUsable(known: JoinToken | undefined, shown: PresentedToke
   return token;
 }
 
-/** The same answer for unknown and wrong tokens, so that nobody can find out which exist. */
+/** Unknown and wrong tokens get the same error, so that token ids cannot be probed. */
 export function requireToken(token: JoinToken | undefined, { secretHash }: PresentedToken): JoinToken {
   if (token === undefined || token.secretHash !== secretHash) throw deniedError("is not valid for this cluster");
   return token;

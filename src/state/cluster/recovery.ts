@@ -1,8 +1,7 @@
 /**
- * The cluster continues from the state of one replica, after its quorum was lost, or from a backup. The node that continues applies this once,
- * offline (src/offline). All others get the result with the checkpoint. What the state says about the other nodes may be old, and they may still run.
- * So each is `leftOut` until its own hello or somebody's word accounts for it, and nothing is placed before that
- * (docs/design/007-state-guarantees.md).
+ * Recovers the cluster from one replica's state after quorum loss, or from a backup. The surviving node applies this once, offline (src/offline);
+ * the others receive the result in a checkpoint. The state's view of the other nodes may be stale, and they may still be running VMs. So each is
+ * `leftOut` until it rejoins or an operator confirms that it is off, and nothing is placed until then (docs/design/007-state-guarantees.md).
  */
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -61,7 +60,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
       });
     }
   }
-  // No node works on the attempt any more, and it was meant for the earlier cluster.
+  // The attempt belongs to the old generation, and no node is working on it.
   for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, `interrupted by the ${why}`);
   if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
   tx.emit("cluster.recovered", cluster.id, cluster.name, `${why} (generation ${cluster.generation} → ${generation})`, keepNodeId);

@@ -1,4 +1,4 @@
-/** The key that opens the secrets in the state. A voter has sealed them, and the applier only checks that none is missing. */
+/** Appliers for the secrets' key. A voter does the sealing; the applier only checks that no secret is missing. */
 import { RoostError } from "../../base/errors.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";
@@ -21,7 +21,7 @@ import type { Transaction } from "../transaction.ts";
 export function seal(tx: Transaction, command: Command<"secrets.seal">): CommandResult {
   const cluster = tx.requireCluster();
   if ((cluster.keyring?.publicKey ?? null) !== command.before) throw keyChangedError();
-  // Who seals them must be able to open them again, or perhaps nobody could.
+  // The sealing node must keep a copy of the key, or the secrets might become unreadable.
   if (command.keyring.copies[tx.envelope.origin] === undefined) throw keyChangedError();
   const { publicKey } = command.keyring;
   let wasClear = false;
@@ -71,7 +71,7 @@ export function setRecovery(tx: Transaction, command: Command<"secrets.recovery"
   return { ids: [cluster.id] };
 }
 
-/** Refuses a device if nobody could open its secrets, or if everybody could read them. */
+/** Rejects a device whose secrets are in plain text or sealed to the wrong key. */
 export function requireSealed(tx: Transaction, { secrets }: FenceDevice): void {
   for (const secret of Object.values(secrets)) requireSealedText(tx, secret);
 }

@@ -1,4 +1,4 @@
-/** Switches the cluster off and on. The wish and the progress are in its row, and the leader's service (placing/shutdown.ts) carries them out. */
+/** Cluster shutdown and startup. The request and progress are stored in the cluster row; placing/shutdown.ts carries them out. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatCount } from "../../base/text/plural.ts";

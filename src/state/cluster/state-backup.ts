@@ -1,4 +1,4 @@
-/** What nodes say of the backups that they make by schedule. */
+/** Records the nodes' reports of scheduled state backups. */
 import { RoostError } from "../../base/errors.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";

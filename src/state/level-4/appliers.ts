@@ -1,6 +1,6 @@
 /**
- * Replays the commands in src/state/level-4/commands.ts. Events and errors are part of the replicated state, so their wording and the order of
- * the checks must stay exactly as level 4 had them.
+ * Replays the commands in src/state/level-4/commands.ts. Events and errors are part of the replicated state, so their kinds and the order of the
+ * checks must stay exactly as in level 4. Only their wording may change (src/state/wording.ts).
  */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";

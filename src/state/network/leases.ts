@@ -8,14 +8,14 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 
-/** The VM's definition with an address and a MAC address for each of its NICs on a virtual network. What the definition names already is kept. */
+/** Assigns an IP and MAC address to each NIC on a virtual network. Addresses that the definition specifies are kept. */
 export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   if (definition.nics.every(({ network }) => network === undefined)) return definition;
   const owner = { vmId, vdc: getVdcName(definition) };
   return { ...definition, nics: definition.nics.map((nic, i) => allocateLease(tx, owner, nic, `nics[${i}]`)) };
 }
 
-/** For a VM that gave its addresses back: the same ones where they are free, others where not. */
+/** For a VM that released its addresses: leases the same ones where they are still free, and new ones otherwise. */
 export function reallocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   const nics = definition.nics.map((nic): NicDefinition => {
     const network = tx.get("networks", tx.state.networkIdByName.get(nic.network ?? "") ?? "");
@@ -44,7 +44,7 @@ export function updateLeases(tx: Transaction, vmId: string, definition: VmDefini
   return { ...definition, nics };
 }
 
-/** @param kept the addresses that these name stay the VM's */
+/** @param kept definitions whose addresses the VM keeps */
 export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefinition[] = []): void {
   const named = new Set(kept.flatMap(({ nics }) => nics.map(({ ip }) => ip)));
   for (const { ip = "" } of listDefinitions(vm).flatMap(({ nics }) => nics)) {
@@ -86,7 +86,7 @@ function listedMac(network: Network | undefined, ip: string): string | undefined
   return network?.fixed?.find((address) => address.ip === ip)?.mac;
 }
 
-/** Null: a NIC with this address may have this MAC address. */
+/** Why this MAC address cannot be used with this IP address, or null if it can. */
 function checkMac(network: Network, ip: string, mac: string): string | null {
   const pair = network.fixed?.find((address) => address.mac !== undefined && (address.ip === ip) !== (address.mac === mac));
   if (pair !== undefined) return `network ${network.name} pairs ${pair.ip} with ${pair.mac}`;
@@ -98,7 +98,7 @@ function checkMac(network: Network, ip: string, mac: string): string | null {
   return isReserved ? `${mac} is reserved for the nodes in network ${network.name}` : null;
 }
 
-/** @param mac the NIC's own; empty: it takes any */
+/** @param mac the NIC's MAC address, or empty for any */
 function findFreeIp(tx: Transaction, network: Network, mac: string): string {
   // Another VM may have asked for the MAC address that follows from this address.
   const isMacFree = (ip: string): boolean =>
@@ -127,7 +127,7 @@ function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc
   return ip;
 }
 
-/** @param vdc of the VM that asks for the address: its people may not know the VMs of other vdcs */
+/** @param vdc of the requesting VM, whose users must not learn the names of VMs in other vdcs */
 function describeHolder(tx: Transaction, vmId: string, vdc: string): string {
   const definition = tx.get("vms", vmId)?.definition;
   return definition === undefined || getVdcName(definition) === vdc ? `VM ${definition?.name ?? vmId}` : "a VM in another vdc";

@@ -1,4 +1,4 @@
-/** Leases, with what is kept beside their rows so that a free address is found without looking through all of them. */
+/** The leases table, with indexes for finding a free address without a full scan. */
 import { formatIp, parseIp } from "../../model/network/ipv4.ts";
 import { type Lease, leaseRange, type Network } from "../../model/network/network.ts";
 import { Table } from "../table.ts";

@@ -1,4 +1,4 @@
-/** Certificates of nodes: renewed ones, and nodes that were away past the end of theirs. */
+/** Node certificates: renewals, and nodes whose certificates expired while they were offline. */
 import { RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
@@ -11,9 +11,9 @@ import type { Command } from "../commands.ts";
 const LAPSED_REASON = "its certificate expired while it was offline; run `roost join` on it with a new token";
 
 /**
- * Returns the row, and whether the node has lapsed: it was silent from before the end of its certificate until after it. A node that was heard at the
- * end renews its certificate by itself, even if late. If the whole cluster was off, all nodes are accepted, because no node was missed by another.
- * @param node with what it reports about itself now
+ * Marks the node as lapsed if it was unreachable when its certificate expired. A node that was reachable at the time renews automatically, even if
+ * late. After a whole-cluster outage no node lapses, because none was seen to be missing.
+ * @param node with its latest report
  */
 export function markIfLapsed(tx: Transaction, node: Node): Node {
   const endsMs = node.info?.certificateEndsMs;
@@ -24,21 +24,21 @@ export function markIfLapsed(tx: Transaction, node: Node): Node {
   return wasAway ? { ...row, lapsed: endsMs } : node;
 }
 
-/** The state of a node that is heard again. If somebody has disabled it, it stays disabled. */
+/** Transitions a node that is responding again. A disabled node stays disabled. */
 export function markReachable(tx: Transaction, before: Node, row: Node, why: string): Node {
   const state = reachableState(row);
   if (before.state === "disabled" && state === "disabled" && before.lapsed === row.lapsed) return row;
   return transitionNode(tx, row, state, row.lapsed !== undefined ? LAPSED_REASON : (getNotReadyReason(row)?.why ?? why));
 }
 
-/** Makes an event if the certificate ends later than the one before. */
+/** Emits an event if the certificate expires later than the previous one. */
 export function recordRenewal(tx: Transaction, before: Node, row: Node): void {
   const [wasMs, endsMs] = [before.info?.certificateEndsMs, row.info?.certificateEndsMs];
   if (wasMs === undefined || endsMs === undefined || endsMs <= wasMs) return;
   tx.emit("node.certificate", row.id, row.name, `certificate renewed, valid for ${formatDuration(endsMs - tx.atMs)}`, row.id);
 }
 
-/** A lapsed node shows a token and gets its former state back. Its agent then renews the certificate. */
+/** Restores a lapsed node that presents a token. Its agent then renews the certificate. */
 export function readmit(tx: Transaction, command: Command<"node.readmit">): CommandResult {
   const node = markIfLapsed(tx, requireOwnNode(tx, command.nodeId));
   if (node.lapsed === undefined) {
@@ -51,7 +51,7 @@ export function readmit(tx: Transaction, command: Command<"node.readmit">): Comm
     );
   }
   consumeToken(tx, command);
-  // Removes its silence, too. Otherwise the next report would count as one after a long silence.
+  // Clear `silence` too, or the next report would look like the end of a long outage.
   const { lapsed: _, silence: __, ...row } = node;
   tx.emit("node.certificate", node.id, node.name, "readmitted with a join token", node.id);
   tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), `readmitted by ${tx.envelope.actor}`) : row);

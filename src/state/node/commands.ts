@@ -13,7 +13,7 @@ export const joiningNodeSchema = object({
   labels: record(text),
   apiAddress: text,
   peerAddress: text,
-  /** The level that its program can apply; absent: 1. */
+  /** The feature level that it supports; 1 if absent. */
   level: optional(wholeNumber),
   /** It votes and runs no VMs. */
   witness: optional(flag),
@@ -21,42 +21,42 @@ export const joiningNodeSchema = object({
 export type JoiningNode = Infer<typeof joiningNodeSchema>;
 
 /**
- * The run that had reported last when this report was made, as the state of the reporting node had it; null: none had. With it the cluster can tell
- * whether an unknown run comes next, or is over without having been heard in time.
+ * The last agent run known to the reporting node, or null if none. It lets the cluster tell whether an unknown run is the next one, or an old one
+ * whose report arrived late.
  */
 export const afterRun = nullable(text);
 export type AfterRun = Infer<typeof afterRun>;
 
 export const NODE_COMMANDS = {
-  /** Uses the token once, and makes the node `joining`. The answer is its peer id. */
+  /** Consumes one use of the token and adds the node as `joining`. Returns its peer id. */
   "node.join": command({ tokenId: text, secretHash: text, node: joiningNodeSchema }),
   /** The node serves with its certificate. From now on it may become a Raft peer. */
   "node.join-confirm": command({ nodeId: text }),
   /** Undoes a join that was not confirmed in time: deletes the row, and the token can be used once more. */
   "node.join-abort": command({ nodeId: text }, { byLeader: true }),
-  /** The agent has ended everything of older generations, and the node may run VMs. */
+  /** The agent has destroyed all domains of older generations, and the node may run VMs. */
   "node.hello": command({
     nodeId: text,
-    /** This run of the agent: an id of its own for each start of the process. */
+    /** A unique id for each start of the agent process. */
     run: optional(text),
     afterRun: optional(afterRun),
     info: nodeInfoSchema,
     /** `parkRevision` of the row that the agent saw when it gave up its park. */
     parkRevision: wholeNumber,
-    /** For a node that was left out: how long its keeper may still use what earlier leaders have granted, at most; ms. */
+    /** For a node that was left out: the longest that its keeper may still rely on grants from earlier leaders. */
     heldMs: optional(number),
     apiAddress: text,
     peerAddress: text,
   }),
   "node.info": command({ nodeId: text, info: nodeInfoSchema }),
-  /** A node that was away past the end of its certificate shows a new join token. */
+  /** A node whose certificate expired while it was offline presents a new join token. */
   "node.readmit": command({ nodeId: text, tokenId: text, secretHash: text }),
-  /** The leader misses heartbeats. The node is shown as unreachable, and keeps its rights. */
+  /** The leader is missing heartbeats. The node is shown as unreachable, but keeps its claims. */
   "node.suspect": command(
     {
       nodeId: text,
       silentMs: number,
-      /** Time until its claims are certainly over, if it stays silent. Absent: they do not end with time. Only for display. */
+      /** Time until its claims expire if it stays unreachable; absent if they cannot expire. For display only. */
       claimsEndInMs: optional(number),
     },
     { byLeader: true },
@@ -68,7 +68,7 @@ export const NODE_COMMANDS = {
       nodeId: text,
       proof: expiryProofSchema,
       lastHeartbeatMs: number,
-      /** This leader has never heard the node. `lastHeartbeatMs` is when the leader before was last heard. */
+      /** This leader never received a heartbeat from the node, so `lastHeartbeatMs` is the last contact with the previous leader. */
       leaderChanged: flag,
       suspectMs: number,
       /** The node's last park that the leader knew. It is refused if there is a newer one, because the leader did not wait for that. */
@@ -78,37 +78,37 @@ export const NODE_COMMANDS = {
   ),
   /** The agent will restart. The node does not expire for this long. */
   "node.park": command({ nodeId: text, durationMs: number }),
-  /** The VMs of the node shall leave. A repeated command changes the options. */
+  /** Starts draining the node. Repeating the command changes the options. */
   "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: wholeNumber }),
-  /** The node is as it was before. VMs that have not moved yet stay. */
+  /** Returns the node to service. VMs that have not migrated yet stay. */
   "node.undrain": command({ nodeId: text, why: text }),
-  /** How far the leader has come with a drain. */
+  /** The leader's progress report for a drain. */
   "node.drain-report": command({ nodeId: text, done: flag, blocked: list(drainBlockSchema), restarting: list(text) }, { byLeader: true }),
   "node.enable": command({ nodeId: text, enabled: flag }),
   /** An operator has made sure that the node is off. The proof of a power device comes with `fence.report`. */
   "node.fence": command({ nodeId: text, proof: operatorProofSchema }),
-  /** The node shall be removed for good. Refused while something on it is still needed. */
+  /** Requests the node's permanent removal. Rejected while it holds anything that is still needed. */
   "node.remove": command({
     nodeId: text,
-    /** The node does not answer, and never will again. */
+    /** The node has failed permanently. */
     dead: flag,
     /** Only with `dead`: an operator says that the machine is off, which ends its claims. */
     proof: nullable(operatorProofSchema),
   }),
-  /** Raft has let it go. */
+  /** The node has left the Raft membership. */
   "node.removed": command({ nodeId: text }, { byLeader: true }),
-  /** What an operator may change of a node while it works. */
+  /** Changes the node's operator-controlled properties. */
   "node.edit": command({
     nodeId: text,
-    /** null takes a label away. */
+    /** Null removes a label. */
     labels: record(nullable(text)),
-    /** null leaves it as it is. */
+    /** Null leaves it unchanged. */
     zone: nullable(text),
     partition: nullable(text),
     /** Whether the node may become a voter; absent leaves it unchanged. Since level 5. */
     voter: optional(flag),
   }),
-  /** The node has a new address from now on. It says so itself, because it must listen there. */
+  /** Changes the node's address. The node proposes this itself, because it must be listening there. */
   "node.readdress": command({
     nodeId: text,
     apiAddress: text,
@@ -119,18 +119,18 @@ export const NODE_COMMANDS = {
 };
 
 export const FENCING_COMMANDS = {
-  /** Adds a power device to a node, or replaces the one with the same name. */
+  /** Adds a fence device to a node, or replaces the one with the same name. */
   "fencing.set": command({ nodeId: text, device: fenceDeviceSchema }),
   /** Removes one device, or with null all of them. */
   "fencing.unset": command({ nodeId: text, device: nullable(text) }),
-  /** The intent to switch a node off, before anything is done. The answer is the attempt's id. If an attempt is open already, it is that one. */
+  /** Records the intent to power off a node, before any action. Returns the id of the new or already open attempt. */
   "fence.begin": command({
     nodeId: text,
     why: text,
     /** The leader decided this itself, in its term; otherwise the actor ordered it. */
     auto: flag,
   }),
-  /** The leader chooses the node that tries next. An earlier try does not count any more. */
+  /** The leader chooses the node that tries next. This supersedes any earlier try. */
   "fence.try": command(
     {
       nodeId: text,
@@ -143,7 +143,7 @@ export const FENCING_COMMANDS = {
     },
     { byLeader: true },
   ),
-  /** The result of a try, from the node that made it: the other node was seen off, which is the proof, or not. */
+  /** The executor's result of a try. A confirmed power-off is the proof. */
   "fence.report": command({
     nodeId: text,
     attempt: wholeNumber,

@@ -1,4 +1,4 @@
-/** A node that is to be emptied. The wish is in its row, and the leader's service (placing/drain.ts) carries it out. */
+/** Node drains. The request is stored in the node's row; the leader carries it out (placing/drain.ts). */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";

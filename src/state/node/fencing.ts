@@ -1,7 +1,7 @@
 /**
- * Switching nodes off: the devices, and each attempt from its intent to its proof. This file decides when an observation is a proof. It must
- * belong to a try of an open attempt, in the term in which the try began, and the node must not have been heard between intent and report. A node
- * that came back meanwhile may run VMs again, whatever was seen before (docs/design/012-fencing.md).
+ * Power fencing: the devices, and each attempt from intent to proof. A reported power-off is a proof only if it belongs to the current try of an
+ * open attempt, in the term in which the try started, and the node has not responded since the intent. A node that came back in between may be
+ * running VMs again (docs/design/012-fencing.md).
  */
 import { RoostError } from "../../base/errors.ts";
 import { validateFenceDevice, type FenceAttempt, FENCING_LIMITS, type FenceStep, type Fencing } from "../../model/ha/fencing.ts";
@@ -71,7 +71,7 @@ export function begin(tx: Transaction, command: Command<"fence.begin">): Command
   const fencing = tx.get("fencing", node.id);
   if (command.auto) checkTerm(tx, tx.envelope.term);
   if (fencing?.attempt?.state === "open") return { ids: [String(fencing.attempt.id)] };
-  // A disabled node answers like a ready one, and its VMs run.
+  // A disabled node is still responding and running its VMs.
   if (node.state !== "unreachable" && node.state !== "fenced") {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} is still responding` },
@@ -163,7 +163,7 @@ export function end(tx: Transaction, command: Command<"fence.end">): CommandResu
   return { ids: [node.id] };
 }
 
-/** The node was heard, so what was seen of its power before proves nothing any more. */
+/** The node has responded, so earlier observations of its power state no longer prove anything. */
 export function cancelFenceAttempt(tx: Transaction, nodeId: string, why = "the node is responding again"): void {
   const fencing = tx.get("fencing", nodeId);
   if (fencing?.attempt?.state !== "open") return;

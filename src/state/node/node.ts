@@ -1,4 +1,4 @@
-/** Nodes: how they join, what they report, and how their rights end. */
+/** Appliers for nodes: joining, reports, and the end of their claims. */
 import { canKeeperKill } from "../../model/ha/claim.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
@@ -22,7 +22,7 @@ import { markVmUnknown, reassignCleanup } from "../vm/transitions.ts";
 import { type Command } from "../commands.ts";
 
 const MAX_LISTED = 5;
-/** Twice the longest `ha.claimMs`. Every failover waits for the time that a node claims to hold, so a node must not name any time it likes. */
+/** Twice the maximum `ha.claimMs`. Failovers wait for the time that a node reports, so it must be bounded. */
 const MAX_HOLD_MS = 1_200_000;
 
 /** Reported once, in the first hello after the reset. */
@@ -53,7 +53,7 @@ export function newNode(tx: Transaction, joining: JoiningNode, peerId: number, t
 export function join(tx: Transaction, command: Command<"node.join">): CommandResult {
   const cluster = tx.requireCluster();
   const { level } = cluster;
-  // The node's id is made from its key and the token's secret. So if the same id asks again, it has not received the answer.
+  // The node id is derived from its key and the token's secret, so the same id means a retry after a lost response.
   const same = tx.get("nodes", command.node.id);
   if (same?.state === "joining" && same.tokenId === command.tokenId) {
     requireToken(tx.token(command.tokenId), command);
@@ -103,7 +103,7 @@ function applyTokenScope(tx: Transaction, token: JoinToken, node: Node): Node {
   return { ...node, zone, nonVoter: true };
 }
 
-/** Others call what a node names here. With a path they would call a socket of their own host, as root and without TLS. */
+/** Other nodes dial these addresses. A path would make them connect to a local socket, as root and without TLS. */
 function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Node, "apiAddress" | "peerAddress">): void {
   if (![apiAddress, peerAddress].every((address) => /^(?!\.)[\w.:%[\]-]{0,300}$/.test(address)))
     throw invalid("address", "expected host:port");
@@ -159,7 +159,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
   }
   // The node has destroyed everything without a claim, so it is known again what runs there.
   const { leftOut, ...known } = clearGiveUp(node, command.info);
-  // For this long the node may still use what earlier leaders have granted. Expiry waits for it (never-twice.md, rule 7).
+  // The node may rely on earlier leaders' grants for this long, so expiry waits for it (never-twice.md, rule 7).
   const heldMs = leftOut === undefined ? 0 : Math.min(command.heldMs ?? 0, tx.hasLevel(LEVEL_5) ? MAX_HOLD_MS : Infinity);
   if (heldMs > cluster.longestClaimMs) tx.put("cluster", "self", { ...cluster, longestClaimMs: heldMs });
   const row = markIfLapsed(tx, {
@@ -186,10 +186,10 @@ function emitAddressChange(tx: Transaction, { id, name, apiAddress }: Node, to: 
 const MAX_PREVIOUS_RUNS = 8;
 
 /**
- * The node, with this run of its agent as the last one that reported.
- * @param afterRun the last run that it knew when it reported
- * @throws RoostError `precondition` for an earlier run, because the present one may have started again what the earlier one saw end; `conflict` for a
- * run that did not know the last one: it is over, or will look again
+ * Records this agent run as the latest to report.
+ * @param afterRun the latest run that it knew of
+ * @throws RoostError `precondition` for an earlier run, because the current one may have restarted what it saw stop; `conflict` for a run that did
+ * not know of the latest one, and so has either exited or will retry
  */
 export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; afterRun?: AfterRun }): Node {
   if (run === undefined || node.run === run) return node;
@@ -201,7 +201,7 @@ export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; af
   return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-MAX_PREVIOUS_RUNS) };
 }
 
-/** WireGuard knows its peers by their keys. A node that named the key of another one would cut that one off. */
+/** WireGuard identifies peers by key, so a node that claimed another's key would cut it off. */
 function withUniqueKey(tx: Transaction, node: Node, info: NodeInfo): NodeInfo {
   const { wireguardKey: key, ...without } = info;
   if (key === undefined || key === node.info?.wireguardKey) return info;
@@ -220,7 +220,7 @@ export function report(tx: Transaction, command: Command<"node.info">): CommandR
   return { ids: [node.id] };
 }
 
-/** The hypervisor's daemon is back, so the node's VMs can move while they run. */
+/** The hypervisor daemon is back, so the node's VMs can be live-migrated again. */
 function clearGiveUp(node: Node, info: NodeInfo): Node {
   if (node.givesUp === undefined || getNotReadyReason({ ...node, info })?.blind === true) return node;
   const { givesUp: _, ...rest } = node;
@@ -231,7 +231,7 @@ export function suspect(tx: Transaction, command: Command<"node.suspect">): Comm
   const node = tx.requireNode(command.nodeId);
   const { silentMs, claimsEndInMs = null } = command;
   const silence = { term: tx.term, sinceMs: tx.atMs - silentMs, claimsEndMs: claimsEndInMs === null ? null : tx.atMs + claimsEndInMs };
-  // Another leader reports a silence that is known already.
+  // A new leader is reporting a known outage.
   if (node.state === "unreachable") tx.putNode({ ...node, silence: { ...silence, sinceMs: node.silence?.sinceMs ?? silence.sinceMs } });
   if (!isResponsive(node)) return { ids: [] };
   tx.putNode({ ...transitionNode(tx, node, "unreachable", `no heartbeat for ${formatDurationExact(Math.round(silentMs))}`), silence });
@@ -290,13 +290,13 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
 
 export function fence(tx: Transaction, command: Command<"node.fence">): CommandResult {
   const node = tx.requireNode(command.nodeId);
-  // The node is not off, so its claims do not end by a person's word. It ends its VMs itself, and reports each.
+  // The node is still up, so an operator's confirmation cannot end its claims. It kills its VMs itself and reports each one.
   if (isResponsive(node) && getNotReadyReason(node)?.blind === true) {
     tx.putNode({ ...node, givesUp: true });
     tx.emit("node.state", node.id, node.name, `${tx.envelope.actor} requested that its VMs be killed and restarted on other nodes`);
     return { ids: [node.id] };
   }
-  // A disabled node answers like a ready one, and its VMs run.
+  // A disabled node is still responding and running its VMs.
   if (node.state !== "unreachable" && node.state !== "fenced") {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} is still responding` },
@@ -346,7 +346,7 @@ export function enable(tx: Transaction, command: Command<"node.enable">): Comman
   return { ids: [node.id] };
 }
 
-/** Labels, zone and partition count from the next placement on. VMs that run there stay. */
+/** Changes to labels, zone and partition affect only future placements. */
 export function edit(tx: Transaction, command: Command<"node.edit">): CommandResult {
   const node = tx.requireNode(command.nodeId);
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });

@@ -1,6 +1,6 @@
 /**
- * How a node is removed for good. First somebody asks for it. Then Raft removes it (src/cluster/membership.ts). Then its row says `removed`
- * and stays: its id and peer id are never given again, and every node refuses its certificate.
+ * Node removal has three steps: the request, removal from Raft (src/cluster/membership.ts), and marking the row `removed`. The row is kept, so that
+ * its id and peer id are never reused and every node rejects its certificate.
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -15,13 +15,13 @@ import { isRecoverable, reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { forgetNodeVolumes, listOnlyCopies } from "../storage/volumes.ts";
 
-/** VMs that a refusal names. */
+/** Maximum number of VMs to name in an error. */
 const MAX_LISTED = 10;
 
 export function remove(tx: Transaction, command: Command<"node.remove">): CommandResult {
   const node = tx.requireNode(command.nodeId);
   if (node.state === "removed" || (node.removing !== undefined && !command.dead)) return { ids: [node.id] };
-  // A node that a recover left out has no role either, but has joined long ago.
+  // A node left out of a recovery has no role either, but has already joined.
   if (node.role === "none" && node.state === "joining") {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} has not joined yet` },
@@ -83,7 +83,7 @@ function checkLiveRemoval(tx: Transaction, node: Node): void {
   );
 }
 
-/** It must be certain that nothing runs there: its claims are over, or an operator vouches for it (never-twice.md). */
+/** Nothing may be running there: its claims must have ended, or an operator must confirm that it is off (never-twice.md). */
 function checkFailedRemoval(tx: Transaction, node: Node, command: Command<"node.remove">): void {
   if (node.state !== "unreachable" && node.state !== "fenced") {
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} is still responding` }, "remove it without `--dead`");
@@ -113,7 +113,7 @@ function requireNoOnlyCopies(tx: Transaction, node: Node, hint: string): void {
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} has the only copy of ${formatList(only, MAX_LISTED)}` }, hint);
 }
 
-/** A node that a recover left out may run VMs that this state does not know. So it means nothing that it has no claims here (never-twice.md). */
+/** A node left out of a recovery may be running VMs that this state does not know about, even with no claims here (never-twice.md). */
 function requireAccountedFor(node: Node): void {
   if (node.leftOut === undefined) return;
   throw new RoostError(
@@ -145,7 +145,7 @@ export function finishRemoval(tx: Transaction, command: Command<"node.removed">)
   if (node.role === "voter" || node.role === "learner")
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} is still a Raft peer` });
   if (tx.listNodeVms(node.id).length > 0) throw new RoostError({ kind: "precondition", reason: `node ${node.name} still holds claims` });
-  // A recover may have come after the removal was asked for.
+  // A recovery may have happened since the removal was requested.
   requireAccountedFor(node);
   const why = `removed by ${node.removing.actor}`;
   tx.putNode({ ...node, state: "removed", stateSinceMs: tx.atMs, stateWhy: why, role: "none", claimRevision: tx.index });

@@ -1,10 +1,9 @@
 /**
- * Every request is carried out once. A repeat gets the first answer. If it is too old for this, it is refused. So an id says when it was
- * made. Which answers are kept, and what is refused, follows from the log alone, without the clock of a replica
- * (docs/design/007-state-guarantees.md).
+ * Executes each request at most once. A retry gets the original outcome, or is rejected if that has been evicted, so ids carry their creation
+ * time. Eviction and rejection depend only on the log, never on a replica's clock (docs/design/007-state-guarantees.md).
  *
- * - `#REVISION.TEXT`, for a node's own proposals: made at a revision of the log, so that a node with a wrong clock can still propose.
- * - `TEXT@MS` or a UUIDv7 (RFC 9562), for callers: made at a wall-clock time, ms since 1970.
+ * - `#REVISION.TEXT`, for a node's own proposals: dated by log revision, so that a node with a wrong clock can still propose.
+ * - `TEXT@MS` or a UUIDv7 (RFC 9562), for callers: dated by wall clock, in ms since 1970.
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/plural.ts";
@@ -15,7 +14,7 @@ import type { Outcome } from "../outcome.ts";
 import type { RowChange, State } from "../state.ts";
 import type { RowsSnapshot, TableRows } from "../table.ts";
 
-/** Answers to nodes' own proposals are kept for this many revisions. */
+/** Outcomes of nodes' own proposals are retained for this many revisions. */
 export const NODE_RESULT_REVISIONS = 65_536;
 /** No id in the log may be further ahead of the clock of its node. The API allows much less (src/api/context.ts). */
 export const MAX_CLOCK_AHEAD_MS = 300_000;
@@ -30,7 +29,7 @@ export interface AppliedRequest {
 
 export type RequestTime = { kind: "own"; revision: number } | { kind: "caller"; madeMs: number };
 
-/** When a request was made, by its id; null if the id does not say. */
+/** The creation time in a request id, or null if it has none. */
 export function requestTime(requestId: string): RequestTime | null {
   if (requestId.startsWith("#")) {
     const own = /^#(\d{1,16})\../.exec(requestId);
@@ -47,7 +46,7 @@ export function nodeRequestId(revision: number, text: string): string {
   return `#${revision}.${text}`;
 }
 
-/** A part of an id: the end of the node's own id, so that no other node can use up the id. */
+/** The end of the node's id, included in its request ids so that no other node can use them up. */
 export function nodeIdSuffix(nodeId: string): string {
   return `${nodeId.slice(-8)}:`;
 }
@@ -61,7 +60,7 @@ export function isOtherNodesRequest(requestId: string, nodeId: string): boolean 
 /** Identifies a request's cached response. `asked` hashes the caller and the request; it is absent for a node's own proposals. */
 export type RequestKey = Pick<Envelope, "requestId" | "asked">;
 
-/** The first answer, if it is kept. If another caller uses the same id, or asks for something else, it is a refusal. */
+/** The cached outcome, if any. Reusing the id from another caller or for another request gives an error. */
 export function findCachedOutcome(state: State, { requestId, asked }: RequestKey): Outcome | undefined {
   const caller = state.callers.get(requestId);
   if (caller === undefined) return state.requests.get(requestId)?.outcome;
@@ -74,7 +73,7 @@ const ID_CONFLICT: Outcome = {
   hint: "use a new ID for each request; reuse an ID only to retry the same request",
 };
 
-/** Why a request without a kept answer must not be executed; null if it is new. */
+/** Why a request without a cached outcome must not be executed, or null if it is new. */
 export function checkRequestAge(
   state: State,
   { requestId, atMs, actor }: Pick<Envelope, "requestId" | "atMs" | "actor">,
@@ -117,12 +116,12 @@ export function checkRequestAge(
 }
 
 /**
- * Nodes' own proposals that were applied, oldest first. There are 65,536 of them, and each write adds one. So they are stored as numbers instead of
- * objects: most answers say only yes, or yes and the index.
+ * The outcomes of nodes' own proposals, oldest first. There are 65,536 and each write adds one, so the common ones (plain success, with or without
+ * an index) are stored as numbers instead of objects.
  */
 export class NodeResults implements TableRows<AppliedRequest> {
   readonly #results = new Map<string, PlainResult | AppliedRequest>();
-  /** Ids in order of revision. Those before `first` are forgotten, and are removed from the array now and then. */
+  /** Ids in revision order. Those before `first` are evicted, and are periodically removed from the array. */
   #order: string[] = [];
   #first = 0;
 
@@ -148,7 +147,7 @@ export class NodeResults implements TableRows<AppliedRequest> {
     this.#order.push(requestId);
   }
 
-  /** Forgets the answers of revisions up to this one. */
+  /** Evicts the outcomes up to and including this revision. */
   evictUpTo(revision: number): void {
     for (; this.#first < this.#order.length; this.#first++) {
       const requestId = this.#order[this.#first] as string;
@@ -181,10 +180,10 @@ export class NodeResults implements TableRows<AppliedRequest> {
   }
 }
 
-/** The revision of an answer that says only yes. Below zero: the answer also contains that index. */
+/** The revision of a plain success. Negative if the result also contains that index. */
 type PlainResult = number;
 
-/** An answer as it is stored. Many of them are one row of the database. */
+/** An outcome as stored. Many share one database row. */
 export type PackedResult = [requestId: string, answer: PlainResult] | [requestId: string, revision: number, outcome: Outcome];
 
 export function packResult(row: AppliedRequest): PackedResult {
@@ -202,7 +201,7 @@ export function unpackResult(one: PackedResult): AppliedRequest {
   return { requestId, revision, outcome: outcome ?? { ok: true, result: answer < 0 ? { index: revision } : {} } };
 }
 
-/** Null: the answer says more. */
+/** Null if the outcome has more content. */
 function toPlainResult({ revision, outcome }: AppliedRequest): PlainResult | null {
   if (!outcome.ok) return null;
   let answer: PlainResult = revision;
@@ -216,14 +215,14 @@ function toPlainResult({ revision, outcome }: AppliedRequest): PlainResult | nul
 
 const MAX_TEXT_LENGTH = 1_000;
 
-/** A refusal may quote what the caller has sent, and tens of thousands of them are kept. */
+/** An error may quote the caller's input, and tens of thousands are cached. */
 function truncateOutcome(refusal: Outcome): Outcome {
   const cut = (_key: string, value: unknown): unknown =>
     typeof value === "string" && value.length > MAX_TEXT_LENGTH ? `${value.slice(0, MAX_TEXT_LENGTH).toWellFormed()}…` : value;
   return JSON.parse(JSON.stringify(refusal, cut)) as Outcome;
 }
 
-/** The rows that keep an answer. */
+/** The row changes that cache an outcome. */
 export function recordOutcome(state: State, envelope: Envelope, revision: number, whole: Outcome): RowChange[] {
   const outcome = whole.ok ? whole : truncateOutcome(whole);
   const { requestId } = envelope;

@@ -1,11 +1,10 @@
 /**
- * Answers to callers' requests. The newest are kept, by the time in their ids. If there is no room, the caller with the most answers
- * loses his oldest. So no caller can displace the others.
+ * Caches the outcomes of callers' requests, ordered by the time in their ids. When the cache is full, the caller with the most
+ * entries loses their oldest, so that no caller can evict the others.
  */
 import type { Outcome } from "../outcome.ts";
 import { Table } from "../table.ts";
 
-/** So many are kept. */
 export const MAX_CALLER_RESULTS = 20_000;
 
 /** A caller's request that was applied. */
@@ -13,9 +12,9 @@ export interface CallerRequest {
   requestId: string;
   /** The time in its id. */
   madeMs: number;
-  /** Null, under a key of its own: the answers to `by` up to `madeMs` are forgotten. */
+  /** Null in an eviction mark: the outcomes for `by` up to `madeMs` were evicted. */
   outcome: Outcome | null;
-  /** The caller, and a hash of his request; absent for requests that were applied below level 3. */
+  /** The caller and a hash of the request; absent for requests applied below level 3. */
   by?: string;
   asked?: string;
 }
@@ -25,9 +24,9 @@ interface RequestStamp {
   requestId: string;
 }
 
-/** Answers, and marks of forgotten ones. */
+/** Cached outcomes and eviction marks. */
 export class CallerResults extends Table<CallerRequest> {
-  /** The answers of each caller, oldest first. Those from before level 3 are under "". */
+  /** Each caller's entries, oldest first. Those from before level 3 are under "". */
   readonly #byCaller = new Map<string, RequestStamp[]>();
   #resultCount = 0;
 
@@ -43,19 +42,19 @@ export class CallerResults extends Table<CallerRequest> {
     if (row !== null && row.outcome !== null) this.#addToIndex(row);
   }
 
-  /** True if the answer to a request of that time may have been forgotten. */
+  /** True if the outcome of a request from that time may have been evicted. */
   mayBeEvicted(by: string, madeMs: number): boolean {
     const everybodys = this.get(evictionMarkKey(""));
     if ([this.get(evictionMarkKey(by)), everybodys].some((mark) => mark !== undefined && madeMs <= mark.madeMs)) return true;
-    // Below level 3 there were no marks: everything older than the stored answers may be forgotten, if there was no room.
+    // Below level 3 there were no marks, so in a full cache anything older than the oldest entry may have been evicted.
     const oldest = this.#byCaller.get("")?.[0];
     return this.#resultCount >= MAX_CALLER_RESULTS && everybodys === undefined && oldest !== undefined && madeMs <= oldest.madeMs;
   }
 
-  /** What must be dropped for one more answer; null while there is room. */
+  /** The entry to evict for a new one, or null if the cache is not full. */
   nextEviction(): CallerRequest | null {
     if (this.#resultCount < MAX_CALLER_RESULTS) return null;
-    // Answers from before level 3 are dropped first. Their mark applies to all callers, so it must not be set late.
+    // Entries from before level 3 go first. Their mark applies to all callers, so it must not be set late.
     let [whose, max] = ["", this.#byCaller.get("")?.length ?? 0];
     if (max === 0)
       for (const [by, { length }] of this.#byCaller) if (length > max || (length === max && by < whose)) [whose, max] = [by, length];

@@ -1,4 +1,4 @@
-/** A move of disks that cannot go on must not keep its VM from starting on the old disks. */
+/** A stuck disk move must not keep its VM from starting on the original disks. */
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { findDiskMoveTask } from "../../model/storage/disk-move.ts";
 import type { Volume } from "../../model/storage/volume.ts";
@@ -8,7 +8,7 @@ import { listMoveCopies } from "../tasks/volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { volumeTaskObject } from "./volumes.ts";
 
-/** Ends the moves that are stuck. Their copies are deleted by tasks of their own, for which no VM waits. */
+/** Aborts stuck moves. Separate tasks delete their copies, so that no VM has to wait. */
 export function abortStuckDiskMoves(tx: Transaction): void {
   for (const row of tx.rows("volumes", ({ state, moveGeneration }) => state === "making" && moveGeneration !== undefined)) {
     const task = findDiskMoveTask(tx.listOpenTasks(volumeTaskObject(row)));
@@ -24,7 +24,7 @@ export function abortStuckDiskMoves(tx: Transaction): void {
   }
 }
 
-/** A node that is only silent may go on in a moment, so a copy waits for it. An undo waits neither for a node nor for a pool that is broken. */
+/** A copy waits for an unreachable node, which may return soon. A rollback waits for neither a node nor a broken pool. */
 function isStuck({ state, jobs }: Task, node: Node): boolean {
   if (state !== "rolling-back") return !isResponsive(node) && node.state !== "unreachable";
   const hasUndoFailed = jobs.some((job) => job.state === "undo-waiting" && job.retryAtMs > 0);

@@ -3,12 +3,12 @@ import { flag, object, optional, text } from "../../base/schema.ts";
 import { command } from "../define-command.ts";
 
 export const VOLUME_COMMANDS = {
-  /** Copies an image into a pool that this node reaches: the node's file at the path `source`, or what is at this address. */
+  /** Imports an image from a path on this node, or from a URL, into a pool that it can reach. */
   "volume.import": command({
     volume: object({ id: text, pool: text, file: text, vdc: text, source: text, checksum: optional(text), image: optional(text) }),
     nodeId: text,
   }),
-  /** Copies an image to another node that has such a pool for itself. */
+  /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
   /** Deletes all copies of an image, or none. */
   "image.delete": command({ name: text }),
@@ -17,6 +17,6 @@ export const VOLUME_COMMANDS = {
 };
 
 export const POOL_COMMANDS = {
-  /** A node shall use the pool's directory as it is, although it has no marker, or that of a removed node or deleted pool. */
+  /** Lets a node use the pool's directory although its marker is missing, or belongs to a removed node or deleted pool. */
   "pool.take-over": command({ name: text, nodeId: text }),
 };

@@ -1,6 +1,6 @@
 /**
- * A VM that is off gets its own disks in another pool. The VM stays as it is while a node makes the copies. The command with that node's answer
- * switches it over, and puts the old files into the trash. Meanwhile each copy of a disk has a row, so it counts for quotas, and its name is taken.
+ * Moves a stopped VM's disks to another pool. The VM is unchanged while a node copies them. That node's result then switches the VM to the copies
+ * and moves the old files to the trash. Until then each copy has its own row, which counts toward quotas and reserves its name.
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -56,12 +56,12 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     switchToCopies(tx, vm, { pool, nodeId: null, copied: [] });
     return { ids: [vm.id] };
   }
-  // Another VM would go on with the old file, and nobody would notice.
+  // Another VM would silently keep using the old file.
   const lent = checkDisksDeletable(tx, vm);
   if (lent !== null) throw lent;
   const node = chooseCopyNode(tx, vm, pool, disks);
   requireNamesFree(tx, { ...vm, homeNodeId: node.id }, withDisksInPool(definition, pool.name));
-  // With a generation of its own the move has a mark of its own in the pool, and a node that is late with an earlier move is turned away.
+  // A new generation gives the move its own mark in the pool, which locks out a node that is still running an earlier move.
   const generation = Math.max(vm.generation, tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION) + 1;
   const copies = definition.disks
     .filter((disk) => disks.includes(disk))
@@ -85,7 +85,7 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
-/** The copies are made from the VM as it was when the move began. So it must not start, change or go until the move has ended. */
+/** The copies reflect the VM as it was when the move started, so it must not start, change or be deleted until the move finishes. */
 export function requireNoDiskMove(tx: Transaction, { id, definition }: Vm): void {
   const task = findDiskMoveTask(tx.listOpenTasks(id));
   if (task === undefined) return;
@@ -95,8 +95,8 @@ export function requireNoDiskMove(tx: Transaction, { id, definition }: Vm): void
 }
 
 /**
- * A file of a VM has the same name in every pool. If a move has left one in the trash, no new file of the VM may have its name there: the VM would
- * use the old data, and the trash would delete them later.
+ * A VM's file has the same name in every pool. If a move left one in the trash, a new file must not take that name: the VM would use the old data,
+ * and the trash would later delete it.
  */
 export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }: Vm, wanted: VmDefinition): void {
   const isLegacy = !tx.hasLevel(LEVEL_5);
@@ -161,7 +161,7 @@ function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly D
   return node;
 }
 
-/** The row of one of the VM's files. Those of its firmware and TPM have none in the table, so one is made up. */
+/** The row of one of the VM's files. Firmware and TPM state have none, so one is synthesized. */
 function getDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
   const id = diskVolumeId(vm.id, disk);
   const row = tx.get("volumes", id);
@@ -180,8 +180,8 @@ function secondCopy(tx: Transaction, vm: Vm, volume: Volume, suffix: string): Vo
 }
 
 /**
- * All copies are whole.
- * @param copied targets of the files that the node has found and copied
+ * Called once all copies are complete.
+ * @param copied targets of the files that the node found and copied
  */
 export function onDisksCopied(tx: Transaction, { object, targetPool = "", targetNodeId }: Task, copied: readonly string[]): void {
   switchToCopies(tx, tx.requireVm(object.id), { pool: getVolumePool(tx, { pool: targetPool }), nodeId: targetNodeId, copied });
@@ -202,7 +202,7 @@ function switchToCopies(
     tx.put("volumes", copy.id, { ...copy, nodeId: place, state: "ready", removed: { vm: name, atMs: tx.atMs } });
   }
   const definition = withDisksInPool(vm.definition, pool.name);
-  // The rows of its volumes are right already. What is left to do is to say whether HA protects it now.
+  // The volume rows are already updated; this only reassesses HA.
   tx.putVm(redefineVm(tx, { ...vm, definition, definitionRevision: tx.index }, { definition }));
   const trash = copied.length === 0 ? "" : "; the old files are in the trash";
   tx.emit("vm.disk", vm.id, name, `disks moved to pool ${pool.name}${trash}`);

@@ -1,4 +1,4 @@
-/** Pools: where volumes lie. */
+/** Appliers for storage pools. */
 import { RoostError } from "../../base/errors.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { poolLocation, type Pool } from "../../model/storage/pool.ts";
@@ -7,7 +7,7 @@ import type { Transaction } from "../transaction.ts";
 import { volumeTaskObject } from "./volumes.ts";
 import type { Command } from "../commands.ts";
 
-/** The node has just reported this pool, and reports of two nodes prove that it is shared. */
+/** Marks a pool as shared once two nodes have reported it. */
 export function confirmShared(tx: Transaction, nodeId: string): void {
   const has = (id: string, poolId: string): boolean =>
     tx.get("nodes", id)?.info?.pools.some((status) => status.poolId === poolId && status.available) === true;

@@ -5,7 +5,7 @@ import { Table } from "../table.ts";
 
 export class VolumeRows extends Table<Volume> {
   /** Ids by `POOL/FILE`. There are several if nodes have such a file in pools of their own. */
-  /** What they take, by vdc. */
+  /** Usage by vdc. */
   readonly used = new UsageByVdc();
   readonly #byReference = new Map<string, Set<string>>();
 

@@ -68,7 +68,7 @@ function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Vol
     );
   const { removed: _removed, copyOf: _copyOf, ...row } = volume;
   tx.put("volumes", row.id, { ...row, vmId: vm.id, standalone: true, generation: (row.generation ?? 1) + 1, revision: tx.index });
-  // An earlier disk with this target may have been given up. That must not let a start replace this volume with an empty one.
+  // An earlier disk with this target may have been written off. That must not let a start replace this volume with an empty one.
   const givenUp = vm.givenUp === undefined ? {} : { givenUp: vm.givenUp.filter((other) => other !== target) };
   return { ...vm, ...givenUp, homeNodeId: volume.nodeId ?? vm.homeNodeId };
 }

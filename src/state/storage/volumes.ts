@@ -1,4 +1,4 @@
-/** Volumes that belong to no VM: copied into a pool, and deleted. */
+/** Appliers for importing and deleting volumes that belong to no VM. */
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -55,7 +55,7 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   );
 }
 
-/** A VM goes on naming an image that is gone. If a tenant made one of that name, the VM could read his data, or boot what he has put there. */
+/** A VM keeps referring to a deleted image. If another tenant reused the name, the VM could read their data or boot their code. */
 function requireUnreferenced(tx: Transaction, reference: string, vdc: string): void {
   const names = ({ boot, disks }: VmDefinition): boolean =>
     [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].includes(reference);
@@ -64,8 +64,8 @@ function requireUnreferenced(tx: Transaction, reference: string, vdc: string): v
 }
 
 /**
- * Checks that nobody writes to a volume that is to be copied on this node.
- * @returns its size, which counts for quotas at once, and what the copy needs, so that no VM with the volume starts or goes before it is done
+ * Checks that nothing can write to a volume that is about to be copied on this node.
+ * @returns its size, which counts toward quotas immediately, and the uses that keep its VMs from starting or being deleted during the copy
  */
 function prepareCapture(tx: Transaction, reference: string, nodeId: string): { sizeBytes: number | null; uses: ResourceUse[] } {
   const source = tx.state.volumes.findByReference(reference).find((one) => [null, nodeId].includes(volumeNodeId(tx.state, one)));
@@ -117,7 +117,7 @@ export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"
   );
 }
 
-/** The row of a volume whose data are yet to come, and the task that gets them. */
+/** Creates the row of a new volume, and the task that fills it. */
 function startVolumeTask(
   tx: Transaction,
   action: "import-volume" | "copy-image",
@@ -180,7 +180,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
       `cancel that and discard the partial data with \`roost task cancel ${task?.id ?? ""}\``,
     );
   }
-  // A file that VMs use in place belongs to whoever put it there. roost forgets it together with the last VM that uses it.
+  // roost does not own a file that is used in place. It only drops the row, along with the last VM that uses it.
   const users = listVolumeUsers(tx.state, volume).map((vm) => vm.definition.name);
   if (users.length > 0)
     throw new RoostError(
@@ -199,7 +199,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   return { ids: [row.id], taskIds: [task.id] };
 }
 
-/** The refusal to delete the VM's disks, if another VM needs one of them; else null. */
+/** The error if another VM uses one of this VM's disks, or null. */
 export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null {
   const [lent] = listSharedDisks(tx.state, vm);
   if (lent === undefined) return null;
@@ -210,7 +210,7 @@ export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null 
   );
 }
 
-/** What only this node has, beside the disks of VMs and the trash, for people. */
+/** Describes the data that exists only on this node, apart from VM disks and the trash. */
 export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
   const isKept = ({ state, nodeId: place }: Volume): boolean =>
     state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
@@ -251,7 +251,7 @@ export function reassignDeletions(tx: Transaction): void {
   }
 }
 
-/** A node was removed for good. The volumes on its own disks are gone with it, and no task waits for it. */
+/** Drops a removed node's local volumes and fails the tasks that are waiting for it. */
 export function forgetNodeVolumes(tx: Transaction, nodeId: string): void {
   const error = { code: "lost", message: "its node was removed", hint: "" };
   for (const volume of tx.rows("volumes")) {

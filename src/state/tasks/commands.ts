@@ -11,7 +11,7 @@ export const TASK_COMMANDS = {
   /** Queues one of `VM_JOBS` in the background lane of a VM. */
   "task.start": command({ vmId: text, job: text, params: object({}) }, { level: 5 }),
   "task.cancel": command({ taskId: text }),
-  /** The jobs that the orchestrator sends. Each is checked again, and the answer names those that are refused. Valid in the leader's term only. */
+  /** The jobs that the orchestrator dispatches. Each is checked again, and the result lists those that are rejected. Valid only in the leader's term. */
   "task.dispatch": command(
     {
       sends: list(
@@ -31,7 +31,7 @@ export const TASK_COMMANDS = {
   /** A job that cannot be repeated is about to act, in this run of the agent. */
   "task.begin": command({ ...jobKey, nodeId: text, run: text, afterRun: optional(afterRun) }),
   "task.progress": command({ ...jobKey, nodeId: text, steps: list(stepSchema), progress: nullable(jobProgressSchema) }),
-  /** The result of a job, from the node to which it was sent. Answers of other nodes and of other attempts are refused. */
+  /** A job's result, from the node that it was sent to. Results from other nodes or attempts are rejected. */
   "task.answer": command({
     ...jobKey,
     nodeId: text,
@@ -40,7 +40,7 @@ export const TASK_COMMANDS = {
     steps: list(stepSchema),
     /** Validated against the job's declaration when it is applied. */
     result: optional(object({})),
-    /** For `reconfigure`: targets of disks and MAC addresses of NICs that stayed as they were until the VM's next start. */
+    /** For `reconfigure`: the disk targets and NIC MAC addresses whose change is pending a restart. */
     left: optional(list(text)),
     /** At feature level 4, the fields of a result are sent here. */
     volume: optional(volumeMetadataSchema),

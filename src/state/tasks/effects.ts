@@ -12,7 +12,6 @@ import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask } from "./queue.ts";
 import { removeVolumes, setVolumesPrepared } from "./vm-volumes.ts";
 
-/** A job goes to its worker. */
 export function onJobDispatched(tx: Transaction, task: Task, job: Job, undo: boolean): void {
   const vm = tx.get("vms", task.object.id);
   if (vm === undefined || undo) return;
@@ -22,10 +21,7 @@ export function onJobDispatched(tx: Transaction, task: Task, job: Job, undo: boo
     tx.putVm(tx.transitionVm(vm, "shutdown", `${task.action} requested by ${task.actor}`));
 }
 
-/**
- * A job was answered.
- * @param after the task with the answer in it
- */
+/** @param after the task with the job's result recorded */
 export function onJobResult(tx: Transaction, after: Task, path: string): void {
   const job = findJob(after, path);
   const vm = tx.get("vms", after.object.id);
@@ -37,7 +33,7 @@ export function onJobResult(tx: Transaction, after: Task, path: string): void {
   releaseIfDue(tx, after);
 }
 
-/** Whether the guest may still follow the shutdown that it has ignored so far. Without an answer in time it may have been asked nevertheless. */
+/** Whether the guest may still act on a shutdown request. After a timeout, the request may have been delivered anyway. */
 function wasShutdownRequested(job: Job): boolean {
   return job.name === "wait-for-power-off" || job.error?.code === "timeout";
 }
@@ -81,11 +77,11 @@ function setPaused(tx: Transaction, vm: Vm, paused: boolean): Vm {
   return paused ? tx.transitionVm(vm, "paused", "vCPUs paused") : tx.transitionVm(vm, "running", "vCPUs resumed");
 }
 
-/** No task turns the VM off any more, because the last one failed or was cancelled. */
+/** Called when the last task that would stop the VM has failed or been cancelled. */
 export function revertToRunning(tx: Transaction, vm: Vm, why: string): void {
   if (tx.listOpenTasks(vm.id).some(isStopTask)) return;
   const { renews: _, ...kept } = vm;
-  // If the guest still obeys a restart, it starts again then.
+  // If the guest still acts on a restart request, it starts again afterwards.
   const row: Vm = { ...(vm.mayStillObey === true ? vm : kept), desired: { ...vm.desired, power: "on", deleted: false } };
   tx.putVm(vm.state === "shutdown" ? tx.transitionVm(row, "running", why, why) : row);
 }

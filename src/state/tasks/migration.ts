@@ -1,4 +1,4 @@
-/** The task of a live migration. The VM's row decides, and the task only records this, so no other task waits longer than necessary. */
+/** The task of a live migration. The VM's row drives the migration and the task only mirrors it, so other tasks wait no longer than necessary. */
 import { findJob, findMigrationJob } from "../../model/task/flow.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { Job, Task } from "../../model/task/task.ts";
@@ -6,7 +6,7 @@ import type { Claim, Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask, enqueue } from "./queue.ts";
 
-/** The unfinished migration task of a VM. There is at most one, because the row has room for one migration. */
+/** The VM's unfinished migration task. A VM has at most one. */
 export function findMigrationTask(tx: Transaction, vmId: string): Task | undefined {
   return tx.listOpenTasks(vmId).find((task) => task.action === "migrate");
 }
@@ -28,14 +28,14 @@ export function recordHandover(tx: Transaction, vmId: string, from: Claim, to: C
   updateTask(tx, task, { kind: "handed-over", nodeId, generation, step: { atMs: tx.atMs, name: STEPS.handedOver, detail } });
 }
 
-/** Its new node was heard of it. */
+/** Called once the target has reported the VM. */
 export function completeMigrationTask(tx: Transaction, vm: Vm): void {
   const [task, job] = findDispatchedJob(tx, vm.id);
   if (task === undefined || vm.migration !== undefined) return;
   updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome: { ok: true }, steps: [] });
 }
 
-/** The VM stays where it was. If somebody has cancelled the migration, the task has ended before. */
+/** The VM stays on its source. If the migration was cancelled, the task has already finished. */
 export function failMigrationTask(tx: Transaction, vmId: string, message: string): void {
   const [task, job] = findDispatchedJob(tx, vmId);
   if (task === undefined) return;

@@ -1,4 +1,4 @@
-/** The queue. Tasks are made here, and every change of a task's row goes through here. So each change passes the reducer and is reported. */
+/** The task queue. Every task is created and changed here, so that each change passes the reducer and emits its events. */
 import { formatNoun, RoostError } from "../../base/errors.ts";
 import { volumeReference, type Volume } from "../../model/storage/volume.ts";
 import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/definitions.ts";
@@ -49,13 +49,13 @@ function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string
   return { object: { kind: "volume", id: about.volume.id, name: volumeReference(about.volume) }, vdc: about.volume.vdc };
 }
 
-/** Volumes that a start of the VM reads. None of them is deleted meanwhile. */
+/** The volumes that starting the VM reads, which must not be deleted until then. */
 function listSourceUses(tx: Transaction, { definition }: Vm): ResourceUse[] {
   const references = new Set(definition.disks.flatMap(({ source }) => source ?? []));
   return [...references].flatMap((reference) =>
     tx.state.volumes
       .findByReference(reference)
-      // Nobody waits for a copy that another node gets: that node may be dead.
+      // Never wait for a copy to another node, which may have failed.
       .filter(({ copy, state }) => copy !== true || state !== "making")
       .map(({ id }): ResourceUse => ({ kind: "volume", id, access: "shared" })),
   );

@@ -1,6 +1,6 @@
 /**
- * The only way to change a task's row: from the row and an event it makes the new row, or says why this event is not possible. Pure. Whatever order
- * the events have, the row is always one that the table in docs/design/015-tasks.md allows.
+ * The only way to change a task: a pure function from a row and an event to the new row, or to the reason why the event is invalid. For any order
+ * of events, the row stays within the table in docs/design/015-tasks.md.
  */
 import {
   FINISHED_STATES,
@@ -28,7 +28,7 @@ export type TaskEvent =
   | { kind: "progress"; path: string; attempt: number; steps: readonly Step[]; progress: JobProgress | null }
   | { kind: "answered"; path: string; attempt: number; outcome: JobOutcome; steps: readonly Step[] }
   | { kind: "cancel"; by: string }
-  /** Another node shall do the job, because the first one may never answer. */
+  /** Reassigns the job, because its node may never respond. */
   | { kind: "recalled"; path: string }
   /** The claim of a migrating VM belongs to the target from now on. */
   | { kind: "handed-over"; nodeId: string; generation: number; step: Step }
@@ -44,7 +44,7 @@ export interface EventTime {
   revision: number;
 }
 
-/** The changed row, or why the event is not possible, for people. */
+/** The changed row, or why the event is invalid. */
 export type ReduceResult = { ok: true; task: Task } | { ok: false; why: string };
 
 const RETRY_MIN_MS = 1_000;
@@ -179,7 +179,7 @@ function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { k
   return finishIfDone(startRollback(replaceJob(failed, row), at), at);
 }
 
-/** The guest has run for as long as its agent was away. What it wrote stays, like for every VM that is shut down. */
+/** The guest ran while its agent was down, so its disks are kept, as for any VM that shuts down. */
 function keepDisks(task: Task): Task {
   const jobs = task.jobs.map((job): Job => (job.name === "configure" && job.state === "undo-waiting" ? { ...job, state: "done" } : job));
   return { ...task, jobs };
@@ -193,7 +193,7 @@ function onCancelled(task: Task, by: string, at: EventTime): ReduceResult {
   const jobs = task.jobs.map((job): Job => {
     if (job.state !== "sent") return job;
     const rule = JOBS[job.name];
-    // A job that has begun something that cannot be repeated or undone is not cancelled. Its answer counts.
+    // A job that has started something irreversible is not cancelled; its result decides.
     const recallable = rule.undo === null && (rule.repeatable || job.begunBy === null);
     return recallable ? { ...job, state: "failed", slot: null, progress: null, endedAtMs: at.atMs, error } : job;
   });
@@ -220,7 +220,7 @@ function onClaimEnded(task: Task, { again, error }: TaskEvent & { kind: "claim-e
   if (isStartTask(task)) {
     if (findPlaceJob(task)?.state === "waiting") return again ? { ok: true, task } : reject(`task ${task.id} holds no claim`);
     if (again && task.state !== "rolling-back") {
-      // What was done under this claim needs no cleaning up that others cannot do.
+      // Any cleanup for work done under this claim can be done by other nodes.
       const jobs = task.jobs.map((job): Job => ({
         ...job,
         state: "waiting",
@@ -320,7 +320,7 @@ function findDispatchedJob(task: Task, path: string, attempt: number): Job | str
   return job.attempt === attempt ? job : `attempt ${attempt} of ${jobLabel(task, job)} was superseded by attempt ${job.attempt}`;
 }
 
-/** A step that is reported twice, because the first report may have been lost, is kept once. */
+/** Deduplicates steps, which are reported again in case the first report was lost. */
 function mergeSteps(job: Job, steps: readonly Step[]): Step[] {
   const fresh = steps.filter(
     (step) => !job.steps.some(({ atMs, name: what, detail }) => atMs === step.atMs && what === step.name && detail === step.detail),

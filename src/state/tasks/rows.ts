@@ -77,7 +77,7 @@ export class TaskIndex {
     for (const use of task.uses ?? []) this.#use(useKey(use), task.id, open !== null);
     const rowOf = { get: (id: string): Task | undefined => (id === task.id ? (open ?? undefined) : tasks.get(id)) };
     for (const id of [before, task.id, queue[0]]) if (id !== undefined) this.#updateDue(id, rowOf);
-    // If a task appears or ends, the turn of others may change.
+    // Adding or finishing a task may block or unblock others.
     if (this.byUse.size === 0 && task.uses === undefined) return;
     if ((open !== null) === at >= 0) return;
     for (const use of listTaskUses(task)) for (const id of conflictingTaskIds(use, this.#queues)) this.#updateDue(id, rowOf);
@@ -91,7 +91,7 @@ export class TaskIndex {
     else this.byUse.set(key, users);
   }
 
-  /** Whether it is the task's turn, and it has a job to send. */
+  /** A task is due if it is not blocked and has a job to send. */
   #updateDue(id: string, tasks: Pick<ReadonlyMap<string, Task>, "get">): void {
     const task = tasks.get(id);
     const isHead = task !== undefined && this.byObject.get(queueKey(task))?.[0] === id;

@@ -1,4 +1,4 @@
-/** Tasks: jobs that the orchestrator sends, answers of workers, and cancelling by users. */
+/** Appliers for tasks: dispatch by the orchestrator, results from workers, and cancellation by users. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
@@ -94,7 +94,7 @@ export function begin(tx: Transaction, command: Command<"task.begin">): CommandR
   const task = requireWorkerTask(tx, command);
   const job = findJob(task, path);
   const unknown = listExcludedNodes(tx.state);
-  // The job was sent before the recover. The other nodes may have ended this claim, and given the VM to another one since.
+  // The job was sent before the recovery. The old voters may since have ended this claim and placed the VM elsewhere.
   if (job !== undefined && canRunGuest(job, false) && unknown.length > 0) {
     throw new RoostError(
       {
@@ -113,7 +113,7 @@ export function begin(tx: Transaction, command: Command<"task.begin">): CommandR
 
 export function progress(tx: Transaction, command: Command<"task.progress">): CommandResult {
   const { path, attempt } = command;
-  // The source reports how far a migration is. The VM's row says how it ends.
+  // The source reports a migration's progress, but the VM's row determines its outcome.
   const task = requireDispatchedTask(tx, command);
   updateTask(tx, task, { kind: "progress", path, attempt, steps: truncateSteps(command.steps), progress: command.progress });
   return {};
@@ -196,7 +196,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
   }
   const after = updateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
   if (vm === undefined) return { taskIds: [task.id] };
-  // The wanted state of the VM changes as well. Otherwise the restart policy would start again what was just cancelled.
+  // Change the desired state too, or the restart policy would start the VM again.
   if (isStartTask(task)) {
     const row = { ...vm, desired: { ...vm.desired, power: "off" as const } };
     tx.putVm(
@@ -205,7 +205,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
         : row,
     );
   } else if (isStopTask(task) && vm.claim !== null) revertToRunning(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
-  // Its node may be silent, and the VM must not wait for it.
+  // Its node may be unreachable, and the VM must not wait for it.
   if (task.action === "move-disks") reassignCleanup(tx);
   releaseIfDue(tx, after);
   return { taskIds: [task.id] };

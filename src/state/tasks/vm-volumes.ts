@@ -26,13 +26,13 @@ export function addVolumes(tx: Transaction, vm: Vm): void {
   }
 }
 
-/** A VM uses a disk that was removed from one. It is an ordinary volume again, and is not deleted by itself. */
+/** A VM now uses a removed disk, so it becomes an ordinary volume again and no longer expires. */
 function retainRemovedDisk(tx: Transaction, reference: string): void {
   for (const { removed, ...volume } of tx.state.volumes.findByReference(reference))
     if (removed !== undefined) tx.put("volumes", volume.id, { ...volume, revision: tx.index });
 }
 
-/** The VM was changed: its disks have other sizes from its next start on. They count at once, so that there is room for them then. */
+/** New disk sizes apply at the next start, but count immediately so that the space is available then. */
 export function resizeVolumes(tx: Transaction, vm: Vm): void {
   for (const disk of vm.definition.disks) {
     const { sizeBytes } = disk;
@@ -42,7 +42,7 @@ export function resizeVolumes(tx: Transaction, vm: Vm): void {
   }
 }
 
-/** The VM was changed. A disk of its own that it does not have any more is kept for a while, unless it was never made. */
+/** Moves the disks that a change removed to the trash, unless they were never created. */
 export function forgetVolumes(tx: Transaction, before: Vm, after: Vm): void {
   const all = (vm: Vm): Volume[] => listDefinitions(vm).flatMap((definition) => buildVmVolumes({ ...vm, definition }, tx.atMs, tx.index));
   const kept = new Set(all(after).map(volumeReference));
@@ -79,7 +79,7 @@ export function setVolumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): 
   }
 }
 
-/** The VM is deleted, with everything that was made for it. Files that it used in place are forgotten if no other VM uses them. */
+/** Removes a deleted VM's volumes. Files that it used in place are forgotten unless another VM uses them. */
 export function removeVolumes(tx: Transaction, vm: Vm): void {
   for (const volume of buildVmVolumes(vm, tx.atMs, tx.index)) {
     const row = tx.get("volumes", volume.id);

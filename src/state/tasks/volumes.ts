@@ -3,13 +3,13 @@ import { volumeReference, formatSource, type Volume, type VolumeMetadata } from 
 import type { Task } from "../../model/task/task.ts";
 import type { Transaction } from "../transaction.ts";
 
-/** The node that has made the volume reports what it is. */
+/** Records the metadata from the node that created the volume. */
 export function onVolumeCreated(tx: Transaction, { object }: Task, facts: VolumeMetadata | undefined): void {
   const volume = tx.get("volumes", object.id);
   if (volume !== undefined && facts !== undefined) tx.put("volumes", volume.id, { ...volume, ...facts, revision: tx.index });
 }
 
-/** A volume without data has no row: neither if the data did not arrive, nor if they were deleted. */
+/** Drops the row of a volume without data, after a failed import or a deletion. */
 export function onVolumeTaskEnded(tx: Transaction, { action, state, object }: Task): void {
   const volume = tx.get("volumes", object.id);
   if (volume === undefined) return;
@@ -29,7 +29,7 @@ export function listMoveCopies(tx: Transaction, { uses = [] }: Task): Volume[] {
   return uses.flatMap(({ id }) => tx.get("volumes", id) ?? []).filter(({ state }) => state === "making");
 }
 
-/** The copies are the VM's disks now, which have their rows; or they were deleted. */
+/** Drops the copies' rows: they have either become the VM's disks or been deleted. */
 export function onDiskMoveEnded(tx: Transaction, task: Task): void {
   for (const { id } of listMoveCopies(tx, task)) tx.put("volumes", id, null);
 }

@@ -9,7 +9,7 @@ import { pendingReasonSchema, vmDefinitionSchema } from "../../model/vm/vm.ts";
 import { command } from "../define-command.ts";
 import { afterRun } from "../node/commands.ts";
 
-/** Changes of a VM that do not come from a job. The answers of jobs report the others. */
+/** Changes in a VM that an agent observed outside of any job. */
 export type VmObservation =
   /** The node was unreachable, or someone unpaused the VM. `pause`: the VM was frozen until that time on its node's boot clock. */
   | { kind: "running"; pause?: { endedMs: number; lastedMs: number } }
@@ -21,15 +21,14 @@ export type VmObservation =
   | { kind: "handed-over"; generation: number }
   /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. Since level 5. */
   | { kind: "deadline-armed" }
-  /** From either side of a live migration: it is given up. */
+  /** From either side of a live migration: it was aborted. */
   | { kind: "not-migrated"; detail: string }
-  /** From the target: nothing of what had arrived is left, or will run. */
+  /** From the target: the incoming domain is gone and will never run. */
   | { kind: "incoming-gone"; detail: string };
 
 /**
- * `shutdown`: the guest powered off. `host`: the host ended it, for example because it shuts down, and nobody wanted the VM off. `destroyed`:
- * somebody ended it by force. `crashed`: the guest or its hypervisor's process failed. `failed`, `never-started`: it did not start. `fenced`: the
- * time of its claim was over.
+ * `shutdown`: the guest powered off. `host`: the host terminated it unrequested, for example while shutting down. `destroyed`: it was forced off.
+ * `crashed`: the guest or its hypervisor process failed. `failed`, `never-started`: it did not start. `fenced`: its claim expired.
  */
 export type GoneCause = "shutdown" | "host" | "destroyed" | "crashed" | "failed" | "fenced" | "never-started";
 
@@ -70,18 +69,18 @@ export const VM_COMMANDS = {
     /** Only for delete: its volumes are detached and kept. Since level 5. */
     keepVolumes: optional(flag),
   }),
-  /** Brings a VM back from the trash. `name`: a new one, because another VM has its name now. */
+  /** Restores a VM from the trash. `name` is a new name, in case the old one is taken. */
   "vm.undelete": command({ vmId: text, name: nullable(text) }),
   /** `expired`: from the leader, for VMs whose time in the trash is over. */
   "trash.purge": command({ vmIds: readonlyList(text), expired: flag }),
   /**
-   * The whole definition that the VM shall have from now on. What it cannot take while it runs waits for its next start. `revision`: refused if
-   * somebody has changed the definition since; absent: not checked.
+   * Replaces the VM's definition. Changes that cannot be applied live take effect at the next start. If `revision` is set, the command is rejected
+   * when the definition has changed since.
    */
   "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(wholeNumber) }),
-  /** A protected VM cannot be deleted. */
+  /** Sets deletion protection. */
   "vm.protect": command({ vmId: text, protected: flag }),
-  /** A VM that is off gets its own disks in this pool. */
+  /** Moves a stopped VM's disks to this pool. */
   "vm.move-disks": command({ vmId: text, pool: text }),
   /** Cold migration: a stopped VM gets another home node. */
   "vm.rehome": command({ vmId: text, nodeId: text }),
@@ -93,14 +92,14 @@ export const VM_COMMANDS = {
     generation: wholeNumber,
     /** As in the claim: CPUs of the target that only this VM uses. */
     cpus: optional(list(wholeNumber)),
-    /** For people: `drain of n1`; empty if a user asked for it. */
+    /** For display, such as `draining n1`; empty if a user requested it. */
     why: text,
     /** As in `Migration`. Since level 5. */
     force: optional(oneOf(true)),
   }),
-  /** Gives the present migration up. After the hand-over there is none. */
+  /** Aborts the current migration. Not possible after the handover. */
   "vm.migrate-abort": command({ vmId: text, why: text }),
-  /** A plan of the scheduler. Each placement is checked again here. Those that do not fit are named in the answer. */
+  /** A scheduler plan. Each placement is checked again, and the result lists those that no longer fit. */
   "vm.place": command(
     {
       /** `claim`: the VM's generation when the plan was made. If the VM was placed since, it is skipped. */
@@ -137,15 +136,15 @@ export const VM_COMMANDS = {
   ),
   /** From the VM's node: all devices that the guest has been asked to release, or is about to be, and still has. */
   "vm.unplugs": command({ vmId: text, generation: wholeNumber, devices: readonlyList(text) }, { level: 5 }),
-  /** From the VM's node: what the guest agent says. */
+  /** From the VM's node: the addresses that the guest agent reports. */
   "guest.addresses": command({ vmId: text, generation: wholeNumber, addresses: list(object({ mac: text, ip: text })) }),
-  /** The guest's file systems may stand still from now on. Whichever node has the VM after `forMs` lets them go on. */
+  /** Allows freezing the guest's file systems. Whichever node has the VM after `forMs` thaws them. */
   "guest.quiesce": command({ vmId: text, forMs: wholeNumber }),
-  /** From the VM's node: they go on. `index`: of the command that had asked for it. */
+  /** From the VM's node: the file systems are thawed. `index` is that of the quiesce command. */
   "guest.unquiesced": command({ vmId: text, generation: wholeNumber, index: wholeNumber, why: oneOf("asked", "expired", "failed") }),
-  /** The pause before the VM's next start is over, or an operator wants it now. */
+  /** The backoff before the VM's next start has elapsed, or an operator is skipping it. */
   "vm.retry": command({ vmId: text }),
-  /** An operator says that the data of these disks, by target, are lost for good. The next start may make their volumes again. */
+  /** An operator writes off the data on these disks, so that the next start may recreate their volumes. */
   "vm.replace-disks": command({ vmId: text, targets: readonlyList(text) }),
 };
 

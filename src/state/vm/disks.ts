@@ -1,4 +1,4 @@
-/** What a VM's row records about its disks: whether a guest may have written to them, and which data an operator gave up. */
+/** Tracks whether a guest may have written to a VM's disks, and which data an operator wrote off. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { type DiskIoError, formatDiskIoError } from "../../model/storage/io-errors.ts";
 import { isOwnDisk, markAbandoned, unmarkWritten, markWritten } from "../../model/storage/written-disks.ts";
@@ -19,7 +19,7 @@ export function onStartUndone(vm: Vm, claim: Claim): Vm {
   return unmarkWritten(vm, claim.generation);
 }
 
-/** No other node could start the VM. Somebody must restore the disk or give it up. So the start is not repeated automatically. */
+/** No node could start the VM until an operator restores or replaces the disk, so the start is not retried. */
 export function isPermanentError(error: TaskError | null): error is TaskError {
   return error?.code === "disk-lost";
 }

@@ -1,4 +1,4 @@
-/** What is known of running guests. */
+/** Appliers for guest agent reports and file system freezes. */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatDuration } from "../../base/units.ts";
@@ -39,7 +39,7 @@ export function recordThaw(tx: Transaction, command: Command<"guest.unquiesced">
   return put(tx, { ...vm, guest }, `file systems thawed ${THAW_REASONS[command.why]}`);
 }
 
-/** A node speaks only of the guests that it runs. */
+/** A node can only report on guests that it is running. */
 export function requireReportedVm(tx: Transaction, { vmId, generation }: { vmId: string; generation: number }): Vm {
   const vm = tx.requireVm(vmId);
   if (vm.claim?.nodeId === tx.envelope.origin && vm.claim.generation === generation) return vm;

@@ -1,6 +1,6 @@
 /**
- * Disks and NICs that a VM gets and loses while it runs. Its node does this by the job `reconfigure`. The row says from the sending
- * on what the VM may have by then, so that nothing of it is given to others or deleted, wherever the job stops.
+ * Hot-plugging of disks and NICs, through the `reconfigure` job. From dispatch on, the row records every device that the VM may have, so that none
+ * is reassigned or deleted, wherever the job stops.
  */
 import { invalid } from "../../base/errors.ts";
 import { initWritten, markWritten } from "../../model/storage/written-disks.ts";
@@ -15,7 +15,7 @@ import type { Transaction } from "../transaction.ts";
 import { requireReportedVm } from "./guest-agent.ts";
 import { redefineVm } from "./transitions.ts";
 
-/** Asks the VM's node for the devices that the VM shall have, if it has others. Returns the ids of the tasks that do this. */
+/** Queues a reconfigure if the running VM's devices differ from its definition. Returns the task ids. */
 export function requestHotplug(tx: Transaction, vm: Vm): string[] {
   const { definition, nextDefinition = definition, plugging } = vm;
   if (vm.claim === null || vm.desired.power === "off") return [];
@@ -25,15 +25,14 @@ export function requestHotplug(tx: Transaction, vm: Vm): string[] {
   return [(waiting ?? enqueue(tx, { action: "reconfigure", vm, cause: "asked" })).id];
 }
 
-/** The job goes to the node. */
 export function onHotplugDispatched(tx: Transaction, vm: Vm): void {
   const { disks, nics } = vm.nextDefinition ?? vm.definition;
   tx.putVm({ ...vm, definition: { ...vm.definition, ...possibleDevices(vm) }, plugging: { disks, nics } });
-  // If the node goes away, it may have made them without telling.
+  // If the node fails, it may have created them without reporting it.
   setVolumesPrepared(tx, { ...vm, definition: { ...vm.definition, disks } }, true);
 }
 
-/** Also what an earlier job was to give to the VM, if nobody knows how far it came. */
+/** Includes the devices of an earlier job whose outcome is unknown. */
 function possibleDevices({ definition, plugging = definition }: Vm): Devices {
   const also = <T>(has: readonly T[], more: readonly T[], keyOf: (device: T) => string): T[] => [
     ...has,
@@ -42,7 +41,7 @@ function possibleDevices({ definition, plugging = definition }: Vm): Devices {
   return { disks: also(definition.disks, plugging.disks, diskKey), nics: also(definition.nics, plugging.nics, nicKey) };
 }
 
-/** The node has made the new disks, and is about to give them to the guest. */
+/** The node has created the new disks and is about to attach them. */
 export function onHotplugStarted(tx: Transaction, vm: Vm): void {
   const disks = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])];
   if (vm.claim !== null) tx.putVm(markWritten(vm, vm.claim.generation, disks));

@@ -1,7 +1,7 @@
 /**
- * Live migration in the replicated state. Two commands decide it, and the log orders them. The source's `handed-over` moves the claim, and
- * `not-migrated`, from anybody, gives the migration up. After one of them the other has no effect. So the two sides never both believe that they may
- * run the VM (docs/design/014-live-migration.md).
+ * Live migration in the replicated state. The log orders the two commands that can decide it: the source's `handed-over` moves the claim, and
+ * `not-migrated`, from any party, aborts. Whichever comes second has no effect, so the two sides never both believe that they may run the VM
+ * (docs/design/014-live-migration.md).
  */
 import { formatGeneration } from "../../base/units.ts";
 import { RoostError } from "../../base/errors.ts";
@@ -99,7 +99,7 @@ export function abort(tx: Transaction, command: Command<"vm.migrate-abort">): Co
   return { ids: [vm.id], taskIds };
 }
 
-/** Somebody gives the migration up. This is possible until the hand-over. */
+/** Aborts the migration, which is possible until the handover. */
 export function cancelMigration(tx: Transaction, vm: Vm, why: string): void {
   cancelMigrationTask(tx, vm.id);
   tx.putVm(abandonMigration(tx, vm, why));
@@ -120,8 +120,8 @@ export function onHandover(tx: Transaction, vm: Vm, claim: Claim, generation: nu
   tx.touchClaims(claim.nodeId);
   tx.touchClaims(target);
   recordHandover(tx, vm.id, claim, migration.claim);
-  // The target now does the jobs that were sent to the source. A job that cannot be repeated ends here. The source may die before it answers, and
-  // then the later tasks of the VM would wait for ever.
+  // Jobs sent to the source move to the target. A non-repeatable job ends here instead: the source could fail before it responds, which
+  // would block the VM's later tasks forever.
   const error: TaskError = { code: "lost", message: "the VM migrated to another node before the task finished", hint: "try again" };
   for (const task of tx.listOpenTasks(vm.id)) {
     for (const job of task.jobs) {
@@ -154,7 +154,7 @@ export function observeIncoming(tx: Transaction, vm: Vm, migration: Migration, o
   }
 }
 
-/** Nothing of what was arriving runs, or ever will. If the VM has lost its source too, it may be placed again, by both proofs. */
+/** The incoming domain is proven gone. If the VM has lost its source too, both proofs together allow placing it again. */
 export function endIncoming(tx: Transaction, vm: Vm, proof: Proof): Vm {
   const ended = withoutMigration(
     abandonMigration(tx, vm, proof.kind === "release" ? "the target node released the VM" : "the target node was fenced"),

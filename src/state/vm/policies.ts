@@ -12,7 +12,7 @@ export function enable(tx: Transaction, command: Command<"policy.enable">): Comm
   const before = requirePolicy(tx, command.policyId);
   if (before.enabled === command.enabled) return { ids: [before.id] };
   const policy: Policy = { ...before, enabled: command.enabled, revision: tx.index };
-  // It must always be possible to switch a policy off, even if what it names does not exist any more.
+  // Disabling a policy must always work, even if it refers to something that no longer exists.
   if (command.enabled) writePolicy(tx, policy);
   else tx.put("policies", policy.id, policy);
   tx.emit("policy.changed", policy.id, policy.name, command.enabled ? "enabled" : "disabled");

@@ -1,4 +1,4 @@
-/** What a report of an agent changes in a VM's row. */
+/** Applies agents' reports to VM rows. */
 import { formatDuration, formatDurationExact } from "../../base/units.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import { hasDeadline, releaseProof } from "../../model/ha/claim.ts";
@@ -14,7 +14,7 @@ import { onHandover } from "./migration.ts";
 import { onDiskIoError } from "./disks.ts";
 import { releaseVm, abandonMigration } from "./transitions.ts";
 
-/** If a VM ran at least this long before it died, its earlier failures do not count any more. */
+/** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
 
 const LOCKED_RETRY_MIN_MS = 1_000;
@@ -22,7 +22,7 @@ const LOCKED_RETRY_MAX_MS = 5_000;
 
 const BACKOFF_MIN_MS = 1_000;
 const BACKOFF_MAX_MS = 60_000;
-/** The longest pause, as in Kubernetes for containers that crash again and again: 12 starts an hour. */
+/** The maximum backoff, as in Kubernetes' CrashLoopBackOff: 12 starts per hour. */
 const CRASH_LOOP_MAX_MS = 300_000;
 
 /** @param claim the VM's claim; the caller has checked that the report is about its generation and comes from its node */
@@ -51,7 +51,7 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
   }
 }
 
-/** The guest stood still, and its clock did, too. */
+/** Records that the guest, and with it its clock, was frozen. */
 function recordFreeze(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { pause }: VmObservation & { kind: "running" }): Vm {
   if (pause === undefined) return vm;
   if (vm.frozen?.generation === generation && vm.frozen.endedMs === pause.endedMs) return vm;
@@ -63,7 +63,7 @@ function recordFreeze(tx: Transaction, vm: Vm, { nodeId, generation }: Claim, { 
   return { ...vm, history, frozen: { generation, endedMs: pause.endedMs } };
 }
 
-/** The node was unreachable, or somebody has unpaused the VM. Starts and stops that are under way are reported by their jobs' answers. */
+/** The node is reachable again, or the VM was unpaused. Starts and stops in progress are reported through their jobs. */
 function onSeenRunning(tx: Transaction, vm: Vm): Vm {
   if (vm.state === "paused")
     return tx.transitionVm(vm, "running", vm.diskTrouble === undefined ? "vCPUs resumed" : "its disk is available again");
@@ -77,7 +77,7 @@ function onSeenRunning(tx: Transaction, vm: Vm): Vm {
 }
 
 function onMigrationArrived(tx: Transaction, vm: Vm): Vm {
-  // The VM is back from a migration that was given up. It is not known yet why it is paused.
+  // After an aborted migration, `reason` says why the VM stayed.
   return tx.transitionVm(vm, "running", vm.reason ?? "migration finished", vm.reason);
 }
 
@@ -140,7 +140,7 @@ function onVmGone(tx: Transaction, vm: Vm, claim: Claim, observed: VmObservation
       return scheduleRetry(tx, vm, failed, `${observed.cause}${detail}`);
     case "failed":
     case "never-started":
-      // This is no failure of the VM. It starts elsewhere at once. A recovery stays a recovery.
+      // Not the VM's fault, so it starts elsewhere immediately. A failover remains a failover.
       if (getNotReadyReason(tx.requireNode(claim.nodeId)) !== null)
         return releaseVm(tx, vm, { to: "wait", why: `failed to start${detail}`, retryAtMs: 0 });
       return scheduleRetry(tx, vm, failed, `failed to start${detail}`);
@@ -158,12 +158,12 @@ function applyCrashBackoff(tx: Transaction, vm: Vm, ranWell: boolean): { row: Vm
   };
 }
 
-/** No pause after the first time, then it doubles. */
+/** No delay the first time, then exponential. */
 function backoffMs(times: number, maxMs: number): number {
   return times <= 1 ? 0 : Math.min(maxMs, BACKOFF_MIN_MS * 2 ** Math.min(times - 2, 30));
 }
 
-/** Back to `pending` after a pause, or failed for good. The first retry after a good run is at once. */
+/** Returns the VM to `pending` with a backoff, or marks it failed. The first retry after a stable run is immediate. */
 export function scheduleRetry(tx: Transaction, vm: Vm, failures: number, why: string): Vm {
   if (failures >= tx.settings["ha.maxFailures"]) {
     const row = releaseVm(tx, vm, { to: "fail", why: `${why}; gave up after ${formatCount(failures, "failure")}` });
@@ -172,7 +172,7 @@ export function scheduleRetry(tx: Transaction, vm: Vm, failures: number, why: st
   return releaseVm(tx, vm, { to: "restart", why, retryAtMs: tx.atMs + backoffMs(failures, BACKOFF_MAX_MS), failures });
 }
 
-/** Another node has its disk open. This is no failure of the VM, which only waits. */
+/** Another node has its disk open. That is not the VM's fault, so it waits without counting a failure. */
 export function markDiskLocked(tx: Transaction, vm: Vm, why: string): Vm {
   const tries = (vm.heldTries ?? 0) + 1;
   const retryAtMs = tx.atMs + Math.min(LOCKED_RETRY_MAX_MS, LOCKED_RETRY_MIN_MS * tries);

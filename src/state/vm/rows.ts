@@ -13,9 +13,9 @@ export class VmRows extends Table<Vm> {
   /** Sums of what VMs use, for checking placements. */
   readonly usage: Usage = emptyUsage();
 
-  /** What they take, by vdc. */
+  /** Usage by vdc. */
   readonly used = new UsageByVdc();
-  /** Of all definitions. */
+  /** The total size of all definitions. */
   definitionsBytes = 0;
 
   constructor() {
@@ -55,12 +55,12 @@ function claimHolders(vm: Vm | null): string[] {
   return vm === null ? [] : listClaims(vm).map((claim) => claim.nodeId);
 }
 
-// Deleted VMs, with what is kept beside their rows so that nobody has to look through all of them.
+// The trash, with indexes to avoid full scans.
 
 export class TrashRows extends Table<TrashedVm> {
-  /** What they take, by vdc. */
+  /** Usage by vdc. */
   readonly used = new UsageByVdc();
-  /** Of all definitions. */
+  /** The total size of all definitions. */
   definitionsBytes = 0;
 
   override write(key: string, row: TrashedVm | null): void {

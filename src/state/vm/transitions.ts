@@ -1,4 +1,4 @@
-/** Changes of a VM that several commands make: its node becomes unreachable, or its claim ends. */
+/** VM transitions shared by several commands: its node becomes unreachable, or its claim ends. */
 import { formatGeneration } from "../../base/units.ts";
 import { assert, RoostError } from "../../base/errors.ts";
 import { endClaim, releaseProof, type UnclaimedVm } from "../../model/ha/claim.ts";
@@ -20,7 +20,7 @@ import { reassignDeletions } from "../storage/volumes.ts";
 
 /** It is not known whether the VM runs. In `prolog` nothing of its generation has run yet. */
 export function markVmUnknown(tx: Transaction, vm: Vm, why: string): Vm {
-  // During a hand-over the state `migrating` says more. What happened is known when one of the two nodes is back.
+  // During a handover, `migrating` is more informative. The outcome becomes known when either node returns.
   const handedOver = vm.state === "migrating" && vm.migration?.phase !== "incoming";
   if (vm.state === "running" || vm.state === "paused" || vm.state === "boot" || vm.state === "shutdown" || handedOver) {
     return tx.transitionVm(vm, "unknown", why, why);
@@ -50,7 +50,7 @@ export type ReleaseOutcome =
   | { to: "recover"; proof: Proof; lastHeartbeatMs: number; leaderChanged: boolean; suspectMs: number; why?: string; retryAtMs?: number }
   /** Run it again on any node, not before `retryAtMs`. */
   | { to: "restart"; why: string; retryAtMs: number; failures: number }
-  /** The same as `restart`, if it was not a failure. A failover that is under way stays one. */
+  /** Like `restart`, but not counted as a failure. A failover in progress remains one. */
   | { to: "wait"; why: string; retryAtMs: number }
   | { to: "stop"; why: string }
   | { to: "fail"; why: string };
@@ -86,7 +86,7 @@ function describeClaimEnd(tx: Transaction, proof: Proof): string {
 function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
   assert(vm.claim !== null, `vm ${vm.id}: no claim ends`);
   const { mayStillObey: _, pendingUnplugs: _pending, detachedDevices: _detached, renews, ...ended } = vm;
-  // A node that is gone may have made disks without telling.
+  // A failed node may have created disks without reporting it.
   if (afterwards.to === "recover") setVolumesPrepared(tx, vm, true);
   const unclaimed = endClaim(
     abandonMigration(tx, ended, "the VM stopped on the source node"),
@@ -149,7 +149,7 @@ function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
   }
 }
 
-/** The VM with another shape. It gives back the addresses and files that it does not name any more. Its own disks go into the trash. */
+/** Applies a new spec, releasing the addresses and files that it no longer uses. Removed disks go to the trash. */
 export function redefineVm(tx: Transaction, vm: Vm, shape: VmSpec): Vm {
   const { nextDefinition: _, plugging: _plugging, ...rest } = vm;
   const row: Vm = { ...rest, ...shape };
@@ -173,7 +173,7 @@ export function reassessHa(tx: Transaction, vm: Vm): Vm {
   return { ...vm, warnings, underHa: vm.underHa || (underHa && tx.hasLevel(LEVEL_5)) };
 }
 
-/** True if every file and disk of the VM lies in a shared pool. */
+/** True if all of the VM's files and disks are in shared pools. */
 export function isRecoverable(tx: Transaction, vm: Pick<Vm, "definition">): boolean {
   return listLocalPools(tx, vm).length === 0;
 }

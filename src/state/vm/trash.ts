@@ -1,6 +1,6 @@
 /**
- * The trash: deleted VMs whose disks are kept for a while. Both bringing a VM back and deleting it for good begin by taking its row out of
- * the trash, so only one of them can happen. The final deletion is the same as for a VM that is off: a node that reaches its disks deletes them.
+ * The trash holds deleted VMs with their disks. Restoring and purging both start by removing the VM's row from the trash, so only one of them can
+ * happen. Purging works like deleting a stopped VM: a node that can reach its disks deletes them.
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -49,7 +49,7 @@ function moveToTrash(tx: Transaction, vm: Vm): void {
   tx.emit("vm.deleted", vm.id, vm.definition.name, "deleted; its disks are in the trash");
 }
 
-/** The VM out of the trash, off. */
+/** Removes the VM from the trash and returns it, stopped. */
 function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
   const row = tx.get("trash", vmId);
   if (row === undefined)
@@ -64,7 +64,7 @@ function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
   return { ...row, vm: { ...vm, ...off, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) } };
 }
 
-/** Brings the VM back, off, with its definition, disks, addresses and policies. */
+/** Restores the VM, stopped, with its definition, disks, addresses and policies. */
 export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">): CommandResult {
   const { vm, policyIds } = takeFromTrash(tx, vmId, `restored by ${tx.envelope.actor}`);
   const definition = reallocateLeases(tx, vmId, { ...vm.definition, name: name ?? vm.definition.name });
@@ -95,7 +95,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   return { ids: [vmId] };
 }
 
-/** Deletes the disks for good. With `expired`, VMs that were brought back meanwhile, that have more time now, or whose disks others use, are left alone. */
+/** Deletes the disks permanently. With `expired`, skips VMs that were restored, have not expired after all, or whose disks are in use. */
 export function purge(tx: Transaction, { vmIds, expired }: Command<"trash.purge">): CommandResult {
   const taskIds: string[] = [];
   for (const vmId of vmIds) {

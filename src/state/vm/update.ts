@@ -1,4 +1,4 @@
-/** Users change what a VM is. What a running VM cannot take at once waits in its row until its claim ends (`redefined` in transitions.ts). */
+/** Applies changes to VM definitions. Changes that cannot be applied live wait until the claim ends (`redefineVm` in transitions.ts). */
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytesExact } from "../../base/units.ts";
@@ -41,7 +41,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   requireNvramKept(vm, requested);
   const { vm: bound, definition: wanted } = bindDisks(tx, vm, updateLeases(tx, vm.id, requested));
   const changed = diffDefinitions(vm.nextDefinition ?? vm.definition, wanted);
-  // The guest may let go of a device now that it did not let go of before.
+  // Retry the hot plug: the guest may now release a device that it held on to before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
   requireNoDiskMove(tx, vm);
   requireNamesFree(tx, vm, wanted);
@@ -57,7 +57,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   };
   const row = redefineVm(tx, { ...initWritten(bound), definitionRevision: tx.index }, shape);
   tx.putVm(row);
-  // Its new disks are made when it gets them.
+  // New disks are created when they are attached.
   addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });
   resizeVolumes(tx, { ...row, definition: wanted });
   if (wanted.name !== name) onVmRenamed(tx, name, wanted.name);
@@ -81,14 +81,14 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
     ...vm,
     definition: set(vm.definition),
     ...(vm.nextDefinition === undefined ? {} : { nextDefinition: set(vm.nextDefinition) }),
-    // Whoever edits the definition meanwhile must not take this back without knowing.
+    // Makes a concurrent edit conflict instead of silently reverting this.
     definitionRevision: tx.index,
   });
   tx.emit("vm.changed", vm.id, name, command.protected ? "deletion protection enabled" : "deletion protection disabled");
   return { ids: [vm.id] };
 }
 
-/** A disk that was made may have the only copy of some data. So it can only grow, and nothing else takes its place. */
+/** An existing disk may hold the only copy of some data, so it can only grow and cannot be replaced. */
 function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const data = ({ pool, source, clone, format }: DiskDefinition): string => JSON.stringify([pool, source, clone, format]);
   const violations = wanted.disks.flatMap((after, index): Violation[] => {
@@ -130,7 +130,7 @@ function isFreedImmediately(tx: Transaction, vm: Vm, wanted: VmDefinition, volum
   return listVolumeUsers(tx.state, volume).every(({ id }) => id === vm.id);
 }
 
-/** An old file has neither the protection nor the disks that came later. So the protection counts that the VM has before the change. */
+/** A stale manifest lacks both the protection and newer disks, so the protection before the change is what counts. */
 function requireProtectionKept(vm: Vm, wanted: VmDefinition): void {
   const { name, disks, protected: isProtected } = vm.nextDefinition ?? vm.definition;
   const lost = listRemovedDisks(disks, wanted.disks).map(({ target }) => target);
@@ -141,7 +141,7 @@ function requireProtectionKept(vm: Vm, wanted: VmDefinition): void {
   );
 }
 
-/** The NVRAM lies beside the first own disk. If that were one in another pool, a running VM could not move, and the next start would find new settings. */
+/** NVRAM is stored in the pool of the first own disk. Changing that pool would block live migration, and the next start would find empty NVRAM. */
 function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
   if (vm.homeNodeId === null) return;
   const wish = listNvramDisks(wanted);
@@ -156,7 +156,7 @@ function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
   );
 }
 
-/** A change must not keep a running VM from starting again. If no node takes the VM as it is either, the change is not the reason. */
+/** A change must not keep a running VM from restarting. If no node could run it before either, the change is allowed. */
 function requirePlaceable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
   const refusals = (definition: VmDefinition): string[] => {

@@ -43,7 +43,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
   const taskIds: string[] = [];
   for (const { id, definition: requested, hold, nodeId, power, hardware } of command.vms) {
     if (tx.get("vms", id) !== undefined) throw new RoostError({ kind: "exists", what: "vm", name: id });
-    // An adopted VM brings its id along. When the one in the trash is deleted for good, it would take the new one's row and disks.
+    // An imported VM keeps its id. Purging a trashed VM with the same id would delete the new one's row and disks.
     const trashed = tx.get("trash", id)?.vm.definition.name;
     if (trashed !== undefined)
       throw new RoostError(
@@ -102,7 +102,7 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
-/** Checked here and not where it was asked, because somebody may have protected or changed the VM first. */
+/** Checked in the applier, because the VM may have been protected or changed since the request was made. */
 function checkPreconditions({ definition, desired, revision }: Vm, command: Command<"vm.desire">): void {
   const { name } = definition;
   if (command.revision !== undefined && command.revision !== revision) {
@@ -147,7 +147,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       const { renews: _, ...kept } = vm;
       const row: Vm = { ...kept, desired: { ...vm.desired, power: "off", how: action === "force-shutdown" ? "force" : "graceful" } };
       tx.putVm(row);
-      // It was to start again after that, and now stays off.
+      // It was going to restart, and now stays stopped.
       if (isRequested) return same;
       const task = enqueue(tx, { action, vm: row, cause: "asked" });
       if (action === "shutdown" && vm.claim !== null) return task;
@@ -183,7 +183,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
     case "force-restart":
       cancelShutdown(tx, vm);
       if (vm.nextDefinition === undefined) return enqueue(tx, { action, vm, cause: "asked" });
-      // A guest that reboots keeps its hypervisor's process, and with it what the VM was started with.
+      // A guest reboot keeps the hypervisor process, and with it the old definition.
       tx.putVm({ ...tx.requireVm(vm.id), renews: true });
       return enqueue(tx, {
         action: action === "restart" ? "shutdown" : "force-shutdown",
@@ -202,7 +202,7 @@ function requireTrashSpace(tx: Transaction): void {
   );
 }
 
-/** An earlier request to shut down does not count any more, even if the guest still follows it. */
+/** Withdraws an earlier shutdown request, even if the guest still acts on it. */
 function cancelShutdown(tx: Transaction, vm: Vm): void {
   const { mayStillObey, renews, ...row } = vm;
   if (mayStillObey !== undefined || renews !== undefined) tx.putVm(row);
@@ -329,7 +329,7 @@ export function retry(tx: Transaction, command: Command<"vm.retry">): CommandRes
   return { ids: [vm.id] };
 }
 
-/** Only for a VM that is off. One that runs moves by live migration. */
+/** Cold migration, for stopped VMs only. */
 export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandResult {
   const vm = tx.requireVm(command.vmId);
   const node = tx.requireNode(command.nodeId);
@@ -358,7 +358,7 @@ function rejectionHint(tx: Transaction, { definition }: Vm, { code }: { code: st
   return code === "home-node" ? localPoolHint(tx.state, definition, false) : undefined;
 }
 
-/** If another node had the VM, the hypervisor that it is from could start it as well. */
+/** If the VM ran on another node, its original hypervisor could still start a second copy. */
 function requireImportNode(tx: Transaction, { definedOn, definition }: Vm, nodeId: string): void {
   if (definedOn === undefined || definedOn === nodeId) return;
   const name = tx.get("nodes", definedOn)?.name ?? definedOn;
@@ -376,7 +376,7 @@ function isNoOp(vm: Vm, action: Command<"vm.desire">["action"]): boolean {
   switch (action) {
     case "start":
     case "deploy":
-      // A paused VM does not run, and a start would not change this. So the refusal names unpause.
+      // Starting a paused VM would not resume it, so it is an error that suggests unpause.
       return vm.desired.power === "on" && !vm.desired.deleted && vm.state !== "paused";
     case "shutdown":
       return vm.desired.power === "off";

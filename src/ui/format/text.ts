@@ -15,15 +15,6 @@ export function byName(a: { name: string }, b: { name: string }): number {
 
 export { formatBytes as formatSize, formatCount as pluralize, formatMib as formatMemory };
 
-/** The cluster's own texts count in MiB: `needs 20480 MiB, 7680 MiB free of 23040`. Other sizes than free room are never rounded: somebody may type them. */
-export function convertToGib(text: string): string {
-  if (!text.includes(" MiB")) return text;
-  return text
-    .replaceAll(/(?<=MiB free of )\d+/g, (mib) => formatMib(Number(mib)))
-    .replaceAll(/\b(\d{4,})(?: MiB)? free/g, (_all, mib: string) => `${formatFree(Number(mib))} free`)
-    .replaceAll(/\b(\d+) MiB/g, (all, mib: string) => (Number(mib) % 512 === 0 ? formatMib(Number(mib)) : all));
-}
-
 /** Free memory, rounded down and never in MiB, so that nodes are easy to compare: `9.0 GiB`. */
 export function formatFree(mib: number): string {
   if (mib >= 2 ** 20) return formatMib(mib);

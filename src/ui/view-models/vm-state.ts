@@ -4,7 +4,7 @@ import { allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
 import { send } from "../client/api.ts";
 import { nodes, type VmRow } from "../client/store.ts";
 import type { Shape } from "../components/basics.tsx";
-import { convertToGib, formatMemory, formatFree, pluralize } from "../format/text.ts";
+import { formatMemory, formatFree, pluralize } from "../format/text.ts";
 import { freeMemoryMib } from "./sizes.ts";
 
 const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
@@ -55,11 +55,9 @@ export function pendingReason(vm: VmRow): string {
 export function formatReasons(reasons: VmRow["pendingReasons"]): string {
   // "Node not ready" is only worth showing if it is the sole reason.
   const others = reasons.filter(({ code }) => code !== "node-not-ready");
-  return convertToGib(
-    (others.length > 0 ? others : reasons)
-      .map(({ nodes: many, detail }) => (many > 1 ? `${detail} (and ${pluralize(many - 1, "more node")})` : detail))
-      .join("; "),
-  );
+  return (others.length > 0 ? others : reasons)
+    .map(({ nodes: many, detail }) => (many > 1 ? `${detail} (and ${pluralize(many - 1, "more node")})` : detail))
+    .join("; ");
 }
 
 const mostFree = computed(() => {
