@@ -75,7 +75,7 @@ t.test("a Debian guest", { skip: await labSkipReason(), timeout: ALL_MS }, async
     "context:\n",
     `context:\n  user: ann\n  format: configdrive\n  user-data: ${script}\n`,
   );
-  t.match((await cluster.roost(["vm", "apply", "-f", "-"], { input: file })).stderr, /takes user, user-data .* --rerun/);
+  t.match((await cluster.roost(["vm", "apply", "-f", "-"], { input: file })).stderr, /applies user, user-data .* --rerun/);
   await roost("vm set web1 --rerun");
   await roost("vm restart web1 --wait");
   t.equal(await ssh("echo $(whoami) $(cat /var/tmp/ran /run/cloud-init/cloud-id)"), "ann again configdrive", "a rerun, from a ConfigDrive");

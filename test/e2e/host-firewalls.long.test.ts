@@ -63,7 +63,7 @@ t.test("beside the firewalls of hosts", async (t) => {
   await t.resolves(h1.until("roost doctor | grep 'ufw has no rules for roost'"), "a firewall that comes later is told of, too");
   t.match(await obey(h1), /^ufw/);
   await h2.type(`systemctl stop firewalld && echo '${CLOSED}' >/etc/nftables.conf && systemctl start nftables`);
-  t.match(await obey(h2), /^the table inet filter/);
+  t.match(await obey(h2), /^the nftables table inet filter/);
   await allWorks("ufw on h1 and nftables.service on h2");
 
   await h2.type("systemctl stop nftables && iptables -A INPUT -m state --state ESTABLISHED -j ACCEPT && iptables -P INPUT DROP");

@@ -66,7 +66,7 @@ export class ProbeRunner {
       this.#current = found;
       if (differs && this.#running) changed();
     } catch (error) {
-      log.warn("failed to run probes", { folder: this.#dir, reason: asRoostError(error).message });
+      log.warn("failed to run probes", { directory: this.#dir, reason: asRoostError(error).message });
     }
     if (this.#running) this.#cancel = clock.after(INTERVAL_MS, () => void this.#runOnce());
   }

@@ -108,7 +108,7 @@ export class NodeReporter {
     if (reply.ok) return;
     // The cluster relies on a park that the keeper does not have. The next hello ends the park.
     this.invalidate();
-    throw new RoostError({ kind: "conflict", reason: `the keeper refused to park: ${reply.detail}` });
+    throw new RoostError({ kind: "conflict", reason: `the keeper rejected the request to park: ${reply.detail}` });
   }
 }
 

@@ -46,7 +46,7 @@ t.test(
 t.test("a file that somebody else has put there is neither used nor deleted", async (t) => {
   const { folder, to, files, copy } = await setUp(t);
   await writeFile(join(folder, "new", "vm-v-vdb.raw"), "a backup");
-  t.match(await faultOf(copy()), { reason: /vm-v-vdb.raw exists already/ });
+  t.match(await faultOf(copy()), { reason: /vm-v-vdb.raw already exists/ });
   await deleteCopies("v", 2, to, {});
   t.same(await files("new"), { "vm-v-vdb.raw": "a backup" });
 });
@@ -54,7 +54,7 @@ t.test("a file that somebody else has put there is neither used nor deleted", as
 t.test("a disk that is lost is not left out silently, and a node that is late copies nothing", async (t) => {
   const { folder, files, copy } = await setUp(t);
   await rm(join(folder, "old", "vm-v-vda.raw"));
-  t.match(await faultOf(copy(3)), { reason: /disk vda of VM web is lost/ });
+  t.match(await faultOf(copy(3)), { reason: /disk vda of VM web is missing/ });
   t.match(await faultOf(copy(2)), { kind: "conflict" });
   t.same(await files("new"), {});
 });

@@ -60,7 +60,7 @@ await t.test("identity: the folder must be this pool's", async (t) => {
   await shared(one);
   t.match(
     await problem(openPool(poolRow(one, { id: "p2", name: "q" }), { nodeId: "a", mayInitialise: true })),
-    /belongs to pool "p1": give each pool a folder of its own/,
+    /belongs to pool "p1"; give each pool its own directory/,
   );
   t.match(
     await problem(openPool(poolRow(one, { shared: false }), { nodeId: "a", mayInitialise: true })),
