@@ -88,6 +88,7 @@ export class DryRun implements ActiveDryRun {
       out: (text) => (this.#active?.hasOwnPreview === false ? undefined : io.out(text)),
       err: (text) => (this.#isNarration(text) ? undefined : io.err(text)),
       writeFile: async (path, text) => (this.#active === null ? await io.writeFile(path, text) : this.skip(`write ${path}`)),
+      deleteFile: async (path) => (this.#active === null ? await io.deleteFile(path) : this.skip(`delete ${path}`)),
       createFile: async (path) => (this.#active === null ? await io.createFile(path) : this.skip(`write ${path}`)),
       run: async (command) => (this.#active === null ? await io.run(command) : this.skip(`run ${command[0]}`)),
     };

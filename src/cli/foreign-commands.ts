@@ -7,7 +7,6 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
   clone: ["create"],
   config: ["set"],
   define: ["create"],
-  delete: ["remove"],
   // In virsh this powers a VM off; in Proxmox VE it deletes the VM.
   destroy: ["stop", "delete"],
   download: ["import"],
@@ -19,7 +18,6 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
   remove: ["delete"],
   reset: ["restart"],
   resize: ["set"],
-  rm: ["remove"],
   run: ["create"],
   show: ["list"],
   status: ["show"],

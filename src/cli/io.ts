@@ -48,6 +48,7 @@ export interface Io {
   newId: () => string;
   readFile: (path: string) => Promise<string>;
   writeFile: (path: string, text: string) => Promise<void>;
+  deleteFile: (path: string) => Promise<void>;
   /** Whether other local users can read the file, or standard output if `path` is null. Pipes and terminals count as private. */
   isWorldReadable: (path: string | null) => boolean;
   /** Creates a private file atomically. Fails if it already exists. */

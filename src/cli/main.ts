@@ -1,6 +1,6 @@
 /** Wires the CLI to the real process. The rest of the CLI goes through `Io`. */
 import { fstatSync, statSync } from "node:fs";
-import { mkdir, readdir, readFile, realpath, rename, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, realpath, rename, rm, writeFile } from "node:fs/promises";
 import { homedir } from "node:os";
 import { dirname } from "node:path";
 import { newRequestId } from "../base/ids.ts";
@@ -45,6 +45,7 @@ export async function runCli(argv: readonly string[], handlers: Handlers): Promi
       await writeFile(`${place}.partial`, text, { mode: 0o600 });
       await rename(`${place}.partial`, place);
     },
+    deleteFile: (path) => rm(path),
     isWorldReadable,
     createFile,
     readStdin,

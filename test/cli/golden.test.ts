@@ -130,7 +130,7 @@ t.test("errors teach", async (t) => {
         "settings set ha.claimMs 5",
         "settings set ha.claimMs 1500",
         "settings set ha.claim 5000",
-        "settings explain ha.claim",
+        "settings show ha.claim",
         "settings reset ha.claim",
         "settings profile agressive",
         "settings profile",
@@ -138,7 +138,7 @@ t.test("errors teach", async (t) => {
         "pool delete none --yes",
         "token create --uses 0",
         "token create --ttl 9d",
-        "token revoke 1234",
+        "token delete 1234",
         "config explain lisen",
         "help vm-fil",
         "completion powershell",
@@ -166,7 +166,7 @@ t.test("fencing: devices without their secrets, and an attempt to its end", asyn
     "node fencing set n2 --agent /bin/sh --option passwd=x action=on --level 0",
     "node fencing set n2 --agent redfish --secret-file odd.txt",
     "node fencing set n2 --agent redfish --secret-file none.txt",
-    "node fencing unset n2 pdu-2",
+    "node fencing delete n2 pdu-2 --yes",
     "node fence n2",
     "node fence n3",
   ]);
@@ -185,7 +185,12 @@ t.test("fencing: devices without their secrets, and an attempt to its end", asyn
     await cluster.store.propose({ type: "fence.try", ...about, executorId, newRound: false, gaveUp: null }, leader);
     await cluster.store.propose({ type: "fence.report", ...about, try: i + 1, executorId, outcome }, { actor: `node:${executorId}` });
   }
-  text += await transcript(host, ["node fencing list n2", "node fence n2 --no-wait -o json", "node fencing unset n2", "node fencing list"]);
+  text += await transcript(host, [
+    "node fencing show n2",
+    "node fence n2 --no-wait -o json",
+    "node fencing delete n2 --yes",
+    "node fencing list",
+  ]);
   t.notMatch(text, "nobody-sees-this");
   golden(t, "fencing", text);
 });
@@ -369,6 +374,7 @@ t.test("policies, zones, labels, expressions", async (t) => {
       "zone set west secondary",
       "zone set wst primary",
       "zone list",
+      "zone show east",
       "policy create apart --rule must --vms a,b --place different-nodes",
       "policy create together --rule must --vms a,b --place same-node",
       "policy create together --rule must --vms a,b --place same-node --no-enabled",
@@ -388,7 +394,7 @@ t.test("policies, zones, labels, expressions", async (t) => {
       "policy list -o wide",
       "settings set scheduler.scoring consolidate --vdc web",
       "settings set ha.claimMs 5000 --vdc web",
-      "settings explain scheduler.scoring",
+      "settings show scheduler.scoring",
       "settings reset scheduler.scoring --vdc web",
       "settings set scheduler.rank freeMemory",
       "vm create -f expressions.yaml",
@@ -568,15 +574,16 @@ t.test("settings, tokens, contexts, help", async (t) => {
     await transcript(host, [
       "settings set scheduler.scoring consolidate",
       "settings reset scheduler.scoring",
-      "settings explain ha.claimMs",
+      "settings show ha.claimMs",
       "token create --ttl 10m --uses 3",
       "token list",
-      "token revoke 00000003",
+      "token show 00000003",
+      "token delete 00000003 --yes",
       "token list",
-      "context issue --user alice",
+      "context create --user alice",
       "context use lab",
       "context list",
-      "config explain listen",
+      "config show listen",
       "ha show",
       "scheduler plan --cluster c.yaml --request r.yaml",
       "scheduler plan --cluster c.yaml --request r.yaml -o json",

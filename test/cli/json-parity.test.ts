@@ -39,6 +39,12 @@ host.files.set("nat.yaml", "name: nat\ncpus: 1\nmemory: 64MiB\n");
 for (const line of ["network create default", "vm create -f nat.yaml --stopped", "port-forward create one --port 2222 --vm nat"])
   await host.run(line.split(" "));
 const cookie = await login();
+const problem = { code: "pool-room", severity: "warning", where: "n1", subject: "default", what: "", do: "" } as const;
+await store.propose({ type: "alert.change", begin: [{ id: "a1", problem }], end: [] }, { actor: "leader" });
+const get = async <T>(path: string): Promise<T> => (await call("GET", `/v1${path}`, { cookie })).body as T;
+const { leases } = await get<{ leases: { ip: string }[] }>("/leases");
+const { settings } = await get<{ settings: { key: string }[] }>("/settings");
+const { tokens } = await get<{ tokens: { id: string }[] }>("/join-tokens");
 const [volumeId] = store.state.volumes.keys();
 
 /** A command line, its REST path, and the field of the response that it prints (all of it if absent). */
@@ -49,7 +55,9 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["node list", "/nodes", "nodes"],
   ["node show n1", "/nodes/n1", "node"],
   ["node fencing list", "/fencing", "nodes"],
+  ["node fencing show n2", "/fencing", "nodes.0"],
   ["token list", "/join-tokens", "tokens"],
+  [`token show ${tokens[0]?.id}`, "/join-tokens", "tokens.0"],
   ["vm list", "/vms?withHa=true", "vms"],
   ["vm show web", "/vms/web?withHa=true", "vm"],
   ["vm history web", "/vms/web/history", "history"],
@@ -61,16 +69,22 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["image list", "/images", "images"],
   ["image show tiny", "/images/tiny", "image"],
   ["lease list", "/leases", "leases"],
+  [`lease show ${leases[0]?.ip}`, "/leases", "leases.0"],
   ["trash list", "/trash", "vms"],
+  ["trash show old", "/trash", "vms.0"],
   ["zone list", "/zones", "zones"],
+  ["zone show east", "/zones", "zones.0"],
   ["ha show", "/ha"],
   ["ha forecast", "/ha/forecast", "forecasts"],
   ["explain web", "/vms/web/explain"],
   ["alert list", "/alerts", "alerts"],
+  ["alert show a1", "/alerts", "alerts.0"],
   ["settings list", "/settings", "settings"],
+  [`settings show ${settings[0]?.key}`, "/settings", "settings.0"],
   ["user list", "/users", "users"],
   ["user show ann", "/users/ann", "user"],
   ["user token list ann", "/users/ann", "user.tokens"],
+  ["user token show ci --user ann", "/users/ann", "user.tokens.0"],
   ["user provider show", "/identity-provider", "provider"],
   ...RESOURCE_KINDS.flatMap((kind) => {
     const { table, field } = apiNames(kind);
@@ -86,9 +100,9 @@ t.test("every list and show command is compared", async (t) => {
   const names = listCommands(program).map(([name]) => name);
   const isCompared = (name: string): boolean => PAIRS.some(([line]) => `${line} `.startsWith(`${name} `));
   const missing = names.filter((name) => / (list|show)$/.test(name) && !isCompared(name));
-  // Contexts are local files.
+  // Contexts and the configuration are local files.
   t.same(
-    missing.filter((name) => !name.startsWith("context ")),
+    missing.filter((name) => !/^(context|config) /.test(name)),
     [],
   );
 });

@@ -50,7 +50,7 @@ t.test("what ends a node's VMs", { skip: await labSkipReason() }, async (t) => {
     await cluster.powerOn(home);
     await cluster.untilNodes("ready", [home.name], (node) => node.state === "ready");
     t.same(home.qemuProcesses(), [], "it comes back by its hello, with no leftovers");
-    await cluster.must(["node", "fencing", "unset", home.name]);
+    await cluster.must(["node", "fencing", "delete", home.name, "--yes"]);
     await cluster.must(["vm", "delete", "kept", "--wait", "--yes"]);
   });
 

@@ -161,7 +161,7 @@ async function joining(t: Tap, cluster: Cluster): Promise<void> {
   const revoked = await token();
   const tokens = await cluster.json<{ id: string; createdAtMs: number }[]>(["token", "list"]);
   const last = tokens.toSorted((a, b) => a.createdAtMs - b.createdAtMs).at(-1);
-  await cluster.must(["token", "revoke", last?.id ?? ""]);
+  await cluster.must(["token", "delete", last?.id ?? "", "--yes"]);
   await attempt(revoked, /not known/);
   const short = await token("--ttl", "1s");
   const shortId = (await cluster.json<{ id: string; expiresAtMs: number }[]>(["token", "list"])).find(

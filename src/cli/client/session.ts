@@ -95,7 +95,7 @@ const CONCURRENCY = 16;
 
 /** Shows the named objects in order; missing ones only set the exit code. JSON is an object for one name, an array for several. */
 export async function showEach<T>(
-  { io, format }: Session,
+  { io, format }: Pick<Session, "io" | "format">,
   names: string[],
   { find, json, text }: { find: (name: string) => Promise<T>; json: (row: T) => object; text: (row: T) => string },
 ): Promise<void> {

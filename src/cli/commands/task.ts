@@ -4,12 +4,14 @@ import { parseKeyValue } from "../../base/text/option-values.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { listParams, mapVmJobs } from "../../model/task/worker-jobs.ts";
 import type { RoostCommand } from "../command.ts";
-import { followTask } from "../client/follow-task.ts";
+import { followTask, WAIT } from "../client/follow-task.ts";
 import type { Io } from "../io.ts";
 import { formatTime } from "../output/time.ts";
 import { type Column, printValue } from "../output/format.ts";
 import { findAll, forEachRow, type Session, showEach } from "../client/session.ts";
 import { colorTaskState, formatElapsed, formatTaskLine, formatTask, elapsedMs } from "../output/task.ts";
+import { confirm, YES } from "../input/confirm.ts";
+import { formatCount } from "../../base/text/plural.ts";
 
 const DEFAULT_LIMIT = 50;
 
@@ -80,10 +82,30 @@ async function getTask(session: Session, id: string): Promise<Task__Output> {
   return task;
 }
 
+interface CancelOptions {
+  all?: boolean;
+  yes?: boolean;
+  wait?: boolean;
+}
+
+async function selectTasks(
+  session: Session,
+  ids: string[],
+  { all = false, yes = false }: CancelOptions,
+): Promise<{ id: string; name: string }[]> {
+  if (ids.length > 0 === all) throw invalid("", "expected either task IDs or `--all`");
+  const toRow = ({ id }: Task__Output): { id: string; name: string } => ({ id, name: id });
+  if (!all) return await findAll(session.io, ids, { what: "task", find: async (text) => toRow(await getTask(session, text)) });
+  const tasks = await listTasks(session, { states: ["waiting", "running"] }, Infinity);
+  const losses = tasks.map(({ id, action, objectName, state }) => `Task ${id} (${action} ${objectName}) is ${state}`);
+  await confirm(session.io, losses, `Cancel ${formatCount(tasks.length, "task")}?`, yes);
+  if (tasks.length === 0) session.io.err("No tasks are waiting or running.\n");
+  return tasks.map(toRow);
+}
+
 export function addTaskCommands(program: RoostCommand, io: Io): void {
   const task = program
     .command("task")
-    .summary("List, follow and cancel tasks")
     .description(
       "List, follow and cancel tasks. A task is a long-running operation, such as starting a VM, made up of jobs. See `roost docs tasks`.",
     );
@@ -125,6 +147,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
   });
   task
     .command("start <job> <vm> [key=value...]")
+    .alias("create")
     .description("Run a background job on a VM")
     .option("-w, --wait", "Wait for the job and print its result")
     .addHelpText("after", `\nJobs:\n${Object.values(jobs).join("\n")}`)
@@ -143,16 +166,14 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
     });
 
   task
-    .command("cancel <task...>")
+    .command("cancel [task...]")
     .description("Cancel tasks and roll back their changes")
-    .option("-w, --wait", "Wait for completion, up to --timeout (default: 5m)")
-    .sessionAction(async (session, ids: string[], options: { wait?: boolean }) => {
+    .option("--all", "Select all waiting and running tasks")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(async (session, ids: string[], options: CancelOptions) => {
       const done: Task__Output[] = [];
-      const find = async (text: string): Promise<{ id: string; name: string }> => {
-        const { id } = await getTask(session, text);
-        return { id, name: id };
-      };
-      await forEachRow(io, await findAll(io, ids, { what: "task", find }), async ({ id }) => {
+      await forEachRow(io, await selectTasks(session, ids, options), async ({ id }) => {
         const answer = await session.call("TaskService", "CancelTask", { task: id, requestId: io.newId() });
         let last = answer.task;
         if (last === null) return;

@@ -151,6 +151,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     newId: () => `cli-${++requests}@000001000000`,
     readFile: async (path) => files.get(path) ?? (await readFile(path, "utf8")),
     writeFile: async (path, text) => void files.set(path, text),
+    deleteFile: async (path) => void files.delete(path),
     isWorldReadable: () => false,
     createFile: async (path) => {
       const parts: Uint8Array[] = [];

@@ -4,12 +4,42 @@ import { formatExpiry, parseDuration } from "../../../base/units.ts";
 import type { RoostCommand } from "../../command.ts";
 import { readContextCertificate, contextsDir, serializeContext, currentContext, readContext } from "../../client/context.ts";
 import type { Io } from "../../io.ts";
-import { printList } from "../../output/format.ts";
+import { type Column, printList } from "../../output/format.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import { findRow, showRows } from "../../show-rows.ts";
+
+interface ContextRow {
+  name: string;
+  current: boolean;
+  endpoints: string[];
+  /** When the certificate expires; null for a context with a token. */
+  endsMs: number | null;
+}
+
+function contextPath(io: Io, name: string): string {
+  return `${contextsDir(io)}/${name}.yaml`;
+}
+
+async function describeContext(io: Io, name: string): Promise<ContextRow> {
+  const context = await readContext(io, contextPath(io, name));
+  const endsMs = (await readContextCertificate(context))?.endsMs ?? null;
+  return { name, current: name === (await currentContext(io)), endpoints: context.endpoints, endsMs };
+}
+
+function contextColumns(io: Io): Column<ContextRow>[] {
+  return [
+    { header: "NAME", cell: (row) => row.name },
+    { header: "CURRENT", cell: (row) => (row.current ? "yes" : "") },
+    { header: "EXPIRES", cell: ({ endsMs }) => (endsMs === null ? "" : formatExpiry(endsMs, io.nowMs())) },
+    { header: "ENDPOINTS", cell: (row) => row.endpoints.join(",") },
+  ];
+}
 
 export function addContextCommands(program: RoostCommand, io: Io, listDir: (path: string) => Promise<string[]>): void {
+  const listNames = async (): Promise<string[]> =>
+    (await listDir(contextsDir(io))).flatMap((file) => (file.endsWith(".yaml") ? [file.slice(0, -".yaml".length)] : [])).toSorted();
   const context = program
     .command("context")
-    .summary("Manage credentials for remote access")
     .description(
       "Manage contexts. A context is a file with a cluster's addresses and a user's credentials, for using roost from another machine.",
     );
@@ -65,28 +95,41 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
     .alias("ls")
     .description("List saved contexts")
     .action(async (_options: object, command: RoostCommand) => {
-      const current = await currentContext(io);
-      const files = (await listDir(contextsDir(io))).filter((file) => file.endsWith(".yaml")).toSorted();
-      const rows = await Promise.all(
-        files.map(async (file) => {
-          const name = file.slice(0, -".yaml".length);
-          const context = await readContext(io, `${contextsDir(io)}/${file}`);
-          const endsMs = (await readContextCertificate(context))?.endsMs ?? null;
-          return { name, current: name === current, endpoints: context.endpoints, endsMs };
-        }),
-      );
-      await printList(
-        io,
-        command.outputFormat(),
-        rows,
-        [
-          { header: "NAME", cell: (row) => row.name },
-          { header: "CURRENT", cell: (row) => (row.current ? "*" : "") },
-          { header: "EXPIRES", cell: ({ endsMs }) => (endsMs === null ? "" : formatExpiry(endsMs, io.nowMs())) },
-          { header: "ENDPOINTS", cell: (row) => row.endpoints.join(",") },
-        ],
-        (row) => row,
-      );
+      const rows = await Promise.all((await listNames()).map((name) => describeContext(io, name)));
+      await printList(io, command.outputFormat(), rows, contextColumns(io), (row) => row);
+    });
+  context
+    .command("show [name]")
+    .description("Show a saved context, or the current one")
+    .action(async (given: string | undefined, _options: object, command: RoostCommand) => {
+      const name = given ?? (await currentContext(io));
+      if (name === null)
+        throw precondition("no context is selected, so roost uses the local socket", "list contexts with `roost context list`");
+      await showRows({ io, format: command.outputFormat() }, [name], {
+        what: "context",
+        listCommand: "roost context list",
+        rows: (await listNames()).includes(name) ? [await describeContext(io, name)] : [],
+        matches: () => true,
+        columns: contextColumns(io),
+        json: (row) => row,
+      });
+    });
+  context
+    .command("delete <name...>")
+    .alias("rm")
+    .summary("Delete saved contexts from this machine")
+    .description("Delete saved contexts from this machine. To revoke their credentials as well, use `roost user revoke`.")
+    .option(...YES)
+    .action(async (names: string[], { yes = false }: { yes?: boolean }) => {
+      const lookup = { what: "context", listCommand: "roost context list", rows: await listNames(), matches: Object.is };
+      const found = [...new Set(names)].map((name) => findRow(lookup, name));
+      const losses = found.map((name) => `Context ${name} and its credentials will be deleted from this machine.`);
+      await confirm(io, losses, "Delete?", yes);
+      for (const name of found) {
+        await io.deleteFile(contextPath(io, name));
+        if (name === (await currentContext(io))) await io.deleteFile(`${contextsDir(io)}/current`);
+        io.out(`${name}: deleted\n`);
+      }
     });
   context
     .command("use <name>")

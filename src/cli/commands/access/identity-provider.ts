@@ -6,6 +6,7 @@ import type { Io } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
+import { confirm, YES } from "../../input/confirm.ts";
 
 interface SetFlags {
   issuer: string;
@@ -83,7 +84,9 @@ Example:
     .aliases(["rm", "unset"])
     .summary("Turn off single sign-on")
     .description("Delete the identity provider configuration. Its users are not deleted, and their sessions stay valid until they expire.")
-    .sessionAction(async ({ call }) => {
+    .option(...YES)
+    .sessionAction(async ({ call }, { yes = false }: { yes?: boolean }) => {
+      await confirm(io, ["Users will no longer be able to log in through the identity provider."], "Delete it?", yes);
       await call("UserService", "UnsetProvider", { requestId: io.newId() });
       io.out("Identity provider deleted.\n");
     });

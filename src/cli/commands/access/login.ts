@@ -159,7 +159,6 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
 export function addLoginCommands(program: RoostCommand, io: Io): void {
   program
     .command("login [address]")
-    .summary("Log in with a password or single sign-on")
     .description(
       "Log in with a password or single sign-on. The address is the HOST:PORT of a voter. Without one, log in to the current cluster.",
     )
@@ -172,7 +171,6 @@ export function addLoginCommands(program: RoostCommand, io: Io): void {
     );
   program
     .command("logout")
-    .summary("Log out of all your sessions")
     .description("Log out of all your sessions on every machine. Certificates and API tokens stay valid.")
     .sessionAction(async ({ call }) => {
       await call("UserService", "EndSessions", {});
@@ -203,7 +201,6 @@ export function addPasswordCommand(user: RoostCommand, io: Io): void {
 export function addUiCommand(program: RoostCommand, io: Io): void {
   program
     .command("ui")
-    .summary("Print a login link for the web UI")
     .description("Print a single-use link that opens the web UI and logs you in. It works even without quorum.")
     .option("--print", "Print only the link")
     .sessionAction(async ({ call, format }, { print = false }: { print?: boolean }) => {

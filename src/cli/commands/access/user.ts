@@ -13,6 +13,8 @@ import { addPasswordCommand } from "./login.ts";
 import { addTotpCommands } from "./two-factor.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
+import { showRows } from "../../show-rows.ts";
+import { confirm, YES } from "../../input/confirm.ts";
 
 interface RoleFlags {
   role?: string;
@@ -193,7 +195,10 @@ Examples:
     .command("delete <name...>")
     .alias("rm")
     .description("Delete users and revoke their credentials")
-    .sessionAction(async ({ call }, names: string[]) => {
+    .option(...YES)
+    .sessionAction(async ({ call }, names: string[], { yes = false }: { yes?: boolean }) => {
+      const losses = names.map((name) => `User ${name} will be deleted, and their certificates, API tokens and sessions revoked.`);
+      await confirm(io, losses, "Delete?", yes);
       await forEachItem(io, names, async (name) => {
         await call("UserService", "DeleteUser", { user: name, requestId: io.newId() });
         io.out(`${name}: deleted\n`);
@@ -274,11 +279,29 @@ Example (a job that can only restart the VMs of one vdc):
       await session.printList("UserToken", tokens, tokenColumns(io.nowMs()));
     });
   token
+    .command("show <name...>")
+    .description("Show the roles and expiry of API tokens")
+    .option("--user <name>", "User who owns the tokens (default: you)")
+    .sessionAction(async (session, names: string[], options: { user?: string }) => {
+      const owner = await getUser(session, options.user ?? "");
+      await showRows(session, names, {
+        what: "API token",
+        listCommand: `roost user token list ${owner.name}`,
+        rows: owner.tokens,
+        matches: ({ name }, text) => name === text,
+        columns: tokenColumns(io.nowMs()),
+        json: session.json("UserToken"),
+      });
+    });
+  token
     .command("delete <name...>")
     .aliases(["rm", "revoke"])
     .description("Revoke API tokens")
     .option("--user <name>", "User who owns the tokens (default: you)")
-    .sessionAction(async ({ call }, names: string[], options: { user?: string }) => {
+    .option(...YES)
+    .sessionAction(async ({ call }, names: string[], options: { user?: string; yes?: boolean }) => {
+      const losses = names.map((name) => `API token ${name} will stop working immediately.`);
+      await confirm(io, losses, "Revoke?", options.yes === true);
       await forEachItem(io, names, async (name) => {
         await call("UserService", "RevokeUserToken", { user: options.user ?? "", name, requestId: io.newId() });
         io.out(`${name}: revoked\n`);

@@ -7,16 +7,18 @@ import { type Io, colorize } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
+import { showRows } from "../../show-rows.ts";
 
 function alertColumns(io: Io): Column<Alert__Output>[] {
   return [
     { header: "SINCE", cell: ({ startedAtMs }) => formatTime(startedAtMs) },
-    { header: "UNTIL", cell: ({ endedAtMs }) => (endedAtMs === 0 ? "-" : formatTime(endedAtMs)) },
+    { header: "UNTIL", cell: ({ endedAtMs }) => formatTime(endedAtMs) },
     { header: "SEVERITY", cell: ({ severity }) => colorize(io, severity === "error" ? "red" : "yellow", severity) },
     { header: "ALERT", cell: ({ title }) => title },
     { header: "REASON", cell: ({ message }) => message },
     { header: "FIX", cell: ({ hint }) => hint, wide: true },
     { header: "NOTIFIED", cell: ({ notified }) => notified.join(",") },
+    { header: "ID", cell: ({ id }) => id, wide: true },
   ];
 }
 
@@ -27,19 +29,31 @@ function parseDurationFlag(flag: string, text: string): number {
 }
 
 export function addAlertCommands(program: RoostCommand, io: Io): void {
-  const alert = program
-    .command("alert")
-    .summary("List active and resolved alerts")
-    .description("List active and resolved alerts. Use `roost receiver` to choose who is notified.");
+  const alert = program.command("alert").description("Show active and resolved alerts. Use `roost receiver` to choose who is notified.");
 
   alert
     .command("list", { isDefault: true })
+    .alias("ls")
     .description("List active alerts, newest first")
     .option("--all", "Include resolved alerts")
     .sessionAction(async ({ call, consistency, printList }, options: { all?: boolean }) => {
       const { alerts } = await call("AlertService", "ListAlerts", { all: options.all === true, consistency });
       const columns = alertColumns(io).filter(({ header }) => header !== "UNTIL" || options.all === true);
       await printList("Alert", alerts, columns);
+    });
+  alert
+    .command("show <id...>")
+    .description("Show the details of alerts, including how to fix them")
+    .sessionAction(async (session, ids: string[]) => {
+      const { alerts } = await session.call("AlertService", "ListAlerts", { all: true, consistency: session.consistency });
+      await showRows(session, ids, {
+        what: "alert",
+        listCommand: "roost alert list --all -o wide",
+        rows: alerts,
+        matches: ({ id }, text) => id.startsWith(text),
+        columns: alertColumns(io),
+        json: session.json("Alert"),
+      });
     });
 }
 

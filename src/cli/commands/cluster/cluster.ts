@@ -4,7 +4,7 @@ import { formatList } from "../../../base/text/format-list.ts";
 import { formatExpiry, formatBytes, formatDuration, formatSetting, parseDuration } from "../../../base/units.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
 import { formatCount } from "../../../base/text/plural.ts";
-import type { Setting__Output } from "../../../gen/roost/v1/cluster.ts";
+import type { Setting__Output, Token__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { Node__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { colorize, type Io } from "../../io.ts";
@@ -17,7 +17,10 @@ import { addPowerCommands, formatShutdown } from "./shutdown.ts";
 import { addRecoveryKeyCommands } from "./recovery-key.ts";
 import { addRebalance } from "../placement/rebalance.ts";
 import { addRotateCa, formatCaRotation } from "./rotate-ca.ts";
-import { listNodes } from "../node/node.ts";
+import { listNodes } from "../node/select.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import type { Column } from "../../output/format.ts";
+import { findRow, type RowLookup, showRows } from "../../show-rows.ts";
 
 export function addClusterCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   const cluster = program.command("cluster").description("Inspect, shut down and recover the cluster");
@@ -122,37 +125,51 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
     .alias("ls")
     .summary("List join tokens")
     .description("List valid and recently expired join tokens. Their secrets are never shown.")
-    .sessionAction(async (session) => {
-      const { tokens } = await session.call("ClusterService", "ListTokens", {});
-      await session.printList("Token", tokens, [
-        { header: "ID", cell: (row) => row.id },
-        { header: "USES LEFT", cell: (row) => String(row.usesLeft), right: true },
-        {
-          header: "EXPIRES",
-          cell: (row) => (row.expiresAtMs <= io.nowMs() ? "expired" : `in ${formatDuration(row.expiresAtMs - io.nowMs())}`),
-        },
-        { header: "ZONE", cell: (row) => row.zone },
-        { header: "VOTER", cell: (row) => row.voter },
-        { header: "CREATED BY", cell: (row) => row.createdBy },
-      ]);
-    });
+    .sessionAction(async (session) => session.printList("Token", [...(await fetchTokens(session)).rows], tokenColumns(io)));
+  token
+    .command("show <id...>")
+    .description("Show the details of join tokens")
+    .sessionAction(async (session, ids: string[]) =>
+      showRows(session, ids, { ...(await fetchTokens(session)), columns: tokenColumns(io), json: session.json("Token") }),
+    );
   token
     .command("delete <id...>")
     .aliases(["rm", "revoke"])
     .description("Revoke join tokens")
-    .sessionAction(async (session, ids: string[]) => {
-      const { tokens } = await session.call("ClusterService", "ListTokens", {});
+    .option(...YES)
+    .sessionAction(async (session, texts: string[], { yes = false }: { yes?: boolean }) => {
+      const lookup = await fetchTokens(session);
       const find = async (text: string): Promise<{ id: string; name: string }> => {
-        const [token, another] = tokens.filter(({ id }) => id.startsWith(text));
-        if (token === undefined) throw notFound("token", text, "list tokens with `roost token list`");
-        if (another !== undefined) throw invalid("id", `${JSON.stringify(text)} matches more than one token`, "use a longer ID prefix");
-        return { id: token.id, name: token.id };
+        const { id } = findRow(lookup, text);
+        return { id, name: id };
       };
-      await forEachRow(io, await findAll(io, ids, { what: "token", find, destroys: true }), async ({ id }) => {
+      const tokens = await findAll(io, texts, { what: "token", find, destroys: true });
+      const losses = tokens.map(({ id }) => `Join token ${id} will be revoked. Nodes that joined with it are not affected.`);
+      await confirm(io, losses, "Revoke?", yes);
+      await forEachRow(io, tokens, async ({ id }) => {
         await session.call("ClusterService", "RevokeToken", { id, requestId: io.newId() });
         io.out(`${id}: revoked\n`);
       });
     });
+}
+
+async function fetchTokens({ call }: Session): Promise<RowLookup<Token__Output>> {
+  const { tokens } = await call("ClusterService", "ListTokens", {});
+  return { what: "token", listCommand: "roost token list", rows: tokens, matches: ({ id }, text) => id.startsWith(text) };
+}
+
+function tokenColumns(io: Io): Column<Token__Output>[] {
+  return [
+    { header: "ID", cell: (row) => row.id },
+    { header: "USES LEFT", cell: (row) => String(row.usesLeft), right: true },
+    {
+      header: "EXPIRES",
+      cell: (row) => (row.expiresAtMs <= io.nowMs() ? "expired" : `in ${formatDuration(row.expiresAtMs - io.nowMs())}`),
+    },
+    { header: "ZONE", cell: (row) => row.zone },
+    { header: "VOTER", cell: (row) => row.voter },
+    { header: "CREATED BY", cell: (row) => row.createdBy },
+  ];
 }
 
 /** The expiry of the CA and of the node certificate that expires first. Nodes renew their certificates automatically. */
@@ -183,10 +200,7 @@ function formatVdcOverrides(row: Setting__Output): string {
 }
 
 export function addSettingsCommands(program: RoostCommand, io: Io): void {
-  const settings = program
-    .command("settings")
-    .summary("Show and change cluster-wide settings")
-    .description("Show and change cluster-wide settings. Changes take effect immediately.");
+  const settings = program.command("settings").description("Show and change cluster-wide settings. Changes take effect immediately.");
   const all = async (session: Session): Promise<Setting__Output[]> => (await session.call("ClusterService", "ListSettings", {})).settings;
   settings
     .command("list")
@@ -233,6 +247,7 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
     );
   settings
     .command("reset <key>")
+    .alias("unset")
     .summary("Reset a setting to its default")
     .description("Reset a setting to its default. A driver-specific limit falls back to the general limit.")
     .option("--vdc <vdc>", "Remove this vdc's override, so that it inherits the cluster's value")

@@ -16,7 +16,6 @@ const DOCTOR_TIMEOUT_MS = 30_000;
 export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handlers): void {
   program
     .command("doctor")
-    .summary("Check the cluster for problems")
     .description(
       "Check every node for problems, such as orphaned libvirt domains and volumes, or jobs that keep failing. Exits with 1 if it finds any.",
     )

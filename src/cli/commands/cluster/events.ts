@@ -18,7 +18,6 @@ const GIVE_UP_MS = 60_000;
 export function addEventCommands(program: RoostCommand, io: Io): void {
   program
     .command("events")
-    .summary("Show or follow cluster events")
     .description("Show cluster events, oldest first.")
     .option("-f, --follow", "Stream new events until interrupted, reconnecting to another node if necessary (ignores --timeout)")
     .option("--from <revision>", "Start at this revision; to resume, use the last revision you saw plus 1")

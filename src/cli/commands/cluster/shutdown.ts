@@ -1,5 +1,5 @@
 /** roost cluster shutdown, start. */
-import { asRoostError, invalid } from "../../../base/errors.ts";
+import { asRoostError, invalid, RoostError } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { parseDuration } from "../../../base/units.ts";
 import { formatCount } from "../../../base/text/plural.ts";
@@ -8,6 +8,8 @@ import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
 import type { Session } from "../../client/session.ts";
+import { sleep } from "../../../base/async/sleep.ts";
+import { WAIT } from "../../client/follow-task.ts";
 
 const POLL_MS = 1_000;
 
@@ -46,10 +48,26 @@ hosts before it starts the VMs. Run \`roost cluster start\` to skip the wait.
     .description(
       "Start the VMs that were running before `roost cluster shutdown` or a power outage, without waiting for missing nodes. Also cancels a shutdown in progress.",
     )
-    .sessionAction(async (session) => {
+    .option(...WAIT)
+    .sessionAction(async (session, { wait = false }: { wait?: boolean }) => {
       const { shutdown } = await session.call("ClusterService", "StartCluster", { requestId: io.newId() });
-      io.out(shutdown === null ? "The cluster is running.\n" : `Starting ${formatCount(shutdown.vms, "VM")}, highest priority first.\n`);
+      if (shutdown !== null) io.out(`Starting ${formatCount(shutdown.vms, "VM")}, highest priority first.\n`);
+      if (shutdown !== null && !wait) return;
+      if (shutdown !== null) await waitForStartup(session);
+      io.out("The cluster is running.\n");
     });
+}
+
+async function waitForStartup({ io, call, waitMs }: Session): Promise<void> {
+  const deadlineMs = io.nowMs() + waitMs;
+  while ((await call("ClusterService", "GetCluster", {})).shutdown !== null) {
+    if (io.nowMs() > deadlineMs)
+      throw new RoostError(
+        { kind: "timeout", what: "starting the cluster", afterMs: waitMs },
+        "the startup continues; check it with `roost status`",
+      );
+    await sleep(POLL_MS, io.signal);
+  }
 }
 
 /** The shutdown's progress in one line, or empty while the cluster is running. */
@@ -74,7 +92,8 @@ async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Ou
     if (shutdown.phase === "off") break;
     if (text !== lastPrinted) io.err(`${text}\n`);
     lastPrinted = text;
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS, io.signal);
+    if (io.signal.aborted) break;
     try {
       ({ shutdown } = await call("ClusterService", "GetCluster", { consistency: "CONSISTENCY_STALE" }));
     } catch (thrown) {

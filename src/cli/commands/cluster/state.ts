@@ -28,10 +28,7 @@ interface StateBackupHeader {
 }
 
 export function addStateCommands(program: RoostCommand, cluster: RoostCommand, io: Io, handlers: Handlers): void {
-  const state = program
-    .command("state")
-    .summary("Back up and restore the cluster state")
-    .description("Back up and restore the cluster state, which is everything except VM disks.");
+  const state = program.command("state").description("Back up and restore the cluster state, which is everything except VM disks.");
   addVerify(cluster, io);
   addStateBackup(state, io);
   addRestore(state, io, handlers);

@@ -49,7 +49,6 @@ const VM_COLUMNS: Column<VmUsage__Output>[] = [
 export function addTopCommand(program: RoostCommand, io: Io): void {
   program
     .command("top")
-    .summary("Show live resource usage of nodes and VMs")
     .description(
       "Show the CPU, memory, disk and network usage of nodes and VMs, busiest first. In a terminal, the view refreshes until you press Ctrl-C.",
     )

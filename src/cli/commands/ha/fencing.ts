@@ -1,14 +1,15 @@
 /** roost node fence and roost node fencing. */
-import { invalid, RoostError } from "../../../base/errors.ts";
+import { invalid, notFound, RoostError } from "../../../base/errors.ts";
 import { formatDurationExact, parseDuration } from "../../../base/units.ts";
 import type { NodeFencing__Output, TestedFenceDevice__Output, WatchNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { type Column, printList } from "../../output/format.ts";
-import type { Session } from "../../client/session.ts";
+import { type Column, formatColumns, printList } from "../../output/format.ts";
+import { type Session, showEach } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/watch.ts";
+import { confirm, YES } from "../../input/confirm.ts";
 
 interface SetOptions {
   agent: string;
@@ -86,6 +87,20 @@ async function listFencing(session: Session, node: string): Promise<NodeFencing_
   return nodes;
 }
 
+async function getFencing(session: Session, node: string): Promise<NodeFencing__Output> {
+  const [fencing] = await listFencing(session, node);
+  if (fencing === undefined) throw notFound("fence device of node", node, `add one with \`roost node fencing set ${node}\``);
+  return fencing;
+}
+
+function toDeviceRows(fencing: NodeFencing__Output): DeviceRow[] {
+  return fencing.devices.map((device, i) => ({ fencing, device, first: i === 0 }));
+}
+
+function formatSteps({ attempt }: NodeFencing__Output): string {
+  return (attempt?.steps ?? []).map(({ atMs, node, text }) => `  ${formatTime(atMs)}  ${node === "" ? "" : `${node}: `}${text}\n`).join("");
+}
+
 /** Prints each step of the attempt until it finishes. */
 async function followAttempt(session: Session, node: string, attempt: number): Promise<void> {
   const { io } = session;
@@ -115,7 +130,7 @@ async function followAttempt(session: Session, node: string, attempt: number): P
   }
   throw new RoostError(
     { kind: "timeout", what: `fencing ${node}`, afterMs: session.waitMs },
-    `fencing is still in progress; check it with \`roost node fencing list ${node}\``,
+    `fencing is still in progress; check it with \`roost node fencing show ${node}\``,
   );
 }
 
@@ -154,14 +169,22 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     .sessionAction(async (session, name: string | undefined) => {
       const found = await listFencing(session, name ?? "");
       if (session.isStructured) return session.print(found.map(session.json("NodeFencing")));
-      const rows = found.flatMap((one) => one.devices.map((device, i): DeviceRow => ({ fencing: one, device, first: i === 0 })));
-      await printList(io, session.format, rows, columns(io), (row) => session.json("NodeFencing")(row.fencing));
-      if (name === undefined) return;
-      for (const step of found[0]?.attempt?.steps ?? [])
-        io.out(`  ${formatTime(step.atMs)}  ${step.node === "" ? "" : `${step.node}: `}${step.text}\n`);
+      await printList(io, session.format, found.flatMap(toDeviceRows), columns(io), (row) => session.json("NodeFencing")(row.fencing));
+      if (name !== undefined && found[0] !== undefined) io.out(formatSteps(found[0]));
     });
   fencing
+    .command("show <node...>")
+    .description("Show a node's fence devices and its last attempt")
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, {
+        find: (name) => getFencing(session, name),
+        json: session.json("NodeFencing"),
+        text: (one) => formatColumns(toDeviceRows(one), columns(io)) + formatSteps(one),
+      }),
+    );
+  fencing
     .command("set <node>")
+    .alias("create")
     .summary("Add or replace a node's fence device")
     .description("Add a fence device to a node, or replace one of the same name. The device is tested first by querying its power state.")
     .requiredOption("--agent <name>", "Fence agent: redfish, or an installed agent such as fence_ipmilan")
@@ -199,8 +222,12 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     .command("delete <node> [device]")
     .aliases(["rm", "unset"])
     .description("Delete one or all of a node's fence devices")
-    .sessionAction(async (session, name: string, device: string | undefined) => {
+    .option(...YES)
+    .sessionAction(async (session, name: string, device: string | undefined, { yes = false }: { yes?: boolean }) => {
+      const devices = device === undefined ? "All fence devices" : `Fence device ${device}`;
+      await confirm(io, [`${devices} of node ${name} will be deleted, including the stored credentials.`], "Delete?", yes);
       await session.call("NodeService", "UnsetFencing", { node: name, device: device ?? "", requestId: io.newId() });
+      io.out(`${name}: ${device === undefined ? "fence devices" : device} deleted\n`);
     });
   fencing
     .command("test <node>")

@@ -10,10 +10,7 @@ import { formatTable } from "../../output/table.ts";
 import { addAuditLog } from "../access/audit-log.ts";
 
 export function addAuditCommands(program: RoostCommand, io: Io): void {
-  const audit = program
-    .command("audit")
-    .summary("Show the audit log and VM run history")
-    .description("Show who did what, and where VMs actually ran. See `roost docs audit`.");
+  const audit = program.command("audit").description("Show who did what, and where VMs actually ran. See `roost docs audit`.");
   addAuditLog(audit, io);
   audit
     .command("runs [vm...]")

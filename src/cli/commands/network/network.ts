@@ -5,6 +5,8 @@ import type { RoostCommand } from "../../command.ts";
 import { bootScript } from "../vm/boot-script.ts";
 import type { Io } from "../../io.ts";
 import type { Column } from "../../output/format.ts";
+import { showRows } from "../../show-rows.ts";
+import type { Session } from "../../client/session.ts";
 
 const LEASE_COLUMNS: Column<Lease__Output>[] = [
   { header: "ADDRESS", cell: (row) => row.ip },
@@ -24,18 +26,33 @@ export function addNetworkVerbs(group: RoostCommand, io: Io): void {
     });
 }
 
+function listLeases({ call, consistency }: Session, network = ""): Promise<Lease__Output[]> {
+  return fetchAllPages(
+    (pageToken) => call("NetworkService", "ListLeases", { network, consistency, pageToken }),
+    (answer) => answer.leases,
+  );
+}
+
 export function addLeaseCommands(program: RoostCommand): void {
-  program
-    .command("lease")
-    .description("Show the IP addresses assigned to VMs")
+  const lease = program.command("lease").description("Show the IP addresses assigned to VMs");
+  lease
     .command("list [network]")
     .alias("ls")
     .description("List leases in all networks, or in one")
-    .sessionAction(async ({ call, consistency, printList }, name: string | undefined) => {
-      const leases = await fetchAllPages(
-        (pageToken) => call("NetworkService", "ListLeases", { network: name ?? "", consistency, pageToken }),
-        (answer) => answer.leases,
-      );
-      await printList("Lease", leases, LEASE_COLUMNS);
-    });
+    .sessionAction(async (session, network: string | undefined) =>
+      session.printList("Lease", await listLeases(session, network), LEASE_COLUMNS),
+    );
+  lease
+    .command("show <address...>")
+    .description("Show which VM has an IP or MAC address")
+    .sessionAction(async (session, addresses: string[]) =>
+      showRows(session, addresses, {
+        what: "lease",
+        listCommand: "roost lease list",
+        rows: await listLeases(session),
+        matches: ({ ip, mac }, text) => ip === text || mac === text.toLowerCase(),
+        columns: LEASE_COLUMNS,
+        json: session.json("Lease"),
+      }),
+    );
 }

@@ -30,7 +30,7 @@ const SAVED_OPTIONS_HELP = `
 These options are saved in the data directory and reused on later starts:
   ${SAVED_KEYS.map(flagName).join(", ")}
 A config file, an environment variable or a flag overrides a saved value. Pass
-\`default\` as the value to clear it. See \`roost config show\`.
+\`default\` as the value to clear it. See \`roost config list\`.
 `;
 
 function withConfigOptions(command: RoostCommand): RoostCommand {
@@ -57,12 +57,7 @@ async function exitWith(code: Promise<number>): Promise<void> {
 }
 
 export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  withConfigOptions(
-    program
-      .command("up")
-      .summary("Start this node, or create a new cluster")
-      .description("Start this host's node. On a new host, this creates a one-node cluster."),
-  )
+  withConfigOptions(program.command("up").description("Start this host's node. On a new host, this creates a one-node cluster."))
     .option("--cluster-name <name>", "Name of the new cluster")
     .action((options: Record<string, unknown>) => {
       const name = options["clusterName"];
@@ -72,7 +67,6 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
   withConfigOptions(
     program
       .command("join [token]")
-      .summary("Join this host to a cluster")
       .description(
         "Join this host to a cluster with a token from `roost token create`. Also readmits a node whose certificate expired while it was offline.",
       ),
@@ -108,7 +102,6 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
 
   program
     .command("down")
-    .summary("Stop this node's agent; VMs keep running")
     .description("Stop this node's agent. Its VMs keep running, and the node is parked so that they do not fail over.")
     .option("--data <dir>", "Data directory of the node")
     .option("--park <duration>", "How long the agent can stay down before HA VMs fail over (default: 10m)")
@@ -155,13 +148,11 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
 
   program
     .command("install")
-    .summary("Install roost as a systemd service")
     .description("Install this binary as a systemd service that starts at boot. The Debian package does this for you.")
     .action(async () => io.out(`${(await handlers.install()).join("\n")}\n`));
 
   program
     .command("uninstall")
-    .summary("Remove the systemd service")
     .description("Undo `roost install`. VMs keep running and no data is deleted.")
     .addOption(new Option("--only-networks", "Remove only the networks (used by the Debian package)").hideHelp())
     .action(async ({ onlyNetworks = false }: { onlyNetworks?: boolean }) => {
@@ -181,65 +172,72 @@ async function readFirst(io: Io, paths: readonly string[]): Promise<{ path: stri
 }
 
 function addConfigCommands(program: RoostCommand, io: Io): void {
-  program
+  const config = program
     .command("config")
-    .summary("Show this node's startup options")
     .description(
       "Show this node's startup options. Flags take precedence over environment variables, then the config file, then values saved from the last start.",
-    )
-    .command("show [key]")
+    );
+  const addCommand = (usage: string): RoostCommand =>
+    config.command(usage).option("--config <file>", "Config file to read").option("--data <dir>", "Data directory of the node");
+  addCommand("list")
+    .alias("ls")
+    .description("List all options with their values and sources")
+    .action((_options: object, command: RoostCommand) => printConfig(io, undefined, command));
+  addCommand("show [key]")
     .aliases(["info", "explain"])
     .description("Show an option's purpose, value and source")
-    .option("--config <file>", "Config file to read")
-    .option("--data <dir>", "Data directory of the node")
-    .action(async (key: string | undefined, options: { config?: string; data?: string }, command: RoostCommand) => {
-      const data = options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
-      const { path, text } = await readFirst(io, options.config === undefined ? configPaths(data) : [options.config]);
-      if (text === null && options.config !== undefined) throw notFound("config file", path);
-      const { readConfigFile } = await import("../../../base/text/yaml.ts");
-      const file = readConfigFile(path, text ?? "");
-      const kept = JSON.parse(await io.readFile(savedOptionsPath(data)).catch(() => "{}")) as Record<string, unknown>;
-      const { values, sources } = resolveConfig({ kept, file, env: io.env, flags: options.data === undefined ? {} : { data } });
-      // These options are fixed when the node is created, so they override every other source.
-      const own = JSON.parse(await io.readFile(`${data}/identity.json`).catch(() => "{}")) as Record<string, unknown>;
-      const fixed: Partial<Record<ConfigKey, unknown>> = { name: own["name"], listen: own["apiListen"], advertise: own["apiAddress"] };
-      const wanted = key === undefined ? null : findConfigKey(key);
-      if (key !== undefined && wanted === null)
-        throw notFound("option", key, `list options with \`roost config show\`${didYouMean(key, CONFIG_KEYS.map(fileKey))}`);
-      const rows = CONFIG_KEYS.filter((candidate) => wanted === null || candidate === wanted).map((name) => {
-        const { env, flag, initial, expected, about } = CONFIG_RULES[name];
-        const [value, source] = typeof fixed[name] === "string" ? [fixed[name], "identity"] : [values[name], sources[name]];
-        return { key: name, value, source, default: initial, environment: env, flag, expected, about };
-      });
-      const format = command.outputFormat();
-      const [only] = rows;
-      if (key === undefined || only === undefined) {
-        return printList(
-          io,
-          format,
-          rows,
-          [
-            { header: "KEY", cell: (row) => fileKey(row.key) },
-            { header: "VALUE", cell: (row) => row.value },
-            { header: "SOURCE", cell: (row) => row.source },
-            { header: "ENVIRONMENT", cell: (row) => row.environment },
-            { header: "FLAG", cell: (row) => row.flag },
-            { header: "DESCRIPTION", cell: (row) => row.about, wide: true },
-          ],
-          (row) => row,
-        );
-      }
-      if (format === "json" || format === "yaml") return printValue(io, format, only);
-      io.out(
-        `${only.about}\n\n${formatFields([
-          ["Config file key", fileKey(only.key)],
-          ["Environment", only.environment],
-          ["Flag", only.flag],
-          ["Allowed", only.expected],
-          ["Default", only.default === "" ? "(none)" : only.default],
-          ["Value", only.value === "" ? "(none)" : only.value],
-          ["Source", only.source],
-        ])}`,
-      );
-    });
+    .action((key: string | undefined, _options: object, command: RoostCommand) => printConfig(io, key, command));
+}
+
+/** Without a key, lists all options. */
+async function printConfig(io: Io, key: string | undefined, command: RoostCommand): Promise<void> {
+  const options = command.opts<{ config?: string; data?: string }>();
+  const data = options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
+  const { path, text } = await readFirst(io, options.config === undefined ? configPaths(data) : [options.config]);
+  if (text === null && options.config !== undefined) throw notFound("config file", path);
+  const { readConfigFile } = await import("../../../base/text/yaml.ts");
+  const file = readConfigFile(path, text ?? "");
+  const kept = JSON.parse(await io.readFile(savedOptionsPath(data)).catch(() => "{}")) as Record<string, unknown>;
+  const { values, sources } = resolveConfig({ kept, file, env: io.env, flags: options.data === undefined ? {} : { data } });
+  // These options are fixed when the node is created, so they override every other source.
+  const own = JSON.parse(await io.readFile(`${data}/identity.json`).catch(() => "{}")) as Record<string, unknown>;
+  const fixed: Partial<Record<ConfigKey, unknown>> = { name: own["name"], listen: own["apiListen"], advertise: own["apiAddress"] };
+  const wanted = key === undefined ? null : findConfigKey(key);
+  if (key !== undefined && wanted === null)
+    throw notFound("option", key, `list options with \`roost config list\`${didYouMean(key, CONFIG_KEYS.map(fileKey))}`);
+  const rows = CONFIG_KEYS.filter((candidate) => wanted === null || candidate === wanted).map((name) => {
+    const { env, flag, initial, expected, about } = CONFIG_RULES[name];
+    const [value, source] = typeof fixed[name] === "string" ? [fixed[name], "identity"] : [values[name], sources[name]];
+    return { key: name, value, source, default: initial, environment: env, flag, expected, about };
+  });
+  const format = command.outputFormat();
+  const [only] = rows;
+  if (key === undefined || only === undefined) {
+    return printList(
+      io,
+      format,
+      rows,
+      [
+        { header: "KEY", cell: (row) => fileKey(row.key) },
+        { header: "VALUE", cell: (row) => row.value },
+        { header: "SOURCE", cell: (row) => row.source },
+        { header: "ENVIRONMENT", cell: (row) => row.environment },
+        { header: "FLAG", cell: (row) => row.flag },
+        { header: "DESCRIPTION", cell: (row) => row.about, wide: true },
+      ],
+      (row) => row,
+    );
+  }
+  if (format === "json" || format === "yaml") return printValue(io, format, only);
+  io.out(
+    `${only.about}\n\n${formatFields([
+      ["Config file key", fileKey(only.key)],
+      ["Environment", only.environment],
+      ["Flag", only.flag],
+      ["Allowed", only.expected],
+      ["Default", only.default === "" ? "(none)" : only.default],
+      ["Value", only.value === "" ? "(none)" : only.value],
+      ["Source", only.source],
+    ])}`,
+  );
 }

@@ -1,15 +1,18 @@
 /** roost node drain and undrain. */
-import { invalid, notFound } from "../../../base/errors.ts";
+import { Option } from "commander";
+import { invalid } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { formatDuration, parseDuration } from "../../../base/units.ts";
 import { formatCount } from "../../../base/text/plural.ts";
-import type { DrainStep__Output, Drain__Output, Node__Output } from "../../../gen/roost/v1/node.ts";
+import type { DrainStep__Output, Drain__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/watch.ts";
 import { formatNodeState } from "./state.ts";
+import { addNodeBatchCommand, changeNodes, getNode, selectNodes } from "./select.ts";
+import type { Selection } from "../vm/select.ts";
 
 interface DrainOptions {
   dryRun?: boolean;
@@ -21,11 +24,12 @@ interface DrainOptions {
   watch?: boolean;
 }
 
-type NodeAction = (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>) => Promise<void>;
+async function undrain(session: Session, names: string[], selection: Selection = {}): Promise<void> {
+  const nodes = await selectNodes(session, names, selection, ({ drain }) => drain !== null);
+  await changeNodes(session, nodes, (id) => session.call("NodeService", "UndrainNode", { node: id, requestId: session.io.newId() }));
+}
 
-export function addDrainCommands(node: RoostCommand, io: Io, change: NodeAction): void {
-  const undrain = (session: Session, names: string[]): Promise<void> =>
-    change(session, names, (id) => session.call("NodeService", "UndrainNode", { node: id, requestId: io.newId() }));
+export function addDrainCommands(node: RoostCommand, io: Io): void {
   node
     .command("drain <node>")
     .summary("Migrate all VMs off a node for maintenance")
@@ -36,7 +40,7 @@ export function addDrainCommands(node: RoostCommand, io: Io, change: NodeAction)
     .option("--parallel <n>", "Number of concurrent migrations", "2")
     .option("--abort", "Cancel the drain (same as `roost node undrain`)")
     .option("-w, --wait", "Wait until the node is empty, showing the remaining VMs and what blocks them")
-    .option("--watch", "Same as --wait")
+    .addOption(new Option("--watch", "Same as --wait").hideHelp())
     .addHelpText("after", "\nExamples:\n  roost node drain n2 --dry-run\n  roost node drain n2 --wait\n  roost node undrain n2\n")
     .sessionAction(async (session, name: string, options: DrainOptions) => {
       if (options.abort === true) return await undrain(session, [name]);
@@ -55,10 +59,9 @@ export function addDrainCommands(node: RoostCommand, io: Io, change: NodeAction)
       if (session.isStructured) return await session.print(session.json("Node")(now));
       io.out(`${now.name}: ${formatNodeState(now.state)}\n`);
     });
-  node
-    .command("undrain <node...>")
+  addNodeBatchCommand(node, "undrain")
     .description("Cancel a drain and return nodes to service")
-    .sessionAction((session, names: string[]) => undrain(session, names));
+    .sessionAction((session, names: string[], selection: Selection) => undrain(session, names, selection));
 }
 
 export function formatDrain(drain: Drain__Output, nowMs: number): string {
@@ -79,12 +82,6 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
       { header: "REASON", cell: (step) => step.reasons.join("; ") },
     ],
   );
-}
-
-export async function getNode(session: Session, name: string): Promise<Node__Output> {
-  const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
-  if (node === null) throw notFound("node", name);
-  return node;
 }
 
 /** Prints the remaining VMs and what blocks them whenever that changes. */

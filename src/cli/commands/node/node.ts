@@ -1,7 +1,6 @@
 /** roost node … */
-import { invalid } from "../../../base/errors.ts";
+import { invalid, RoostError } from "../../../base/errors.ts";
 import { rejectShortPrefix } from "../../../base/ids.ts";
-import { fetchAllPages } from "../../../base/pagination.ts";
 import { formatExpiry, formatBytes, formatDuration, formatMib } from "../../../base/units.ts";
 import type { Node__Output, PoolStatus__Output } from "../../../gen/roost/v1/node.ts";
 import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
@@ -11,15 +10,19 @@ import type { Handlers } from "../../handlers.ts";
 import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
-import { findAll, forEachRow, type GlobalOptions, type Session, showEach } from "../../client/session.ts";
+import { type GlobalOptions, type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 import { fetchUsage, formatUsage } from "../../output/usage.ts";
-import { addDrainCommands, formatDrain, getNode } from "./drain.ts";
+import { addDrainCommands, formatDrain } from "./drain.ts";
 import { addFencingCommands } from "../ha/fencing.ts";
 import { addReaddress, readdressNode } from "./readdress.ts";
 import { colorNodeState, formatNodeState } from "./state.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 import { formatCount } from "../../../base/text/plural.ts";
+import { addNodeBatchCommand, changeNodes, getNode, listNodes, NODE_SELECTOR, selectNodes } from "./select.ts";
+import { WAIT } from "../../client/follow-task.ts";
+import { watchWithRetry } from "../../client/watch.ts";
+import { isBySelector, type Selection } from "../vm/select.ts";
 
 function isParked(io: Io, node: Node__Output): boolean {
   return node.parkedUntilMs > io.nowMs();
@@ -61,13 +64,6 @@ function columns(io: Io): Column<Node__Output>[] {
     { header: "ID", cell: (node) => node.id, wide: true },
     { header: "SINCE", cell: (node) => formatDuration(io.nowMs() - node.stateSinceMs), right: true },
   ];
-}
-
-export async function listNodes({ call, consistency }: Session): Promise<Node__Output[]> {
-  return await fetchAllPages(
-    (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
-    (answer) => answer.nodes,
-  );
 }
 
 function formatTopology(node: Node__Output): string {
@@ -169,9 +165,10 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
     .command("list")
     .alias("ls")
     .description("List nodes with their state and allocation")
+    .option(...NODE_SELECTOR)
     .option("--removed", "Include removed nodes")
-    .sessionAction(async (session, options: { removed?: boolean }) => {
-      const nodes = (await listNodes(session)).filter((row) => options.removed === true || row.state !== "removed");
+    .sessionAction(async (session, options: { removed?: boolean; selector?: string[] }) => {
+      const nodes = (await listNodes(session, options.selector)).filter((row) => options.removed === true || row.state !== "removed");
       await session.printList("Node", nodes, columns(io));
     });
 
@@ -191,85 +188,83 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
       }),
     );
 
-  const change = async (session: Session, names: string[], call: (id: string) => Promise<{ node: Node__Output | null }>): Promise<void> => {
-    const found = await findAll(io, names, { what: "node", find: (name) => getNode(session, name) });
-    const done: Node__Output[] = [];
-    await forEachRow(io, found, async ({ id }) => {
-      const answer = await call(id);
-      if (answer.node === null) return;
-      done.push(answer.node);
-      if (!session.isStructured) io.out(`${answer.node.name}: ${formatNodeState(answer.node.state)}\n`);
-    });
-    if (session.isStructured) await session.print(done.map(session.json("Node")));
-  };
-
-  node
-    .command("disable <node...>")
+  addNodeBatchCommand(node, "disable")
     .summary("Stop scheduling new VMs on nodes")
     .description("Stop scheduling new VMs on nodes. Running VMs are not affected.")
-    .sessionAction(async (session, names: string[]) => {
-      await change(session, names, (id) => session.call("NodeService", "DisableNode", { node: id, requestId: io.newId() }));
+    .sessionAction(async (session, names: string[], selection: Selection) => {
+      const nodes = await selectNodes(session, names, selection);
+      await changeNodes(session, nodes, (id) => session.call("NodeService", "DisableNode", { node: id, requestId: io.newId() }));
       await warnAboutTolerance(session);
     });
-  node
-    .command("enable <node...>")
+  addNodeBatchCommand(node, "enable")
     .description("Resume scheduling VMs on nodes")
-    .sessionAction((session, names: string[]) =>
-      change(session, names, (id) => session.call("NodeService", "EnableNode", { node: id, requestId: io.newId() })),
-    );
-  addDrainCommands(node, io, change);
-  interface Edit {
-    setLabels?: Record<string, string>;
-    removeLabels?: string[];
-    zone?: string;
-    partition?: string;
-    voter?: boolean;
-  }
-  const edit = (session: Session, names: string[], wish: Edit): Promise<void> =>
-    change(session, names, (id) => session.call("NodeService", "UpdateNode", { node: id, ...wish, requestId: io.newId() }));
+    .sessionAction(async (session, names: string[], selection: Selection) => {
+      // A selector must not end another operator's drain.
+      const nodes = await selectNodes(session, names, selection, ({ drain }) => drain === null);
+      await changeNodes(session, nodes, (id) => session.call("NodeService", "EnableNode", { node: id, requestId: io.newId() }));
+    });
+  addDrainCommands(node, io);
+  addSetCommands(node);
+  addReaddress(node, io, handlers);
+  addDelete(node, io);
+  addFencingCommands(node, io);
+}
 
-  node
-    .command("set <node...>")
+interface NodeEdit {
+  setLabels?: Record<string, string>;
+  removeLabels?: string[];
+  zone?: string;
+  partition?: string;
+  voter?: boolean;
+}
+
+type SetOptions = Selection & { label?: string[]; zone?: string; partition?: string; voter?: boolean; address?: string };
+
+async function editNodes(session: Session, names: string[], edit: NodeEdit, selection: Selection = {}): Promise<void> {
+  const nodes = await selectNodes(session, names, selection);
+  await changeNodes(session, nodes, (id) =>
+    session.call("NodeService", "UpdateNode", { node: id, ...edit, requestId: session.io.newId() }),
+  );
+}
+
+function addSetCommands(node: RoostCommand): void {
+  addNodeBatchCommand(node, "set")
     .summary("Change labels, zone, partition, voting or address")
     .description("Change the labels, zone, partition, voting eligibility or address of nodes. Running VMs are not migrated.")
-    .option("-l, --label <key=value...>", "Set labels; key- removes a label")
+    .option("--label <key=value...>", "Set labels; key- removes a label")
     .option("--zone <zone>", 'Availability zone, or "" for none')
     .option("--partition <name>", 'Run only VMs of this partition, or "" for none')
     .option("--voter", "Allow the node to become a voter")
     .option("--no-voter", "Never promote the node to voter; if it is one, another node replaces it")
     .option("--address <ip[:port]>", "New address for peers and clients; it must already be configured on the host")
-    .sessionAction(
-      async (
-        session,
-        names: string[],
-        options: { label?: string[]; zone?: string; partition?: string; voter?: boolean; address?: string },
-        command: RoostCommand,
-      ) => {
-        const { zone, partition, voter, address } = options;
-        if (address !== undefined && names.length > 1) throw invalid("--address", "can only be set on one node at a time");
-        const wish = {
-          ...parseLabelEdits(options.label ?? []),
-          ...(zone === undefined ? {} : { zone }),
-          ...(partition === undefined ? {} : { partition }),
-          ...(voter === undefined ? {} : { voter }),
-        };
-        const isEdit = options.label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
-        if (address === undefined || isEdit) await edit(session, names, wish);
-        if (address === undefined) return;
-        await readdressNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
-      },
-    );
-  addReaddress(node, io, handlers);
+    .addHelpText("after", "\nExamples:\n  roost node set n1 n2 --label rack=r1\n  roost node set -l rack=r1 --zone east\n")
+    .sessionAction(async (session, names: string[], options: SetOptions, command: RoostCommand) => {
+      const { label, zone, partition, voter, address } = options;
+      if (address !== undefined && (names.length !== 1 || isBySelector(options)))
+        throw invalid("--address", "requires exactly one node name");
+      const edit = {
+        ...parseLabelEdits(label ?? []),
+        ...(zone === undefined ? {} : { zone }),
+        ...(partition === undefined ? {} : { partition }),
+        ...(voter === undefined ? {} : { voter }),
+      };
+      const isEdit = label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
+      if (address === undefined || isEdit) await editNodes(session, names, edit, options);
+      if (address !== undefined) await readdressNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
+    });
   node
     .command("label <node> <labels...>")
     .description("Set labels with key=value, or remove them with key-")
-    .sessionAction((session, name: string, labels: string[]) => edit(session, [name], parseLabelEdits(labels)));
+    .sessionAction((session, name: string, labels: string[]) => editNodes(session, [name], parseLabelEdits(labels)));
   for (const what of ["zone", "partition"] as const) {
     node
       .command(`${what} <node> <name>`)
       .description(`Set a node's ${what}, or clear it with ""`)
-      .sessionAction((session, name: string, value: string) => edit(session, [name], { [what]: value }));
+      .sessionAction((session, name: string, value: string) => editNodes(session, [name], { [what]: value }));
   }
+}
+
+function addDelete(node: RoostCommand, io: Io): void {
   node
     .command("delete <node>")
     .aliases(["rm", "remove"])
@@ -278,20 +273,33 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
     .option("--dead", "Remove a node that is unreachable and will not return")
     .option("--confirmed", "With --dead, confirm that the host is powered off, so that its VMs restart elsewhere immediately")
     .option(...YES)
-    .sessionAction(async (session, text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean }) => {
+    .option(...WAIT)
+    .sessionAction(async (session, text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean; wait?: boolean }) => {
       const found = await getNode(session, text);
       rejectShortPrefix("node", text, found);
       const { name } = found;
-      const { dead = false, confirmed = false, yes = false } = options;
-      // --confirmed is already a confirmation, so do not ask again.
+      const { dead = false, confirmed = false, yes = false, wait = false } = options;
       const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can only return as a new node, with a join token.`;
+      // --confirmed is already a confirmation, so do not ask again.
       await confirm(io, [loss], "Remove the node?", yes || confirmed);
-      await change(session, [found.id], async (id) => {
+      await changeNodes(session, [found], async (id) => {
         const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, requestId: io.newId() });
-        if (answer.node?.removing === true)
-          io.err(`Removal of ${name} is waiting for quorum or for a replacement voter. Check progress with \`roost node show ${name}\`.\n`);
+        if (answer.node?.removing !== true) return answer;
+        if (wait) return { node: await waitForRemoval(session, found) };
+        io.err(`Removal of ${name} is waiting for quorum or for a replacement voter. Check progress with \`roost node show ${name}\`.\n`);
         return answer;
       });
     });
-  addFencingCommands(node, io);
+}
+
+async function waitForRemoval(session: Session, { id, name }: Node__Output): Promise<Node__Output> {
+  const deadlineMs = session.io.nowMs() + session.waitMs;
+  for await (const { node } of watchWithRetry(session, deadlineMs, (limits) =>
+    session.client.watch("NodeService", "WatchNode", { node: id }, limits),
+  ))
+    if (node?.state === "removed") return node;
+  throw new RoostError(
+    { kind: "timeout", what: `removing node ${name}`, afterMs: session.waitMs },
+    `the removal continues; check it with \`roost node show ${name}\``,
+  );
 }

@@ -1,16 +1,17 @@
 /** The policy commands beyond the standard ones, and roost zone. */
 import { invalid } from "../../../base/errors.ts";
-import type { LintPoliciesResponse__Output } from "../../../gen/roost/v1/policy.ts";
+import type { LintPoliciesResponse__Output, Zone__Output } from "../../../gen/roost/v1/policy.ts";
 import { capitalize } from "../../../base/text/case.ts";
 import type { ResourceKind } from "../../../model/resource.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { type Io, colorize } from "../../io.ts";
-import { isHumanFormat, printValue } from "../../output/format.ts";
+import { type Column, isHumanFormat, printValue } from "../../output/format.ts";
 import { getResource, save } from "../../resource.ts";
 import { forEachRow, findAll, type Session } from "../../client/session.ts";
 import { parseManifest } from "../apply.ts";
 import { locateViolations, readInput, getViolations } from "../vm/create.ts";
+import { showRows } from "../../show-rows.ts";
 
 export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind): void {
   for (const verb of ["enable", "disable"]) {
@@ -71,10 +72,15 @@ async function printReport({ io, format, json }: Session, report: LintPoliciesRe
     io.err("Only the most likely failures were checked, because the cluster has too many nodes and policies to check them all.\n");
 }
 
+const ZONE_COLUMNS: Column<Zone__Output>[] = [
+  { header: "NAME", cell: (row) => row.name },
+  { header: "ROLE", cell: (row) => row.role },
+  { header: "NODES", cell: (row) => row.nodes.join(",") },
+];
+
 export function addZoneCommands(program: RoostCommand, io: Io): void {
   const zone = program
     .command("zone")
-    .summary("Manage availability zones")
     .description(
       "Manage availability zones and their primary or secondary roles. To put a node in a zone, run `roost node set NODE --zone ZONE`.",
     );
@@ -84,11 +90,21 @@ export function addZoneCommands(program: RoostCommand, io: Io): void {
     .description("List zones with their roles and nodes")
     .sessionAction(async (session) => {
       const { zones } = await session.call("PolicyService", "ListZones", { consistency: session.consistency });
-      await session.printList("Zone", zones, [
-        { header: "NAME", cell: (row) => row.name },
-        { header: "ROLE", cell: (row) => row.role },
-        { header: "NODES", cell: (row) => row.nodes.join(",") },
-      ]);
+      await session.printList("Zone", zones, ZONE_COLUMNS);
+    });
+  zone
+    .command("show <zone...>")
+    .description("Show the role and nodes of zones")
+    .sessionAction(async (session, names: string[]) => {
+      const { zones } = await session.call("PolicyService", "ListZones", { consistency: session.consistency });
+      await showRows(session, names, {
+        what: "zone",
+        listCommand: "roost zone list",
+        rows: zones,
+        matches: ({ name }, text) => name === text,
+        columns: ZONE_COLUMNS,
+        json: session.json("Zone"),
+      });
     });
   zone
     .command("set <zone> <role>")

@@ -24,7 +24,6 @@ export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Ha
   addWhatIf(program, io);
   const scheduler = program
     .command("scheduler")
-    .summary("Replay scheduling decisions or plan offline")
     .description("Replay past scheduling decisions, or run the scheduler on a plan file without a cluster. See `roost docs planfile`.");
   addLive(scheduler, io, handlers);
   addOffline(scheduler, io, handlers);
@@ -33,7 +32,6 @@ export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Ha
 function addExplain(program: RoostCommand, io: Io): void {
   program
     .command("explain <vm>")
-    .summary("Explain why a VM was placed on its node")
     .description(
       "Explain why a VM was placed on its node, or why it is pending. Shows each node's verdict and score at the time of the decision.",
     )
@@ -52,7 +50,6 @@ function addExplain(program: RoostCommand, io: Io): void {
 function addWhatIf(program: RoostCommand, io: Io): void {
   program
     .command("what-if <statements>")
-    .summary("Simulate failures and changes")
     .description(
       "Simulate failures and changes on a copy of the cluster state, and show which VMs would move, stay pending or go down. Nothing is changed.",
     )

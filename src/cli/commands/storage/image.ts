@@ -7,7 +7,7 @@ import type { Image__Output } from "../../../gen/roost/v1/image.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { downloadImage } from "../../client/download.ts";
-import { followTask } from "../../client/follow-task.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Handlers } from "../../handlers.ts";
 import type { Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
@@ -15,8 +15,6 @@ import type { Column } from "../../output/format.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
 import { type UploadResult, uploadFile, uploadInput } from "../../client/upload.ts";
-
-const WAIT = ["-w, --wait", "Wait for completion, up to --timeout (default: 5m)"] as const;
 
 const COLUMNS: Column<Image__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
@@ -119,10 +117,7 @@ async function reportImport(session: Session, name: string, taskId: string, wait
 }
 
 export function addImageCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  const image = program
-    .command("image")
-    .summary("Import and manage VM images")
-    .description("Import and manage the images that VMs are created from. See `roost docs images`.");
+  const image = program.command("image").description("Import and manage the images that VMs are created from. See `roost docs images`.");
 
   image
     .command("list")
@@ -140,6 +135,7 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
 
   image
     .command("import <name> [source]")
+    .alias("create")
     .summary("Import an image from a URL, a file or the catalog")
     .description(
       `Import an image from an HTTPS URL, a file, standard input (-) or the built-in catalog: ${[...KNOWN_IMAGES.keys()].join(", ")}.`,

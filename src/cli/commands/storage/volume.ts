@@ -4,14 +4,12 @@ import { formatBytes } from "../../../base/units.ts";
 import type { Volume__Output } from "../../../gen/roost/v1/volume.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { followTask } from "../../client/follow-task.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
-
-const WAIT = ["-w, --wait", "Wait for completion, up to --timeout (default: 5m)"] as const;
 
 const COLUMNS: Column<Volume__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
@@ -60,10 +58,7 @@ function formatVolume(volume: Volume__Output): string {
 }
 
 export function addVolumeCommands(program: RoostCommand, io: Io): void {
-  const volume = program
-    .command("volume")
-    .summary("Manage VM disks and other volumes")
-    .description("Manage VM disks and other volumes in storage pools. See `roost docs volumes`.");
+  const volume = program.command("volume").description("Manage VM disks and other volumes in storage pools. See `roost docs volumes`.");
 
   volume
     .command("list")
@@ -80,6 +75,7 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
 
   volume
     .command("import <pool/name> <source>")
+    .alias("create")
     .summary("Import a disk image into a pool")
     .description(
       "Copy a disk image into a pool from an HTTPS URL or a file on a node. The name's extension, .raw or .qcow2, sets the volume's format.",

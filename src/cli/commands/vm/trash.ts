@@ -7,12 +7,19 @@ import { confirm, YES } from "../../input/confirm.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { printValue } from "../../output/format.ts";
+import { type Column, printValue } from "../../output/format.ts";
 import { formatElapsed } from "../../output/task.ts";
+import { showRows } from "../../show-rows.ts";
+import type { Session } from "../../client/session.ts";
+import { invalid } from "../../../base/errors.ts";
+
+function isMatch({ id, name }: TrashedVm__Output, text: string): boolean {
+  return text === name || id.startsWith(text);
+}
 
 /** Unknown names are ignored here; the API reports them. */
 function selectByName(vms: readonly TrashedVm__Output[], names: readonly string[]): TrashedVm__Output[] {
-  return names.length === 0 ? [...vms] : vms.filter(({ id, name }) => names.some((text) => text === name || id.startsWith(text)));
+  return names.length === 0 ? [...vms] : vms.filter((vm) => names.some((text) => isMatch(vm, text)));
 }
 
 export function addTrashCommands(program: RoostCommand, io: Io): void {
@@ -28,36 +35,75 @@ export function addTrashCommands(program: RoostCommand, io: Io): void {
     .description("List deleted VMs that can still be restored")
     .sessionAction(async ({ call, consistency, printList }) => {
       const { vms } = await call("VmService", "ListTrash", { consistency });
-      await printList("TrashedVm", vms, [
-        { header: "VM", cell: (row) => row.name },
-        { header: "DELETED", cell: (row) => formatTime(row.deletedAtMs) },
-        { header: "EXPIRES IN", cell: (row) => formatElapsed(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
-        { header: "DISKS", cell: (row) => String(row.volumes.length), right: true },
-        { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
-        { header: "DELETED BY", cell: (row) => row.deletedBy, wide: true },
-        { header: "ID", cell: (row) => row.id, wide: true },
-      ]);
+      await printList("TrashedVm", vms, trashColumns(io));
+    });
+
+  trash
+    .command("show <vm...>")
+    .description("Show the details of deleted VMs")
+    .sessionAction(async (session, names: string[]) => {
+      const { vms } = await session.call("VmService", "ListTrash", { consistency: session.consistency });
+      await showRows(session, names, {
+        what: "deleted VM",
+        listCommand: "roost trash list -o wide",
+        rows: vms,
+        matches: isMatch,
+        columns: [...trashColumns(io), { header: "VOLUMES", cell: (row) => row.volumes.join(", ") }],
+        json: session.json("TrashedVm"),
+      });
+    });
+
+  trash
+    .command("delete [vm...]")
+    .alias("rm")
+    .description("Permanently delete VMs from the trash")
+    .option("--all", "Select all VMs in the trash")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction((session, names: string[], options: PurgeOptions & { all?: boolean }) => {
+      if (names.length > 0 === (options.all === true)) throw invalid("", "expected either VM names or `--all`");
+      return purge(session, names, options);
     });
 
   trash
     .command("empty [vm...]")
-    .description("Permanently delete the named VMs in the trash, or all of them")
+    .description("Permanently delete everything in the trash")
     .option(...YES)
     .option(...WAIT)
-    .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
-      const { call, consistency } = session;
-      const { vms } = await call("VmService", "ListTrash", { consistency });
-      const losses = selectByName(vms, names).map(
-        (row) => `VM ${row.name}: ${formatCount(row.volumes.length, "disk")}, ${formatBytes(row.sizeBytes)}`,
-      );
-      await confirm(io, losses, "Delete permanently? This cannot be undone.", yes);
-      const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
-      if (ids.length === 0) return io.out("The trash is empty.\n");
-      const { tasks } = await call("VmService", "EmptyTrash", { vms: ids, requestId: io.newId() });
-      for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" }, { onward: false });
-      const count = formatCount(tasks.length, "VM");
-      io.out(wait ? `Permanently deleted ${count}.\n` : `Permanently deleting ${count} (task ${tasks.join(", ")}).\n`);
-    });
+    .sessionAction(purge);
+}
+
+interface PurgeOptions {
+  yes?: boolean;
+  wait?: boolean;
+}
+
+/** Without names, purges everything. */
+async function purge(session: Session, names: string[], { yes = false, wait = false }: PurgeOptions): Promise<void> {
+  const { io, call, consistency } = session;
+  const { vms } = await call("VmService", "ListTrash", { consistency });
+  const losses = selectByName(vms, names).map(
+    (row) => `VM ${row.name}: ${formatCount(row.volumes.length, "disk")}, ${formatBytes(row.sizeBytes)}`,
+  );
+  await confirm(io, losses, "Delete permanently? This cannot be undone.", yes);
+  const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
+  if (ids.length === 0) return io.out("The trash is empty.\n");
+  const { tasks } = await call("VmService", "EmptyTrash", { vms: ids, requestId: io.newId() });
+  for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" }, { onward: false });
+  const count = formatCount(tasks.length, "VM");
+  io.out(wait ? `Permanently deleted ${count}.\n` : `Permanently deleting ${count} (task ${tasks.join(", ")}).\n`);
+}
+
+function trashColumns(io: Io): Column<TrashedVm__Output>[] {
+  return [
+    { header: "VM", cell: (row) => row.name },
+    { header: "DELETED", cell: (row) => formatTime(row.deletedAtMs) },
+    { header: "EXPIRES IN", cell: (row) => formatElapsed(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
+    { header: "DISKS", cell: (row) => String(row.volumes.length), right: true },
+    { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
+    { header: "DELETED BY", cell: (row) => row.deletedBy, wide: true },
+    { header: "ID", cell: (row) => row.id, wide: true },
+  ];
 }
 
 export function addUndelete(vm: RoostCommand, io: Io): void {

@@ -1,0 +1,73 @@
+/** Looks up the nodes that a command acts on: by name, by label (`-l`), or all of them (`--all`). */
+import { invalid, notFound } from "../../../base/errors.ts";
+import { fetchAllPages } from "../../../base/pagination.ts";
+import { parseKeyValue } from "../../../base/text/option-values.ts";
+import type { Node__Output } from "../../../gen/roost/v1/node.ts";
+import { findAll, forEachRow, type Session } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { EXIT, Exit, printError } from "../../exit.ts";
+import type { Selection } from "../vm/select.ts";
+import { formatNodeState } from "./state.ts";
+
+export const NODE_SELECTOR = ["-l, --selector <key=value...>", "Select the nodes that have all these labels"] as const;
+
+/** Adds a command that takes node names, `-l` or `--all`. */
+export function addNodeBatchCommand(node: RoostCommand, verb: string): RoostCommand {
+  return node
+    .command(`${verb} [node...]`)
+    .option(...NODE_SELECTOR)
+    .option("--all", "Select all nodes");
+}
+
+export async function getNode(session: Session, name: string): Promise<Node__Output> {
+  const { node } = await session.call("NodeService", "GetNode", { node: name, consistency: session.consistency });
+  if (node === null) throw notFound("node", name);
+  return node;
+}
+
+/** Includes removed nodes. */
+export async function listNodes({ call, consistency }: Session, selector: readonly string[] = []): Promise<Node__Output[]> {
+  const wanted = selector.map((label) => parseKeyValue("--selector", label));
+  const nodes = await fetchAllPages(
+    (pageToken) => call("NodeService", "ListNodes", { consistency, pageToken }),
+    (answer) => answer.nodes,
+  );
+  return nodes.filter(({ labels }) => wanted.every(([key, value]) => labels[key] === value));
+}
+
+/**
+ * Resolves the whole selection before anything is changed, so that a typo has no effect.
+ * @param applies with `-l` or `--all`, other nodes are skipped
+ */
+export async function selectNodes(
+  session: Session,
+  names: string[],
+  { selector = [], all = false }: Selection,
+  applies: (node: Node__Output) => boolean = () => true,
+): Promise<Node__Output[]> {
+  const ways = [names.length > 0, selector.length > 0, all].filter(Boolean).length;
+  if (ways === 0) throw invalid("", "no nodes were specified", "name the nodes, or select them with `-l KEY=VALUE` or `--all`");
+  if (ways > 1) throw invalid("", "node names, `-l` and `--all` cannot be combined", "`-l` selects nodes; to set labels, use `--label`");
+  if (names.length > 0) return await findAll(session.io, names, { what: "node", find: (name) => getNode(session, name) });
+  const nodes = (await listNodes(session, selector)).filter(({ state }) => state !== "removed");
+  if (nodes.length > 0) return nodes.filter(applies);
+  printError(session.io, invalid("", `no nodes match ${selector.join(" ")}`));
+  throw new Exit(EXIT.notFound);
+}
+
+/** Applies `change` to each node and prints the new states. */
+export async function changeNodes(
+  session: Session,
+  nodes: readonly Node__Output[],
+  change: (id: string) => Promise<{ node: Node__Output | null }>,
+): Promise<void> {
+  const changed: Node__Output[] = [];
+  await forEachRow(session.io, nodes, async ({ id }) => {
+    const { node } = await change(id);
+    if (node === null) return;
+    changed.push(node);
+    if (!session.isStructured) session.io.out(`${node.name}: ${formatNodeState(node.state)}\n`);
+  });
+  if (session.isStructured) await session.print(changed.map(session.json("Node")));
+  else if (nodes.length === 0) session.io.out("No nodes need to change.\n");
+}

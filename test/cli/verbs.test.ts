@@ -1,0 +1,152 @@
+/** Every noun has the same verbs, and every verb has the same flags. */
+import type { Command } from "commander";
+import t from "tap";
+import { buildProgram } from "../../src/cli/program.ts";
+import { cliHost, listCommands, startFakeAgents } from "../support/api/cli.ts";
+
+const program = buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
+const commands = new Map(listCommands(program));
+const getVerb = (name: string): string => name.slice(name.lastIndexOf(" ") + 1);
+const listWithVerb = (...verbs: string[]): [string, Command][] => [...commands].filter(([name]) => verbs.includes(getVerb(name)));
+const hasFlag = ({ options }: Command, flags: string): boolean => options.some((one) => !one.hidden && one.flags.startsWith(flags));
+
+function findCommand(line: string): Command | undefined {
+  const step = (at: Command | undefined, word: string): Command | undefined =>
+    at?.commands.find((one) => one.name() === word || one.aliases().includes(word));
+  return line.split(" ").reduce(step, program);
+}
+
+/** The standard verbs that a noun with `list` does not have. Anything else that is missing fails the test. */
+const MISSING: Readonly<Record<string, string>> = {
+  // roost creates and removes these itself.
+  alert: "create set delete",
+  lease: "create set delete",
+  task: "set delete",
+  trash: "create set",
+  // Fixed sets. A zone exists while it has nodes, and hosts become nodes with `roost join`.
+  config: "create set delete",
+  settings: "create delete",
+  zone: "create delete",
+  node: "create",
+  // Immutable.
+  context: "set",
+  image: "set",
+  subscription: "set",
+  token: "set",
+  "user token": "set",
+  volume: "set",
+};
+
+t.test("every noun with `list` has the other standard verbs", async (t) => {
+  for (const [name, list] of listWithVerb("list")) {
+    const noun = name.slice(0, -" list".length);
+    const missing = ["show", "create", "set", "delete"].filter((verb) => findCommand(`${noun} ${verb}`) === undefined);
+    t.equal(missing.join(" "), MISSING[noun] ?? "", noun);
+    t.ok(list.aliases().includes("ls"), `${noun} ls`);
+  }
+});
+
+t.test("synonyms of the standard verbs are only aliases", async (t) => {
+  const synonyms = listWithVerb("add", "new", "issue", "ls", "get", "info", "describe", "update", "change", "rm", "remove", "unset");
+  t.same(
+    synonyms.map(([name]) => name),
+    [],
+  );
+  for (const [old, current] of Object.entries({
+    "node remove": "node delete",
+    "node fencing unset": "node fencing delete",
+    "token revoke": "token delete",
+    "user token revoke": "user token delete",
+    "user provider unset": "user provider delete",
+    "context issue": "context create",
+    "cluster recovery-key new": "cluster recovery-key create",
+    "settings explain": "settings show",
+    "config explain": "config show",
+  }))
+    t.ok(commands.has(current) && findCommand(old) === commands.get(current), old);
+});
+
+t.test("the same verb has the same flags", async (t) => {
+  for (const [name, command] of listWithVerb("create", "set", "delete")) t.ok(hasFlag(command, "--dry-run"), `${name} --dry-run`);
+  for (const [name, command] of listWithVerb("delete"))
+    t.ok(hasFlag(command, "-y, --yes") && command.aliases().includes("rm"), `${name} has --yes and the alias rm`);
+  for (const [name, command] of commands) {
+    if (hasFlag(command, "--dry-run"))
+      for (const flag of ["--yes", "--wait"])
+        t.ok(
+          command.options.some(({ long }) => long === flag),
+          `${name} accepts ${flag}`,
+        );
+    if (hasFlag(command, "-l, --selector") && getVerb(name) !== "list") t.ok(hasFlag(command, "--all"), `${name} --all`);
+  }
+  for (const name of ["vm list", "vm set", "vm start", "vm delete", "node list", "node set", "node enable", "node disable", "node undrain"])
+    t.ok(hasFlag(commands.get(name)!, "-l, --selector"), `${name} -l`);
+});
+
+t.test("nodes are selected by name, by label or with --all", async (t) => {
+  const host = await cliHost(3);
+  t.teardown(() => host.close());
+  const run = (line: string) => host.run(line.split(" "));
+  const listLines = async (line: string): Promise<string[]> => (await run(line)).out.trimEnd().split("\n").toSorted();
+  await run("node set n1 n2 --label rack=r1");
+  await run("node set -l rack=r1 --label disk=ssd");
+  await run("node label n2 disk=hdd");
+  t.match((await run("node list -l rack=r1 disk=ssd")).out, /^NAME.*\nn1 .*\n$/);
+  t.same(await listLines("node disable -l rack=r1"), ["n1: disabled", "n2: disabled"]);
+  await run("node drain n3");
+  t.same(await listLines("node enable --all"), ["n1: ready", "n2: ready"], "a drained node is left alone");
+  t.same(await listLines("node undrain --all"), ["n3: ready"]);
+  t.match(await run("node disable -l rack=r9"), { code: 3, err: /no nodes match rack=r9/ });
+  t.match(await run("node disable"), { code: 2 });
+  t.match(await run("node set n1 -l a=b"), { code: 2, err: /use `--label`/ });
+});
+
+t.test("deletes and --all ask first", async (t) => {
+  const host = await cliHost(2);
+  t.teardown(() => host.close());
+  const { store } = host.cluster;
+  const run = (line: string) => host.run(line.split(" "));
+  const agents = startFakeAgents(host.cluster, undefined, () => null);
+  t.teardown(agents);
+  host.files.set("vms.yaml", "name: a\ncpus: 1\nmemory: 64MiB\n---\nname: b\ncpus: 1\nmemory: 64MiB\n");
+  for (const line of [
+    "user create boss --role admin",
+    "user create ann",
+    "user token create ci --user boss",
+    "token create",
+    "node fencing set n2 --agent fence_dummy",
+    "vm create -f vms.yaml",
+  ])
+    t.match(await run(line), { code: 0 }, line);
+  await agents.quiet();
+  for (const line of [
+    "user delete ann",
+    "user token delete ci --user boss",
+    `token delete ${[...store.state.tokens.keys()].at(-1)}`,
+    "node fencing delete n2",
+    "task cancel --all",
+  ]) {
+    const { index } = store.state;
+    t.match(await run(line), { code: 2, err: /--yes/ }, line);
+    t.equal(store.state.index, index, "nothing changed");
+    t.match(await run(`${line} --yes`), { code: 0, out: /\S/ }, `${line} --yes`);
+    await agents.quiet();
+  }
+  t.match(await run("trash delete --yes"), { code: 2, err: /--all/ }, "no names does not mean everything");
+});
+
+t.test("contexts can be shown and deleted", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const run = (line: string) => host.run(line.split(" "));
+  const dir = `${host.folder}/.config/roost`;
+  await run(`context create --out ${dir}/lab.yaml`);
+  await run("context use lab");
+  t.match((await run("context show")).out, /^Name: +lab\nCurrent: +yes\n/);
+  t.match(await run("context delete lab ../other --yes"), { code: 3 });
+  t.match(await run("context delete lab"), { code: 2 });
+  t.match(await run("context delete lab --dry-run"), { code: 0, out: /^Would delete .*lab\.yaml/ });
+  t.ok(host.files.has(`${dir}/lab.yaml`));
+  t.match(await run("context delete lab --yes"), { code: 0, out: "lab: deleted\n" });
+  t.same([...host.files.keys()], []);
+});
