@@ -1,10 +1,10 @@
 /**
- * Shows the main job on real parts, by the commands that an operator types: a cluster of three nodes on this machine, an image, a VM with a
- * login, and the same VM after its node has died. Leaves the cluster up.
+ * Demonstrates roost with the commands that an operator would type: starts a three-node cluster on this machine, imports an image, creates a VM,
+ * and fails it over. Leaves the cluster running.
  *
- *   ./scripts/quickstart                   do it (a lab left from before is taken down first)
- *   ./scripts/quickstart --guest debian    with a real Debian, also where KVM does not work
- *   ./scripts/quickstart --down            take it all down again
+ *   ./scripts/quickstart                   run the demo (replaces an existing lab)
+ *   ./scripts/quickstart --guest debian    use a Debian guest, even without KVM
+ *   ./scripts/quickstart --down            remove the cluster
  */
 import { spawn } from "node:child_process";
 import { join, relative } from "node:path";
@@ -23,17 +23,17 @@ import { createSteps, type Steps } from "./lab/progress.ts";
 import { run } from "./lab/run.ts";
 import { ensurePackages, LAB_PACKAGES } from "./packages.ts";
 
-const HELP = `usage: ./scripts/quickstart [--guest IMAGE] [--base DIR] [--down]
+const HELP = `Usage: ./scripts/quickstart [--guest IMAGE] [--base DIR] [--down]
 
-Builds roost, starts a cluster of three nodes on this machine, and shows a VM that outlives its node.
+Build roost, start a three-node cluster on this machine, and fail a VM over to another node.
 
-  --guest IMAGE   what the VM runs. Default: debian where KVM works, else tiny
-                    tiny: a Linux that boots in seconds, also without KVM
-                    debian: made here from Debian's packages, with the guest agent
-                    ${[...KNOWN_IMAGES.keys()].join(", ")}: the distribution's cloud image
-                    or the address of a cloud image, or a file
-  --base DIR      where the cluster's files are (default: ${DEFAULT_BASE})
-  --down          removes the cluster`;
+  --guest IMAGE   Guest to run (default: debian if KVM works, otherwise tiny)
+                    tiny: a minimal Linux that boots in seconds, even without KVM
+                    debian: built locally from Debian packages, with the guest agent
+                    ${[...KNOWN_IMAGES.keys()].join(", ")}: the official cloud image
+                    or the URL or path of any cloud image
+  --base DIR      Directory for the cluster's files (default: ${DEFAULT_BASE})
+  --down          Remove the cluster`;
 
 const { values } = parseArgs({
   options: {
@@ -44,7 +44,7 @@ const { values } = parseArgs({
   },
 });
 
-/** What the VM is made from, and what else `roost vm create` is told. */
+/** The VM's image, and the extra flags that it needs for `roost vm create`. */
 interface Image {
   name: string;
   path: string;
@@ -55,119 +55,124 @@ const TINY = ["--memory", "256MiB"];
 
 async function quickstart(steps: Steps): Promise<void> {
   const { lab, image } = await prepare(steps);
-  const roost = (...words: string[]): Promise<void> => typed(lab, words);
+  const roost = (...words: string[]): Promise<void> => runAndEcho(lab, words);
   const isReal = lab.ground === "namespaces";
 
-  say(`Three hosts. "roost up" made a cluster on the first, "roost join" brought the others into it:`);
+  say("The cluster has three nodes. `roost up` created it on the first host, and `roost join` added the other two:");
   await roost("node", "list");
 
-  say("A folder that all hosts share, and an image in it, from which VMs are made:");
+  say("Create a storage pool in a directory that all hosts share, and import an image:");
   await roost("pool", "create", "shared", "--path", lab.sharedDir, "--shared");
-  await poolOnAllNodes(lab);
-  await roost("image", "import", image.name, shortest(image.path), "--wait");
+  await waitForPool(lab);
+  await roost("image", "import", image.name, shortenPath(image.path), "--wait");
 
-  say("A VM with an address and a login:");
+  say("Create a VM from the image, with an SSH key for logging in:");
   const key = join(lab.base, "key");
   await run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key]);
   await roost("vm", "create", "web1", "--image", image.name, ...image.flags, "--ssh-key", `${key}.pub`, "--wait");
   await roost("vm", "list");
   const patience = image.name === "tiny" ? [] : ["--timeout", "20m"];
   const login = ["vm", "ssh", "web1", "-i", key, ...patience, "--"];
-  const home = await nodeOf(lab, "web1");
-  if (home === null) throw new Error("web1 runs nowhere");
+  const home = await findNode(lab, "web1");
+  if (home === null) throw new Error("web1 is not running");
   if (isReal) await roost(...login, `echo "written on ${home.name}" > note; sync; uptime`);
 
-  say(`Now its host dies: kill -9 of everything on ${home.name}, the VM too.`);
+  say(`Now simulate a host failure by killing every process on ${home.name}, including the VM.`);
   await home.kill("all");
   const killedMs = performance.now();
   if (isReal) await roost(...login, "cat note; uptime");
-  else await fenced(lab, home, () => roost("node", "fence", home.name, "--confirmed"));
+  else await fenceAndWait(lab, home, () => roost("node", "fence", home.name, "--confirmed"));
   const seconds = ((performance.now() - killedMs) / 1000).toFixed(0);
   say(
     isReal
-      ? `The same VM answers again after ${seconds} s, its boot included, with its address and its file.`
-      : `It runs again after ${seconds} s.`,
+      ? `web1 restarted on another node and was reachable after ${seconds}s, including boot time. It has the same IP address and the same file.`
+      : `web1 restarted on another node after ${seconds}s.`,
   );
-  await steps.step(`powering ${home.name} on again`, async () => {
+  await steps.step(`powering ${home.name} back on`, async () => {
     await home.powerOn();
     await waitForAgent(home);
   });
 
-  say("What happened when, and whether another node may die now:");
+  say("Review the failover timeline, and check that the cluster can survive another failure:");
   await roost("ha", "show");
   await roost("vm", "list");
 
-  say("The same in a browser:");
+  say("See the whole cluster at a glance:");
+  await roost("status");
+
+  say("Open the web UI:");
   await roost("ui");
-  goOn(lab, login);
+  printNextSteps(lab, login);
 }
 
-/** Everything that the story needs, made beside each other: building takes the processor, the image the network, the lab neither. */
+/** Prepares everything concurrently: the build is CPU-bound, the image is network-bound, and the lab is neither. */
 async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
   const isRoot = process.getuid?.() === 0;
   if (isRoot) await ensurePackages(steps.line, LAB_PACKAGES);
-  else steps.line("this is not root: the VM will be simulated, without a login, and nothing is installed");
+  else steps.line("not running as root: the VM will be simulated, you cannot log in to it, and no packages are installed");
   const [lab, chosen] = await allOrNone([
-    steps.step("three hosts on this machine", () => Lab.up({ base: values.base, nodes: 3, replace: true, progress: () => {} })),
-    isRoot ? imageOf(values.guest ?? "tiny", steps) : Promise.resolve(null),
+    steps.step("starting three hosts on this machine", () => Lab.up({ base: values.base, nodes: 3, replace: true, progress: () => {} })),
+    isRoot ? prepareImage(values.guest ?? "tiny", steps) : Promise.resolve(null),
     build(steps),
   ] as const);
-  await steps.step("a cluster of them", () => formCluster(lab));
+  await steps.step("forming the cluster", () => formCluster(lab));
 
-  if (chosen !== null) return { lab, image: values.guest === undefined && (await hasKvm(lab)) ? await imageOf("debian", steps) : chosen };
+  if (chosen !== null) return { lab, image: values.guest === undefined && (await hasKvm(lab)) ? await prepareImage("debian", steps) : chosen };
   // Simulated VMs never read it.
   const path = join(lab.base, "tiny.raw");
   await writeBootSectorDisk(path, "tiny");
   return { lab, image: { name: "tiny", path, flags: TINY } };
 }
 
-/** @param guest as `--guest` takes it */
-async function imageOf(guest: string, steps: Steps): Promise<Image> {
+/** @param guest the value of `--guest` */
+async function prepareImage(guest: string, steps: Steps): Promise<Image> {
   if (guest === "tiny") return { name: "tiny", path: (await ensureGuest(steps.line)).diskPath, flags: TINY };
   if (guest === "debian") return { name: "debian", path: (await ensureDebianGuest(steps.line)).imagePath, flags: [] };
   return { name: "cloud", path: await cloudImage(guest, steps.line), flags: [] };
 }
 
-/** Only the nodes know it, because they have tried it. Some machines have a /dev/kvm on which no guest runs. */
+/** Asks the nodes, which have tested it. Some machines have a /dev/kvm that cannot run guests. */
 async function hasKvm(lab: Lab): Promise<boolean> {
-  return (await asked<{ hardwareAccelerated: boolean }[]>(lab, "node", "list")).every(({ hardwareAccelerated }) => hardwareAccelerated);
+  return (await queryJson<{ hardwareAccelerated: boolean }[]>(lab, "node", "list")).every(({ hardwareAccelerated }) => hardwareAccelerated);
 }
 
-/** Builds dist/roost unless it is newer than all that it is made of. */
+/** Builds dist/roost unless it is newer than all of its sources. */
 async function build(steps: Steps): Promise<void> {
-  if (binaryStatus() === "fresh") return steps.line("dist/roost: kept, nothing it is made of has changed");
+  if (binaryStatus() === "fresh") return steps.line("dist/roost is up to date");
   await steps.step("building dist/roost", () => run([NODE, join(CHECKOUT, "scripts", "bundle.ts")], { cwd: CHECKOUT, timeoutMs: 240_000 }));
 }
 
-/** A paragraph of the story. */
+/** Prints a paragraph of narration. */
 function say(text: string): void {
   console.log(`\n${text}`);
 }
 
-/** Prints the command as one would type it, and runs it with its output as it is. */
-async function typed(lab: Lab, words: readonly string[]): Promise<void> {
+/** Prints the command as a user would type it, then runs it with its output passed through. */
+async function runAndEcho(lab: Lab, words: readonly string[]): Promise<void> {
   const command = `$ roost ${words.map((word) => (/[^\w./:@=,-]/.test(word) ? `'${word}'` : word)).join(" ")}`;
   console.log(styleText("bold", command));
   const child = spawn(BINARY, words, { env: { ...process.env, ...environment(lab) }, stdio: ["ignore", "inherit", "inherit"] });
   const code = await new Promise((resolve, reject) => child.on("error", reject).on("close", resolve));
-  if (code !== 0) throw new Error(`this command failed (exit code ${String(code)}): ${command.slice(2)}`);
+  // `status` exits with 1 while an alert about the failed node is still active.
+  const isExpected = code === 0 || (code === 1 && words[0] === "status");
+  if (!isExpected) throw new Error(`command failed with exit code ${String(code)}: ${command.slice(2)}`);
 }
 
-/** What guests' keys are known goes with the lab. */
+/** Stores the guests' SSH host keys inside the lab, so that they are removed with it. */
 function environment(lab: Lab): Record<string, string> {
   return { ROOST_CONTEXT: lab.contextPath, XDG_CONFIG_HOME: join(lab.base, "config") };
 }
 
-async function asked<T>(lab: Lab, ...words: string[]): Promise<T> {
+async function queryJson<T>(lab: Lab, ...words: string[]): Promise<T> {
   return JSON.parse(await run([BINARY, ...words, "-o", "json"], { env: environment(lab), timeoutMs: 60_000 })) as T;
 }
 
-/** A node that has not seen the pool yet is passed over by the scheduler. */
-async function poolOnAllNodes(lab: Lab): Promise<void> {
+/** The scheduler skips nodes that have not reported the pool yet. */
+async function waitForPool(lab: Lab): Promise<void> {
   await waitFor(
-    "the pool on all nodes",
+    "the pool to be available on all nodes",
     async (saw) => {
-      const pools = await asked<{ name: string; nodes: { available: boolean }[] }[]>(lab, "pool", "list");
+      const pools = await queryJson<{ name: string; nodes: { available: boolean }[] }[]>(lab, "pool", "list");
       const nodes = pools.find(({ name }) => name === "shared")?.nodes ?? [];
       saw(nodes);
       return nodes.length === lab.nodes.length && nodes.every(({ available }) => available);
@@ -177,47 +182,47 @@ async function poolOnAllNodes(lab: Lab): Promise<void> {
   );
 }
 
-/** The path as one would type it here. */
-function shortest(path: string): string {
+/** Relative to the working directory, if the path is inside it. */
+function shortenPath(path: string): string {
   const fromHere = relative(process.cwd(), path);
   return fromHere.startsWith("..") ? path : fromHere;
 }
 
-/** null while it runs nowhere. */
-async function nodeOf(lab: Lab, vm: string): Promise<LabNode | null> {
-  const { state, node } = await asked<{ state: string; node: string }>(lab, "vm", "show", vm);
+/** Returns null unless the VM is running. */
+async function findNode(lab: Lab, vm: string): Promise<LabNode | null> {
+  const { state, node } = await queryJson<{ state: string; node: string }>(lab, "vm", "show", vm);
   return state === "running" && node !== "" ? lab.node(node) : null;
 }
 
-/** For a node without a guardian: its silence proves nothing, so somebody has to say that it is off. */
-async function fenced(lab: Lab, home: LabNode, fence: () => Promise<void>): Promise<void> {
+/** A node without a guardian could still be running its VMs, so an operator has to confirm that it is off. */
+async function fenceAndWait(lab: Lab, home: LabNode, fence: () => Promise<void>): Promise<void> {
   const isMissed = async (): Promise<boolean> =>
-    (await asked<{ name: string; state: string }[]>(lab, "node", "list")).some(
+    (await queryJson<{ name: string; state: string }[]>(lab, "node", "list")).some(
       ({ name, state }) => name === home.name && state === "unreachable",
     );
-  await waitFor(`the cluster to miss ${home.name}`, isMissed, 60_000, { everyMs: 250 });
+  await waitFor(`${home.name} to become unreachable`, isMissed, 60_000, { everyMs: 250 });
   await fence();
-  const isElsewhere = async (): Promise<boolean> => ![null, home].includes(await nodeOf(lab, "web1"));
-  await waitFor("web1 on another node", isElsewhere, 60_000, { everyMs: 250 });
+  const isElsewhere = async (): Promise<boolean> => ![null, home].includes(await findNode(lab, "web1"));
+  await waitFor("web1 to restart on another node", isElsewhere, 60_000, { everyMs: 250 });
 }
 
-function goOn(lab: Lab, login: readonly string[]): void {
+function printNextSteps(lab: Lab, login: readonly string[]): void {
   const base = lab.base === DEFAULT_BASE ? "" : ` --base ${lab.base}`;
   if (lab.ground === "namespaces") {
     const { ip } = lab.node(1);
-    console.log(`From another machine: ssh -L 7712:${ip}:7712 THIS-MACHINE, and the link with localhost in place of ${ip}.`);
+    console.log(`To open it from another machine, run \`ssh -L 7712:${ip}:7712 THIS-MACHINE\` and replace ${ip} with localhost in the link.`);
   }
-  say(`The cluster is yours now. In this shell:
+  say(`The cluster is still running. To use it from this shell:
   export ROOST_CONTEXT=${lab.contextPath} PATH=${join(CHECKOUT, "dist")}:$PATH
   ${lab.ground === "namespaces" ? `roost ${login.slice(0, -1).join(" ")}` : "roost help"}
-Break something, in ${CHECKOUT}:
+To inject more failures, from ${CHECKOUT}:
   npm run lab -- kill n3${base}
   npm run lab -- help
-Remove it all:
+To remove the cluster:
   ./scripts/quickstart --down${base}`);
 }
 
-/** Waits for all, so that nothing goes on in the background when one has failed; then throws the first failure. */
+/** Waits for every promise before throwing the first failure, so that nothing keeps running in the background. */
 async function allOrNone<T extends readonly unknown[]>(work: { [K in keyof T]: Promise<T[K]> }): Promise<T> {
   await Promise.allSettled(work);
   return (await Promise.all(work)) as unknown as T;
@@ -229,17 +234,17 @@ try {
   else if (values.down) {
     const was = await Lab.downAt(values.base);
     console.log(
-      was ? `The cluster in ${values.base} is gone: its nodes, VMs, networks and files.` : `There is no cluster in ${values.base}.`,
+      was ? `Removed the cluster in ${values.base}, including its nodes, VMs, networks and files.` : `No cluster found in ${values.base}.`,
     );
-    console.log(`Kept for the next time: dist and .lab in ${CHECKOUT}, and the Debian packages.`);
+    console.log(`The build (dist and .lab in ${CHECKOUT}) and the installed Debian packages remain for the next run.`);
   } else await quickstart(steps);
 } catch (error) {
-  const told = asRoostError(error);
-  console.error(`\nquickstart: ${told.message}`);
-  if (told.hint !== undefined) console.error(told.hint);
+  const failure = asRoostError(error);
+  console.error(`\nquickstart: ${failure.message}`);
+  if (failure.hint !== undefined) console.error(failure.hint);
   if (!values.down)
     console.error(
-      `What there is of the cluster is left for a look (npm run lab -- status --base ${values.base}); ./scripts/quickstart --down --base ${values.base} takes it away.`,
+      `The cluster was left in place. Inspect it with \`npm run lab -- status --base ${values.base}\`, or remove it with \`./scripts/quickstart --down --base ${values.base}\`.`,
     );
   process.exitCode = 1;
 }

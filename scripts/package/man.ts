@@ -22,7 +22,7 @@ ${verbatim(ask("help", "exit-codes"))}
 .SH FILES
 .TP
 .I /etc/roost/config.yaml
-Node options for this host (\\fBroost config explain\\fR)
+Node options for this host (\\fBroost config list\\fR)
 .TP
 .I /var/lib/roost
 Data directory: the node's identity, the cluster state, logs, and local pools

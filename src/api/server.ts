@@ -245,7 +245,7 @@ function checkAuthenticated(info: CallInfo, identify: (info: CallInfo) => Identi
   if (isPublicMethod(info.path) || identify(info).kind !== "anonymous") return null;
   return {
     code: CODE.unauthenticated,
-    details: `${info.path} requires a token or a valid certificate issued by this cluster; get one with \`roost context issue\``,
+    details: `${info.path} requires a token or a valid certificate issued by this cluster; get one with \`roost context create\``,
   };
 }
 

@@ -136,7 +136,7 @@ A context contains a certificate or an API token. To use another token:
   ROOST_API_TOKEN       The token itself
 
 Set NO_COLOR to disable colors.
-Run \`roost config explain\` to see the agent's own options.
+Run \`roost config list\` to see the agent's own options.
 `;
 
 export const TOPICS: Record<string, string> = {

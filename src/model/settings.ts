@@ -114,7 +114,7 @@ function defineAllowSetting(destination: string, example: string): SettingRule {
   return { kind: "rules", initial: "", level: LEVEL_5, about };
 }
 
-/** One rule for each key: its default, its bounds, and the text of `roost settings explain`. */
+/** One rule for each key: its default, its bounds, and the text of `roost settings show`. */
 export const SETTING_RULES: Record<SettingKey, SettingRule> = {
   "ha.heartbeatMs": { kind: "number", initial: 500, min: 100, max: 10_000, about: "Interval between node heartbeats." },
   "ha.claimMs": {

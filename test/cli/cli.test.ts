@@ -153,12 +153,12 @@ t.test("a context file is found by flag, environment and name", async (t) => {
   cli.files.set("/x/short.yaml", short.out);
   t.match(await cli.run(["vm", "list", "--context", "/x/short.yaml"]), {
     code: 5,
-    err: /^warning: the certificate in \/x\/short.yaml expires in 9d23h; renew it before then with `roost context issue --user anna`/,
+    err: /^warning: the certificate in \/x\/short.yaml expires in 9d23h; renew it before then with `roost context create --user anna`/,
   });
   const { user, endsMs } = (await readContextCertificate(parse(short.out) as ContextFile))!;
   t.equal(user, "anna");
   const late = await cli.run(["vm", "list", "--context", "/x/short.yaml"], { nowMs: () => endsMs + 3 * 86_400_000 });
-  t.match(late, { code: 7, err: /expired 3d ago, according to this machine's clock[^]*roost context issue --user anna/ });
+  t.match(late, { code: 7, err: /expired 3d ago, according to this machine's clock[^]*roost context create --user anna/ });
 
   cli.files.set("/x/bad.yaml", "endpoints: []");
   t.match(await cli.run(["vm", "list", "--context", "/x/bad.yaml"]), { code: 2, err: /not a context file/ });
@@ -182,7 +182,7 @@ t.test("daemon commands are handed over whole", async (t) => {
 t.test("a join token comes by every way but the command line", async (t) => {
   const cli = await host(t);
   const refused = await cli.run(["join", "roost1.abc"]);
-  t.match(refused, { code: 2, err: /visible to every user on this host[^]*token revoke[^]*--token-file FILE/ });
+  t.match(refused, { code: 2, err: /visible to every user on this host[^]*token delete[^]*--token-file FILE/ });
   t.match(await cli.run(["join"]), { code: 2, err: /no join token was given/ });
   t.same(cli.handled, []);
   cli.files.set("/t", " roost1.file\n");

@@ -31,7 +31,7 @@ export function authorize(identity: Identity, path: string, view: View): void {
   }
 }
 
-const STRONG_AUTH_HINT = "run the command as root on a node, or use a context from `roost context issue`";
+const STRONG_AUTH_HINT = "run the command as root on a node, or use a context from `roost context create`";
 
 function authorizeNode(nodeId: string, path: string, view: View): void {
   const node = view.nodes.get(nodeId);

@@ -34,7 +34,7 @@ export function readYaml(path: string, text: string, hint: string): unknown {
 
 /** Reads a node's config file as keys and values. An empty file has none. */
 export function readConfigFile(path: string, text: string): Record<string, unknown> {
-  const hint = "the config file must be YAML; run `roost config explain` to list the valid keys";
+  const hint = "the config file must be YAML; run `roost config list` to list the valid keys";
   const file = readYaml(path, text, hint) ?? {};
   if (typeof file !== "object" || Array.isArray(file)) throw invalid(path, "expected key: value pairs", hint);
   return file as Record<string, unknown>;

@@ -8,7 +8,7 @@ import { guardDryRun, type Io } from "../io.ts";
 import { withCaMismatchHint } from "./ca-mismatch.ts";
 import { toYaml } from "../output/format.ts";
 
-/** A cluster's address and a user's credentials, as written by `roost context issue` and `roost user token create --out`. */
+/** A cluster's address and a user's credentials, as written by `roost context create` and `roost user token create --out`. */
 export interface ContextFile {
   name: string;
   /** The API `host:port` of each node. Unresponsive ones are skipped. */
@@ -31,7 +31,7 @@ export function contextsDir(io: Io): string {
   return `${io.env["XDG_CONFIG_HOME"] ?? `${io.homeDir}/.config`}/roost`;
 }
 
-const CONTEXT_HINT = "create one with `roost context issue --out FILE`";
+const CONTEXT_HINT = "create one with `roost context create --out FILE`";
 
 export async function readContext(io: Io, path: string): Promise<ContextFile> {
   let text: string;
@@ -163,7 +163,7 @@ async function warnIfExpiring(io: Io, context: ContextFile, path: string): Promi
   if (certificate === null) return;
   const { user, endsMs } = certificate;
   const leftMs = endsMs - io.nowMs();
-  const issue = `roost context issue --user ${user}`;
+  const issue = `roost context create --user ${user}`;
   if (leftMs <= 0) {
     throw denied(
       `the certificate in ${path} expired ${formatDuration(-leftMs)} ago, according to this machine's clock`,

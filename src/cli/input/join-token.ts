@@ -22,7 +22,7 @@ export async function readToken(io: Io, { file, argument }: { file: string | und
     throw invalid(
       "",
       "a token on the command line is visible to every user on this host",
-      "revoke it with `roost token revoke` and create a new one; then enter it at the `roost join` prompt, or pass it with `--token-file FILE` or on standard input",
+      "revoke it with `roost token delete` and create a new one; then enter it at the `roost join` prompt, or pass it with `--token-file FILE` or on standard input",
     );
   }
   const given = file === undefined ? io.env[TOKEN_VARIABLE] : file === "-" ? await io.readStdin() : await io.readFile(file);

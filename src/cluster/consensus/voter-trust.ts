@@ -87,7 +87,7 @@ export class VoterTrust {
       hint:
         "Check its role with `roost node list` on another node. If it is a voter and this node stays without a leader, upgrade the voters " +
         "or run `roost cluster recovery-key use` on one, so that they can sign a proof. If it never was a voter, it may be compromised: " +
-        "remove it with `roost node remove NAME --dead`.",
+        "remove it with `roost node delete NAME --dead`.",
     });
   }
 

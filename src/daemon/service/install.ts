@@ -101,7 +101,7 @@ async function listLeftovers(): Promise<string[]> {
     ],
     [
       known !== null && known.removed !== true,
-      `Node ${known?.name} is still a cluster member; remove it by running \`roost node remove ${known?.name}\` on another node`,
+      `Node ${known?.name} is still a cluster member; remove it by running \`roost node delete ${known?.name}\` on another node`,
     ],
   ];
   return lines.flatMap(([stays, reason]) => (stays ? [reason] : []));

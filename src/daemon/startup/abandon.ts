@@ -39,7 +39,7 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
       throw precondition(`cluster ${clusterName} still has ${what}: ${formatList(names)}`, `nothing was changed; ${hint}`);
     };
     const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
-    refuse("other nodes", others, "remove this host from it first with `roost node drain` and `roost node remove`");
+    refuse("other nodes", others, "remove this host from it first with `roost node drain` and `roost node delete`");
     const present = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
     const { vms } = await client.call("VmService", "ListVms", present, LIMITS);
     refuse(

@@ -384,7 +384,7 @@ function formatRecoveryKey(key: string): string {
     "",
     "Cluster recovery key (shown only once). Store it on paper or in a password manager, not on these hosts:",
     `  ${key}`,
-    "You need it to decrypt the secrets in a backup if all voters are lost. Replace it with `roost cluster recovery-key new`.",
+    "You need it to decrypt the secrets in a backup if all voters are lost. Replace it with `roost cluster recovery-key create`.",
     "",
   ].join("\n");
 }

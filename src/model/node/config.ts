@@ -271,7 +271,7 @@ export function savedOptionsPath(data: string): string {
 
 export interface ResolvedConfig {
   values: NodeConfig;
-  /** Where each value comes from, for `roost config explain`. */
+  /** Where each value comes from, for `roost config list`. */
   sources: Record<ConfigKey, "default" | "kept" | "file" | "environment" | "flag">;
   /** The options to store from now on. */
   kept: SavedOptions;
@@ -326,7 +326,7 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
     const given = source === "flag" || source === "environment" ? values[key] : forgets ? rule.initial : known;
     if (given !== rule.initial) keep[key] = given;
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "list all options with `roost config explain`");
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "list all options with `roost config list`");
   return { values: values as NodeConfig, sources: sources as ResolvedConfig["sources"], kept: keep };
 }
 

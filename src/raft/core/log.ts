@@ -115,7 +115,7 @@ export class RaftLog {
     if (index > this.lastIndex()) {
       throw new AssertionError(
         `commit index ${index} is beyond the last entry ${this.lastIndex()}: this node has lost part of its log, possibly because an old copy of its data directory was restored. ` +
-          "Run `roost node remove` for it on another node, move its data directory aside, and join again",
+          "Run `roost node delete` for it on another node, move its data directory aside, and join again",
       );
     }
     this.committed = index;

@@ -172,13 +172,13 @@ export function addToken(tx: Transaction, { userId, token }: Command<"user.add-t
   if (tokens.some((other) => other.name === name)) {
     throw new RoostError(
       { kind: "exists", what: `token of ${user.name}`, name },
-      `choose another name, or revoke the existing token with \`roost user token revoke ${name} --user ${user.name}\``,
+      `choose another name, or revoke the existing token with \`roost user token delete ${name} --user ${user.name}\``,
     );
   }
   if (tokens.length >= USER_LIMITS.tokensPerUser) {
     throw new RoostError(
       { kind: "exhausted", reason: `user ${user.name} has reached the limit of ${tokens.length} tokens` },
-      `revoke one with \`roost user token revoke NAME --user ${user.name}\``,
+      `revoke one with \`roost user token delete NAME --user ${user.name}\``,
     );
   }
   tx.put("users", userId, { ...user, tokens: [...tokens, token], revision: tx.index });

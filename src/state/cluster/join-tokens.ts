@@ -22,7 +22,7 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
   if (alive >= MAX_TOKENS) {
     throw new RoostError(
       { kind: "exhausted", reason: `join token limit reached (${MAX_TOKENS})` },
-      "revoke some with `roost token revoke ID`",
+      "revoke some with `roost token delete ID`",
     );
   }
   const scope = tx.hasLevel(LEVEL_5) ? command.scope : undefined;

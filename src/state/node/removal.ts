@@ -25,7 +25,7 @@ export function remove(tx: Transaction, command: Command<"node.remove">): Comman
   if (node.role === "none" && node.state === "joining") {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} has not joined yet` },
-      "an unconfirmed join is rolled back automatically within a minute; revoke its token with `roost token revoke`",
+      "an unconfirmed join is rolled back automatically within a minute; revoke its token with `roost token delete`",
     );
   }
   const rest = tx.rows("nodes", (other) => other.id !== node.id && other.role !== "none" && other.removing === undefined);

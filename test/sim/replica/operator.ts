@@ -115,7 +115,7 @@ export class Operator {
     this.settled.add(node);
   }
 
-  /** As `roost node remove` does it, again and again until it is done: a node that does not answer just now is refused. */
+  /** As `roost node delete` does it, again and again until it is done: a node that does not answer just now is refused. */
   async #remove(): Promise<void> {
     const { trace, nodes } = this.#world;
     const settled = [...this.settled];

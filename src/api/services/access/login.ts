@@ -98,7 +98,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     if (id === undefined)
       throw precondition(
         "this call used a certificate or an API token, so it has no session to end",
-        "to revoke a token, run `roost user token revoke NAME`",
+        "to revoke a token, run `roost user token delete NAME`",
       );
     await propose(context, { type: "session.end", id, endsMs }, "");
     return {};

@@ -290,7 +290,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     if (after.users.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {
       throw new RoostError(
         { kind: "conflict", reason: `this request already created token ${name}, and its secret is shown only once` },
-        `revoke it with \`roost user token revoke ${name} --user ${user.name}\`, then create a new one`,
+        `revoke it with \`roost user token delete ${name} --user ${user.name}\`, then create a new one`,
       );
     }
     return {

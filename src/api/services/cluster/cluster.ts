@@ -91,7 +91,7 @@ function requireCertificateInvalid({ name, lapsed, info }: Node, cluster: Cluste
   if (lapsed !== undefined || (own !== undefined && !fingerprints(trustedCas(cluster)).includes(own))) return;
   throw denied(
     `node ${name} already has a valid certificate, so a join token cannot be used to get another`,
-    `if the certificate is lost, run \`roost node remove ${name} --dead\`, then join again with an empty data directory`,
+    `if the certificate is lost, run \`roost node delete ${name} --dead\`, then join again with an empty data directory`,
   );
 }
 
@@ -315,7 +315,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (made !== id) {
       throw new RoostError(
         { kind: "conflict", reason: `this request already created token ${made}, and its secret is shown only once` },
-        `revoke it with \`roost token revoke ${made}\`, then create a new one`,
+        `revoke it with \`roost token delete ${made}\`, then create a new one`,
       );
     }
     const after = context.store.view();

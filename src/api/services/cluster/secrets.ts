@@ -41,7 +41,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
     if (findCachedResult(context, view, requestId) !== null)
       throw new RoostError(
         { kind: "conflict", reason: "this request already replaced the recovery key, which is shown only once" },
-        "create another with `roost cluster recovery-key new`",
+        "create another with `roost cluster recovery-key create`",
       );
     const { cluster, keyring } = requireKeyring(view);
     const key = context.vault.requireKey(view);
@@ -66,7 +66,7 @@ export const secretsMethods: Pick<ServiceMethods<"ClusterService", CallContext>,
 /** A recovery key and a backup together reveal the CA key, so the admin role alone is not enough to get a recovery key. */
 function authorizeReplacement({ identity }: CallContext, cluster: Cluster, currentKey: string): void {
   if (isHostRoot(identity)) return;
-  const asRoot = "run `roost cluster recovery-key new` as root on a voter";
+  const asRoot = "run `roost cluster recovery-key create` as root on a voter";
   if (cluster.keyring?.recovery === undefined) throw denied("only root on a voter can create the first recovery key", asRoot);
   if (currentKey === "")
     throw denied(

@@ -1,4 +1,4 @@
-/** roost ha … */
+/** roost ha show and forecast. */
 import { invalid } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { formatDuration } from "../../../base/units.ts";

@@ -1,4 +1,4 @@
-/** roost audit … */
+/** roost audit runs. */
 import { formatGeneration } from "../../../base/units.ts";
 import { formatCount } from "../../../base/text/plural.ts";
 import type { AuditRunsResponse__Output, AuditedRun__Output } from "../../../gen/roost/v1/audit.ts";

@@ -1,4 +1,4 @@
-/** roost node … */
+/** roost node. */
 import { invalid, RoostError } from "../../../base/errors.ts";
 import { rejectShortPrefix } from "../../../base/ids.ts";
 import { formatExpiry, formatBytes, formatDuration, formatMib } from "../../../base/units.ts";
