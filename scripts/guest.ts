@@ -73,7 +73,7 @@ export async function ensureGuest(progress: Progress, options: { force?: boolean
   const recipe = await recipeHash();
   const made = await readFile(join(FOLDER, "recipe"), "utf8").catch(() => "");
   if (made === recipe && options.force !== true) {
-    progress(`test guest: kept from ${FOLDER}`);
+    progress(`test guest: cached in ${FOLDER}`);
     return guest;
   }
   await mkdir(join(CHECKOUT, ".lab"), { recursive: true });
@@ -94,7 +94,7 @@ export async function ensureGuest(progress: Progress, options: { force?: boolean
     // The kernel unpacks one archive after the other.
     const login = gzipSync(cpioArchive(await loginEntries(work)), { level: 9 });
     await writeFile(join(out, "initramfs-login.gz"), Buffer.concat([initramfs, login]));
-    progress("test guest: writing its disk");
+    progress("test guest: writing the disk image");
     const disk = join(work, "disk");
     const files = join(disk, "files");
     await mkdir(files, { recursive: true });
@@ -115,7 +115,7 @@ export async function ensureGuest(progress: Progress, options: { force?: boolean
   } finally {
     await rm(work, { recursive: true, force: true });
   }
-  progress(`test guest: made in ${FOLDER}`);
+  progress(`test guest: built in ${FOLDER}`);
   return guest;
 }
 

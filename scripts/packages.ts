@@ -85,7 +85,7 @@ export async function ensurePackages(progress: Progress, packages = PACKAGES): P
   if (missing.length === 0) progress(`packages: all ${Object.keys(packages).length} are installed`);
   else await install(missing, progress);
   for (const add of accounts) await run(add);
-  if (accounts.length > 0) progress("accounts: made what libvirtd insists on: user libvirt-qemu, groups kvm and libvirt-qemu");
+  if (accounts.length > 0) progress("accounts: created the user libvirt-qemu and the groups kvm and libvirt-qemu, which libvirtd requires");
   if (process.getuid?.() === 0) for (const folder of LIBVIRT_FOLDERS) await mkdir(folder, { recursive: true });
 }
 
@@ -118,7 +118,7 @@ async function allKnown(names: string[]): Promise<boolean> {
 }
 
 async function updateLists(progress: Progress): Promise<void> {
-  progress("packages: fetching apt's lists");
+  progress("packages: updating the package lists");
   await run(["apt-get", "update", "-q", "-o", "DPkg::Lock::Timeout=120"], { timeoutMs: 180_000, env: APT_ENV });
 }
 

@@ -24,7 +24,7 @@ export async function cloudImage(source: string, progress: Progress): Promise<st
     known === undefined ? { source, checksum: "" } : await findPublished(known, "x86_64", { timeoutMs: LIST_MS });
   const path = join(FOLDER, basename(new URL(address).pathname));
   if (existsSync(path)) {
-    progress(`image: kept from ${path}`);
+    progress(`image: cached in ${path}`);
     return path;
   }
   progress(`image: downloading ${address}`);

@@ -53,11 +53,11 @@ export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest
     .update(JSON.stringify([BOOTSTRAP, FILES, DISK]))
     .digest("hex");
   if ((await readFile(join(FOLDER, "recipe"), "utf8").catch(() => "")) === recipe) {
-    progress(`Debian: kept from ${FOLDER}`);
+    progress(`Debian: cached in ${FOLDER}`);
     return guest;
   }
   await ensurePackage("mmdebstrap", progress);
-  progress("Debian: making an image from its packages, once; this takes some minutes");
+  progress("Debian: building an image from packages (first run only; takes a few minutes)");
   await rm(FOLDER, { recursive: true, force: true });
   const work = join(FOLDER, "work");
   await mkdir(work, { recursive: true });
@@ -67,7 +67,7 @@ export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest
     await mkdir(dirname(join(guest.rootPath, name)), { recursive: true });
     await writeFile(join(guest.rootPath, name), text);
   }
-  progress("Debian: writing its disk");
+  progress("Debian: writing the disk image");
   const raw = join(work, "disk.raw");
   await writeGuestDisk(raw, { ...DISK, files: guest.rootPath, grubTree: await unpackPackages(work, GRUB_PACKAGES), work });
   await run(["qemu-img", "convert", "-O", "qcow2", raw, guest.imagePath], { timeoutMs: 300_000 });

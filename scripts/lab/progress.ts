@@ -60,7 +60,7 @@ export function createSteps(out: NodeJS.WriteStream = process.stdout): Steps {
       try {
         const result = await work();
         end(key);
-        line(`${doing}: done in ${((performance.now() - beganMs) / 1000).toFixed(1)} s`);
+        line(`${doing}: done in ${((performance.now() - beganMs) / 1000).toFixed(1)}s`);
         return result;
       } catch (error) {
         end(key);
