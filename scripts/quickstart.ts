@@ -117,7 +117,8 @@ async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
   ] as const);
   await steps.step("forming the cluster", () => formCluster(lab));
 
-  if (chosen !== null) return { lab, image: values.guest === undefined && (await hasKvm(lab)) ? await prepareImage("debian", steps) : chosen };
+  if (chosen !== null)
+    return { lab, image: values.guest === undefined && (await hasKvm(lab)) ? await prepareImage("debian", steps) : chosen };
   // Simulated VMs never read it.
   const path = join(lab.base, "tiny.raw");
   await writeBootSectorDisk(path, "tiny");
@@ -210,7 +211,9 @@ function printNextSteps(lab: Lab, login: readonly string[]): void {
   const base = lab.base === DEFAULT_BASE ? "" : ` --base ${lab.base}`;
   if (lab.ground === "namespaces") {
     const { ip } = lab.node(1);
-    console.log(`To open it from another machine, run \`ssh -L 7712:${ip}:7712 THIS-MACHINE\` and replace ${ip} with localhost in the link.`);
+    console.log(
+      `To open it from another machine, run \`ssh -L 7712:${ip}:7712 THIS-MACHINE\` and replace ${ip} with localhost in the link.`,
+    );
   }
   say(`The cluster is still running. To use it from this shell:
   export ROOST_CONTEXT=${lab.contextPath} PATH=${join(CHECKOUT, "dist")}:$PATH

@@ -258,7 +258,7 @@ export function configTemplate(): string {
     return `# ${text}\n#${fileKey(key)}: ${initial}\n`;
   });
   return [
-    "# Configuration of the roost node on this host. Flags of `roost up` and environment variables such as ROOST_MEMORY take precedence.\n",
+    "# Configuration of this host's node. Flags of `roost up` and environment variables such as ROOST_MEMORY take precedence.\n",
     ...options,
   ].join("\n");
 }
