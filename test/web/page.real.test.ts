@@ -148,6 +148,8 @@ t.test("the VM list shows HA, labels and uptime, and a bulk stop asks first", as
   await page.waitForSelector("text=/Stopping bulk. and bulk./");
   await cluster.settle();
   await page.locator(".st:text-is('stopped')").nth(1).waitFor();
+  await shell("roost vm delete bulk1 bulk2 --now");
+  await cluster.settle();
 });
 
 t.test("the capacity map is one tab stop, in which arrows move", async (t) => {

@@ -1,6 +1,5 @@
 /** Formats numbers, times and lists for the web UI. Sizes and durations follow base/units.ts, as in the CLI. */
-import { formatCount } from "../../base/text/plural.ts";
-import { formatBytes, formatDuration, formatMib } from "../../base/units.ts";
+import { formatDuration, formatMib } from "../../base/units.ts";
 
 const COLLATOR = new Intl.Collator("en", { numeric: true });
 
@@ -12,8 +11,6 @@ export function compareNames(a: string, b: string): number {
 export function byName(a: { name: string }, b: { name: string }): number {
   return compareNames(a.name, b.name);
 }
-
-export { formatBytes as formatSize, formatCount as pluralize, formatMib as formatMemory };
 
 /** Free memory, rounded down and never in MiB, so that nodes are easy to compare: `9.0 GiB`. */
 export function formatFree(mib: number): string {

@@ -1,4 +1,6 @@
 /** Forms for adding, changing and removing nodes. */
+import { formatMib } from "../../base/units.ts";
+import { formatCount } from "../../base/text/plural.ts";
 import type { CreateTokenResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { DrainNodeResponse__Output, ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
@@ -7,7 +9,6 @@ import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { listNodeLabels } from "../view-models/labels.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
-import { pluralize, formatMemory } from "../format/text.ts";
 import { diffPairs, form, type Form, formatPairs, confirmForm } from "./form.ts";
 
 export function addNode(): Form {
@@ -151,7 +152,7 @@ export function adoptVm(node: Node, domain: string): Form {
     plan({ vm, notes }: AdoptVmResponse__Output) {
       const { cpus = 0, memoryMib = 0, disks = [] } = vm?.definition ?? {};
       return [
-        `The VM has ${pluralize(cpus, "CPU")}, ${formatMemory(memoryMib)} of memory and ${pluralize(disks.length, "disk")}.`,
+        `The VM has ${formatCount(cpus, "CPU")}, ${formatMib(memoryMib)} of memory and ${formatCount(disks.length, "disk")}.`,
         ...notes,
       ];
     },

@@ -1,11 +1,11 @@
 /** Forms for pools, volumes and images. */
+import { formatBytes } from "../../base/units.ts";
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { read } from "../client/api.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { nodes } from "../client/store.ts";
-import { formatSize } from "../format/text.ts";
 import { choices, deleteForm, form, type Form } from "./form.ts";
 
 export function takeOverPool(name: string, node: string): Form {
@@ -41,7 +41,7 @@ export async function importVolume(): Promise<Form> {
 }
 
 export function deleteVolume({ id, name, node, sizeBytes }: Volume__Output): Form {
-  const about = `This permanently deletes the volume${sizeBytes === 0 ? "" : ` (${formatSize(sizeBytes)})`} and all its data. It cannot be undone.`;
+  const about = `This permanently deletes the volume${sizeBytes === 0 ? "" : ` (${formatBytes(sizeBytes)})`} and all its data. It cannot be undone.`;
   // In a local pool, several nodes can have a volume with this name.
   return deleteForm(name, about, `/volumes/${encodeURIComponent(id)}`, ["volume", "delete", node === "" ? name : id]);
 }

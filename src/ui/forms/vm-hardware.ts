@@ -1,5 +1,5 @@
 /** Forms behind the rows of a VM's Hardware tab. */
-import { formatBytesExact } from "../../base/units.ts";
+import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Disk__Output, Nic__Output } from "../../gen/roost/v1/vm.ts";
@@ -7,7 +7,6 @@ import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roos
 import { IMAGE_PREFIX } from "../../model/storage/image-catalog.ts";
 import { read } from "../client/api.ts";
 import { getVdcName, readAll, type Vm } from "../client/store.ts";
-import { formatSize } from "../format/text.ts";
 import { FIRMWARES, formatSource, getNextDefinition, isCd, isTrashedOnRemoval, NIC_MODELS } from "../view-models/vm-hardware.ts";
 import { choices, type Form, type FormField } from "./form.ts";
 import { updateForm, type VmChange } from "./vm-update.ts";
@@ -87,7 +86,7 @@ export async function attachVolume(vm: Vm): Promise<Form> {
     ({ vdc, state, vm: owner, usedBy, inPlace, file }) =>
       vdc === getVdcName(vm) && state === "ready" && owner === "" && usedBy.length === 0 && !inPlace && !file.startsWith(IMAGE_PREFIX),
   );
-  const describe = ({ name, sizeBytes, node }: Volume__Output): string => `${name} (${formatSize(sizeBytes)}${node && `, on ${node}`})`;
+  const describe = ({ name, sizeBytes, node }: Volume__Output): string => `${name} (${formatBytes(sizeBytes)}${node && `, on ${node}`})`;
   const options =
     available.length === 0 ? { "": "No unused volumes" } : Object.fromEntries(available.map((one) => [one.id, describe(one)]));
   const fields = { volume: { label: "Volume", options, isNeeded: true, isWide: true, faults: /disks/ } } as const;

@@ -1,6 +1,7 @@
 /** The layout around every page: sidebar, top bar, cluster-wide banners and the tabs of the current sidebar entry. */
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
+import { formatCount } from "../../base/text/plural.ts";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
 import { AccountMenu } from "./account-menu.tsx";
@@ -14,7 +15,7 @@ import { openSearch, Search } from "./search.tsx";
 import { cluster, hasQuorum, nodes, canViewCluster, useQuery } from "../client/store.ts";
 import { isVoter } from "../view-models/node-state.ts";
 import { isLive, link } from "../client/event-stream.ts";
-import { pluralize, formatAge, formatNumber, formatTime, formatNames } from "../format/text.ts";
+import { formatAge, formatNumber, formatTime, formatNames } from "../format/text.ts";
 
 /** How long the event stream may be down before a banner reports stale data. */
 const STALE_MS = 4_000;
@@ -122,7 +123,7 @@ function AlertCount(): JSX.Element | null {
   if (alerts.length === 0) return null;
   return (
     <a class={alerts.some(({ severity }) => severity === "error") ? "st bad" : "st wait"} href="/alerts">
-      {pluralize(alerts.length, "alert")}
+      {formatCount(alerts.length, "alert")}
     </a>
   );
 }
@@ -132,7 +133,7 @@ function TaskCount(): JSX.Element | null {
   if (open === null || open.tasks.length === 0) return null;
   return (
     <a class="lo" href="/tasks">
-      {open.nextPageToken === "" ? pluralize(open.tasks.length, "task") : "99+ tasks"}
+      {open.nextPageToken === "" ? formatCount(open.tasks.length, "task") : "99+ tasks"}
     </a>
   );
 }
@@ -174,7 +175,7 @@ function ShutdownBanner(): JSX.Element | null {
         {phase === "outage" ? "All hosts were powered off." : `${actor} shut down the cluster at ${formatTime(startedAtMs)}.`}
       </b>{" "}
       {running.length > 0 && `Still running: ${formatNames(running)}. `}
-      {pluralize(vms, "VM")} will start when the nodes are back online.
+      {formatCount(vms, "VM")} will start when the nodes are back online.
       {offlineNodes.length > 0 && ` Still offline: ${formatNames(offlineNodes)}.`}
     </p>
   );

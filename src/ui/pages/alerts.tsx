@@ -1,6 +1,7 @@
 /** Firing and resolved alerts, and their receivers. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatCount } from "../../base/text/plural.ts";
 import type { ListAlertsResponse__Output, Receiver__Output } from "../../gen/roost/v1/alert.ts";
 import { FormButton } from "../components/form/button.tsx";
 import { Action } from "../components/basics.tsx";
@@ -8,7 +9,7 @@ import { findingKey, FindingLine, mergeProblems, useDoctor } from "../components
 import { useSubmit } from "../components/form/fields.tsx";
 import { Table, Timestamp } from "../components/table.tsx";
 import { useQuery } from "../client/store.ts";
-import { pluralize, formatAge, formatNames } from "../format/text.ts";
+import { formatAge, formatNames } from "../format/text.ts";
 import { ResourceSection } from "./resources.tsx";
 
 export function Alerts(): JSX.Element {
@@ -20,7 +21,11 @@ export function Alerts(): JSX.Element {
   return (
     <>
       <h1 aria-live="polite">
-        {value === null ? "Alerts" : all === 0 ? "No alerts are firing." : `${pluralize(all, "problem needs", "problems need")} attention.`}
+        {value === null
+          ? "Alerts"
+          : all === 0
+            ? "No alerts are firing."
+            : `${formatCount(all, "problem needs", "problems need")} attention.`}
       </h1>
       <ul class="list" hidden={all === 0}>
         {problems.map((one) => (

@@ -1,11 +1,12 @@
 /** The overview of a cluster without VMs: three steps to the first one. Steps done from the CLI are checked off, too. */
 import type { JSX } from "preact";
+import { formatCount } from "../../base/text/plural.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import { CapacityMap } from "../components/charts/capacity-map.tsx";
 import { FormButton } from "../components/form/button.tsx";
 import { Code, DocsLink, StatusBadge } from "../components/basics.tsx";
 import { hasRoleAnywhere, nodes, canViewCluster, useQuery } from "../client/store.ts";
-import { pluralize, formatNames } from "../format/text.ts";
+import { formatNames } from "../format/text.ts";
 
 export function GettingStarted(): JSX.Element {
   if (!canViewCluster()) return <FirstVmPrompt />;
@@ -33,7 +34,7 @@ function Steps(): JSX.Element {
   return (
     <>
       <div>
-        <h1>Your cluster has {pluralize(nodes.value.length, "node")} and no VMs yet.</h1>
+        <h1>Your cluster has {formatCount(nodes.value.length, "node")} and no VMs yet.</h1>
         <p class="soft">
           Follow these steps to create your first VM, or <DocsLink page="tutorial">read the tutorial</DocsLink>.
         </p>

@@ -1,6 +1,7 @@
 /** The start page: health, resource usage, failover capacity, problems and recent activity, on one screen. */
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatCount } from "../../base/text/plural.ts";
 import type { ListAlertsResponse__Output } from "../../gen/roost/v1/alert.ts";
 import type { ListFailoversResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { ListTasksResponse__Output } from "../../gen/roost/v1/task.ts";
@@ -26,7 +27,7 @@ import {
   vmsByNode,
   fetchVm,
 } from "../client/store.ts";
-import { pluralize, formatNumber, formatTime, formatNames } from "../format/text.ts";
+import { formatNumber, formatTime, formatNames } from "../format/text.ts";
 import { isPending, vmBadge, needsAttention, pendingReason } from "../view-models/vm-state.ts";
 import { GettingStarted } from "./getting-started.tsx";
 
@@ -63,11 +64,11 @@ function describeVms(): string {
   const running = all.filter((vm) => vm.state === "running" || vm.state === "migrating").length;
   const off = all.filter((vm) => vm.desired !== "on" && vmBadge(vm).shape === "off").length;
   const be = (count: number): string => (count === 1 ? "is" : "are");
-  if (!hasQuorum.value) return `${pluralize(running, "VM")} ${running === 1 ? "was" : "were"} running at the last update.`;
+  if (!hasQuorum.value) return `${formatCount(running, "VM")} ${running === 1 ? "was" : "were"} running at the last update.`;
   if (running === all.length) return running === 1 ? "1 VM is running." : `All ${formatNumber(running)} VMs are running.`;
   if (running + off === all.length)
-    return `${pluralize(running, "VM")} ${be(running)} running and ${formatNumber(off)} ${be(off)} stopped.`;
-  return `${formatNumber(running)} of ${pluralize(all.length, "VM")} ${be(running === 1 ? 1 : all.length)} running.`;
+    return `${formatCount(running, "VM")} ${be(running)} running and ${formatNumber(off)} ${be(off)} stopped.`;
+  return `${formatNumber(running)} of ${formatCount(all.length, "VM")} ${be(running === 1 ? 1 : all.length)} running.`;
 }
 
 function Headline(): JSX.Element {
@@ -87,9 +88,9 @@ function describeNodes(): string {
   const others = all.filter((node) => node.state !== "ready");
   const voters = all.filter(isVoter);
   const online = voters.filter((node) => !isNodeDown(node)).length;
-  const ready = `${formatNumber(all.length - others.length)} of ${pluralize(all.length, "node")} ready`;
+  const ready = `${formatNumber(all.length - others.length)} of ${formatCount(all.length, "node")} ready`;
   const rest = others.length === 0 ? "" : ` ${formatNames(others.map((node) => `${node.name} is ${nodeBadge(node).word}`))}.`;
-  return `${ready}, ${online} of ${pluralize(voters.length, "voter")} online.${rest}`;
+  return `${ready}, ${online} of ${formatCount(voters.length, "voter")} online.${rest}`;
 }
 
 function DownNodes(): JSX.Element | null {

@@ -1,11 +1,11 @@
 /** The cluster's settings in groups, with the advanced ones folded away. */
 import type { JSX } from "preact";
+import { formatCount } from "../../base/text/plural.ts";
 import type { ListSettingsResponse__Output, Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { useQuery } from "../client/store.ts";
 import { DocsLink, ErrorMessage, Prose, Skeleton, StatusBadge } from "../components/basics.tsx";
 import { Filter, filter, matches } from "../components/filter.tsx";
 import { FormButton } from "../components/form/button.tsx";
-import { pluralize } from "../format/text.ts";
 import { bySettingOrder, formatSettingValue, SETTING_GROUPS, settingDisplay } from "../view-models/settings.ts";
 
 function isChanged({ value, defaultValue }: Setting__Output): boolean {
@@ -27,7 +27,7 @@ export function Settings(): JSX.Element {
             <p class="soft">
               {changed === 0
                 ? "All settings have their default values."
-                : `${pluralize(changed, "setting differs", "settings differ")} from the default.`}
+                : `${formatCount(changed, "setting differs", "settings differ")} from the default.`}
             </p>
           )}
         </div>
@@ -64,7 +64,7 @@ function SettingGroup({ title, docs, settings }: { title: string; docs: string; 
       <SettingTable settings={settings.filter((setting) => !isFolded(setting))} />
       {folded.length > 0 && (
         <details>
-          <summary>{pluralize(folded.length, "advanced setting")}</summary>
+          <summary>{formatCount(folded.length, "advanced setting")}</summary>
           <SettingTable settings={folded} />
         </details>
       )}

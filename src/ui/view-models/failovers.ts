@@ -1,6 +1,7 @@
 /** Groups the failover timelines of individual VMs by the node failure that caused them. */
+import { formatCount } from "../../base/text/plural.ts";
 import type { Failover__Output } from "../../gen/roost/v1/cluster.ts";
-import { pluralize, compareNames, formatNames } from "../format/text.ts";
+import { compareNames, formatNames } from "../format/text.ts";
 
 export type Failover = Failover__Output;
 
@@ -61,7 +62,7 @@ export function describeRecovery({ node, vms }: NodeFailure): string {
   if (open.length === 0) return `${node} failed. ${vms.length === 1 ? first?.vmName : `All ${vms.length} of its VMs`} restarted.`;
   const rest = `${formatNames(open, 2)} ${open.length === 1 ? "is" : "are"} ${vms.some((vm) => vm.toNode === "") ? "pending" : "starting"}.`;
   if (open.length === vms.length) return `${node} failed. ${rest}`;
-  return `${node} failed. ${vms.length - open.length} of its ${pluralize(vms.length, "VM")} restarted; ${rest}`;
+  return `${node} failed. ${vms.length - open.length} of its ${formatCount(vms.length, "VM")} restarted; ${rest}`;
 }
 
 const MAX_STARTS = 12;
@@ -96,7 +97,7 @@ export function listSteps({ node, vms }: NodeFailure): Step[] {
       ? [
           {
             afterMs: after(Math.max(...planned.map((vm) => vm.plannedMs))),
-            text: `Scheduled ${pluralize(planned.length, "VM")}`,
+            text: `Scheduled ${formatCount(planned.length, "VM")}`,
           },
         ]
       : []),
@@ -104,7 +105,7 @@ export function listSteps({ node, vms }: NodeFailure): Step[] {
       ? [
           {
             afterMs: after(Math.max(...ordered)),
-            text: `Start requested for ${pluralize(ordered.length, "VM")}`,
+            text: `Start requested for ${formatCount(ordered.length, "VM")}`,
           },
         ]
       : []),

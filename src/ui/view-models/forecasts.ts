@@ -1,7 +1,8 @@
 /** Fetches and describes HA forecasts: what would happen if a node or a zone failed. */
+import { formatCount } from "../../base/text/plural.ts";
 import type { ForecastHaResponse__Output, GetHaResponse__Output, HaForecast__Output } from "../../gen/roost/v1/ha.ts";
 import { type QueryResult, useQuery } from "../client/store.ts";
-import { pluralize, formatNames, formatSeconds } from "../format/text.ts";
+import { formatNames, formatSeconds } from "../format/text.ts";
 
 export type Forecast = HaForecast__Output;
 export type HaStatus = GetHaResponse__Output;
@@ -50,7 +51,8 @@ export function describeProtection({ protection }: HaStatus): Verdict {
   if (protection === null) return ["HA status is unknown", "Upgrade the node that serves the web UI."];
   const { summary, status, unprotected } = protection;
   const [first, ...others] = describeUnprotected(unprotected);
-  if (first !== undefined) return [summary, `${first}${others.length === 0 ? "" : ` ${pluralize(others.length, "other problem")} found.`}`];
+  if (first !== undefined)
+    return [summary, `${first}${others.length === 0 ? "" : ` ${formatCount(others.length, "other problem")} found.`}`];
   return [summary, status === "idle" ? "" : "If any one node fails, its VMs restart on other nodes."];
 }
 

@@ -1,8 +1,9 @@
 /** Describes a node's state, role and drain plan. */
+import { formatCount } from "../../base/text/plural.ts";
 import type { DrainStep__Output } from "../../gen/roost/v1/node.ts";
 import type { Shape } from "../components/basics.tsx";
 import type { Node } from "../client/store.ts";
-import { formatNames, pluralize } from "../format/text.ts";
+import { formatNames } from "../format/text.ts";
 
 const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
   joining: ["go", "joining"],
@@ -49,8 +50,8 @@ export function describeDrain(steps: readonly DrainStep__Output[]): string {
   const restarts = steps.filter(({ action }) => action === "restart").length;
   const stuck = steps.filter(isStuck).map(({ vm }) => vm);
   return [
-    ...(migrations > 0 ? [`${pluralize(migrations, "VM")} would be live-migrated.`] : []),
-    ...(restarts > 0 ? [`${pluralize(restarts, "VM")} would be restarted on another node.`] : []),
+    ...(migrations > 0 ? [`${formatCount(migrations, "VM")} would be live-migrated.`] : []),
+    ...(restarts > 0 ? [`${formatCount(restarts, "VM")} would be restarted on another node.`] : []),
     ...(stuck.length > 0 ? [`${formatNames(stuck)} cannot be migrated.`] : []),
   ].join(" ");
 }

@@ -1,10 +1,12 @@
 /** How the web UI presents a VM's state and the actions that it allows. */
 import { computed } from "@preact/signals";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatMib } from "../../base/units.ts";
 import { allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
 import { send } from "../client/api.ts";
 import { nodes, type VmRow } from "../client/store.ts";
 import type { Shape } from "../components/basics.tsx";
-import { formatMemory, formatFree, pluralize } from "../format/text.ts";
+import { formatFree } from "../format/text.ts";
 import { freeMemoryMib } from "./sizes.ts";
 
 const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
@@ -48,7 +50,7 @@ export function pendingReason(vm: VmRow): string {
   if (first === undefined) return vm.reason || "Waiting for the scheduler.";
   const codes = vm.pendingReasons.map(({ code }) => code).filter((code) => code !== "node-not-ready");
   if (codes.join() === "memory")
-    return `No ${others.length === 0 ? "" : "available "}node has ${formatMemory(vm.definition?.memoryMib ?? 0)} of free memory. ${mostFree.value}`;
+    return `No ${others.length === 0 ? "" : "available "}node has ${formatMib(vm.definition?.memoryMib ?? 0)} of free memory. ${mostFree.value}`;
   return formatReasons(vm.pendingReasons);
 }
 
@@ -56,7 +58,7 @@ export function formatReasons(reasons: VmRow["pendingReasons"]): string {
   // "Node not ready" is only worth showing if it is the sole reason.
   const others = reasons.filter(({ code }) => code !== "node-not-ready");
   return (others.length > 0 ? others : reasons)
-    .map(({ nodes: many, detail }) => (many > 1 ? `${detail} (and ${pluralize(many - 1, "more node")})` : detail))
+    .map(({ nodes: many, detail }) => (many > 1 ? `${detail} (and ${formatCount(many - 1, "more node")})` : detail))
     .join("; ");
 }
 

@@ -2,10 +2,12 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX, RefObject } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { formatMib } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import { isNodeDown, nodeBadge } from "../../view-models/node-state.ts";
 import { capacityMib, freeMemoryMib, vmMemoryMib, totalMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
 import type { Node, VmRow } from "../../client/store.ts";
-import { pluralize, compareNames, formatMemory, formatNames, formatFree } from "../../format/text.ts";
+import { compareNames, formatNames, formatFree } from "../../format/text.ts";
 import { useArrowKeys } from "../arrow-keys.ts";
 
 interface CapacityMapProps {
@@ -97,7 +99,7 @@ export function CapacityMap({ nodes, vmsByNode, reserved, scenario, children }: 
       )}
       {shown.length < nodes.length && (
         <p class="soft">
-          Showing {shown.length} of <a href="/nodes">{pluralize(nodes.length, "node")}</a>: the fullest, and those{" "}
+          Showing {shown.length} of <a href="/nodes">{formatCount(nodes.length, "node")}</a>: the fullest, and those{" "}
           {scenario === null ? "that are not ready" : "affected by the failure"}.
         </p>
       )}
@@ -130,7 +132,7 @@ function Caption({ node, vms, incoming }: { node: Node; vms: readonly VmRow[]; i
       .join(", ");
   return (
     <span class="caption small">
-      {vms.length === 0 ? "No VMs" : <a href={`/vms?q=node:${encodeURIComponent(node.name)}`}>{pluralize(vms.length, "VM")}</a>}
+      {vms.length === 0 ? "No VMs" : <a href={`/vms?q=node:${encodeURIComponent(node.name)}`}>{formatCount(vms.length, "VM")}</a>}
       {incoming.length > 0 && <b>+ {names(incoming)}</b>}
       <span>{names(vms)}</span>
     </span>
@@ -149,7 +151,7 @@ function visibleNodes(nodes: readonly Node[], loss: CapacityMapProps["scenario"]
 }
 
 function tileTitle(vm: VmRow): string {
-  return `${vm.name}, ${formatMemory(vmMemoryMib(vm))}`;
+  return `${vm.name}, ${formatMib(vmMemoryMib(vm))}`;
 }
 
 /** The tiles of one bar. VMs under `smallest` MiB are too narrow to see, so they share a tile. */

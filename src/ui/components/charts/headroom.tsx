@@ -1,6 +1,7 @@
 /** The HA verdict and the capacity map on the overview. Selecting a node or zone previews its failure in the map. */
 import { computed } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatMib } from "../../../base/units.ts";
 import {
   describeProtection,
   singleNodeScenarios,
@@ -17,7 +18,7 @@ import { isNodeDown } from "../../view-models/node-state.ts";
 import { query, updateQuery } from "../../router.ts";
 import { capacityMib, freeMemoryMib, vmMemoryMib, totalMemoryMib } from "../../view-models/sizes.ts";
 import { hasQuorum, nodes, type VmRow, vms, vmsByName, vmsByNode } from "../../client/store.ts";
-import { formatMemory, formatFree } from "../../format/text.ts";
+import { formatFree } from "../../format/text.ts";
 import { isPending } from "../../view-models/vm-state.ts";
 import { Prose } from "../basics.tsx";
 import { CapacityMap, PendingRow } from "./capacity-map.tsx";
@@ -108,7 +109,7 @@ function Legend({ reserved }: { reserved: ReadonlyMap<string, number> }): JSX.El
     <ul class="key small">
       <li>
         <i />
-        {formatMemory(totalMemoryMib([...vmsByNode.value.values()].flat()))} allocated to VMs
+        {formatMib(totalMemoryMib([...vmsByNode.value.values()].flat()))} allocated to VMs
       </li>
       {reservedMib > 0 && (
         <li>

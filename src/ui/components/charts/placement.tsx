@@ -1,10 +1,11 @@
 /** The Where tab: how a VM fits on each node, why it was placed where it is, and the smallest change that would make it fit. */
+import { formatCount } from "../../../base/text/plural.ts";
 import { Table } from "../table.tsx";
 import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../../gen/roost/v1/scheduler.ts";
 import { nodeBadge } from "../../view-models/node-state.ts";
 import { type Node, nodes, useQuery, type VmRow } from "../../client/store.ts";
-import { pluralize, formatNumber, formatShortfall, formatTime, formatFree } from "../../format/text.ts";
+import { formatNumber, formatShortfall, formatTime, formatFree } from "../../format/text.ts";
 import { isPending } from "../../view-models/vm-state.ts";
 import { Skeleton, ErrorMessage, Prose } from "../basics.tsx";
 import { RemedyButton } from "../remedy.tsx";
@@ -154,7 +155,7 @@ function Decision({
       <div>
         <h2>{isPending(vm) ? "Why it is pending" : `Why it was placed on ${answer.decision?.node || answer.node}`}</h2>
         <p class="soft">
-          {formatNumber(eligible)} of {pluralize(verdicts.length, "node")} {isPending(vm) ? "can run it" : "could run it"}
+          {formatNumber(eligible)} of {formatCount(verdicts.length, "node")} {isPending(vm) ? "can run it" : "could run it"}
           {isPending(vm) || answer.decision === null ? "" : ` at ${formatTime(answer.decision.atMs)}`}.
           {hasScores && " The lowest score wins."}
         </p>

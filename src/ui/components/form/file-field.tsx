@@ -1,8 +1,9 @@
 /** A file picker and drop zone that shows upload progress. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatMib } from "../../../base/units.ts";
 import type { TransferRate } from "../../../base/async/transfer-rate.ts";
-import { formatAge, formatMemory } from "../../format/text.ts";
+import { formatAge } from "../../format/text.ts";
 
 export interface UploadProgress {
   bytes: number;
@@ -69,5 +70,5 @@ function formatProgress(total: number, { bytes, speed }: UploadProgress): string
 }
 
 function formatFileSize(bytes: number): string {
-  return formatMemory(bytes / 2 ** 20);
+  return formatMib(bytes / 2 ** 20);
 }

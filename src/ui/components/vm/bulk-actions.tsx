@@ -2,9 +2,10 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { formatCount } from "../../../base/text/plural.ts";
 import { ApiError } from "../../client/api.ts";
 import { type VmRow, getVdcName, vms } from "../../client/store.ts";
-import { pluralize, formatNames } from "../../format/text.ts";
+import { formatNames } from "../../format/text.ts";
 import { runVmAction, disabledReason, VM_ACTIONS, type VmActionSpec } from "../../view-models/vm-state.ts";
 import { Action } from "../basics.tsx";
 
@@ -77,7 +78,7 @@ export function BulkActions({ selected }: { selected: Signal<ReadonlySet<string>
 function Confirmation({ batch, run, closed }: { batch: Batch; run: (batch: Batch) => Promise<void>; closed: () => void }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => dialog.current?.showModal(), []);
-  const title = `${batch.action.name} ${pluralize(batch.targets.length, "VM")}`;
+  const title = `${batch.action.name} ${formatCount(batch.targets.length, "VM")}`;
   const names = batch.targets.map(({ name }) => name);
   return (
     <dialog ref={dialog} aria-labelledby="bulk-title" onClose={closed}>
@@ -112,13 +113,13 @@ function Outcome({ result, retry, close }: { result: Result; retry: (batch: Batc
   return (
     <div class="float" role="status">
       <span>
-        {accepted.length > 0 && `${action.progress} ${accepted.length > 3 ? pluralize(accepted.length, "VM") : formatNames(accepted)}. `}
+        {accepted.length > 0 && `${action.progress} ${accepted.length > 3 ? formatCount(accepted.length, "VM") : formatNames(accepted)}. `}
         {failed.slice(0, 3).map(({ vm, reason }) => `Could not ${action.name.toLowerCase()} ${vm.name}: ${reason}. `)}
         {failed.length > 3 && `${failed.length - 3} more failed. `}
       </span>
       {failed.length > 0 && (
         <Action vdc={findCommonVdc(targets)} onClick={() => void retry({ action, targets })}>
-          Retry {targets.length === 1 ? targets[0]?.name : pluralize(targets.length, "VM")}
+          Retry {targets.length === 1 ? targets[0]?.name : formatCount(targets.length, "VM")}
         </Action>
       )}
       <button type="button" class="plain" onClick={close}>

@@ -2,11 +2,12 @@
 import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
+import { formatMib } from "../../../base/units.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { HaVerdict__Output } from "../../../gen/roost/v1/vm.ts";
 import { type Draft, osDefaults, type DraftField, SIZES } from "../../view-models/new-vm.ts";
 import { hasRole, nodes, useQuery } from "../../client/store.ts";
-import { formatFree, formatMemory } from "../../format/text.ts";
+import { formatFree } from "../../format/text.ts";
 import { choices, type FormField } from "../../forms/form.ts";
 import { listVmLabels } from "../../view-models/labels.ts";
 import { freeMemoryMib } from "../../view-models/sizes.ts";
@@ -72,7 +73,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             checked={draft.image === image.name}
             pick={() => onChange({ image: image.name })}
             text={image.name}
-            small={image.size === 0 ? "importing" : formatMemory(image.size / 2 ** 20)}
+            small={image.size === 0 ? "importing" : formatMib(image.size / 2 ** 20)}
           />
         ))}
         <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="blank or ISO" />

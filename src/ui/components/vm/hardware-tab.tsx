@@ -1,10 +1,11 @@
 /** A VM's virtual hardware: one row per device, each with its own actions. */
 import type { ComponentChildren, JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
+import { formatBytes, formatMib } from "../../../base/units.ts";
 import type { Disk__Output, Nic__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
 import type { GetVolumeResponse__Output, Volume__Output } from "../../../gen/roost/v1/volume.ts";
 import { read } from "../../client/api.ts";
 import { eventVmId, getVdcName, hasRole, useLoader, type Vm } from "../../client/store.ts";
-import { formatMemory, formatSize, pluralize } from "../../format/text.ts";
 import {
   type DeviceChange,
   FIRMWARES,
@@ -28,10 +29,10 @@ interface Setting {
 const COMPUTE: readonly Setting[] = [
   {
     name: "CPUs",
-    format: ({ cpus, sockets, cpu }) => joinParts(pluralize(cpus, "vCPU"), sockets > 1 && `${sockets} sockets`, cpu?.model),
+    format: ({ cpus, sockets, cpu }) => joinParts(formatCount(cpus, "vCPU"), sockets > 1 && `${sockets} sockets`, cpu?.model),
     form: "changeCpus",
   },
-  { name: "Memory", format: ({ memoryMib }) => formatMemory(memoryMib), form: "changeMemory" },
+  { name: "Memory", format: ({ memoryMib }) => formatMib(memoryMib), form: "changeMemory" },
 ];
 
 const BOOT: readonly Setting[] = [
@@ -144,7 +145,7 @@ function DiskRow({ vm, disk, change, volume }: DiskRowProps): JSX.Element {
     isCd(one)
       ? formatSource(one.source)
       : joinParts(
-          getSize(one) > 0 && formatSize(getSize(one)),
+          getSize(one) > 0 && formatBytes(getSize(one)),
           `pool ${one.pool}`,
           one.bus === "virtio" ? "VirtIO" : one.bus.toUpperCase(),
           one.source && `from ${formatSource(one.source)}`,

@@ -1,5 +1,6 @@
 /** A VM's NICs, the firewalls that apply to it, and the port forwards that lead to it. */
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { Firewall__Output, PortForward__Output } from "../../../gen/roost/v1/network.ts";
 import type { ListFirewallsResponse__Output, ListPortForwardsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { Nic__Output } from "../../../gen/roost/v1/vm.ts";
@@ -7,7 +8,7 @@ import { listAllowedSources } from "../../../model/network/firewall.ts";
 import { formatPort } from "../../../model/network/port-forward.ts";
 import { formatLabels } from "../../../model/resource-fields.ts";
 import { canViewCluster, eventVmId, getVdcName, readAll, useLoader, type Vm } from "../../client/store.ts";
-import { formatNames, pluralize } from "../../format/text.ts";
+import { formatNames } from "../../format/text.ts";
 import { hasPorts, PROTOCOLS, toRuleRow } from "../../view-models/firewall-rules.ts";
 import { NIC_MODELS } from "../../view-models/vm-hardware.ts";
 import { ErrorMessage, Skeleton, StatusBadge } from "../basics.tsx";
@@ -116,7 +117,7 @@ function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX
           <b>{name}</b>{" "}
           <span class="soft">
             applies {isByName ? "by name" : `by label ${formatLabels(labels, ", ")}`}
-            {matchedVms.length > 1 && `, shared with ${pluralize(matchedVms.length - 1, "other VM")}`}
+            {matchedVms.length > 1 && `, shared with ${formatCount(matchedVms.length - 1, "other VM")}`}
           </span>
         </p>
         <div class="acts">

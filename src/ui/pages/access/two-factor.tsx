@@ -2,11 +2,11 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { CreateTotpSecretResponse__Output, EnableTotpResponse__Output, User__Output } from "../../../gen/roost/v1/user.ts";
 import { send } from "../../client/api.ts";
 import { Code, DocsLink, StatusBadge } from "../../components/basics.tsx";
 import { TextField, useSubmit } from "../../components/form/fields.tsx";
-import { pluralize } from "../../format/text.ts";
 
 type Step =
   | { kind: "status" }
@@ -44,7 +44,7 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
           <p>
             <StatusBadge shape={user.hasTotp ? "run" : "off"}>{user.hasTotp ? "Enabled." : "Disabled."}</StatusBadge>{" "}
             {user.hasTotp
-              ? `You have ${pluralize(user.recoveryCodesLeft, "recovery code")} left.`
+              ? `You have ${formatCount(user.recoveryCodesLeft, "recovery code")} left.`
               : "Enable it to require a code from an authenticator app in addition to your password."}{" "}
             <DocsLink page="how-to/two-factor" />
           </p>

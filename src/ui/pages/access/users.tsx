@@ -1,5 +1,6 @@
 /** The list of users, with their roles and credentials. */
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { ListUsersResponse__Output, User__Output } from "../../../gen/roost/v1/user.ts";
 import { caller, useQuery } from "../../client/store.ts";
 import { Action, DocsLink } from "../../components/basics.tsx";
@@ -7,13 +8,12 @@ import { FormButton } from "../../components/form/button.tsx";
 import { Menu } from "../../components/menu.tsx";
 import { Table } from "../../components/table.tsx";
 import { formatRoles } from "../../format/roles.ts";
-import { pluralize } from "../../format/text.ts";
 import { query, updateQuery } from "../../router.ts";
 import { AddUserDialog } from "./add-user.tsx";
 
 /** The cluster does not record which certificates it has issued, so they cannot be listed. */
 function formatCredentials({ hasPassword, hasTotp, tokens }: User__Output): string {
-  const all = [hasPassword && "password", hasTotp && "two-factor", tokens.length > 0 && pluralize(tokens.length, "API token")];
+  const all = [hasPassword && "password", hasTotp && "two-factor", tokens.length > 0 && formatCount(tokens.length, "API token")];
   return all.filter(Boolean).join(", ") || "–";
 }
 
@@ -24,7 +24,7 @@ export function Users(): JSX.Element {
     <>
       <div class="head">
         <div>
-          <h1>{value === null ? "Users" : isEmpty ? "No users yet" : pluralize(value.users.length, "user")}</h1>
+          <h1>{value === null ? "Users" : isEmpty ? "No users yet" : formatCount(value.users.length, "user")}</h1>
           {isEmpty && (
             <p class="soft">
               Until you add a user, anyone with a cluster certificate has full access. <DocsLink page="how-to/access" />

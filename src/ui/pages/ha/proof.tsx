@@ -1,8 +1,9 @@
 /** The conditions for surviving a node failure, and whether each of them holds. */
 import type { ComponentChildren, JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
 import { describeProtection, describeUnprotected, type HaStatus, useHaStatus } from "../../view-models/forecasts.ts";
 import { capitalize, Code, DocsLink, Skeleton, ErrorMessage, Prose, StatusBadge } from "../../components/basics.tsx";
-import { pluralize, formatAge, formatNames } from "../../format/text.ts";
+import { formatAge, formatNames } from "../../format/text.ts";
 
 const MAX_LINES = 8;
 
@@ -38,7 +39,7 @@ export function ProofSection(): JSX.Element {
 
 function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
   const { voters, votersUnreachable, votersMayFail, haEnabledVms, withoutExpiry } = proof;
-  const quorum = `${voters - votersUnreachable} of ${pluralize(voters, "voter")} ${voters - votersUnreachable === 1 ? "is" : "are"} online, and quorum requires ${Math.floor(voters / 2) + 1}.`;
+  const quorum = `${voters - votersUnreachable} of ${formatCount(voters, "voter")} ${voters - votersUnreachable === 1 ? "is" : "are"} online, and quorum requires ${Math.floor(voters / 2) + 1}.`;
   const fenced = withoutExpiry.filter(({ hint }) => hint === "").map(({ node }) => node);
   return (
     <ul class="list">
@@ -47,7 +48,7 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
         fails="Some VMs would not restart after a node failure"
         problems={describeUnprotected(proof.protection?.unprotected ?? [])}
       >
-        {pluralize(proof.protection?.running ?? 0, "running VM")} checked.
+        {formatCount(proof.protection?.running ?? 0, "running VM")} checked.
       </Condition>
       <Condition
         holds="The cluster would keep quorum"
@@ -58,7 +59,7 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
             : [`${quorum}${votersUnreachable === 0 ? " You need three voters to survive a failure. The third can be a witness." : ""}`]
         }
       >
-        {quorum} {pluralize(votersMayFail, "voter")} can fail safely.
+        {quorum} {formatCount(votersMayFail, "voter")} can fail safely.
       </Condition>
       <Condition
         holds="An unreachable node is guaranteed to stop its VMs"

@@ -1,6 +1,8 @@
 /** Simulates failures, drains and new VMs on a copy of the cluster, and shows before and after side by side. */
 import { computed, useComputed } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatMib } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { WhatIfMove__Output, WhatIfResponse__Output } from "../../../gen/roost/v1/scheduler.ts";
 import { Code, Skeleton, DocsLink, hrefWith, ErrorMessage, Prose, StatusBadge } from "../../components/basics.tsx";
 import { NamePicker } from "../../components/form/name-picker.tsx";
@@ -10,7 +12,7 @@ import { formatCommand } from "../../format/shell-commands.ts";
 import { isNodeDown } from "../../view-models/node-state.ts";
 import { capacityMib, freeMemoryMib, vmMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
 import { hasQuorum, nodes, useQuery, type VmRow, vms, vmsByName, vmsByNode } from "../../client/store.ts";
-import { pluralize, formatMemory, formatTime, formatNames, formatFree } from "../../format/text.ts";
+import { formatTime, formatNames, formatFree } from "../../format/text.ts";
 import { isPending, formatReasons } from "../../view-models/vm-state.ts";
 
 interface Tile {
@@ -70,7 +72,7 @@ function summarize({ stranded, steps, nodes: after }: WhatIfResponse__Output): s
   const before = new Set([...vms.value.values()].filter(isPending).map((vm) => vm.name));
   const more = stranded.filter(({ vm }) => !before.has(vm));
   const moved = new Set(steps.flatMap(({ moves }) => moves.filter(({ to }) => to !== "").map(({ vm }) => vm)));
-  const moves = moved.size === 0 ? "No VMs would move." : `${pluralize(moved.size, "VM")} would start or move.`;
+  const moves = moved.size === 0 ? "No VMs would move." : `${formatCount(moved.size, "VM")} would start or move.`;
   if (more.length === 0) return `${moves} ${before.size > 0 ? "No other VMs" : "None"} would be left pending.`;
   return `${formatNames(more.map(({ vm }) => vm))} would ${before.size > 0 ? "also " : ""}be left pending.`;
 }
@@ -148,7 +150,7 @@ function ScenarioResult({ answer, script }: { answer: WhatIfResponse__Output; sc
       </div>
       {shown.length < nodes.value.length && (
         <p class="soft">
-          Showing {shown.length} of {pluralize(nodes.value.length, "node")}. The scenario affects {concerned.length}.
+          Showing {shown.length} of {formatCount(nodes.value.length, "node")}. The scenario affects {concerned.length}.
         </p>
       )}
       <div class="two">
@@ -220,7 +222,7 @@ function Migrations({ moves }: { moves: readonly WhatIfMove__Output[] }): JSX.El
           ["VM", ({ vm }) => vm],
           ["From", ({ from }) => from || "–"],
           ["To", ({ to }) => to || "pending"],
-          ["Memory", ({ memoryMib }) => formatMemory(memoryMib), "n"],
+          ["Memory", ({ memoryMib }) => formatMib(memoryMib), "n"],
         ]}
       />
     </section>
@@ -312,6 +314,6 @@ function tilesThatFit(tiles: readonly Tile[], mib: number): Tile[] {
 }
 
 function VmTile({ tile: { name, mib }, kind }: { tile: Tile; kind: "old" | "new" | "left" | "need" }): JSX.Element {
-  const props = { class: kind, style: sizeStyle({ "--m": mib }), title: `${name}, ${formatMemory(mib)}` };
+  const props = { class: kind, style: sizeStyle({ "--m": mib }), title: `${name}, ${formatMib(mib)}` };
   return kind === "new" ? <b {...props}>{name}</b> : <span {...props}>{name}</span>;
 }

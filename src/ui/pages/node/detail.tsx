@@ -1,6 +1,8 @@
 /** One node: its VMs, and side by side what a failure and a drain would do to them. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
+import { formatBytes, formatMib } from "../../../base/units.ts";
 import type { DrainNodeResponse__Output, DrainStep__Output, GetNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { singleNodeScenarios, type Forecast, useForecasts } from "../../view-models/forecasts.ts";
 import { describeDrain, formatLabels, formatRole, isNodeDown, isStuck, nodeBadge } from "../../view-models/node-state.ts";
@@ -12,7 +14,7 @@ import { Table } from "../../components/table.tsx";
 import { UsageCharts } from "../../components/charts/usage.tsx";
 import { capacityMib, vmMemoryMib } from "../../view-models/sizes.ts";
 import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, vmsByName, vmsByNode } from "../../client/store.ts";
-import { formatSize, pluralize, formatAge, compareNames, formatMemory, formatSeconds, formatTime } from "../../format/text.ts";
+import { formatAge, compareNames, formatSeconds, formatTime } from "../../format/text.ts";
 
 export function NodePage({ name }: { name: string }): JSX.Element {
   const node = nodes.value.find((one) => one.name === name || one.id === name);
@@ -52,7 +54,7 @@ function Header({ node }: { node: Node }): JSX.Element {
           <p aria-live="polite">
             <StatusBadge shape={shape}>{word}</StatusBadge> for <Since ms={node.stateSinceMs} />
             {!isNodeDown(node) &&
-              `, ${formatMemory(node.memoryUsedMib)} of ${formatMemory(capacityMib(node))} allocated to ${pluralize(node.vms, "VM")}`}
+              `, ${formatMib(node.memoryUsedMib)} of ${formatMib(capacityMib(node))} allocated to ${formatCount(node.vms, "VM")}`}
           </p>
         </div>
         <NodeActions node={node} />
@@ -223,7 +225,7 @@ function VmOutcome({ name, children }: { name: string; children: JSX.Element }):
         </a>
       </td>
       <td>{children}</td>
-      <td class="n soft lo">{formatMemory(vmMemoryMib(vm))}</td>
+      <td class="n soft lo">{formatMib(vmMemoryMib(vm))}</td>
     </tr>
   );
 }
@@ -242,7 +244,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
         <p class="soft">
           {node.vms === 0
             ? "No VMs are running on this node. You can safely power off the host."
-            : `${pluralize(node.vms, "VM")} left to migrate.`}
+            : `${formatCount(node.vms, "VM")} left to migrate.`}
         </p>
         {node.drain?.blocked.map(({ vm, reasons }) => (
           <p key={vm}>
@@ -310,7 +312,7 @@ function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
         columns={[
           ["Name", ({ name }) => name],
           ["State", ({ running }) => <StatusBadge shape={running ? "run" : "off"}>{running ? "running" : "stopped"}</StatusBadge>],
-          ["Memory", ({ memoryMib }) => formatMemory(memoryMib), "n"],
+          ["Memory", ({ memoryMib }) => formatMib(memoryMib), "n"],
         ]}
         actions={({ name }) => (
           <FormButton role="admin" form={(forms) => forms.adoptVm(node, name)}>
@@ -325,7 +327,7 @@ function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
 function HostDetails({ node }: { node: Node }): JSX.Element {
   const rows: readonly (readonly [string, string])[] = [
     ["CPUs", `${node.cpus}${node.cpuModel === "" ? "" : `, ${node.cpuModel}`}`],
-    ["Memory", `${formatMemory(node.memoryMib)}, ${formatMemory(node.reserveMib)} reserved for the host`],
+    ["Memory", `${formatMib(node.memoryMib)}, ${formatMib(node.reserveMib)} reserved for the host`],
     ["Role", formatRole(node)],
     ["Watchdog", node.guardian === "" ? "none" : node.guardian],
     ["Address", node.apiAddress],
@@ -337,7 +339,7 @@ function HostDetails({ node }: { node: Node }): JSX.Element {
       (pool) =>
         [
           `Pool ${pool.name}`,
-          pool.available ? `${formatSize(pool.freeBytes)} free of ${formatSize(pool.totalBytes)}` : pool.problem,
+          pool.available ? `${formatBytes(pool.freeBytes)} free of ${formatBytes(pool.totalBytes)}` : pool.problem,
         ] as const,
     ),
     ...(node.certificateExpiresAtMs === 0

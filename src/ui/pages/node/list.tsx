@@ -1,5 +1,6 @@
 /** All nodes, with their state, capacity, and what a failure of each would do. */
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
 import { singleNodeScenarios, type Forecast, scenarioName, MAX_FORECASTS, useForecasts } from "../../view-models/forecasts.ts";
 import { formatLabels, formatRole, isNodeDown, isVoter, nodeBadge } from "../../view-models/node-state.ts";
 import { FormButton } from "../../components/form/button.tsx";
@@ -9,7 +10,7 @@ import { Filter, filter, matches } from "../../components/filter.tsx";
 import { VirtualRows } from "../../components/virtual-table.tsx";
 import { capacityMib, freeMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
 import { cluster, hasQuorum, type Node, nodes } from "../../client/store.ts";
-import { pluralize, formatAge, formatNumber, formatNames, formatFree, formatSeconds } from "../../format/text.ts";
+import { formatAge, formatNumber, formatNames, formatFree, formatSeconds } from "../../format/text.ts";
 
 const FILTER_THRESHOLD = 10;
 
@@ -42,7 +43,7 @@ export function NodeList(): JSX.Element {
               : `${formatNames(others.map(({ name }) => name))} ${others.length === 1 ? "is" : "are"} not ready.`}
           </h1>
           <p class="soft">
-            Quorum requires {Math.floor(voters / 2) + 1} of {pluralize(voters, "voter")}.
+            Quorum requires {Math.floor(voters / 2) + 1} of {formatCount(voters, "voter")}.
             {!hasForecasts && ` Filter the list to ${MAX_FORECASTS} nodes or fewer to see the impact of each failing.`}{" "}
             <DocsLink page="how-to/nodes">How to add and remove nodes</DocsLink>
           </p>
@@ -137,6 +138,6 @@ function renderForecast(forecast: Forecast | undefined): JSX.Element | string {
   if (!quorum) return <StatusBadge shape="bad">quorum is lost</StatusBadge>;
   if (vms.length === 0) return "no VMs affected";
   const down = vms.length - recoveredCount;
-  if (down === 0) return `${pluralize(vms.length, "VM restarts", "VMs restart")} in ${formatSeconds(budgetMs)}`;
-  return <StatusBadge shape="wait">{`${pluralize(down, "VM stays", "VMs stay")} down`}</StatusBadge>;
+  if (down === 0) return `${formatCount(vms.length, "VM restarts", "VMs restart")} in ${formatSeconds(budgetMs)}`;
+  return <StatusBadge shape="wait">{`${formatCount(down, "VM stays", "VMs stay")} down`}</StatusBadge>;
 }

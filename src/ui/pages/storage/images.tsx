@@ -1,6 +1,8 @@
 /** The image list and the import form. */
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
+import { formatBytes } from "../../../base/units.ts";
 import { deriveImageName, KNOWN_IMAGES } from "../../../model/storage/image-catalog.ts";
 import { TransferRate } from "../../../base/async/transfer-rate.ts";
 import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts";
@@ -15,7 +17,7 @@ import { Table } from "../../components/table.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
 import { formatCurl, formatCommand } from "../../format/shell-commands.ts";
 import { hasRole, hasRoleAnywhere, PERIODIC, useQuery } from "../../client/store.ts";
-import { formatSize, pluralize, formatNames } from "../../format/text.ts";
+import { formatNames } from "../../format/text.ts";
 import { upload } from "../../client/upload.ts";
 
 const STATES = { making: ["go", "importing"], ready: ["run", "ready"], deleting: ["go", "deleting"] } as const;
@@ -29,7 +31,7 @@ export function Images(): JSX.Element {
   const { value, error } = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
   return (
     <>
-      <h1>{value === null ? "Images" : value.images.length === 0 ? "No images yet." : `${pluralize(value.images.length, "image")}`}</h1>
+      <h1>{value === null ? "Images" : value.images.length === 0 ? "No images yet." : `${formatCount(value.images.length, "image")}`}</h1>
       <Table
         rows={value?.images}
         error={error}
@@ -40,7 +42,7 @@ export function Images(): JSX.Element {
           ["State", renderState],
           ["Location", ({ pool, nodes }) => (nodes.length === 0 ? pool : `${pool} on ${formatNames(nodes)}`), "lo"],
           ["Used by", ({ usedBy }) => formatNames(usedBy) || "–", "lo"],
-          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatBytes(sizeBytes)), "n"],
         ]}
         actions={(image) => (
           <>

@@ -1,12 +1,14 @@
 /** Storage pools, with their free space and problems on each node. */
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
+import { formatBytes } from "../../../base/units.ts";
 import type { Pool__Output, PoolOnNode__Output } from "../../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import { isNodeDown } from "../../view-models/node-state.ts";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
 import { Skeleton, ErrorMessage, Prose, StatusBadge } from "../../components/basics.tsx";
 import { nodes, useQuery } from "../../client/store.ts";
-import { formatSize, pluralize, formatNames } from "../../format/text.ts";
+import { formatNames } from "../../format/text.ts";
 
 /** An unreachable node's last report is stale, and a shared pool does not depend on that node. */
 function withoutStaleNodes(pool: Pool__Output): Pool__Output {
@@ -31,7 +33,7 @@ export function Pools(): JSX.Element {
               ? "No storage pools yet."
               : broken.length > 0
                 ? `${formatNames(broken.map(({ name }) => name))} ${broken.length === 1 ? "is" : "are"} unavailable on some nodes.`
-                : `${pluralize(value.pools.length, "pool")} ${value.pools.length === 1 ? "is" : "are"} available on all nodes.`}
+                : `${formatCount(value.pools.length, "pool")} ${value.pools.length === 1 ? "is" : "are"} available on all nodes.`}
         </h1>
         <FormButton kind="main" role="admin" form={(forms) => forms.createResource("pool")}>
           Create pool
@@ -85,7 +87,7 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
         </tbody>
       </table>
       {rows.length < all.length && (
-        <p class="soft">Not shown: {pluralize(all.length - rows.length, "node")} with at least as much free space.</p>
+        <p class="soft">Not shown: {formatCount(all.length - rows.length, "node")} with at least as much free space.</p>
       )}
     </section>
   );
@@ -109,7 +111,7 @@ function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): J
       </td>
       <td class="n">
         {node.available ? (
-          `${formatSize(node.freeBytes)} free of ${formatSize(node.totalBytes)}`
+          `${formatBytes(node.freeBytes)} free of ${formatBytes(node.totalBytes)}`
         ) : nodes.value.some((one) => one.name === node.node && !isNodeDown(one)) ? (
           <FormButton role="admin" form={(forms) => forms.takeOverPool(pool, node.node)}>
             Take over
@@ -118,7 +120,7 @@ function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): J
           "–"
         )}
       </td>
-      <td class="n lo soft">{node.promisedBytes > 0 && `${formatSize(node.promisedBytes)} provisioned`}</td>
+      <td class="n lo soft">{node.promisedBytes > 0 && `${formatBytes(node.promisedBytes)} provisioned`}</td>
     </tr>
   );
 }

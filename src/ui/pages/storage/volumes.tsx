@@ -1,12 +1,14 @@
 /** All volumes, and which VMs use them. */
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
+import { formatBytes } from "../../../base/units.ts";
 import { IMAGE_PREFIX } from "../../../model/storage/image-catalog.ts";
 import type { ListVolumesResponse__Output, Volume__Output } from "../../../gen/roost/v1/volume.ts";
 import { type Shape, StatusBadge } from "../../components/basics.tsx";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
 import { Table } from "../../components/table.tsx";
 import { readAll, useLoader } from "../../client/store.ts";
-import { formatSize, pluralize, formatNames } from "../../format/text.ts";
+import { formatNames } from "../../format/text.ts";
 
 const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
   planned: ["off", "planned"],
@@ -29,7 +31,7 @@ export function Volumes(): JSX.Element {
     readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes),
   ).value;
   const rows = value?.rows;
-  const size = formatSize(rows?.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) ?? 0);
+  const size = formatBytes(rows?.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) ?? 0);
   return (
     <>
       <div class="head">
@@ -39,7 +41,7 @@ export function Volumes(): JSX.Element {
               ? "Volumes"
               : rows.length === 0
                 ? "No volumes yet."
-                : `${pluralize(rows.length, "volume")}, ${size} in total.`}
+                : `${formatCount(rows.length, "volume")}, ${size} in total.`}
           </h1>
           <p class="soft">Volumes store the data of disks and images. To add, resize or remove a disk, open the VM's Hardware tab.</p>
         </div>
@@ -57,7 +59,7 @@ export function Volumes(): JSX.Element {
           ["VM", renderUsers],
           ["State", (volume) => <StatusBadge shape={volumeBadge(volume)[0]}>{volumeBadge(volume)[1]}</StatusBadge>, "lo"],
           ["Node", ({ node }) => node || "shared", "lo"],
-          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatSize(sizeBytes)), "n size"],
+          ["Size", ({ sizeBytes }) => (sizeBytes === 0 ? "–" : formatBytes(sizeBytes)), "n size"],
         ]}
         actions={(volume) =>
           volume.usedBy.length === 0 &&

@@ -1,11 +1,12 @@
 /** Running, queued and finished tasks. */
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
 import { Skeleton, DocsLink, ErrorMessage, Prose } from "../../components/basics.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { FINISHED_QUERY, TaskLine, describeTask } from "../../components/tasks.tsx";
 import { PERIODIC, useQuery } from "../../client/store.ts";
-import { pluralize, formatActor, formatAge, formatSeconds } from "../../format/text.ts";
+import { formatActor, formatAge, formatSeconds } from "../../format/text.ts";
 
 const MAX_OPEN = 50;
 const MAX_FINISHED = 500;
@@ -19,7 +20,7 @@ export function TaskList(): JSX.Element {
     "vm",
   ]).value;
   const open = value?.tasks ?? [];
-  const many = `${value?.nextPageToken ? "More than " : ""}${pluralize(open.length, "task")} ${open.length === 1 ? "is" : "are"} in progress.`;
+  const many = `${value?.nextPageToken ? "More than " : ""}${formatCount(open.length, "task")} ${open.length === 1 ? "is" : "are"} in progress.`;
   return (
     <>
       <div>

@@ -1,6 +1,7 @@
 /** A VM's page: its state, its actions and its tabs. */
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
+import { formatBytes, formatMib } from "../../../base/units.ts";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
 import type { GetVmResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { formatLabels } from "../../../model/resource-fields.ts";
@@ -31,7 +32,7 @@ import {
   vmsByName,
   fetchVm,
 } from "../../client/store.ts";
-import { formatMemory, formatTime, formatNames, formatSeconds, formatSize } from "../../format/text.ts";
+import { formatTime, formatNames, formatSeconds } from "../../format/text.ts";
 import { isCd, RESTART_POLICIES } from "../../view-models/vm-hardware.ts";
 import { formatState, isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
 
@@ -131,7 +132,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
   const { cpus, memoryMib, disks, labels, ha, restart, description, protected: isProtected } = vm.definition!;
   const diskSizes = disks
     .filter((disk) => !isCd(disk))
-    .map(({ target, sizeBytes }) => (sizeBytes > 0 ? `${target} (${formatSize(sizeBytes)})` : target));
+    .map(({ target, sizeBytes }) => (sizeBytes > 0 ? `${target} (${formatBytes(sizeBytes)})` : target));
   return (
     <div class="stack gap">
       <CurrentTask vm={vm} />
@@ -146,7 +147,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
           <h2>Details</h2>
           <dl>
             <DetailRow name="CPUs" value={cpus} />
-            <DetailRow name="Memory" value={formatMemory(memoryMib)} />
+            <DetailRow name="Memory" value={formatMib(memoryMib)} />
             <DetailRow name="Disks" value={diskSizes.join(", ") || "–"} />
             <DetailRow name="IP addresses" value={vmAddresses(vm).join(", ") || "–"} />
             <DetailRow name="HA" value={vm.haEnabled ? `Enabled, restart priority ${ha?.priority ?? 0}` : "Off"} />

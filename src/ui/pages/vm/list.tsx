@@ -2,6 +2,7 @@
 import { computed, signal, useComputed } from "@preact/signals";
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
+import { formatMib } from "../../../base/units.ts";
 import type { ListUsageResponse__Output } from "../../../gen/roost/v1/usage.ts";
 import type { HaVerdict__Output, ListVmsResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { HA_EVENTS } from "../../view-models/forecasts.ts";
@@ -11,7 +12,7 @@ import { Since, StatusBadge } from "../../components/basics.tsx";
 import { BulkActions } from "../../components/vm/bulk-actions.tsx";
 import { query, updateQuery } from "../../router.ts";
 import { hasRoleAnywhere, nodes, canViewCluster, PERIODIC, readAll, useLoader, useQuery, type VmRow, vms } from "../../client/store.ts";
-import { formatNumber, formatMemory } from "../../format/text.ts";
+import { formatNumber } from "../../format/text.ts";
 import { type Column, parseFilter, sortVms, parseSortOrder } from "../../view-models/vm-list.ts";
 import { vmAddresses, isPending, vmBadge, pendingReason } from "../../view-models/vm-state.ts";
 
@@ -226,7 +227,7 @@ function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
         {labels || "–"}
       </td>
       <td class="n cpus lo">{vm.definition?.cpus}</td>
-      <td class="n">{formatMemory(vm.definition?.memoryMib ?? 0)}</td>
+      <td class="n">{formatMib(vm.definition?.memoryMib ?? 0)}</td>
       {load !== null && (
         <td class="n load lo">
           {load !== undefined && <meter value={load} max={100} aria-hidden="true" />}

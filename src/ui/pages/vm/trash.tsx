@@ -1,10 +1,12 @@
 /** Deleted VMs that can still be restored. */
 import type { JSX } from "preact";
+import { formatCount } from "../../../base/text/plural.ts";
+import { formatBytes } from "../../../base/units.ts";
 import type { ListTrashResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { useQuery } from "../../client/store.ts";
-import { formatSize, pluralize, formatAge } from "../../format/text.ts";
+import { formatAge } from "../../format/text.ts";
 
 export function Trash(): JSX.Element {
   const { value, error } = useQuery<ListTrashResponse__Output>("/trash", ["vm", "volume", "task"]).value;
@@ -17,7 +19,7 @@ export function Trash(): JSX.Element {
               ? "Trash"
               : value.vms.length === 0
                 ? "The trash is empty."
-                : `${pluralize(value.vms.length, "VM")} can be restored.`}
+                : `${formatCount(value.vms.length, "VM")} can be restored.`}
           </h1>
           <p class="soft">
             Deleted VMs stay here until they expire. Disks that were removed from a VM are listed under{" "}
@@ -35,7 +37,7 @@ export function Trash(): JSX.Element {
           ["Name", ({ name }) => name],
           ["Deleted", ({ deletedAtMs }) => <Timestamp ms={deletedAtMs} />, "lo"],
           ["Deleted by", ({ deletedBy }) => deletedBy.replace(/^user:/, ""), "lo"],
-          ["Disk size", ({ sizeBytes }) => formatSize(sizeBytes), "n lo"],
+          ["Disk size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
           ["Expires in", ({ expiresAtMs }) => formatAge(expiresAtMs - Date.now()), "n"],
         ]}
         actions={(vm) => (
