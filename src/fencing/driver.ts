@@ -1,6 +1,6 @@
 /**
- * The contract of power devices, and the only way to get a proof from them. A node counts as off if the device says so when it is asked afterwards,
- * not because it accepted the order. Both drivers pass test/contract/power-fence.ts.
+ * The fence device contract, and the only way to get a proof from a device. A node counts as off when the device reports so afterwards, not when it
+ * accepts the command. Both drivers pass test/contract/power-fence.ts.
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
@@ -8,9 +8,9 @@ import { formatDurationExact } from "../base/units.ts";
 
 export type PowerState = "on" | "off";
 
-/** A device that can switch a node off. Calls end soon after their signal is aborted. */
+/** A device that can power off a node. Calls return promptly once their signal aborts. */
 export interface PowerFence {
-  /** Its name for people and proofs: `redfish 10.0.0.5`. Never a secret. */
+  /** Its name in messages and proofs: `redfish 10.0.0.5`. Never contains a secret. */
   readonly name: string;
   /** Requests a hard power-off; succeeds if already off. Resolves once the device accepts the command, which proves nothing. */
   off(signal: AbortSignal): Promise<void>;
@@ -18,7 +18,7 @@ export interface PowerFence {
   status(signal: AbortSignal): Promise<PowerState>;
 }
 
-/** The proof that all devices were off when each was asked last. Only this file makes it. */
+/** Proves that every device reported off when last queried. Only this file creates one. */
 export interface PowerOffProof {
   readonly off: true;
   readonly devices: readonly string[];
@@ -26,21 +26,20 @@ export interface PowerOffProof {
 
 export interface PowerOffStep {
   fence: PowerFence;
-  /** Time from the order until the device reported off, ms. */
+  /** How long the device may take to report off after the command. */
   timeoutMs: number;
 }
 
-/** Pause between two questions for the power state. */
+/** Interval between power state queries. */
 const POLL_MS = 250;
-/** Time limit of a single question. A device that hangs is asked again. */
+/** Timeout of one query. A device that hangs is queried again. */
 const STATUS_MAX_MS = 20_000;
 const STATUS_MIN_MS = 2_000;
 
 /**
- * Switches the devices of a level off, one after the other, and then asks all of them again, because one of two power supplies may have been switched
- * on meanwhile.
- * @param confirm called right before each order; if it throws, everything stops. Its time does not count for a device.
- * @throws RoostError `unavailable` or `timeout` with what each device said
+ * Powers off a level's devices in turn, then queries all of them again, because one of two power supplies may have been switched back on.
+ * @param confirm called right before each command; throwing aborts everything. Its time does not count toward a device's timeout.
+ * @throws RoostError `unavailable` or `timeout` with what each device reported
  */
 export async function powerOff(
   steps: readonly PowerOffStep[],
@@ -68,14 +67,14 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
     await withAbortTimeout(clock, timeoutMs, fence.name, signal, (inner) => fence.off(inner));
   } catch (error) {
     if (signal.aborted) throw error;
-    // The device may be off nevertheless. Some refuse the order then, and some stop answering.
+    // The device may be off anyway: some reject the command in that case, and some stop responding.
     complaint = asRoostError(error).message;
   }
   let last = "";
   for (;;) {
     signal.throwIfAborted();
     const leftMs = endMs - clock.monotonicMs();
-    // The device is asked at least once, even if the order took all the time, and always has enough time to answer.
+    // Query at least once, with enough time to respond, even if the command used up the timeout.
     const askMs = Math.max(STATUS_MIN_MS, Math.min(leftMs, STATUS_MAX_MS));
     try {
       if ((await withAbortTimeout(clock, askMs, fence.name, signal, (inner) => fence.status(inner))) === "off") return;
@@ -95,7 +94,7 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
   });
 }
 
-/** Does the work with a time limit, which also ends the work. */
+/** Runs the work with a timeout that also aborts it. */
 async function withAbortTimeout<T>(
   clock: Clock,
   afterMs: number,

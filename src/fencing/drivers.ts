@@ -1,4 +1,4 @@
-/** Makes a driver for a configured device. */
+/** Creates the driver for a configured fence device. */
 import type { Violation } from "../base/errors.ts";
 import { filterFenceOptions } from "../model/ha/fence-options.ts";
 import { type FenceDevice, REDFISH } from "../model/ha/fencing.ts";
@@ -14,7 +14,7 @@ export async function openFence(device: FenceDevice, dirs: readonly string[]): P
   return agentFence(program, { ...options, ...secrets }, Object.keys(secrets));
 }
 
-/** What the driver finds wrong with the options. Throws `unavailable` if its program is not installed here, or does not describe its options. */
+/** Validates the options with the driver. Throws `unavailable` if its program is not installed or has no metadata. */
 export async function validateDriverOptions(device: FenceDevice, dirs: readonly string[], signal: AbortSignal): Promise<Violation[]> {
   const secrets = Object.keys(device.secrets);
   if (device.agent === REDFISH) return validateRedfishOptions(device.options, secrets);

@@ -1,6 +1,6 @@
 /**
- * Runs programs with the contract of fence agents (ClusterLabs' FenceAgentAPI.md): options are `name=value` lines on standard input, `action` says
- * what to do, and the exit code is the answer. Every `fence_*` program of that project works.
+ * Runs fence agents (ClusterLabs' FenceAgentAPI.md): options are `name=value` lines on standard input, `action` selects the operation, and the exit
+ * code is the result. Works with every `fence_*` program from that project.
  */
 import { access, constants, stat } from "node:fs/promises";
 import { join } from "node:path";

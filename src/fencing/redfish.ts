@@ -13,14 +13,14 @@ import type { PowerFence, PowerState } from "./driver.ts";
 const MAX_RESPONSE_BYTES = 1024 * 1024;
 const REDFISH_PORT = 443;
 
-/** All that the driver takes. */
+/** The supported options. */
 const OPTIONS: Record<string, { required: boolean }> = {
   /** HOST or HOST:PORT. */
   ip: { required: true },
   username: { required: true },
   /** Id of the system, if the service has several. */
   system: { required: false },
-  /** PEM certificate of the signer. */
+  /** The issuer's certificate, as PEM. */
   ca: { required: false },
   /** SHA-256 of the certificate in hex, with or without colons. */
   fingerprint: { required: false },
@@ -209,7 +209,7 @@ function dial(session: Session, signal: AbortSignal): Promise<TLSSocket> {
       port,
       ...(isIP(host) === 0 ? { servername: host } : {}),
       ...(ca === null ? {} : { ca }),
-      // A pinned certificate is compared below, whoever has signed it.
+      // A pinned certificate is verified below, regardless of its issuer.
       rejectUnauthorized: fingerprint === null,
     });
     const abort = (): void => {

@@ -1,7 +1,7 @@
 /**
- * Remembers when this leader saw that a node which a recover had left out was accounted for. Until that moment other nodes
- * may have acknowledged its heartbeats (docs/explanation/never-twice.md, rule 14). Nodes that were accounted for before this leader's
- * election need no entry: the leader's wait after its election covers them.
+ * Records when this leader saw each node that a recovery left out being accounted for. Until then, the old voters may have acknowledged
+ * its heartbeats (docs/explanation/never-twice.md, rule 14). Nodes accounted for before this leader's election need no entry, because the
+ * wait after the election covers them.
  */
 import type { View } from "../model/view.ts";
 

@@ -1,9 +1,8 @@
 /**
- * Decides which nodes are silent, and whose claims have run out.
- * Pure: the leader's monotonic times are passed in, decisions are returned.
+ * Decides which nodes are unreachable and whose claims have expired. Pure: it takes the leader's monotonic times and returns decisions.
  *
- * An expiry takes two steps. First the consensus thread stops acknowledging the node's heartbeats, and confirms it. Only then does the leader read
- * the last acknowledgement again and propose the expiry. Otherwise an acknowledgement could extend the claims after their end was proven.
+ * Expiry takes two steps. First the consensus thread stops acknowledging the node's heartbeats and confirms that. Only then does the leader reread
+ * the last acknowledgement and propose the expiry. Otherwise a late acknowledgement could extend claims that were already proven expired.
  */
 import type { Node } from "../model/node/node.ts";
 import { checkExpirable, type Proof } from "../model/ha/proof.ts";
@@ -11,7 +10,7 @@ import { checkExpirable, type Proof } from "../model/ha/proof.ts";
 /** A node's heartbeats in this term, in the leader's monotonic ms. A node that has sent none has no entry. */
 export interface NodeBeat {
   nodeId: string;
-  /** When the node's last heartbeat arrived. A node that does not receive our acknowledgements counts as silent, whatever it sends. */
+  /** When the last heartbeat arrived. A node that does not receive our acknowledgements counts as unreachable, whatever it sends. */
   lastBeatMs: number;
   /** When the last heartbeat that we acknowledged arrived; null if we acknowledged none in this term. */
   lastAckedMs: number | null;
@@ -41,7 +40,7 @@ export interface DetectorInput {
   claimMs: number;
   marginMs: number;
   suspectMs: number;
-  /** No node is suspected before this time: the leader itself stood still, and heartbeats may wait unread in its queues. */
+  /** No node is suspected before this time, because the leader itself stalled and may have unread heartbeats. */
   graceUntilMs: number;
 }
 
@@ -50,7 +49,7 @@ export type Decision =
   | { kind: "suspect"; nodeId: string; silentMs: number; claimsEndInMs: number | null }
   | { kind: "alive"; nodeId: string }
   | { kind: "stop-acking"; nodeId: string }
-  /** The node was heard of again, or it has nothing left to expire. */
+  /** The node is responding again, or has nothing left to expire. */
   | { kind: "resume-acking"; nodeId: string }
   | { kind: "expire"; nodeId: string; proof: Proof & { kind: "expiry" }; silentMs: number };
 
@@ -62,7 +61,7 @@ export function expiryWait(durationMs: number, limits: { claimMs: number; margin
   return { grantedMs: durationMs, marginMs: Math.max(limits.marginMs, Math.ceil((durationMs * limits.marginMs) / limits.claimMs)) };
 }
 
-/** When the claims of a node are certainly over by the leader's clock, and the numbers for the proof. */
+/** When the node's claims are certain to have expired by the leader's clock, and the numbers for the proof. */
 export function computeExpiry(node: Node, input: DetectorInput): { atMs: number; sinceMs: number; grantedMs: number; marginMs: number } {
   const beat = input.beats.get(node.id);
   // A new leader does not know what its predecessors acknowledged. But all of it was for heartbeats minted before its own election.
@@ -87,13 +86,13 @@ function detectNode(node: Node, input: DetectorInput): Decision[] {
   const silent = silentMs >= input.suspectMs;
   const decisions: Decision[] = [];
   const expiry = computeExpiry(node, input);
-  // A suspicion from an earlier term is out of date: this leader counts from its own election.
+  // A suspicion from an earlier term is stale: this leader counts from its own election.
   const isNews = node.state === "unreachable" ? node.silence !== undefined && node.silence.term !== input.term : node.state !== "fenced";
   if (silent && isNews && input.nowMs >= input.graceUntilMs) {
     const ends = input.deadlineHolders.has(node.id) && checkExpirable(node) === null;
     decisions.push({ kind: "suspect", nodeId: node.id, silentMs, claimsEndInMs: ends ? Math.max(0, expiry.atMs - input.nowMs) : null });
   }
-  // Call a node alive only after a heartbeat in this term. Before one, nobody knows whether it lives.
+  // Declare a node alive only after a heartbeat in this term.
   if (!silent && beat !== undefined && node.state === "unreachable") decisions.push({ kind: "alive", nodeId: node.id });
 
   if (input.expiring.has(node.id)) return decisions;

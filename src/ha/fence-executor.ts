@@ -1,7 +1,7 @@
 /**
- * Carries out the fencing attempts that the leader assigned to this node; runs on every node. It first reads the state linearizably, to be sure
- * that a majority still wants the attempt. Then it switches the devices off, checks that they are off, and reports. The report becomes a proof only
- * where it is applied (src/state/node/fencing.ts).
+ * Runs on every node, and carries out the fencing attempts that the leader assigns to it. A linearizable read first confirms that the attempt is
+ * still wanted. Then it powers off the devices, verifies that they are off, and reports. The report becomes a proof only when it is applied
+ * (src/state/node/fencing.ts).
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError, RoostError } from "../base/errors.ts";
@@ -96,7 +96,7 @@ export class FenceExecutor {
     await this.#report(nodeId, run, outcome);
   }
 
-  /** Tries level after level until the node is seen off. If no level worked, the answer holds the reason of each. */
+  /** Tries each level until the node is confirmed off. If all fail, the outcome includes each level's error. */
   async #powerOff(nodeId: string, run: Run): Promise<Command<"fence.report">["outcome"]> {
     const { clock } = this.#deps;
     const fencing = await this.#confirm(nodeId, run);
@@ -117,7 +117,7 @@ export class FenceExecutor {
     return { off: false, reason: reasons.join("; ") || "it has no fence device" };
   }
 
-  /** Throws unless a majority still wants this try. So a node that is cut off, or that reads an old log after an absence, switches nobody off. */
+  /** Throws unless a quorum still wants this try, so that a partitioned or lagging node never powers anything off. */
   async #confirm(nodeId: string, run: Run): Promise<Fencing> {
     const { store } = this.#deps;
     run.abort.signal.throwIfAborted();

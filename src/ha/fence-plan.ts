@@ -15,9 +15,9 @@ export interface FencePlanInput {
   leaderId: string;
   view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "fencing">;
   settings: Pick<Settings, "ha.fence" | "ha.fenceAfterMs" | "ha.suspectMs">;
-  /** How long this leader has not heard of a node, ms. Counted from its election at the earliest. */
+  /** Time since the node's last heartbeat, counted from this leader's election at the earliest. */
   silentMs: (nodeId: string) => number;
-  /** Nodes that were already unreachable when this leader was elected: they have been silent for longer than this leader can tell. */
+  /** Nodes that were already unreachable when this leader was elected, and so for longer than it can measure. */
   silentBefore: ReadonlySet<string>;
   /** When this leader first saw the attempt in its present state, monotonic ms. */
   sinceMs: (attempt: FenceAttempt) => number;
@@ -50,7 +50,7 @@ export function planFencing(input: FencePlanInput): FenceDecision[] {
 /** Names of the VMs that wait for the node to be switched off. */
 export function listVmsAwaitingFence(node: Node, { view, settings }: Pick<FencePlanInput, "view" | "settings">): string[] {
   const mode = settings["ha.fence"];
-  // A node that a recover left out may be alive and rightfully run its VMs. People must decide about it.
+  // A node left out of a recovery may be alive and legitimately running its VMs, so an operator must decide.
   if (mode === "never" || node.leftOut !== undefined) return [];
   const timeFrees = checkExpirable(node) === null;
   const names: string[] = [];
@@ -69,7 +69,7 @@ function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   if (node.state !== "unreachable" && node.state !== "fenced") return null;
   const waiting = listVmsAwaitingFence(node, input);
   if (waiting.length === 0) return null;
-  // After all hosts were off it may be booting.
+  // After a full outage it may still be booting.
   if (input.view.cluster?.outage?.boots[node.id] !== undefined) return null;
   const { settings } = input;
   const timeoutMs = input.silentBefore.has(node.id) ? settings["ha.suspectMs"] : settings["ha.fenceAfterMs"];

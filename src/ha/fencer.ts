@@ -1,4 +1,4 @@
-/** Runs the fence plan on the leader and proposes its decisions. The node that a decision names then switches the devices (fence-executor.ts). */
+/** Runs the fence plan on the leader and proposes its decisions. The chosen node then operates the devices (fence-executor.ts). */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";

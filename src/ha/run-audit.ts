@@ -4,7 +4,7 @@ import type { NodeRun, NodeRuns } from "../model/ha/run.ts";
 /** A node's records, and how its wall clock differs from the auditor's. */
 export interface NodeRecords extends NodeRuns {
   nodeId: string;
-  /** Added to the node's wall clock it gives the auditor's, ms. It may be wrong by `offsetBoundMs`, which is half the shortest round trip. */
+  /** Add this to the node's wall clock to get the auditor's. Its error is at most `offsetBoundMs`, half the shortest round trip. */
   offsetMs: number;
   offsetBoundMs: number;
 }
@@ -12,7 +12,7 @@ export interface NodeRecords extends NodeRuns {
 /** A run with its times in the auditor's wall clock, ms. */
 export interface AuditedRun extends NodeRun {
   nodeId: string;
-  /** By how much each of its times may be wrong, ms. */
+  /** The error bound of its times. */
   boundMs: number;
 }
 

@@ -14,11 +14,11 @@ import { ExclusionTracker } from "./excluded-nodes.ts";
 import { type Decision, detectFailures, type DetectorInput, expiryWait, nextCheckMs, type NodeBeat } from "./failure-detector.ts";
 import type { Command } from "../state/commands.ts";
 
-/** What the supervisor reads from the consensus thread, and asks of it. All times are Clock.monotonicMs. */
+/** The supervisor's interface to the consensus thread. All times are Clock.monotonicMs. */
 export interface HeartbeatSource {
   /** When this node's present leadership began; never earlier than it won the election. */
   leadingSinceMs(): number;
-  /** When the previous leader was last heard of; null if never. Used only in reports of how long a failover took. */
+  /** The last contact with the previous leader, or null. Used only to report failover times. */
   formerLeaderHeardMs(): number | null;
   beats(): readonly NodeBeat[];
   /** How long each acknowledgement grants now, ms, as the consensus thread last reported in this term; 0 before its first report. */
@@ -35,9 +35,9 @@ export interface SupervisorDeps {
   log: Logger;
 }
 
-/** Longest pause between two looks at the nodes. */
+/** Maximum interval between checks. */
 const POLL_MS = 100;
-/** If a look comes this late, the main thread stood still, and heartbeats may wait unread. */
+/** A check this late means that the main thread stalled, so heartbeats may be unread. */
 const STALL_MS = 400;
 const PROPOSE_TIMEOUT_MS = 2_000;
 /** After this long without a check, the monitor is reported as down. */
@@ -46,7 +46,7 @@ const DOWN_MS = 5_000;
 export class Supervisor {
   readonly #deps: SupervisorDeps;
   readonly #log: Logger;
-  /** Cancels the next look; null while this node does not lead. */
+  /** Cancels the next check; null unless this node is the leader. */
   #cancelCheck: (() => void) | null = null;
   #unsubscribe: () => void = () => {};
   #running = false;
@@ -60,7 +60,7 @@ export class Supervisor {
   readonly #busy = new Set<string>();
   readonly #parks = new Map<string, { revision: number; sinceMs: number }>();
   readonly #exclusions = new ExclusionTracker();
-  /** Since when the consensus thread grants the shorter claim time; null if no longer claims have to be forgotten. */
+  /** When the consensus thread started granting the shorter claim time; null if no longer claims are outstanding. */
   #shorterSinceMs: number | null = null;
   #holders: { index: number; nodeIds: ReadonlySet<string> } = { index: -1, nodeIds: new Set() };
 
@@ -94,7 +94,7 @@ export class Supervisor {
     return healthy(`tracking the heartbeats of ${formatCount(source.beats().length, "node")}`);
   }
 
-  /** Looks at all nodes once. Called by the timer, and by tests. */
+  /** Checks all nodes once. Called by the timer and by tests. */
   check(): void {
     if (!this.#running) return;
     this.#cancelCheck?.();
@@ -122,7 +122,7 @@ export class Supervisor {
     const { settings } = cluster;
     if (leadership.term !== this.#term) {
       this.#enterTerm(leadership.term);
-      // The first look comes with the term's first entry. If that is much later than the election, this thread stood still in between.
+      // The first check runs on the term's first entry. If that is long after the election, this thread stalled in between.
       this.#lastCheckMs = Math.max(this.#lastCheckMs, this.#deps.source.leadingSinceMs());
     }
     if (nowMs - this.#lastCheckMs > STALL_MS) this.#graceUntilMs = nowMs + 2 * settings["ha.heartbeatMs"];
@@ -168,9 +168,9 @@ export class Supervisor {
   }
 
   /**
-   * After `ha.claimMs` was made smaller, longer claims are still in force. Wait until the consensus thread has granted the new value for as long as
-   * the longest old claim lasts; wait as long after a left-out node was accounted for, because others may have granted it a longer claim. Only then
-   * does the cluster forget the longer claims. A new leader starts this wait again.
+   * After `ha.claimMs` is lowered, longer claims remain in force. Wait until the consensus thread has been granting the new value for the length of
+   * the longest old claim. Wait as long after a left-out node is accounted for, because others may have granted it a longer claim. Only then can the
+   * cluster forget the longer duration. A new leader restarts this wait.
    */
   #shortenClaims(cluster: Cluster, electedMs: number, term: number, nowMs: number): void {
     const claimMs = cluster.settings["ha.claimMs"];
@@ -241,7 +241,7 @@ export class Supervisor {
           const answer = await this.#deps.source.stopAcking(nodeId, term);
           if (!answer.ok || this.#term !== term) return;
           this.#stopped.set(nodeId, answer.lastAckedMs);
-          // Look again, rather than go on here: the decision must use the last acknowledgement as it is now.
+          // Check again instead of continuing here: the decision must use the latest acknowledgement.
           this.#deps.clock.after(0, () => this.check());
         });
         return;
@@ -277,7 +277,7 @@ export class Supervisor {
     await this.#deps.store.propose(command, { actor: "leader", term, timeoutMs: PROPOSE_TIMEOUT_MS });
   }
 
-  /** Proposes the command under the same request id until it is applied or refused for good. */
+  /** Retries the proposal with the same request id until it is applied or definitely rejected. */
   async #proposeUntilKnown(command: Parameters<Store["propose"]>[0], term: number, requestId: string): Promise<void> {
     while (this.#running && this.#term === term) {
       try {
@@ -293,7 +293,7 @@ export class Supervisor {
     }
   }
 
-  /** Runs one decision of each kind for each node at a time. Failures are logged, and the next look decides again. */
+  /** Runs at most one decision per kind and node at a time. Failures are logged, and the next check decides again. */
   #runOnce(decision: Decision, term: number, work: () => Promise<void>): void {
     const key = `${decision.kind} ${decision.nodeId}`;
     if (this.#busy.has(key)) return;

@@ -1,4 +1,4 @@
-/** Nodes whose VMs are not recovered automatically when the node dies. Every answer about how safe the cluster is names them first. */
+/** Finds nodes whose VMs cannot fail over automatically. Every HA report lists them first. */
 import { getSettings } from "../model/placement/constraints.ts";
 import type { Node } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
@@ -6,11 +6,11 @@ import { checkExpirable } from "../model/ha/proof.ts";
 
 export interface UnguardedReason {
   why: string;
-  /** What an operator can do about it; empty if the node's power devices free its VMs instead. */
+  /** What an operator can do about it; empty if the node's fence devices cover it. */
   todo: string;
 }
 
-/** Null if the node's claims end by themselves. */
+/** Null if the node's claims can expire. */
 export function checkGuarded(view: View, node: Node): UnguardedReason | null {
   const why = checkExpirable(node);
   if (why === null) return null;

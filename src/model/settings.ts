@@ -146,7 +146,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["freeze", "kill"],
     storedOnlyIfSet: true,
     about:
-      "What happens to an HA-protected VM when its claim expires because its node has lost quorum. freeze suspends the VM and resumes it if quorum " +
+      "What happens to an HA-protected VM when its claim expires because its node has lost quorum. freeze pauses the VM and resumes it if quorum " +
       "returns soon. kill terminates it. A VM can override this with on-quorum-loss.",
   },
   "ha.freezeMs": {

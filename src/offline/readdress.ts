@@ -1,7 +1,6 @@
 /**
- * `roost node readdress`: nodes that have moved together find each other again. The state of each node has only the old addresses, and there
- * is no majority that could change them. So the operator tells each node while its agent is stopped, and the node reports its new address when it
- * runs.
+ * `roost node readdress`, for nodes whose addresses all changed at once. Each node's state has only the old addresses, and without quorum they cannot
+ * be updated. So the operator gives each stopped node the new addresses, and it reports its own once it is running.
  */
 import { join } from "node:path";
 import { notFound, precondition } from "../base/errors.ts";

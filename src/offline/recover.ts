@@ -1,7 +1,7 @@
 /**
- * `roost cluster recover`: after the quorum is lost for good, one remaining node continues alone, in a new cluster generation. Runs while
- * the agent is stopped. Everything is first worked out in memory, and then written with one synced write. So after a crash the node is either as it
- * was or recovered, and the command can be repeated.
+ * `roost cluster recover`: after a permanent loss of quorum, one node continues alone in a new cluster generation. It runs while the agent is
+ * stopped. The result is computed in memory and stored with one synced write, so after a crash the node is either unchanged or recovered, and the
+ * command can be repeated.
  */
 import { join } from "node:path";
 import { asRoostError, notFound, precondition, RoostError } from "../base/errors.ts";
@@ -46,7 +46,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
       .toSorted((a, b) => (a.name < b.name ? -1 : 1));
     const vault = await unlockVault(state, me.id, options.recoveryKeyFile, yes);
     const hasSecrets = vault.canRead(state);
-    // Its own certificate may have ended while it was off.
+    // Its certificate may have expired while it was down.
     const tls = hasSecrets
       ? await newIdentity({ view: state, cluster, vault, own: identity.tls }, me, { nowMs: Date.now(), serial: newSecret(16) })
       : identity.tls;
@@ -89,7 +89,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
   }
 }
 
-/** Nodes that come back believe only a signature by the CA's key (docs/design/022-recovery-proof.md). */
+/** Returning nodes only trust a proof signed by the CA's key (docs/design/022-recovery-proof.md). */
 function missingCaKeyError(name: string): RoostError {
   const reason = `${name} cannot decrypt the cluster's secrets, so it cannot prove to the old voters that the cluster was recovered; if they regain quorum, they could start VMs that are already running here`;
   const hint =
@@ -122,7 +122,7 @@ async function replayLog(dataDir: string, state: State): Promise<LogReplay> {
     for (const entry of found) {
       if (entry.kind === "normal" && entry.data !== null && entry.data.length > 0)
         changes.push(...apply(state, decodeEnvelope(entry.data), entry).changes);
-      // It does not matter any more which nodes voted.
+      // The old membership no longer matters.
       else applyNoOp(state, entry);
     }
     return { lastIndex, lastTerm: state.term, hardTerm: hardState.term, uncertain, changes };
@@ -141,7 +141,7 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
   } catch (thrown) {
     const { kind } = asRoostError(thrown).fault;
     if (kind !== "unavailable" && kind !== "timeout" && kind !== "internal") throw thrown;
-    // A node that runs but cannot be asked may have newer data than this one, or a leader.
+    // A node that is up but cannot be queried may have newer data, or a leader.
     if ((await identifyNode(node.apiAddress, tls.ca, SHOW_TIMEOUT_MS)) !== node.id) return null;
     throw precondition(
       `${node.name} is reachable but did not report the state of its log: ${asRoostError(thrown).message}`,

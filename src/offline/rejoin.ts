@@ -1,6 +1,6 @@
 /**
- * `roost cluster rejoin`: a node that a recover left out begins again with the same identity. Its log and state belong to an old generation, and are
- * kept beside the new ones. The cluster accepts it like any node that has joined, and its claims are those in the recovered state.
+ * `roost cluster rejoin`: a node that a recovery left out starts over with the same identity. Its log and state belong to an old generation, and
+ * are moved aside. It then joins like any other node, with the claims that the recovered state gives it.
  */
 import { existsSync } from "node:fs";
 import { rename } from "node:fs/promises";
@@ -19,7 +19,7 @@ import { StateDb } from "../cluster/persistence/state-db.ts";
 import { unlockVault } from "./unlock-secrets.ts";
 
 const CALL_TIMEOUT_MS = 10_000;
-/** The files that belong to a generation. The state comes last, because a repeated run sees by it that the work is not finished. */
+/** The files that belong to a generation. The state is moved last, so that a repeated run can tell that the work is unfinished. */
 const GENERATION_FILES = ["raft", "raft.acked", "state"];
 
 export async function rejoin(options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }): Promise<RejoinReport> {
@@ -32,7 +32,7 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
     const there = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: CALL_TIMEOUT_MS });
     if (there.clusterId !== identity.clusterId)
       throw precondition(`${address} belongs to cluster ${there.clusterId}, but this node belongs to ${identity.clusterId}`);
-    // It had heard something wrong. A leader in its own generation shows this, and the node keeps its log, because it may still be a voter there.
+    // The node was wrongly told that it was left out, as a leader in its own generation shows. It keeps its log, because it may still be a voter.
     if (identity.leftOut !== undefined && there.generation === from && there.hasQuorum) {
       const { leftOut: _, ...own } = identity;
       if (yes) await saveIdentity(dataDir, own);
@@ -69,7 +69,7 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
       unknown,
     };
     if (!yes) return report;
-    // The identity is written first. The node does not start with it before the old state, which goes last, is gone.
+    // Write the identity first. The node will not start with it until the old state, which is moved last, is gone.
     const { leftOut: _, ...own } = identity;
     await saveIdentity(dataDir, {
       ...own,
@@ -106,13 +106,13 @@ async function listUnknownVms(client: RpcClient, vms: LocalNodeState["vms"]): Pr
 interface LocalNodeState {
   from: number;
   tls: TlsIdentity;
-  /** That it runs. */
+  /** The VMs that it is running. */
   vms: { id: string; name: string }[];
 }
 
 /**
- * Returns the node's generation, and a certificate that is valid now. Its own may have ended while it was off, and a node that was left out does not
- * renew it. Also makes sure that no agent runs on the directory, because an agent locks the database.
+ * Returns the node's generation and a currently valid certificate. Its own may have expired, because a left-out node does not renew it. Opening
+ * the database also proves that no agent is using the directory.
  */
 async function loadLocalState({ nodeId, generation = 1, tls }: Identity, dataDir: string): Promise<LocalNodeState> {
   const path = join(dataDir, "state");

@@ -1,6 +1,6 @@
 /**
- * `roost state restore`: makes a cluster with one node from a backup, with the same cluster id and a new generation. No VM starts before
- * each node of the backup is accounted for, because the backup does not know what they run now.
+ * `roost state restore`: creates a one-node cluster from a backup, with the same cluster id and a new generation. No VM starts until every node in
+ * the backup is accounted for, because the backup does not know what they are running now.
  */
 import { existsSync } from "node:fs";
 import { chmod, mkdir, rm } from "node:fs/promises";
@@ -26,7 +26,7 @@ interface RestoreOptions {
   /** Continues as this node of the backup, on its own host; null: as a new node. */
   as: string | null;
   off: readonly string[];
-  /** Opens the backup's secrets; null: this host has the key of the node as which it continues. */
+  /** Decrypts the backup's secrets. Null if this host still has the key of the node that it continues as. */
   recoveryKeyFile: string | null;
   /** Null: a higher one than that of the backup. */
   generation: number | null;
@@ -48,7 +48,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   const asId = options.as === null ? null : named(options.as);
   const old = asId === null ? undefined : state.nodes.get(asId);
   const place = resolveNodeAttributes(old === undefined ? config : { ...config, name: old.name });
-  // Another one each time, because nodes of an earlier restore on this host may still exist, with another history.
+  // Different each time, because nodes from an earlier restore on this host may still exist with another history.
   const generation = options.generation ?? nextGeneration(cluster.generation, newId());
   const nodeId = asId ?? newId();
   const report: RestoreReport = {
@@ -99,12 +99,12 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
       await db.close();
     }
   } catch (thrown) {
-    // Another process has begun there at the same moment, so do not delete it.
+    // Another process is initializing the same directory, so do not delete it.
     if (asRoostError(thrown).fault.kind === "precondition") throw thrown;
     await rm(statePath, { recursive: true, force: true });
     throw new RoostError(asRoostError(thrown).fault, "nothing was restored; free up disk space and try again", { cause: thrown });
   }
-  // Written last, because with it the directory belongs to a node.
+  // Written last, because it marks the directory as belonging to a node.
   await saveIdentity(config.data, {
     ...place,
     clusterId: cluster.id,

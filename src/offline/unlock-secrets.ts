@@ -1,4 +1,4 @@
-/** Reads the secrets of a state beside a stopped agent: with the node's own key, or with the recovery key. */
+/** Decrypts the state's secrets while the agent is stopped, with the node's own key or the recovery key. */
 import { readFile } from "node:fs/promises";
 import { asRoostError, invalid, precondition, type RoostError } from "../base/errors.ts";
 import { newKeyPair } from "../base/crypto/hpke.ts";
@@ -8,9 +8,9 @@ import { wrapClusterKey, Vault } from "../cluster/secrets/vault.ts";
 import type { State } from "../state/state.ts";
 
 /**
- * The vault of the node that goes on with this state. With a recovery key the node gets a copy of the key in the state, which must then be stored.
- * @param recoveryKeyFile null: only the node's own key is tried, and the vault may not be able to read
- * @param keep false: the node gets no key that it has not, because nothing is going to be changed
+ * Opens the vault of the surviving node. With a recovery key, the node gets its own copy of the key in the state, which the caller must store.
+ * @param recoveryKeyFile null to try only the node's own key, which may leave the vault locked
+ * @param keep false in a dry run, where no key is created
  */
 export async function unlockVault(state: State, nodeId: string, recoveryKeyFile: string | null, keep: boolean): Promise<Vault> {
   const own = keep ? await loadOrCreateNodeKey(nodeId, process.env) : ((await loadNodeKey(nodeId, process.env)) ?? newKeyPair());

@@ -1,8 +1,8 @@
 /**
- * Plans new VMs so that the cluster can still survive failures. Each plan is checked as if it were already
- * carried out. If VMs would provably make some loss impossible to survive, they are planned again without the nodes where
- * they do so. If a loss is only not shown to be survivable, the VMs are let through. Recovery is never held back. Pure;
- * called by the loop on the leader, and by what-if. docs/design/013-admission.md.
+ * Admission control: plans new VMs so that the cluster can still survive failures. Each plan is checked as if it were
+ * applied. VMs that would provably make a failure unsurvivable are replanned without the offending nodes. If survival is
+ * merely unproven, they are admitted. Failovers are never held back. Pure; called by the leader's loop and by what-if.
+ * See docs/design/013-admission.md.
  */
 import { computeUsage } from "../model/placement/capacity.ts";
 import { hash32 } from "../model/placement/hash.ts";
@@ -33,14 +33,14 @@ export interface AdmissionOptions {
 }
 
 /**
- * Limits of work for one plan in all its rounds: `CHECK_BUDGET` to check whether all losses are survived, `BISECT_BUDGET` to find which VMs are too many, and
- * on which nodes. Together they take some tens of milliseconds of the leader's main thread.
+ * Work budgets for one plan across all rounds: `CHECK_BUDGET` for checking failures, and `BISECT_BUDGET` for finding the offending VMs and nodes.
+ * Together they take a few tens of milliseconds on the leader's main thread.
  */
 const CHECK_BUDGET = 1_500_000;
 const BISECT_BUDGET = 1_000_000;
-/** How often a plan may be made again, each time without the placements that the check refused. */
+/** Maximum number of replans, each without the placements that the check rejected. */
 const MAX_ROUNDS = 6;
-/** Places that are tried once more, one by one, for VMs that were refused. */
+/** Maximum number of placements to retry individually for rejected VMs. */
 const MAX_RETRIED = 16;
 /** Kinds of refused VMs for which all nodes are checked, in each round. For further kinds only the planned node is closed. */
 const MAX_VM_CLASSES = 4;
@@ -77,7 +77,7 @@ export function planWithReserve(view: View, request: PlanRequest, seed: string, 
       return after.impossible.length === 0 ? { ...again, tolerance: after } : { ...made, tolerance };
     }
     supposed.unplace(placements);
-    // Too much was asked for at once. Half of the VMs wait for the next plan, then half of the rest, until the remaining ones pass.
+    // Too many VMs at once. Defer half of them to the next plan, and keep halving until the rest pass.
     if (round >= MAX_ROUNDS || blaming.left <= 0)
       reserve.push(deferPlacements(supposed.view, placements.slice(placements.length >> 1), impossible));
     else reserve.push(...new ReserveFinder(supposed, impossible, risk, blaming).find(placements));
@@ -86,9 +86,9 @@ export function planWithReserve(view: View, request: PlanRequest, seed: string, 
 }
 
 /**
- * A VM may have been refused only because of other VMs that were refused later themselves. So some of the waiting VMs are checked once more, one
- * after the other, beside the plan. Returns the exclusions with one node reopened for each VM that fits, or null if none fits. The seed decides who
- * is checked first, so that it is not always the same VMs that are left out.
+ * A VM may have been rejected only because of others that were later rejected themselves, so some are rechecked one at a time against the plan.
+ * Returns the exclusions with one node reopened for each VM that fits, or null if none fits. The seed rotates the order, so that the same VMs are
+ * not always left out.
  */
 function retryRejected(
   supposed: PlacementOverlay,
@@ -129,12 +129,12 @@ function restrictToFitted(view: View, reserve: readonly Reserve[], fitted: Reado
   return mergeReserves([...rest, ...own]);
 }
 
-/** The room of such a VM was already counted when it ran before. After its guest died, it only comes back. */
+/** Such a VM was already admitted when it first ran, and is only restarting. */
 function hasRunBefore(vm: Vm | undefined): boolean {
   return vm !== undefined && vm.failures > 0;
 }
 
-/** Finds the VMs of a plan for which one loss leaves no room, and the nodes on which that is so. */
+/** Finds the VMs in a plan that would make a failure unsurvivable, and the nodes on which they would. */
 class ReserveFinder {
   readonly #overlay: PlacementOverlay;
   readonly #shortfall: Shortfall;
@@ -154,7 +154,7 @@ class ReserveFinder {
     return [...this.#closed.values()].filter(({ vms }) => vms.length > 0);
   }
 
-  /** Halves the list until single VMs are found that are too much. VMs that passed before keep their room. */
+  /** Bisects the list down to the individual VMs that do not fit. VMs that already passed keep their capacity. */
   #admit(placements: readonly PlannedPlacement[]): void {
     const open = placements.filter((one) => !this.#isClosed(one));
     if (open.length === 0) return;
@@ -175,7 +175,7 @@ class ReserveFinder {
     return true;
   }
 
-  /** Closes the nodes on which this VM is too much. The answer holds for all VMs of its kind, because further ones find even less room. */
+  /** Excludes the nodes on which this VM breaks the reserve. That holds for its whole class, because later VMs have even less capacity. */
   #close(one: PlannedPlacement, reason: Shortfall): void {
     const { view } = this.#overlay;
     const all = readyNodes(view);
@@ -194,7 +194,7 @@ class ReserveFinder {
 
   #findShortfall(): Shortfall | null {
     const { lost, zone } = this.#shortfall;
-    // The limit of work is reached: the remaining VMs wait for the next plan, with the reason that is known.
+    // The budget is used up, so the remaining VMs wait for the next plan with the known reason.
     if (this.#work.left <= 0) return this.#shortfall;
     const options = { blame: this.#overlay.added, risk: this.#risk, work: this.#work };
     const answer = checkFailure(this.#overlay.view, lost, zone, options);
@@ -219,7 +219,7 @@ function readyNodes(view: View): string[] {
   return [...view.nodes.values()].filter((node) => node.state === "ready").map(({ id }) => id);
 }
 
-/** The people of the waiting VMs read it. They may not know the VMs of other vdcs. */
+/** The pending VMs' owners read this, so it must not name VMs in other vdcs. */
 function describeReserve(view: View, reason: Shortfall, waiting: readonly PlannedPlacement[]): string {
   const vdcOfId = (id: string): string => getVdcName(view.vms.get(id)?.definition ?? {});
   const mayName = (id: string): boolean => waiting.every(({ vmId }) => vdcOfId(vmId) === vdcOfId(id));

@@ -1,4 +1,4 @@
-/** Compares the state before a change with the state after it, and says what differs for each VM. It knows no commands, so it holds for all. Pure. */
+/** Describes a change's effect on each VM by comparing the states before and after, so it works for every command. Pure. */
 import { listAllowedSources, listFirewallRules } from "../model/network/firewall.ts";
 import { formatPort } from "../model/network/port-forward.ts";
 import { listResources } from "../model/resource.ts";
@@ -62,7 +62,7 @@ function describeRunState({ vm: was }: VmInState, { state, vm }: VmInState): str
   if (vm.desired.power === "off") return was.desired.power === "on" ? "stop" : null;
   if (vm.claim !== null) return vm.claim.generation === was.claim?.generation ? null : `start on ${nameOf(vm.claim.nodeId)}`;
   const waited = was.claim === null && was.desired.power === "on";
-  // Other changes do not concern a VM that waits anyway.
+  // Other changes do not affect a VM that was already pending.
   if (waited && vm.definition === was.definition && vm.desired === was.desired) return null;
   const reason = vm.pendingReasons.map(({ detail }) => detail).join("; ") || vm.reason || "no node can run it right now";
   return `${waited ? "stay" : "be"} pending: ${reason}`;
@@ -74,7 +74,7 @@ function describeProtection(was: VmInState, is: VmInState): string | null {
   return after === null ? "become eligible for HA" : `no longer be HA-protected: ${after.why}`;
 }
 
-/** A move of disks only begins with its command. What counts is how the VM is when the task is done. */
+/** The command only starts a disk move, so this predicts the VM as it will be when the task finishes. */
 function withDisksMoved(was: VmInState, is: VmInState): { would: string; after: VmInState } | null {
   const [before, task] = [was, is].map(({ state, vm }) =>
     findDiskMoveTask((state.tasksByObject.get(vm.id) ?? []).map((id) => state.tasks.get(id))),
@@ -95,7 +95,7 @@ function describeDisks(was: VmInState, { state, vm }: VmInState): string | null 
   return isRemoved && findLocalPool(state, vm.definition) !== null ? `lose the local disks on ${home.name}` : null;
 }
 
-/** A VM that runs is not sent away by a change. That shows only when it starts again. */
+/** A change never evicts a running VM; the conflict appears only at its next start. */
 function describeNextStart(was: VmInState, is: VmInState): string | null {
   const refusalOf = ({ state, vm }: VmInState): string | null => {
     const node = state.nodes.get(vm.claim?.nodeId ?? "");

@@ -1,7 +1,6 @@
 /**
- * Empties the nodes that are being drained. It migrates a few VMs at a time, and tries again after a pause if that failed. VMs that cannot
- * move while they run are shut down and started elsewhere, if the drain allows it. What a new leader must know is in the nodes' rows. Kept here are
- * only pauses, and since when this leader knows of a drain.
+ * Drains nodes by migrating a few VMs at a time, with a backoff after failures. If the drain allows it, VMs that cannot be live-migrated are
+ * restarted elsewhere. Everything that a new leader needs is in the node rows; only backoffs and timers are kept here.
  */
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
@@ -19,7 +18,7 @@ import { planMigrations, type PlannedMigration } from "./migration-plan.ts";
 
 export interface DrainStep {
   vm: Vm;
-  /** `wait`: the VM is on its way, or its state will settle soon. */
+  /** `wait`: the VM is already migrating, or its state will settle soon. */
   action: "migrate" | "restart" | "wait" | "blocked";
   /** Set for `migrate`. */
   move: PlannedMigration | null;
@@ -29,7 +28,7 @@ export interface DrainStep {
 const RETRY_MIN_MS = 2_000;
 const RETRY_MAX_MS = 60_000;
 const PROPOSE_TIMEOUT_MS = 5_000;
-/** VMs that leave a host at the same time while it shuts down. */
+/** Concurrent migrations from a host that is shutting down. */
 const SHUTDOWN_PARALLEL = 4;
 
 /** What a drain of the node would do now with each of its VMs, sorted by name. Also the drain's preview. */
@@ -67,7 +66,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
 }
 
 export function drainService(store: Store, effects: { clock: Clock; nodeId: string }): LeaderService {
-  /** VMs that could not be moved, and until when they are not tried again, monotonic ms. */
+  /** The backoff of VMs whose migration failed, in monotonic ms. */
   const pauses = new Map<string, { failures: number; untilMs: number; generation: number; why: string }>();
   const started = new Map<string, number>();
   /** When this leader learned of each drain (monotonic ms). The row's time may be skewed, so each leader restarts the timeout. */
@@ -172,7 +171,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
     }
   };
 
-  /** The host of the node shuts down. Nothing is noted: the node waits for its VMs, and shuts down those that do not move. */
+  /** Evacuates a host that is shutting down. Nothing is recorded: the node waits, and shuts down the VMs that remain. */
   const empty = async (node: Node): Promise<void> => {
     const steps = planDrain(store.view(), node, { allowRestart: false });
     const nowMs = effects.clock.monotonicMs();

@@ -1,4 +1,4 @@
-/** Explains a VM's last decision, or an earlier one, by making it again from the history. Also shows what would be decided now. Pure. */
+/** Explains a placement decision by replaying it from the history, and shows what would be decided now. Pure. */
 import type { Certificate, VmDecision } from "../model/placement/plan-record.ts";
 import { listExcludedNodes } from "../model/node/node.ts";
 import type { Vm } from "../model/vm/vm.ts";
@@ -21,7 +21,7 @@ export interface VmExplanation {
   /** True if planning again gives the recorded plan, byte for byte. */
   same: boolean;
   problem: string | null;
-  /** The present state's verdicts, for a VM that waits; null for others. */
+  /** The current verdicts for a pending VM; null for others. */
   now: Explanation | null;
 }
 
@@ -64,7 +64,7 @@ function explainMigration(present: State, vm: Vm, { viewIndex, nodeId }: VmDecis
       regenerated: null,
       problem: `the state at revision ${viewIndex} is older than the history, which starts at revision ${oldestHistoryIndex(present)} (scheduler.historyMib)`,
     };
-  // Ignore the node that was asked for when the VM was created. That wish was for the first placement only.
+  // Ignore the node requested at creation, which applied only to the first placement.
   view.write({ table: "vms", key: vm.id, row: { ...then, desired: { ...then.desired, nodeId: null } } });
   const request = { vms: [vm.id], mode: "batch", kind: "migrate", live: true, scoring: null, manual: true } as const;
   const made = explainPlacement(view, request, vm.id, vm.id, view.usage);

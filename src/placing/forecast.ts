@@ -18,12 +18,12 @@ import { PlacementOverlay } from "./tentative-view.ts";
 export interface VmOutcome {
   vmId: string;
   from: string;
-  /** `waits`: until a fence, an operator, or free room lets it recover. `stays-down`: until its node is back. */
+  /** `waits`: until fencing, an operator or free capacity lets it recover. `stays-down`: until its node is back. */
   fate: "recovers" | "waits" | "stays-down";
   to: string | null;
   why: string;
   reasons: PendingReason[];
-  /** How long after the last heartbeat the dead node's locks may hold the VM's disks, ms. Set for a VM that recovers. */
+  /** How long after the last heartbeat the failed node's locks may block the VM's disks. Set for a VM that recovers. */
   lockedMs: number;
 }
 
@@ -62,7 +62,7 @@ export function forecastFailure(
       return reason === null ? [] : [[vm.id, reason] as const];
     }),
   );
-  // VMs that wait already compete for the room with those of this loss.
+  // VMs that are already waiting compete for the same capacity.
   const waiting = [...listDisplacedVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...held.filter((vm) => !stays.has(vm.id))]
     .map((vm) => ({ ...vm, definition: vm.nextDefinition ?? vm.definition }))
     .toSorted(compareHaOrder);
@@ -102,7 +102,7 @@ function keepsQuorum(voters: readonly Node[], gone: ReadonlySet<string>): boolea
   return left.length > voters.length / 2;
 }
 
-/** Why a VM would not restart by itself, whatever capacity is free. */
+/** Why a VM would not fail over automatically, regardless of capacity. */
 export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
   code: "ha-off" | "local-disk" | "not-running" | "image" | "quorum" | "no-proof" | "locked";
 }

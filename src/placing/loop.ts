@@ -23,9 +23,9 @@ import type { Command } from "../state/commands.ts";
 
 /** Most VMs in one plan. Limits the time for planning and the size of the command. */
 const MAX_BATCH = 500;
-/** Plans that may be on their way at once. The next one is made while the log writes the one before. */
+/** Maximum plans in flight. The next one is computed while the previous one is being committed. */
 const MAX_IN_FLIGHT = 3;
-/** Changed rows that are remembered between two runs. Beyond it the next run looks at everything again. */
+/** Maximum changed rows to track between runs. Beyond it, the next run rescans everything. */
 const MAX_CHANGES = 50_000;
 
 export interface PlacementEffects {
@@ -116,12 +116,12 @@ export function placementService(store: Store, effects: PlacementEffects): Leade
       if (ownTerm !== term) backOff.clear();
       followed = ownTerm = term;
 
-      // After a recover or restore, nobody knows what runs on the nodes that were left out. A VM placed now might run twice.
+      // After a recovery or restore, the nodes that were left out may be running anything, so a VM placed now could run twice.
       if (listExcludedNodes(store.view()).length > 0) return;
       // Plan all VMs that are due, in batches, so that VMs that fit nowhere do not hold up others. Recovery comes first.
       for (const kind of ["recover", "start"] as const) {
         const state = kind === "recover" ? "recovering" : "pending";
-        // Even if the scheduler is switched off, VMs are placed on nodes that an outside scheduler names.
+        // Even with the scheduler disabled, VMs are placed on the nodes that an external scheduler requests.
         const chooses = kind === "recover" || getSettings(store.view())["scheduler.enabled"] === "on";
         const due = waiting
           .due(store.view(), state, effects.clock.monotonicMs())
@@ -140,7 +140,7 @@ function* toBatches(vms: readonly Vm[]): Generator<readonly Vm[]> {
   for (let i = 0; i < vms.length; i += MAX_BATCH) yield vms.slice(i, i + MAX_BATCH);
 }
 
-/** The VMs' present rows, without those that were placed or stopped while an earlier plan was on its way. */
+/** The VMs' current rows, without those that were placed or stopped while an earlier plan was in flight. */
 function filterPending(view: View, vms: readonly Vm[]): Vm[] {
   return vms.flatMap((vm) => {
     const now = view.vms.get(vm.id);
@@ -175,7 +175,7 @@ function addReservation(sums: Map<string, Reservation>, nodeId: string, { memory
   });
 }
 
-/** Null if no VM is placed and all reasons are in the state already. Otherwise waiting VMs would fill the log. */
+/** Null if nothing is placed and the reasons are unchanged, so that pending VMs do not flood the log. */
 function toPlaceCommand(view: View, made: Plan): Command<"vm.place"> | null {
   const generationOf = (vmId: string): number => view.vms.get(vmId)?.generation ?? 0;
   const placements = made.placements.map((placement) => ({ ...placement, generation: generationOf(placement.vmId) }));

@@ -9,13 +9,13 @@ export interface PlannedMigration {
   nodeId: string;
   /** Generation of the claim that the VM leaves. */
   generation: number;
-  /** CPUs of the target that the VM would have for itself. */
+  /** The VM's dedicated CPUs on the target. */
   cpus?: number[];
 }
 
 export interface BlockedMigration {
   vmId: string;
-  /** Text for people, one entry for each reason: `n2: needs 512 MiB, 200 MiB free of 2048`. */
+  /** One message per reason: `n2: bridge br1 does not exist`. */
   reasons: string[];
 }
 
@@ -34,7 +34,7 @@ export function planMigrations(
     const blocker = findSourceBlocker(view, vm);
     if (blocker !== null) blocked.push({ vmId: id, reasons: [blocker.detail] });
     else movable.push(id);
-    // Ignore the node that was asked for when the VM was created. That wish was for the first placement only.
+    // Ignore the node requested at creation, which applied only to the first placement.
     vms.set(id, { ...vm, desired: { ...vm.desired, nodeId: options.only ?? null } });
   }
   if (movable.length === 0) return { moves: [], blocked };

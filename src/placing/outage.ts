@@ -8,9 +8,9 @@ import { isResponsive } from "../model/node/node.ts";
 import { listVmsAwaitingHome, listMissingNodes } from "../model/cluster/shutdown.ts";
 import type { Command } from "../state/commands.ts";
 
-/** How long VMs wait for a node that does not come back. Servers of one kind boot within such a time of each other. */
+/** How long VMs wait for a node that does not come back. Similar servers boot within this time of each other. */
 export const OUTAGE_TIMEOUT_MS = 2 * 60_000;
-/** A node that has booted reports within this time. One that answers for longer and reports nothing new was never off. */
+/** A rebooted node reports within this time. One that responds for longer without a new boot id was never down. */
 const REPORT_GRACE_MS = 10_000;
 
 export interface HostBoots {
@@ -36,9 +36,9 @@ export function outageService(
     }
   };
   /**
-   * A node reports its boot to the first leader that it finds. So if this node leads and has not reported yet, no other node has led since this host
-   * is on. This is looked at in the first moment of each term, before any VM is placed.
-   */
+     * A node reports its boot to the first leader that it finds. So if this node leads and has not reported yet, no other node has led since this
+     * host booted. This is checked at the start of each term, before any VM is placed.
+     */
   const begin = (): void => {
     const { leading, term } = store.leadership();
     if (!leading || term === seenTerm) return;

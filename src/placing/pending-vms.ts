@@ -1,7 +1,7 @@
 /**
- * The VMs that wait for a place, and when each is planned again. If something changed that could remove the reason for the refusal, the VM
- * is planned at once. Otherwise it waits for a pause that doubles up to `scheduler.retryMs`. The list follows each change, so a run costs as much
- * as there are VMs that wait, not as the whole cluster. Pure: times are passed in.
+ * Tracks pending VMs and when to replan each. A change that could resolve a VM's rejection triggers a replan immediately. Otherwise it backs off
+ * exponentially, up to `scheduler.retryMs`. The list is updated incrementally, so a run costs O(pending VMs), not O(cluster). Pure: times are
+ * passed in.
  */
 import { getNodeLimits, nodeUsage, computeUsage } from "../model/placement/capacity.ts";
 import type { Node } from "../model/node/node.ts";
@@ -12,7 +12,7 @@ import type { View } from "../model/view.ts";
 import type { PendingReason, Vm } from "../model/vm/vm.ts";
 import type { Backoff } from "../tasks/backoff.ts";
 
-/** First pause of a VM that no node would take, and of a VM whose plan was refused at commit, ms. Each further pause is twice as long. */
+/** Initial backoff after a rejection or a conflict at commit. It doubles each time. */
 const BACKOFF_MIN_MS = 1_000;
 const CONFLICT_BACKOFF_MIN_MS = 50;
 
@@ -36,18 +36,18 @@ interface NodeSnapshot {
 }
 
 export class PendingQueue {
-  /** VMs without a claim that should run, each with what is known of its last try. */
+  /** VMs without a claim that should run, each with the result of its last attempt. */
   readonly #vms = new Map<string, QueueEntry | null>();
   readonly #nodes = new Map<string, NodeSnapshot>();
   readonly #backOff: Backoff | null;
   #fingerprint = "";
 
-  /** @param backOff the leader's pauses before retries; if null, the times in the rows count, which are wall clock */
+  /** @param backOff the leader's retry timers; if null, the rows' wall clock times are used */
   constructor(backOff: Backoff | null = null) {
     this.#backOff = backOff;
   }
 
-  /** Forgets everything and looks at the whole view. */
+  /** Rebuilds the list from the whole view. */
   reset(view: View): void {
     this.#vms.clear();
     this.#nodes.clear();
@@ -101,7 +101,7 @@ export class PendingQueue {
     this.#defer(vm, new Set(reasons.map(({ code }) => code)), BACKOFF_MIN_MS, nowMs, longestMs);
   }
 
-  /** The VM's plan was refused when it was applied, or nobody knows whether it was applied. */
+  /** The VM's plan was rejected at commit, or its outcome is unknown. */
   onConflict(vm: Vm, nowMs: number, longestMs: number): void {
     this.#defer(vm, new Set(), CONFLICT_BACKOFF_MIN_MS, nowMs, longestMs);
   }
@@ -134,7 +134,7 @@ export class PendingQueue {
     if (roomiest.length === 0 && !moved) return;
     this.#wake(({ codes, asked: { definition } }) => {
       if (moved && codes.has("vm-policy")) return true;
-      // More room on any node may be the room that was missing for a failure.
+      // More capacity on any node may restore the failover reserve.
       if (roomiest.length > 0 && codes.has("ha-reserve")) return true;
       if (!codes.has("memory") && !codes.has("cpus")) return false;
       return roomiest.some((node) => definition.memoryMib <= node.freeMemoryMib && definition.cpus <= node.freeCpus);
@@ -148,7 +148,7 @@ export class PendingQueue {
     return true;
   }
 
-  /** Plans these VMs again at once. Their pauses start again from the shortest, because the reason for the refusal has changed. */
+  /** Replans these VMs immediately and resets their backoff, because the reason for their rejection has changed. */
   #wake(which: (wait: QueueEntry) => boolean): void {
     for (const [id, wait] of this.#vms) if (wait !== null && which(wait)) this.#vms.set(id, { ...wait, attempts: 0, untilMs: 0 });
   }
@@ -205,7 +205,7 @@ function nodeFingerprint({ info, labels, partition, zone, state }: Node): string
   );
 }
 
-/** A text that changes whenever something other than a VM or a node may have changed an answer. */
+/** Changes whenever something other than a VM or a node may affect placement. */
 function clusterFingerprint(view: View): string {
   const pools = [...view.pools.values()].map(({ id, revision }) => [id, revision]);
   const policies = [...view.policies.values()].map(({ id, enabled, revision }) => [id, enabled, revision]);

@@ -14,7 +14,7 @@ import { nodesToAvoid } from "./request.ts";
 /** A VM that is decided differently when planned again. */
 export interface ReplayDifference {
   vmId: string;
-  /** Node ids; null if no node would do. */
+  /** Node ids; null if no node was suitable. */
   before: string | null;
   after: string | null;
   /** Why the VM no longer gets a node. */
@@ -38,11 +38,11 @@ export interface ReplayOptions {
   /** Indexes of the first and the last command. */
   from: number;
   to: number;
-  /** Settings to use in place of those of that time. */
+  /** Overrides for the settings in effect at the time. */
   settings?: Partial<Settings>;
 }
 
-/** Plans again every plan that is kept of this range, oldest first. */
+/** Replays every retained plan in this range, oldest first. */
 export function replay(present: State, { from, to, settings = {} }: ReplayOptions): ReplayResult[] {
   const rows = [...present.history.values()].filter((row) => row.certificate !== null && row.index >= from && row.index <= to);
   const past = new HistoryCursor(present);

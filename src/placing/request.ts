@@ -3,8 +3,8 @@ import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
 
 /**
- * Nodes that a VM should avoid as long as others have room. A VM that died alone is started again on its node, and elsewhere after too many
- * failures. A VM whose node is gone, or shuts down, is not put back there.
+ * Nodes that each VM should avoid while others have capacity. A crashed VM restarts on its node, and elsewhere after too many failures. A VM whose
+ * node failed or is shutting down is not put back there.
  */
 export function nodesToAvoid(view: View, vmIds: readonly string[]): ReadonlyMap<string, readonly string[]> {
   const inPlace = getSettings(view)["ha.restartsInPlace"];

@@ -19,7 +19,7 @@ const DETECTION_MS = 10_000;
 const GROUP_TIMEOUT_MS = 60_000;
 
 export function shutdownService(store: Store, { clock, log, nodeId }: { clock: Clock; log: Logger; nodeId: string }): LeaderService {
-  /** Since when this leader works on the present phase and priority, monotonic ms. */
+  /** When this leader started the current phase and priority, monotonic ms. */
   let step = { name: "", sinceMs: 0 };
   /** VMs that this leader has started since the cluster began to start again. */
   let started: string[] = [];
@@ -55,7 +55,7 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
 
   const wait = async (view: View, shutdown: ClusterShutdown): Promise<void> => {
     const me = view.nodes.get(nodeId);
-    // This agent is still the one from before the shutdown, so it will end too.
+    // This agent predates the shutdown, so it will exit too.
     if (me?.run === undefined || me.run === shutdown.runs[nodeId]) return;
     const sinceMs = lastedMs("away");
     const away = listNodesStillDown(view, shutdown).filter((node) => sinceMs < DETECTION_MS || !isResponsive(node));
@@ -95,7 +95,7 @@ export function shutdownService(store: Store, { clock, log, nodeId }: { clock: C
   };
 }
 
-/** The next action to end the VM. The guest is asked first, if it can answer. Null if the VM is on its way down, or cannot be asked yet. */
+/** The next action to stop the VM, gracefully if possible. Null if it is already stopping or cannot be stopped yet. */
 function nextStopAction({ state, desired }: Vm, isLate: boolean): VmAction | null {
   const legal = allowedActions(state);
   if (!isLate && desired.power === "off") return null;

@@ -1,4 +1,4 @@
-/** The words of `roost what-if`: statements with their place in the text, checked for form here and for names where they run. Pure. */
+/** Parses `roost what-if` scenarios into statements with positions. Names are resolved when the statements run. Pure. */
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import { didYouMean } from "../base/text/suggest.ts";
 import { parseMib } from "../base/units.ts";
@@ -29,7 +29,7 @@ const USAGE: Readonly<Record<string, string>> = {
   set: "set KEY VALUE",
 };
 
-/** Statements divided by `;` or lines. @throws RoostError `invalid` with every fault and its column. */
+/** Statements are separated by `;` or newlines. @throws RoostError `invalid` with every error and its column. */
 export function parseWhatIf(text: string): Statement[] {
   if (text.length > WHAT_IF_LIMITS.text) throw invalid("script", `expected at most ${WHAT_IF_LIMITS.text} characters`);
   const violations: Violation[] = [];

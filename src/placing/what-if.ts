@@ -38,16 +38,16 @@ export interface WhatIfMigration {
   memoryMib: number;
 }
 
-/** What one statement brought about. */
+/** The effects of one statement. */
 export interface WhatIfStep {
   text: string;
-  /** VMs whose node is another one than before the statement. */
+  /** VMs that changed nodes. */
   moves: WhatIfMigration[];
-  /** Things worth saying: a node without a guardian, a VM that could not leave. */
+  /** Remarks, such as a node without a guardian or a VM that could not migrate. */
   notes: string[];
 }
 
-/** A VM that is wanted and has no node at the end. */
+/** A VM that should be running but ends up without a node. */
 export interface StrandedVm {
   vmId: string;
   vmName: string;
@@ -86,13 +86,13 @@ export interface WhatIf {
   balance: { before: Balance; after: Balance };
 }
 
-/** As large as the loop's. */
+/** The same as in the placing loop. */
 const MAX_BATCH = 500;
 const CREATED_PER_STEP = 100;
 
 /**
- * @param definitions models for `add` beside the cluster's own VMs, by name.
- * @throws RoostError `invalid` with the statement's column for names that are not there; a refused command's own fault.
+ * @param definitions additional templates for `add`, by name.
+ * @throws RoostError `invalid` with the statement's column for unknown names, or the error of a rejected command.
  */
 export function whatIf(present: State, statements: readonly Statement[], definitions: readonly VmDefinition[]): WhatIf {
   return finishSteps(whatIfInSteps(present, statements, definitions));
@@ -118,17 +118,17 @@ export function* whatIfInSteps(present: State, statements: readonly Statement[],
   };
 }
 
-/** Who gives a command, and when by the wall clock. */
+/** The actor and wall clock time of a command. */
 export interface Requester {
   actor: string;
   atMs: number;
 }
 
 export interface SimulationResult {
-  /** A copy, right after the command and the scheduler's next look. */
+  /** A copy of the state after the command and the next scheduler run. */
   state: State;
   result: CommandResult;
-  /** Of the command alone. */
+  /** The command's own events. */
   events: Event[];
 }
 
@@ -138,7 +138,7 @@ export function simulateCommand(present: State, command: Command, asker: Request
   return new Simulation(present, [], { tables, asker }).execute(command);
 }
 
-/** On a node that runs it, or wanted no more. */
+/** True if it is running on a node, or no longer needs to. */
 function isRecovered(vm: Vm | undefined): boolean {
   return vm === undefined || vm.desired.power === "off" || (vm.claim !== null && vm.state !== "unknown");
 }
@@ -178,7 +178,7 @@ class Simulation {
 
   execute(command: Command): SimulationResult {
     const { result, events } = this.#apply(command);
-    // Its power device is supposed to work.
+    // Assume that its fence device works.
     if (command.type === "fence.begin")
       this.#tryApply({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
     // VMs that name their node are placed even while the scheduler is off.
@@ -236,7 +236,7 @@ class Simulation {
     }
   }
 
-  /** As a death is found out: silence, then expiry where a guardian makes it a proof. */
+  /** Simulates failure detection: unreachable first, then expiry if the node has a guardian. */
   #fail(node: Node): void {
     const { state } = this;
     for (const id of state.claimsByNode.get(node.id) ?? []) if (state.vms.get(id)?.underHa === true) this.failedHa.add(id);
@@ -249,7 +249,7 @@ class Simulation {
     if (refused !== null) this.#notes.push(`${node.name}: ${refused}; its VMs would wait for \`roost node fence\``);
   }
 
-  /** As the leader empties a node: its planner decides, and looks again after each round of moves. */
+  /** Simulates the leader's drain, replanning after each round of migrations. */
   *#drain(node: Node): Steps<void> {
     const wish = { allowRestart: false, limitMs: 0, parallel: 1 };
     const refused = this.#tryApply({ type: "node.drain", nodeId: node.id, ...wish });
@@ -271,14 +271,14 @@ class Simulation {
     if (blocked.length > 0) this.#notes.push(`${node.name}: ${formatCount(blocked.length, "VM")} out of ${size} cannot be migrated`);
   }
 
-  /** The whole of a live migration: the leader's command, then the word of each of the two agents. @returns false if it was refused. */
+  /** Simulates a live migration: the leader's command, then both agents' reports. @returns false if it was rejected. */
   #migrate(move: PlannedMove): boolean {
     if (this.#tryApply({ type: "vm.migrate", ...move, why: "what-if" }) !== null) return false;
     this.#arrive(move.vmId);
     return true;
   }
 
-  /** What is on its way to a node gets there and runs: a drain waits for it, too. */
+  /** Completes a start or migration in progress, as a drain would wait for it to. */
   #arrive(vmId: string): void {
     const { state } = this;
     const { claim, migration } = state.vms.get(vmId)!;
@@ -325,7 +325,7 @@ class Simulation {
     }
   }
 
-  /** Off or gone, with the agent's part of it. */
+  /** Stops or deletes the VM, including the agent's part. */
   #stopVm(vm: Vm, deleted: boolean): void {
     if (vm.state !== "stopped" || deleted)
       this.#apply({ type: "vm.desire", vmId: vm.id, action: deleted ? "delete" : "force-shutdown", nodeId: null });
@@ -362,7 +362,7 @@ class Simulation {
     yield;
   }
 
-  /** @param reporter the node whose agent says it; left out, it is asked through a node that votes. */
+  /** @param reporter the node whose agent reports it; if omitted, it is proposed through a voter. */
   #apply(command: Command, reporter?: string): Omit<SimulationResult, "state"> {
     const { state } = this;
     const requestId = nodeRequestId(state.index, `what-if-${++this.#requests}`);
@@ -385,12 +385,12 @@ class Simulation {
     }
   }
 
-  /** By the agent that holds the claim. */
+  /** Reports as the agent that holds the claim. */
   #report(vmId: string, { nodeId, generation }: Claim, observed: VmObservation): void {
     this.#apply({ type: "vm.report", vmId, nodeId, generation, observed }, nodeId);
   }
 
-  /** What follows in the state when an agent has done its jobs: no agent works here. */
+  /** Applies the effects of finished jobs, since no agent runs in a simulation. */
   #completeJobs(effect: (tx: Transaction) => void): void {
     const { state } = this;
     const command = { type: "task.cancel", taskId: "" } as const;
@@ -440,7 +440,7 @@ function vmLocations(state: State): Map<string, string | null> {
   return new Map([...state.vms.values()].map((vm) => [vm.id, currentNodeId(vm)]));
 }
 
-/** A VM whose node is silent is nowhere that helps. */
+/** A VM on an unreachable node counts as having no node. */
 function currentNodeId(vm: Vm): string | null {
   return vm.state === "unknown" ? null : (vm.claim?.nodeId ?? null);
 }

@@ -32,9 +32,9 @@ export type ChangeKind = (typeof KINDS)[number];
 
 export interface SuggestedChange {
   kind: ChangeKind;
-  /** For people: `move db (2048 MiB, 2 vCPUs) from n1 to n3`. */
+  /** For display: `migrate db (2 GiB, 2 vCPUs) from n1 to n3`. */
   text: string;
-  /** Absent: no single command makes it. */
+  /** Absent if no single command makes this change. */
   remedy?: Remedy;
   /** Makes the new row from the present one. Several changes of one set may edit the same row, one after the other. */
   edit: (state: State) => RowChange;
@@ -61,9 +61,9 @@ const MAX_CHANGES = 4;
 const MAX_ALTERNATIVES = 3;
 /** Most sets of changes that are tried for one node. */
 const MAX_TRIES = 3_000;
-/** Most VMs of a node that are considered for moving away. The smallest ones that make enough room come first. */
+/** Maximum VMs per node to consider migrating. The smallest ones that free enough capacity come first. */
 const MAX_MIGRATABLE = 24;
-/** So many nodes are searched, divided by the size of the cluster: all of 50, 3 of 1,000. One search takes the longer the more nodes there are. */
+/** Divided by the cluster's size, gives the number of nodes to search: all of 50, or 3 of 1,000. Each search is slower in a larger cluster. */
 const SEARCH_BUDGET = 2_500;
 
 /**
@@ -213,7 +213,7 @@ function rowBefore(state: State, { table, key }: RowChange): unknown {
   return table === "cluster" ? state.cluster : ((state[table] as unknown as ReadonlyMap<string, unknown>).get(key) ?? null);
 }
 
-/** The fewest changes that these refusals can need. One change can make room for both memory and vCPUs. */
+/** A lower bound on the number of changes. One change can free both memory and vCPUs. */
 function countCauses(refusals: readonly Rejection[]): number {
   const room = refusals.filter(({ code }) => code === "memory" || code === "cpus").length;
   return refusals.length - Math.max(0, room - 1);
@@ -227,7 +227,7 @@ function changesKey(changes: readonly SuggestedChange[]): string {
   return changes.map(({ text }) => text).join("; ");
 }
 
-/** Keeps one set for each combination of kinds: ten VMs that could move are one idea. */
+/** Keeps one set per combination of kinds, so that ten candidate VMs count as one suggestion. */
 function dedupeByKind(best: readonly SuggestedChange[], others: readonly SuggestedChange[][]): SuggestedChange[][] {
   const ideaOf = (changes: readonly SuggestedChange[]): string =>
     changes
@@ -238,7 +238,7 @@ function dedupeByKind(best: readonly SuggestedChange[], others: readonly Suggest
   return others.filter((one) => one.length === best.length && !seen.has(ideaOf(one)) && seen.add(ideaOf(one))).slice(0, MAX_ALTERNATIVES);
 }
 
-/** Changes that could solve a refusal. `partial`: also changes that make only some of the room that is needed. */
+/** Changes that could resolve a rejection. `partial` includes changes that free only part of the needed capacity. */
 function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, partial: boolean): SuggestedChange[] {
   const reason = refusal.detail.slice(node.name.length + 2);
   const vmAs = (text: string, kind: ChangeKind, make: (row: Vm) => Vm): SuggestedChange => ({
@@ -434,7 +434,7 @@ function migrationChanges(
   const enough = ({ definition }: Vm): boolean => definition.memoryMib >= short.memoryMib && definition.cpus >= short.cpus;
   const bySize = (a: Vm, b: Vm): number => a.definition.memoryMib - b.definition.memoryMib || a.number - b.number;
   const sufficing = here.filter(enough).sort(bySize);
-  // Of the VMs that do not make enough room alone, take the large ones first: less remains for the next change.
+  // Among the VMs that do not free enough on their own, try the largest first, to leave less for the next change.
   const others = partial ? here.filter((other) => !enough(other)).sort((a, b) => bySize(b, a)) : [];
   const found: SuggestedChange[] = [];
   for (const other of [...sufficing, ...others].slice(0, MAX_MIGRATABLE)) {
@@ -452,7 +452,7 @@ function migrationChanges(
   return found;
 }
 
-/** Moves the VM to the node with the most room that takes it; null if none does. */
+/** Migrates the VM to the eligible node with the most free capacity; null if there is none. */
 function migrateAway(state: State, other: Vm, from: Node): SuggestedChange | null {
   const settings = getSettings(state);
   const roomOf = (node: Node): number => getNodeLimits(node, settings).memoryMib - nodeUsage(state.usage, node.id).memoryMib;

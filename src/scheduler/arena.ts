@@ -1,6 +1,6 @@
 /**
- * The nodes as columns of numbers, sorted by id. Decisions read them, and placements change them. The arena is made once for each plan, or kept and
- * updated from plan to plan (cache.ts). So a decision touches no object.
+ * The nodes as a flat array of numbers, sorted by id, so that a decision touches no objects. Decisions read it and placements update it. It is
+ * built once per plan, or carried over from plan to plan (cache.ts).
  */
 import { listClaims } from "../model/ha/claim.ts";
 import { computeUsage, getNodeLimits, nodeUsage, placedNodeId, type Reservation, type Usage } from "../model/placement/capacity.ts";
@@ -16,7 +16,7 @@ import { getVmSize, type Vm } from "../model/vm/vm.ts";
 /** Columns of `cells`. Hard capacity limits, MiB and vCPUs; Infinity if there is none. */
 export const LIMIT_MEMORY = 0;
 export const LIMIT_CPUS = 1;
-/** Held by claims, and by plans that are on their way. */
+/** Held by claims and in-flight plans. */
 export const USED_MEMORY = 2;
 export const USED_CPUS = 3;
 /** Held by claims, and by stopped VMs on their home node. */
@@ -231,13 +231,13 @@ export function adjustUsage(arena: Arena, i: number, memoryMib: number, cpus: nu
   applyDelta(arena, i, 0, sign * memoryMib, sign * cpus, sign * memoryMib, sign * cpus);
 }
 
-/** Gives these CPUs to one VM alone, so that other VMs have fewer to share. */
+/** Dedicates these CPUs to one VM, leaving fewer to share. */
 export function pinCpus(arena: Arena, vmId: string, here: NodePinning): void {
   arena.pinned.set(vmId, here);
   applyDelta(arena, here.node, sharedCpuLimit(arena, -here.cpus.length), 0, 0, 0, 0);
 }
 
-/** By how much a node's vCPU limit grows if it has so many more CPUs to share. The limit also includes the exclusive CPUs. */
+/** How much a node's vCPU limit grows with this many more shared CPUs. The limit also includes the dedicated CPUs. */
 export function sharedCpuLimit(arena: Arena, cpus: number): number {
   return arena.cpuRatio === 0 || cpus === 0 ? 0 : cpus * (arena.cpuRatio - 1);
 }

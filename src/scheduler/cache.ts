@@ -1,6 +1,6 @@
 /**
- * What a planner keeps from plan to plan, so that it does not read the whole cluster each time: the arena with its trees, and the answers of the
- * fixed filters by class. It only saves time. The plans are the same without it, byte for byte.
+ * What a planner carries over between plans to avoid rereading the whole cluster: the arena with its trees, and the fixed filters' results by
+ * class. It only saves time; plans are byte-identical without it.
  */
 import type { Reservation, Usage } from "../model/placement/capacity.ts";
 import type { Node } from "../model/node/node.ts";
@@ -8,7 +8,7 @@ import type { View } from "../model/view.ts";
 import { type Arena, buildArena, updateArena } from "./arena.ts";
 import type { RequestClass } from "./items.ts";
 
-/** With more classes than this, all are forgotten. There are so many if many VMs each have wishes of their own. */
+/** Beyond this many classes the cache is cleared. That happens when many VMs have individual constraints. */
 const MAX_CLASSES = 256;
 
 export class PlannerCache {

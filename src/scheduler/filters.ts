@@ -1,6 +1,6 @@
 /**
- * The filter chain: the hard constraints, then what the scheduler adds. Filters that read only rows are answered once for each class of equal requests, and
- * remembered as one code for each node. Capacity is compared at every decision.
+ * The filter chain: the hard constraints, then the scheduler's own filters. Those that read only rows are evaluated once per class of equal
+ * requests and cached as one code per node. Capacity is checked at every decision.
  */
 import { requiredMachineType } from "../model/vm/machine-layout.ts";
 import { findTargetBlocker } from "../model/placement/migration-blockers.ts";

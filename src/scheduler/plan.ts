@@ -35,9 +35,9 @@ import type { Plan, PlanMethod, PlanRejection, PlanRequest, PlannedPlacement, Sc
 
 /**
  * Plans the request on the view.
- * @param seed decides ties only; the request's id is a good one
- * @param usage sums of this very view, if the caller has them: saves a pass over all VMs
- * @param kept for a caller that plans again and again, on later and later views
+ * @param seed only breaks ties; the request's id works well
+ * @param usage this view's totals, if the caller has them, to save a pass over all VMs
+ * @param kept a cache for callers that plan repeatedly on successive views
  */
 export function planPlacements(view: View, request: PlanRequest, seed: string, usage?: Usage, kept?: PlannerCache): Plan {
   const solved = solve(view, request, seed, usage, kept);
@@ -74,7 +74,7 @@ export function planPlacements(view: View, request: PlanRequest, seed: string, u
   };
 }
 
-/** The CPUs that the VM gets for itself. If an HA recovery finds none, the reason instead. */
+/** The VM's dedicated CPUs, or the reason why a failover went without them. */
 function pinnedPlacement({ pinning, vm }: Item, i: number): Pick<PlannedPlacement, "cpus" | "unpinned"> {
   if (pinning === null) return {};
   const own = pinning(i);
@@ -117,7 +117,7 @@ export interface Outcome {
   steps: number;
 }
 
-/** The VMs of the request that are to be planned, once each, and the reasons for the others. */
+/** The request's plannable VMs, deduplicated, and the reasons for the others. */
 function admit(view: View, request: PlanRequest): { vms: Vm[]; refused: Map<string, PendingReason[]> } {
   const vms: Vm[] = [];
   const refused = new Map<string, PendingReason[]>();
@@ -224,7 +224,7 @@ function placeMost(arena: Arena, items: readonly Item[], score: Scorer, request:
     outcome.placed.compact = countPlaced(better);
     if (optimal()) return outcome;
   }
-  // If far too much is asked for, placing small VMs first places the most. Large VMs would take their room.
+  // When heavily oversubscribed, placing small VMs first places the most.
   const sparing = placeGreedily(arena, items, smallestFirst(arena, items), leastAvailable, request.kind);
   if (compareValues(sparing.value, outcome.attempt.value) > 0) {
     outcome.attempt = sparing;

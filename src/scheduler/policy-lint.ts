@@ -1,6 +1,6 @@
 /**
- * Finds what is wrong with placement policies before a VM suffers from it: contradictions, single points of failure, and VMs that could not
- * be placed after the loss of a node or a zone. The last are found by planning the loss. Pure.
+ * Finds problems in placement policies before they affect a VM: contradictions, single points of failure, and VMs that could not be placed after a
+ * node or zone failure. The last are found by simulating the failure. Pure.
  */
 import { findPolicyConflict, minimizeSet } from "../model/placement/policy-conflict.ts";
 import { satisfiesPolicy, isHardPolicy, isTargetNode, listPolicyMembers, otherMemberNodes } from "../model/placement/policy.ts";
@@ -41,7 +41,7 @@ const MIN_PLANS = 20;
 /** Rows of nodes and VMs that all plans of one lint may read together. */
 const ROW_BUDGET = 400_000;
 const MAX_LISTED_VMS = 10;
-/** Most other VMs of a lost node that are planned together with the members, because they need room too. */
+/** Maximum non-member VMs of a failed node to plan alongside the members, since they compete for capacity. */
 const MAX_DISPLACED = 64;
 const SEARCH_STEPS = 2_000;
 
@@ -158,7 +158,7 @@ function findWeaknesses(view: View, policy: Policy): Finding[] {
   return found;
 }
 
-/** Takes away one node or zone after the other, and plans the members again each time. */
+/** Removes each node or zone in turn and replans the members. */
 class FailureLinter {
   complete = true;
   private readonly view: View;
@@ -253,8 +253,8 @@ class FailureLinter {
   }
 
   /**
-   * The cluster without these nodes, and the VMs to be placed then. All members are placed anew, wherever they are now, because the question is
-   * whether they could be placed. The other VMs under HA from the lost nodes are placed too.
+   * The cluster without these nodes, and the VMs to place in it. All members are replanned, wherever they are now, because the question is whether
+   * they could be placed. So are the other HA-protected VMs from the failed nodes.
    */
   private viewWithout(lost: ReadonlySet<string>, policies: readonly Policy[]): { view: View; vms: string[] } {
     const { view } = this;

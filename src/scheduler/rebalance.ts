@@ -240,7 +240,7 @@ class Rebalancer {
   }
 }
 
-/** True if the VM runs and is to go on running. */
+/** True if the VM is running and should stay running. */
 function canMigrate(vm: Vm): boolean {
   return vm.claim !== null && vm.state === "running" && vm.desired.power === "on" && !vm.desired.deleted;
 }

@@ -1,4 +1,4 @@
-/** What the scheduler is asked and what it answers. Data only, so that both can be kept, sent and planned again. */
+/** The scheduler's requests and results. Plain data, so that both can be stored, sent and replayed. */
 import type { Reservation } from "../model/placement/capacity.ts";
 import type { PendingReason } from "../model/vm/vm.ts";
 
@@ -15,15 +15,15 @@ export interface PlanRequest {
   readonly kind: PlanKind;
   /** Null: the scoring of the cluster's settings. */
   readonly scoring: Scoring | null;
-  /** The VMs run while they move. So the target must have everything that the guest uses now. */
+  /** A live migration, so the target must provide everything that the guest is using. */
   readonly live?: boolean;
   /** A user named these VMs, so `hold` does not keep them back. */
   readonly manual?: boolean;
-  /** Room that plans on their way to be applied will take, by node id. It is not in the view yet. */
+  /** Capacity allocated by in-flight plans, by node id. It is not in the view yet. */
   readonly inFlight?: ReadonlyMap<string, Reservation>;
   /** VM id → nodes to use only if no other is left, such as those where the VM just failed to start. */
   readonly avoid?: ReadonlyMap<string, readonly string[]>;
-  /** Nodes where VMs would take the room that HA keeps for failures. */
+  /** Nodes on which VMs would use capacity that is reserved for failover. */
   readonly reserve?: readonly Reserve[];
   /** Budget of the bounded search, in tried placements; null for the default. */
   readonly searchSteps?: number | null;
@@ -39,7 +39,7 @@ export interface Reserve {
 export interface PlannedPlacement {
   vmId: string;
   nodeId: string;
-  /** As in the claim. `cpus`: CPUs for the VM alone. `unpinned`: why it gets none although it asked. */
+  /** As in the claim: the VM's dedicated CPUs, or why it has none. */
   cpus?: number[];
   unpinned?: string;
 }
@@ -65,7 +65,7 @@ export interface Decision {
   top: { nodeId: string; score: number }[];
 }
 
-/** Enough to make the same plan again, and to see at a glance how it came about. */
+/** Enough to reproduce the plan and to summarize how it was decided. */
 export interface PlanCertificate {
   viewIndex: number;
   seed: string;
@@ -74,7 +74,7 @@ export interface PlanCertificate {
   scoring: Scoring;
   vms: string[];
   method: PlanMethod;
-  /** Number of VMs placed by each way; null if it was not tried. */
+  /** Number of VMs placed by each method; null if it was not tried. */
   placed: { balanced: number; compact: number | null; search: number | null };
   /** Placements tried by the search. */
   searchSteps: number;

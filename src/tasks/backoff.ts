@@ -1,14 +1,14 @@
 /**
- * Pauses before a retry, as the leader counts them. A row says until when to wait, by the clock of the node that reported the failure, and the
- * clocks of nodes may be hours apart. Only the length of the pause is reliable. So the leader waits that long from the moment it learned of the
- * failure, by its own monotonic clock. A new leader waits the whole pause once more, so it never begins with a storm of retries.
+ * Retry timers on the leader. A row's retry time is by the clock of the node that reported the failure, which may be hours off, so only the length
+ * of the delay is reliable. The leader waits that long from when it learned of the failure, by its own monotonic clock. A new leader waits the whole
+ * delay again, which also avoids a retry storm.
  */
 import type { Job, Task } from "../model/task/task.ts";
 import type { Vm } from "../model/vm/vm.ts";
 
-/** The longest pause. If a row gives a longer one, it comes from clocks that differ. */
+/** The maximum backoff. A longer one in a row is due to clock skew. */
 const MAX_BACKOFF_MS = 60_000;
-/** Most pauses that are remembered. Beyond it the oldest is forgotten, and would start again if somebody asked for it. */
+/** Maximum number of timers. Beyond it the oldest is dropped, and restarts if it is needed again. */
 const MAX_ENTRIES = 50_000;
 
 export class Backoff {

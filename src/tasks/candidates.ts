@@ -1,4 +1,4 @@
-/** Finds the jobs that wait for nothing but a free slot: it is their turn in their task, and their node answers. Pure. */
+/** Finds the jobs that are only waiting for a slot: their predecessors are done and their node is responding. Pure. */
 import type { Slot } from "../model/task/limits.ts";
 import { listExcludedNodes } from "../model/node/node.ts";
 import { canRunGuest, listReadyJobs } from "../model/task/flow.ts";
@@ -23,7 +23,7 @@ export interface JobCandidate {
 /** What is the same for all jobs of a view, as long as settings and nodes do not change. */
 export interface DispatchContext {
   isKnownWhatRuns: boolean;
-  /** The leader's pauses before retries. If null, the times in the rows count, as in views for people. */
+  /** The leader's retry timers. If null, as for display, the rows' times are used. */
   backOff: Backoff | null;
   /** Answers of `admit`, kept because thousands of waiting jobs ask for few different slots. */
   admitted: Map<string, ReturnType<typeof admitJob>>;
@@ -72,7 +72,7 @@ export function* listTaskCandidates(
 
 const NONE_USED = (): number => 0;
 
-/** Identifies one sending of one job. */
+/** Identifies one dispatch of a job. */
 export function dispatchKey({ taskId, path, attempt }: Dispatch): string {
   return `${taskId} ${path} ${attempt}`;
 }

@@ -1,10 +1,10 @@
-/** A service on the leader that has images copied to the nodes that need them. */
+/** A leader service that copies images to the nodes that need them. */
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import { listMissingCopies } from "../model/storage/image.ts";
 
-/** A copy that failed is not tried again before. */
+/** Minimum delay before a failed copy is retried. */
 const RETRY_MS = 60_000;
 
 export function imagesService(store: Store, { clock, newId }: { clock: Clock; newId: () => string }): LeaderService {

@@ -9,9 +9,9 @@ import { ReadyQueue } from "./ready-jobs.ts";
 
 /** Most sends in one command. Limits its size and the time it takes to apply. */
 const MAX_BATCH = 200;
-/** Commands that may be on their way at once. The next one is made while the log writes the one before. */
+/** Maximum commands in flight. The next one is built while the previous one is being committed. */
 const MAX_IN_FLIGHT = 3;
-/** Changed rows that are remembered between two runs. Beyond it the next run looks at everything again. */
+/** Maximum changed rows to track between runs. Beyond it, the next run rescans everything. */
 const MAX_CHANGES = 50_000;
 
 interface InFlightBatch {
@@ -49,7 +49,7 @@ export function tasksService(store: Store, { clock }: { clock: Clock }): LeaderS
       sends,
       landed: store
         .propose({ type: "task.dispatch", sends: [...sends] }, { actor: "orchestrator", term })
-        // If a send was refused, the view has moved on: look at everything again.
+        // A rejected dispatch means that the view has changed, so rescan.
         .then(({ unsent }) => {
           if (unsent !== undefined) followed = null;
         })

@@ -1,7 +1,7 @@
 /**
- * Decides which jobs are sent now. It must be the job's turn in its task, its node must answer, and a slot must be free. If several jobs wait for
- * one pool of slots, recoveries go first, in HA order. Then the vdcs take turns. Within a vdc, undos go before other jobs, and older tasks
- * before younger ones. Pure: the sends on their way, and which vdc was served last, are passed in.
+ * Decides which jobs to dispatch. A job needs its predecessors done, its node responding and a free slot. Within a slot pool, failovers go first, in
+ * HA order, and then the vdcs are served round-robin. Within a vdc, undos go before other jobs, and older tasks before newer ones. Pure: the
+ * in-flight dispatches and the round-robin state are passed in.
  */
 import { isSlotFree } from "../model/task/limits.ts";
 import type { View } from "../model/view.ts";

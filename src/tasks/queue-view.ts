@@ -1,4 +1,4 @@
-/** Shows the pools of slots to people: which jobs hold slots, which ones wait and in what order, and for about how long. Pure. */
+/** Describes the slot pools for display: which jobs hold slots, which are queued, and their expected wait. Pure. */
 import { parseLimitKey } from "../model/task/limit-settings.ts";
 import { computeConnection, findJobConnection, isSlotFree, getSlotPool, getJobSlot, type Connection } from "../model/task/limits.ts";
 import { JOBS } from "../model/task/definitions.ts";
@@ -98,7 +98,7 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
   return [...pools.values()].toSorted((a, b) => (a.key < b.key ? -1 : 1));
 }
 
-/** Tells for each job of a task why it waits, or why it does not. */
+/** Explains for each job of a task whether and why it is waiting. */
 export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] {
   const pools = listSlotPools(view, atMs);
   return task.jobs.map((job) => {

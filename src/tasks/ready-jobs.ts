@@ -1,6 +1,6 @@
 /**
- * The jobs that wait for nothing but a free slot, kept up to date with each change. With thousands of waiting jobs, a search through all of them
- * after each answer would be most of the leader's work. The content always equals what `candidates` finds in the same view (walk.test, ready.test).
+ * The jobs that are only waiting for a slot, updated incrementally. With thousands of queued jobs, rescanning after each result would be most of the
+ * leader's work. The content always equals what `candidates` finds in the same view (walk.test, ready.test).
  */
 import type { Cluster } from "../model/cluster/cluster.ts";
 import { isResponsive, type Node } from "../model/node/node.ts";
@@ -31,7 +31,7 @@ export class ReadyQueue {
   /** Jobs that wait for a slot, by pool, then by send. */
   readonly pools = new Map<string, Map<string, JobCandidate>>();
   readonly #byObject = new Map<string, readonly JobCandidate[]>();
-  /** Task → object, for the tasks whose turn it was at the last look. A task may end and be forgotten before the next look. */
+  /** Task → object, for the tasks that were at the head of their queue in the last update. A task may finish and be pruned before the next. */
   readonly #objects = new Map<string, string>();
   readonly #heads = new Map<string, string>();
   /** Objects whose first task waits for a task of another object. */
@@ -43,7 +43,7 @@ export class ReadyQueue {
   readonly #backOff: Backoff | null;
   #context: DispatchContext = { isKnownWhatRuns: true, backOff: null, admitted: new Map() };
 
-  /** @param backOff the leader's pauses before retries; if null, the times in the rows count, which are wall clock */
+  /** @param backOff the leader's retry timers; if null, the rows' wall clock times are used */
   constructor(backOff: Backoff | null = null) {
     this.#backOff = backOff;
   }
@@ -55,7 +55,7 @@ export class ReadyQueue {
     return ready;
   }
 
-  /** Forgets everything and looks at the whole view. */
+  /** Rebuilds the queue from the whole view. */
   reset(view: View, atMs: number): void {
     for (const map of [this.immediate, this.pools, this.#byObject, this.#objects, this.#heads, this.#blocked, this.#delayed, this.#nodes])
       map.clear();

@@ -1,4 +1,4 @@
-/** A service on the leader that removes VMs and disks for good when they have been in the trash for long enough. */
+/** A leader service that permanently deletes VMs and disks whose time in the trash has expired. */
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
@@ -27,7 +27,7 @@ export function trashService(store: Store, { clock }: { clock: Clock }): LeaderS
       );
       const unused = disks.slice(0, MAX_BATCH).filter((volume) => listVolumeUsers(view, volume).length === 0);
       const expired = clusterLevel(view) >= LEVEL_5 ? { expired: true } : {};
-      // One that no node reaches now is tried again with the next run, and keeps no others.
+      // A disk that no node can reach is retried in the next run, and does not block the others.
       await Promise.allSettled(
         unused.map(({ id }) => store.propose({ type: "volume.delete", volumeId: id, ...expired }, { actor: "trash", term })),
       );

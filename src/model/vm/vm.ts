@@ -92,7 +92,7 @@ const ha = object({
   /** VMs with a higher number are recovered first. */
   priority: number,
   /**
-   * What happens at the VM's deadline when its node has lost quorum. `freeze`: it is suspended until quorum returns. `kill`: it is terminated.
+   * What happens at the VM's deadline when its node has lost quorum. `freeze`: it is paused until quorum returns. `kill`: it is terminated.
    * `keep`: it has no deadline, and fails over only after a release, power fencing or an operator's confirmation. `stop`: unset, so
    * `ha.onQuorumLoss` applies; the name is kept for compatibility with older versions.
    */

@@ -1,4 +1,4 @@
-/** Finds the place of a fault in a text: `vms[3].ram` → line and column, for both forms of plan files. Used only after a fault was found. */
+/** Maps a field path such as `vms[3].ram` to a line and column, in both plan file formats. Used only for error messages. */
 
 export interface TextPosition {
   line: number;
@@ -10,7 +10,7 @@ function splitPath(path: string): (string | number)[] {
   return [...path.matchAll(/\[(\d+)\]|([^.[\]]+)/g)].map(([, index, name]) => (index === undefined ? (name ?? "") : Number(index)));
 }
 
-/** The place of a value in JSON text that is known to be valid. If the value is missing, the place of the nearest part around it. */
+/** The position of a value in valid JSON, or of its nearest ancestor if it is missing. */
 export function locateInJson(text: string, path: string): TextPosition {
   let at = skipBlank(text, 0);
   for (const step of splitPath(path)) {

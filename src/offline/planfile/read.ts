@@ -1,10 +1,10 @@
-/** Reads and checks the texts of plan files. Each fault has its line and column. */
+/** Parses and validates plan files. Each error has a line and column. */
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import { locateInJson, locateInText } from "./error-position.ts";
 import { parsePlanCluster, parsePlanRequest, type PlanCluster, type PlanFileRequest } from "./schema.ts";
 import { isJson, parseClusterText, parseRequestText } from "./text-format.ts";
 
-/** Each fault must be searched for in the text, and nobody reads more of them. */
+/** Locating each error takes a search, and more would not help the reader. */
 const MAX_VIOLATIONS = 100;
 
 export function readCluster(text: string): PlanCluster {

@@ -1,4 +1,4 @@
-/** `roost scheduler replay --cluster FILE`: makes the plans that are recorded in an exported file again, with this version. */
+/** `roost scheduler replay --cluster FILE`: replans the recorded plans in an export with this version. */
 import { invalid } from "../../base/errors.ts";
 import type { Recording } from "../../placing/export.ts";
 import { replay } from "../../placing/replay.ts";

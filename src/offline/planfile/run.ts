@@ -13,7 +13,7 @@ import { parseJson } from "./text-format.ts";
 import { readCluster, readRequest } from "./read.ts";
 import { buildPlanState } from "./to-state.ts";
 
-/** The answer for programs. */
+/** The JSON output. */
 export interface PlanOutput {
   placements: { vm: string; node: string }[];
   rejections: { vm: string; reasons: PendingReason[] }[];
@@ -28,7 +28,7 @@ export interface CommandOutput<T> {
   table: { head: string[]; rows: string[][] };
 }
 
-/** Both texts may be JSON or the text form. Throws `invalid` with every fault. */
+/** Both inputs may be JSON or the text format. Throws `invalid` with every violation. */
 export function runSchedulerPlan(clusterText: string, requestText: string): CommandOutput<PlanOutput> {
   const { view, request, seed } = readPlanFiles(clusterText, requestText);
   const found = planPlacements(view, request, seed);
@@ -80,7 +80,7 @@ export interface ExplainOutput {
   whyNot: WhyNotOutput[];
 }
 
-/** `roost scheduler explain --vm VM --cluster FILE --request FILE [--why-not NODE|all]`. Throws `invalid` for names that are not there. */
+/** `roost scheduler explain --vm VM --cluster FILE --request FILE [--why-not NODE|all]`. Throws `invalid` for unknown names. */
 export function runSchedulerExplain(
   clusterText: string,
   requestText: string,

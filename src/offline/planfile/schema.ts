@@ -37,7 +37,7 @@ const NODE = {
   name: { is: "name", needed: true },
   cpus: { is: "whole", min: 1, needed: true },
   memoryMib: { is: "whole", min: 1, needed: true },
-  /** Kept for the node itself; absent: the settings' `reserveMib`. */
+  /** Memory reserved for the host; defaults to the settings' `reserveMib`. */
   reserveMib: { is: "whole", min: 0 },
   zone: { is: "name" },
   partition: { is: "name" },
@@ -46,7 +46,7 @@ const NODE = {
   state: { is: "choice", of: ["ready", "not-ready", "disabled", "draining", "maintenance", "unreachable", "fenced"] },
   driver: { is: "text" },
   hypervisor: { is: "text" },
-  /** Guests run on its processor (KVM); absent: true. No VM moves live between nodes that differ in it. */
+  /** Hardware virtualization (KVM); true by default. Live migration requires both nodes to match. */
   accelerated: { is: "boolean" },
   cpuModel: { is: "text" },
   /** The CPU models and features that guests can be given; absent: anything. */
@@ -61,7 +61,7 @@ const NODE = {
   threadsPerCore: { is: "whole", min: 1 },
   /** What probes print, for requirements and rank. */
   values: { is: "labels" },
-  /** False: nothing ends the node's VMs when agent and keeper are gone. Absent: true. Only what-if reads it. */
+  /** Whether the node has a guardian; true by default. Only what-if reads it. */
   guardian: { is: "boolean" },
   bridges: { is: "names" },
   /** Names of the shared pools that the node reaches; absent: all that are named anywhere. */
@@ -72,24 +72,24 @@ const VM = {
   name: { is: "name", needed: true },
   cpus: { is: "whole", min: 1, needed: true },
   memoryMib: { is: "whole", min: 1, needed: true },
-  /** Where it is; absent: nowhere yet. */
+  /** Its current node, if any. */
   node: { is: "name" },
   /** With a node: `running` (absent) reserves there; `stopped`, `pending`, `recovering` have their home there and reserve nothing. */
   state: { is: "choice", of: ["running", "stopped", "pending", "recovering"] },
   /** True: the scheduler leaves it alone. */
   hold: { is: "boolean" },
-  /** Under HA; absent: true. */
+  /** HA-protected; true by default. */
   ha: { is: "boolean" },
   vdc: { is: "name" },
-  /** Asks for CPUs of its own, from any NUMA nodes or all from one. */
+  /** Requests dedicated CPUs, from any NUMA nodes or all from one. */
   pinning: { is: "choice", of: ["any", "one"] },
-  /** The CPUs of its own that it has on its node. */
+  /** Its dedicated CPUs on its current node. */
   pinned: { is: "cpus" },
   cpuModel: { is: "text" },
   cpuFeatures: { is: "names" },
   firmware: { is: "choice", of: ["uefi", "uefi-secure"] },
   tpm: { is: "boolean" },
-  /** The only node that will do. */
+  /** Restricts the VM to this node. */
   requestedNode: { is: "name" },
   priority: { is: "whole", min: -1_000_000 },
   partition: { is: "name" },
@@ -97,7 +97,7 @@ const VM = {
   arch: { is: "name" },
   bridges: { is: "names" },
   pools: { is: "names" },
-  /** Pools that each node has for itself: a VM with such a pool stays where it is. */
+  /** Node-local pools, which tie the VM to its node. */
   localPools: { is: "names" },
   requirements: { is: "requirements" },
   rank: { is: "rank" },
@@ -114,7 +114,7 @@ const POLICY = {
   nodeLabels: { is: "labels" },
   zones: { is: "names" },
   place: { is: "choice", of: ["same-node", "different-nodes"] },
-  /** Of preferences, higher first. */
+  /** Orders preferences, highest first. */
   weight: { is: "number", min: 0 },
   enabled: { is: "boolean" },
 } as const satisfies Fields;
@@ -161,7 +161,7 @@ export interface PlanFileRequest extends Required<Omit<Row<typeof REQUEST>, "sco
   scoring: (typeof SCORING)["of"][number] | null;
 }
 
-/** Checks the parsed JSON (or text form) of a cluster; throws `invalid` with all faults. */
+/** Validates a parsed cluster file; throws `invalid` with all violations. */
 export function parsePlanCluster(value: unknown): PlanCluster {
   const violations: Violation[] = [];
   const top = parseRecord(value, "", violations, ["nodes", "vms", "policies", "zones", "settings", "recording"]);
@@ -206,7 +206,7 @@ export function parsePlanCluster(value: unknown): PlanCluster {
   return cluster;
 }
 
-/** Checks the parsed request; throws `invalid` with all faults. */
+/** Validates a parsed request; throws `invalid` with all violations. */
 export function parsePlanRequest(value: unknown): PlanFileRequest {
   const violations: Violation[] = [];
   const top = parseRecord(value, "", violations, ["vms", ...Object.keys(REQUEST)]);

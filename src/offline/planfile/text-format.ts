@@ -19,7 +19,7 @@ const BOOLEAN_KEYS = new Set(["enabled", "hold", "ha", "guardian", "accelerated"
 /** `label.disk=ssd`: one entry of an object a word. */
 const MAP_KEYS: Readonly<Record<string, string>> = { label: "labels", value: "values", vmLabel: "vmLabels", nodeLabel: "nodeLabels" };
 const KEY_ALIASES: Readonly<Record<string, string>> = { memory: "memoryMib", reserve: "reserveMib" };
-/** Blank-separated words; a value in double quotes may hold blanks. */
+/** Space-separated words; a double-quoted value may contain spaces. */
 const WORD = /(?:[^\s"]+|"[^"]*")+/g;
 
 export function parseClusterText(text: string): unknown {

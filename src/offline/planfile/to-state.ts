@@ -1,4 +1,4 @@
-/** Makes a state from the cluster of a plan file, and a request for the scheduler. The names are used as ids. */
+/** Builds a state and a scheduler request from plan files, using names as ids. */
 import { invalid } from "../../base/errors.ts";
 import type { CpuTopology, Node } from "../../model/node/node.ts";
 import type { Policy } from "../../model/placement/policy.ts";

@@ -1,4 +1,4 @@
-/** One way to place all VMs of a request, and how two ways compare. */
+/** An attempt is one assignment of a request's VMs to nodes. */
 import { adjustForVm, adjustUsage, type Arena, markArena, pinCpus, rewindArena } from "../arena.ts";
 import type { Item } from "../items.ts";
 import { BinPacker } from "../scoring/packing.ts";
@@ -38,8 +38,8 @@ export function placeGreedily(arena: Arena, items: readonly Item[], order: reado
 }
 
 /**
- * Tries the items without a node once more. Exchanges after the greedy beginning may have made room for the items that exchanges leave alone: VMs
- * with policies between VMs, and VMs with CPUs of their own. Leaves the arena as it was.
+ * Retries the unplaced items. Swaps after the greedy pass may have freed capacity for the items that swaps skip: VMs with inter-VM policies or
+ * dedicated CPUs. Leaves the arena unchanged.
  */
 export function topUp(arena: Arena, items: readonly Item[], attempt: Attempt, score: Scorer, kind: PlanKind): Attempt {
   const waiting = attempt.order.filter((k) => attempt.node[k] === -1);

@@ -21,8 +21,8 @@ export interface PackingResult {
 const MAX_TRIES = 8;
 
 /**
- * Places the VMs of `start` on as few nodes as it can, and never on more than `start` does.
- * @param order order of items for the greedy way
+ * Places the VMs of `start` on as few nodes as possible, and never on more than `start` does.
+ * @param order order of items for the greedy pass
  * @param budget limit of one `repack`, in comparisons
  */
 export function packOnFewestNodes(

@@ -12,7 +12,7 @@ export type FreeCapacity = Readonly<Record<"memory" | "cpus", Float64Array>>;
 
 /**
  * Returns the simplest reason, or null if nothing shows that it is impossible.
- * @param free free room, without the items' own parts
+ * @param free free capacity, excluding the items' own usage
  * @param proven true if a bound or a complete search has shown that no plan places all items
  */
 export function explainShortfall(free: FreeCapacity, items: readonly SizedItem[], proven: boolean): ShortfallReason | null {

@@ -1,9 +1,8 @@
 /**
- * Makes room for VMs that a greedy way left out, by exchanging the others among their nodes. Free room that is scattered over many nodes is of no
- * use. Exchanges gather it until a VM that was left out fits.
+ * Defragments free capacity by swapping VMs between nodes, until the VMs that a greedy pass left out fit.
  *
- * An exchange is made if it raises a sum of squares of the free room (see `WEIGHTS`). This moves room from fuller nodes to emptier ones, and free
- * memory and free vCPUs to the same nodes. Deterministic: the budget counts comparisons.
+ * A swap is made if it raises a sum of squares of the free capacity (see `WEIGHTS`). This shifts capacity from fuller nodes to emptier ones, and
+ * brings free memory and free vCPUs together on the same nodes. Deterministic: the budget counts comparisons.
  */
 import { type Arena, copyColumn, freeCapacity, LIMIT_CPUS, LIMIT_MEMORY, sharedCpuLimit } from "../arena.ts";
 import type { Item } from "../items.ts";
@@ -25,7 +24,7 @@ const WEIGHTS: readonly (readonly [alone: number, together: number])[] = [
 /** Gains smaller than this are rounding errors. */
 const MIN_GAIN = 1e-12;
 
-/** Tries to place more items than `start` does, in the room that the arena has left. Returns the node of each item. The arena is not changed. */
+/** Tries to place more items than `start` does in the arena's free capacity. Returns each item's node, and leaves the arena unchanged. */
 export function repack(arena: Arena, items: readonly Item[], start: Int32Array, budget: number): Int32Array {
   const work = new Repacker(arena, items, start, budget);
   work.run();
@@ -159,7 +158,7 @@ class Repacker {
       const cpusA = a === -1 ? 0 : cpus[a]!;
       for (let y = -1; y < onJ.length; y++) {
         const b = y === -1 ? -1 : onJ[y]!;
-        // Room that `i` gains and `j` loses.
+        // Capacity that `i` gains and `j` loses.
         const dm = memoryA - (b === -1 ? 0 : memory[b]!);
         const dc = cpusA - (b === -1 ? 0 : cpus[b]!);
         if (memoryI + dm < 0 || memoryJ < dm || cpusI + dc < 0 || cpusJ < dc) continue;
@@ -182,7 +181,7 @@ class Repacker {
     return true;
   }
 
-  /** Gives VMs without a node the places of smaller VMs. Nodes become fuller, and the VMs that are left out become easier to place. */
+  /** Swaps unplaced VMs with smaller placed ones. Nodes get fuller, and the VMs left out get easier to place. */
   private replace(): boolean {
     let better = false;
     for (const [at, k] of this.unplaced.entries()) {

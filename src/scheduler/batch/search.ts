@@ -1,6 +1,6 @@
 /**
- * A bounded search for batches that the greedy passes cannot place: branch and bound over the VMs, largest first within a rank. Deterministic: its budget counts looks at a node, never
- * time. If it has looked at everything, the result is proven.
+ * A branch-and-bound search for batches that the greedy passes cannot place, largest VM first within each rank. It is deterministic, because its
+ * budget counts node visits instead of time. If it exhausts the tree, the result is proven optimal.
  */
 import { type Arena, freeCapacity } from "../arena.ts";
 import { compareValues } from "./attempt.ts";
@@ -18,7 +18,7 @@ export interface SearchResult {
   complete: boolean;
 }
 
-/** Looks for a placement worth more than `floor` in the room the arena has left; the arena is not changed. */
+/** Searches the arena's free capacity for a placement worth more than `floor`. Leaves the arena unchanged. */
 export function search(arena: Arena, items: readonly Item[], floor: readonly number[], budget: number): SearchResult {
   if (items.length > MAX_ITEMS) return { node: null, steps: 0, complete: false };
   return new Search(arena, items, floor, budget).run();
@@ -29,7 +29,7 @@ class Search {
   private readonly order: number[];
   private readonly freeMemory: Float64Array;
   private readonly freeCpus: Float64Array;
-  /** Nodes with equal profiles may take the same classes. If their free room is equal too, they are the same for every VM. */
+  /** Nodes with equal profiles accept the same classes. With equal free capacity too, they are interchangeable. */
   private readonly profile: Int32Array;
   private readonly node: Int32Array;
   private readonly value: number[];
@@ -75,7 +75,7 @@ class Search {
     const item = this.items[k]!;
     const previous = depth > 0 ? this.order[depth - 1]! : -1;
     const twin = previous !== -1 && isSameKind(this.items[previous]!, item);
-    // Equal VMs take nodes in ascending order, and only the last of them are left out. Any other way is one of these with the VMs exchanged.
+    // Symmetry breaking: identical VMs take nodes in ascending order, and only the last ones are left out.
     const from = twin ? this.node[previous]! : 0;
     if (from !== -1) {
       for (const i of this.candidates(item, from)) {
@@ -111,7 +111,7 @@ class Search {
     this.freeCpus[i]! -= item.cpus;
   }
 
-  /** Nodes with room for the item, the tightest first. Of nodes that look the same, only one is tried. */
+  /** Nodes that fit the item, tightest first. Only one of each set of interchangeable nodes is tried. */
   private candidates(item: Item, from: number): number[] {
     const seen = new Set<string>();
     const found: number[] = [];
@@ -127,7 +127,7 @@ class Search {
     return found.sort((a, b) => this.freeMemory[a]! - this.freeMemory[b]! || this.freeCpus[a]! - this.freeCpus[b]! || a - b);
   }
 
-  /** The most that can still be reached: at each rank, as many of the smallest VMs as the room of all nodes together holds. */
+  /** An upper bound: at each rank, as many of the smallest VMs as fit into the total free capacity. */
   private ceiling(depth: number): number[] {
     const ceiling = [...this.value];
     let freeMemory = 0;

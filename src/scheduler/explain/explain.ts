@@ -12,7 +12,7 @@ import { arenaReservations } from "./pending-reasons.ts";
 import { scoreParts, scoreRunning, scoreStopped } from "../scoring/scorers.ts";
 import type { PlanRequest } from "../types.ts";
 
-/** What one node answered for the VM. */
+/** The result of evaluating one node for the VM. */
 export interface Verdict {
   nodeId: string;
   nodeName: string;
@@ -33,7 +33,7 @@ export interface Explanation {
   nodeId: string | null;
   /** Position among the plan's decisions, from 0; null if the VM was not planned at all. */
   position: number | null;
-  /** Why the VM was not to be planned: it is held, has a node, … */
+  /** Why the VM was not eligible for planning, for example because it is on hold or already placed. */
   refused: PendingReason[] | null;
   /** The best node first, then the nodes that refused, by name. */
   verdicts: Verdict[];

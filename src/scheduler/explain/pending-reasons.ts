@@ -14,7 +14,7 @@ const POLICY_FILTERS = FILTERS.filter((filter) => filter.code === "policy" || fi
 const POLICY_CODES = new Set(POLICY_FILTERS.map((filter) => filter.code));
 /** Filters that refuse a node whether it is up or down. */
 const PERMANENT_FILTERS = FILTERS.filter(({ code }) => ["partition", "architecture", "bridge", "requirements", "policy"].includes(code));
-/** Codes of nodes that were never meant for the VM. They come last: the useful answer is why the node that was meant will not do. */
+/** Codes for nodes that were never candidates. They come last, because the useful reason is why the intended node was rejected. */
 const INELIGIBLE_CODES: ReadonlySet<string> = new Set(["requested-node", "home-node", "current-node"]);
 const FILTER_ORDER = new Map(FILTERS.map(({ code }, i) => [code, i + (INELIGIBLE_CODES.has(code) ? FILTERS.length : 0)]));
 
@@ -119,14 +119,14 @@ class ReasonCache {
   }
 }
 
-/** Why the VM cannot be on this node. That the node is down counts only if it would do when it is back. */
+/** Why the VM cannot run on this node. Being down is the reason only if the node would otherwise be suitable. */
 function firstRejection(context: FilterContext, vm: Vm, node: Node): Rejection | null {
   const first = runFilters(context, vm, node);
   if (first?.code !== "node-not-ready" || node.witness === true) return first;
   return PERMANENT_FILTERS.reduce<Rejection | null>((found, filter) => found ?? filter.check(context, vm, node), null) ?? first;
 }
 
-/** Sorts the reasons. The result is never empty, so a VM that stays pending is always told why. */
+/** Sorts the reasons. The result is never empty, so a pending VM always has one. */
 function sortReasons(reasons: PendingReason[], nodes: number): PendingReason[] {
   if (reasons.length === 0 && nodes === 0) return [{ code: "no-nodes", nodes: 0, detail: "the cluster has no nodes" }];
   if (reasons.length === 0)
@@ -134,7 +134,7 @@ function sortReasons(reasons: PendingReason[], nodes: number): PendingReason[] {
   return reasons.sort((a, b) => (FILTER_ORDER.get(a.code) ?? 0) - (FILTER_ORDER.get(b.code) ?? 0));
 }
 
-/** The answers of all nodes for this VM, counted by code. The example is the answer of the first node by name. */
+/** Counts all nodes' rejections by code. Each example comes from the first such node by name. */
 export function countReasons(context: FilterContext, vm: Vm): PendingReason[] {
   const counted = new Map<string, PendingReason & { example: string }>();
   const count = (refusal: Rejection | null, node: Node): void => {

@@ -55,7 +55,7 @@ function countRejections(item: Item, seen: Survey): Record<string, number> {
   return refused;
 }
 
-// The record of a plan that is kept, so that the plan can be explained and made again. Pure.
+// The stored record of a plan, from which it can be explained and replayed. Pure.
 
 export function toCertificate(plan: Plan, request: PlanRequest): Certificate {
   const { certificate } = plan;
@@ -100,7 +100,7 @@ export function toCertificate(plan: Plan, request: PlanRequest): Certificate {
   };
 }
 
-/** Sixteen hex digits over everything that the plan answers, with scores in full precision. */
+/** A 16-digit hex hash of the plan's whole result, with scores in full precision. */
 function planDigest({ placements, rejections, method, proven, certificate }: Plan): string {
   const text = JSON.stringify([placements, rejections, method, proven, certificate.decisions]);
   return `${toHex(hash32(text))}${toHex(hash32(`${text.length}/${text}`))}`;

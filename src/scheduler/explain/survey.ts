@@ -1,4 +1,4 @@
-/** What one decision saw: the best nodes, and how many nodes had no room. Takes one pass over the nodes that the fixed filters left. */
+/** What one decision saw: the best nodes, and how many lacked capacity. Takes one pass over the nodes that passed the fixed filters. */
 import { type Arena, CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, PLACED_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
 import { BLOCKED_BY_PINNING, type Item } from "../items.ts";
 import { winsTie } from "../scoring/pick.ts";

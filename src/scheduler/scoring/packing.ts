@@ -1,7 +1,7 @@
 /**
- * The score of `consolidate` when VMs are placed one at a time. It estimates from the sizes of the cluster's VMs how much
- * room a placement wastes. Best fit asks how much room is left over. This score asks whether any VM can use what is left over.
- * Measured against best fit and similar scores in test/bench/scheduler.bench.ts.
+ * The `consolidate` score for placing VMs one at a time. It uses the sizes of the cluster's VMs to estimate how much
+ * capacity a placement wastes. Best fit asks how much is left over; this asks whether any VM could use it.
+ * Benchmarked against best fit and similar scores in test/bench/scheduler.bench.ts.
  */
 import { type Arena, LIMIT_CPUS, LIMIT_MEMORY, USED_CPUS, USED_MEMORY, WIDTH } from "../arena.ts";
 import type { Item } from "../items.ts";
@@ -14,14 +14,14 @@ const EMPTY_NODE_COST = 0.02;
 const FULLNESS_BONUS = 1e-4;
 /** Upcoming VMs that a node may choose from, per √(VMs that fit the open capacity). With many to come, it can wait for a good fit. */
 const LOOKAHEAD_FACTOR = 0.75;
-/** The waste table is made again when the room that is open, or will be, has changed by this factor. */
+/** The waste table is rebuilt when the open or expected capacity changes by this factor. */
 const REBUILD_RATIO = 0.8;
-/** With fewer known VMs than this, their sizes say nothing about the VMs that come. */
+/** With fewer known VMs, their sizes do not predict future ones. */
 const MIN_SAMPLES = 16;
 
 export class BinPacker {
   private readonly arena: Arena;
-  /** Sizes of the VMs that have a node, and of those in the request. They predict the sizes of the VMs that come. */
+  /** Sizes of the placed and requested VMs, used to predict future ones. */
   private readonly sizes: readonly SizeCount[];
   private readonly known: number;
   /** Memory and vCPUs of the VMs that this plan has still to place. */
@@ -45,7 +45,7 @@ export class BinPacker {
     this.waitingCpus = items.reduce((sum, item) => sum + item.cpus, 0);
   }
 
-  /** The score for placing `item` now. It is the same function as before, unless the room has changed enough to matter. O(nodes). */
+  /** The scorer for placing `item` now. It is reused until the capacity has changed enough to matter. O(nodes). */
   scorer(item: Item): Scorer {
     const capacity = this.capacity();
     const opening = this.waitingMemory <= capacity.openMemory && this.waitingCpus <= capacity.openCpus;
@@ -101,7 +101,7 @@ export class BinPacker {
   }
 }
 
-/** Free room of all nodes and of the nodes in use (`open…`), and the limits of the largest node; MiB and vCPUs. */
+/** Free capacity of all nodes and of the nodes in use (`open…`), and the largest node's limits, in MiB and vCPUs. */
 interface Capacity {
   memory: number;
   openMemory: number;

@@ -20,7 +20,7 @@ import { type Scorer, scoreRunning, scoreStopped } from "./scorers.ts";
 
 /** With fewer nodes a scan is as fast, and nothing has to be kept. */
 const MIN_NODES = 160;
-/** With fewer nodes in a group on average, a scan is as fast. This is so where no two machines are alike. */
+/** With smaller groups on average, as in a very heterogeneous cluster, a scan is as fast. */
 const MIN_GROUP = 4;
 const MAX_GROUPS = 512;
 /** If a class may use less than this part of the nodes, they are scanned. The tree would look at all the others too. */
@@ -155,7 +155,7 @@ class Group {
   private readonly load: Float64Array;
   private readonly freeMemory: Float64Array;
   private readonly freeCpus: Float64Array;
-  /** State of the search under way. */
+  /** State of the current search. */
   private eligible: Uint8Array | null = null;
   private found = -1;
   private foundLoad = 0;
@@ -194,7 +194,7 @@ class Group {
     this.measure();
   }
 
-  /** Computes all entries anew. */
+  /** Recomputes all entries. */
   measure(): void {
     for (let leaf = 0; leaf < this.nodeOf.length; leaf++) this.measureLeaf(leaf);
     const [first] = this.offset as [number];

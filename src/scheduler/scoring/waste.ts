@@ -1,9 +1,9 @@
 /**
- * Estimates what free room is worth to the VMs that come: which part of it will be wasted when nothing more fits on the node.
+ * Estimates the value of free capacity to future VMs: the fraction that will be wasted once nothing more fits on the node.
  *
- * A node takes, of the next `looks` VMs, the one that leaves the least waste, and so on until nothing fits: W(r) = E[min over
- * `looks` VMs of W(r − size)], and W(r) = size of r if a VM does not fit. The sizes are drawn from the cluster's own VMs. W is
- * computed on a grid from small room to large, as in the dynamic programs for stochastic knapsacks (Dean, Goemans and Vondrák 2008).
+ * Of the next `looks` VMs, a node takes the one that leaves the least waste, and so on until nothing fits: W(r) = E[min over
+ * `looks` VMs of W(r − size)], and W(r) = size of r if a VM does not fit. Sizes are drawn from the cluster's own VMs. W is
+ * computed on a grid from small r to large, as in the dynamic programs for stochastic knapsacks (Dean, Goemans and Vondrák 2008).
  * Placing by the difference that a VM makes is Bertsekas' one-step look-ahead.
  */
 
@@ -22,11 +22,11 @@ const CELLS = 32;
 /** With memory alone the grid has one dimension, so it can be finer. */
 const CELLS_1D = 256;
 const SAMPLE_SIZE = 64;
-/** Room for more than this many mean VMs counts as room for this many. */
+/** Capacity is capped at this many average VMs. */
 const MEAN_VMS = 24;
 
 export interface WasteTable {
-  /** Which part of the table's whole room is wasted if `memory` MiB and `cpus` vCPUs are free, 0 to 1; interpolated. */
+  /** The wasted fraction of the table's full capacity when `memory` MiB and `cpus` vCPUs are free; interpolated. */
   at(memory: number, cpus: number): number;
 }
 

@@ -2,7 +2,7 @@
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 
-/** The view after a loss: its nodes are gone, and `vms` wait for a place. O(nodes + vms), because one question may go through many losses. */
+/** The view without the failed nodes, with `vms` pending. O(nodes + vms), because one query may simulate many failures. */
 export function viewAfterFailure(view: View, lost: readonly string[], vms: readonly Vm[]): View {
   const gone = new Set(lost);
   const rows = new Map<string, Vm>();
@@ -16,7 +16,7 @@ export function viewAfterFailure(view: View, lost: readonly string[], vms: reado
   return { ...view, nodes: new Map([...view.nodes].filter(([id]) => !gone.has(id))), vms: new OverlayMap(view.vms, rows), claimsByNode };
 }
 
-/** A map with some of its values changed, and no key more or less. */
+/** A map with some values overridden and the same keys. */
 class OverlayMap<K, V> implements ReadonlyMap<K, V> {
   readonly #base: ReadonlyMap<K, V>;
   readonly #changes: ReadonlyMap<K, V>;

@@ -1,7 +1,7 @@
 /**
- * What would be lost with each node, and what can be said about a loss without the planner: by arithmetic, and by one
- * quick way of packing. Kept for one decision. Within a decision views differ only in the VMs that were started.
- * So the homeless VMs, and the answers of the fixed filters, stay the same. Pure.
+ * What each node's failure would displace, and what can be decided about it without the planner, by arithmetic and one
+ * quick packing heuristic. Valid for one decision, within which views differ only in the VMs that were started, so the
+ * displaced VMs and the fixed filters' results stay the same. Pure.
  */
 import { getNodeLimits, nodeUsage, computeUsage } from "../../model/placement/capacity.ts";
 import { isPinned } from "../../model/placement/cpu-pinning.ts";
@@ -15,7 +15,7 @@ import { explainShortfall, type FreeCapacity, type SizedItem } from "../batch/in
 import { createClassifier, type RequestClass } from "../items.ts";
 import type { PlanRequest } from "../types.ts";
 
-/** A budget, counted in looks at one node for one VM. It is the same on every machine; a look takes some nanoseconds. */
+/** A machine-independent budget, in evaluations of one node for one VM. Each takes a few nanoseconds. */
 export interface WorkBudget {
   left: number;
 }
@@ -58,7 +58,7 @@ export class RiskModel {
     this.#displaced = homeless.length === 0 ? null : this.#buildExposure(homeless);
   }
 
-  /** The room in a later view: the one that this object was made for, with VMs started in it. */
+  /** The headroom in a later view, which differs from the original only in started VMs. */
   headroom(view: View, work: WorkBudget): Headroom {
     const settings = getSettings(view);
     const usage = view.usage ?? computeUsage(view);
@@ -113,7 +113,7 @@ export class RiskModel {
   }
 }
 
-/** The free room in one view, and what losses mean for it. */
+/** The free capacity in one view, and whether it covers failures. */
 export class Headroom {
   readonly #arena: Arena;
   readonly #limited: boolean;
@@ -121,7 +121,7 @@ export class Headroom {
   readonly #displaced: NodeExposure | null;
   readonly #exposure: (nodeId: string) => NodeExposure;
   readonly #work: WorkBudget;
-  /** Free room of all nodes that take VMs, in total. */
+  /** Total free capacity of all nodes that accept VMs. */
   readonly #totalFree: Demand = { memory: 0, cpus: 0 };
 
   constructor(
@@ -200,8 +200,8 @@ export class Headroom {
   }
 
   /**
-   * Finds a place for every VM of a loss, by the order and the choice with which the planner's compact way begins. Null if a VM is left over, or if
-   * the choice needs more than this. With `blame`, VMs that no remaining node may take are left out, unless they are blamed themselves.
+   * Places every VM displaced by a failure, with the order and choice of the planner's compact pass. Null if a VM is left over, or if the choice needs
+   * the full planner. With `blame`, VMs that no remaining node may take are ignored unless they are blamed themselves.
    */
   findPlacements(lost: readonly string[], blame: ReadonlySet<string> | undefined): [vmId: string, nodeId: string][] | null {
     const of = this.#exposures(lost);
@@ -214,7 +214,7 @@ export class Headroom {
     let before: SizedItem | null = null;
     for (const one of this.#affectedItems(lost, blame)) {
       const { eligible } = one.class;
-      // The node that took the VM before is even fuller now. So it is also the choice for an equal VM, as long as it has room.
+      // The previous VM's node is now even fuller, so it is also the choice for an identical VM, as long as that fits.
       const alike = before?.class === one.class && before.memory === one.memory && (!this.#limited || before.cpus === one.cpus);
       if (!alike || best === -1 || memory[best]! < one.memory || cpus[best]! < one.cpus) {
         best = -1;
@@ -302,7 +302,7 @@ export class Headroom {
   }
 }
 
-/** The order of the planner's compact way. */
+/** The order of the planner's compact pass. */
 function byPriorityAndSize(a: SizedItem, b: SizedItem): number {
   return (
     b.vm.definition.ha.priority - a.vm.definition.ha.priority || b.memory - a.memory || b.cpus - a.cpus || (a.vm.id < b.vm.id ? -1 : 1)

@@ -1,6 +1,6 @@
 /**
- * Would all VMs under HA find a place after these losses? There are three answers for each loss. Shown: arithmetic covers many losses at
- * once, or every VM has a place. Impossible: a bound or a complete search says so. Open: neither. docs/design/013-admission.md. Pure.
+ * Could all HA-protected VMs fail over after these failures? Each failure is either proven survivable (by arithmetic, or by a placement for every
+ * VM), impossible (by a bound or an exhaustive search), or open. See docs/design/013-admission.md. Pure.
  */
 import { computeUsage, type Usage } from "../../model/placement/capacity.ts";
 import {
@@ -148,7 +148,7 @@ class ToleranceChecker {
     if (found.open.length < MAX_LISTED) found.open.push(lost);
   }
 
-  /** Tries the quick ways first, because the planner takes a hundred times as long. */
+  /** Tries the quick methods first, because the planner is a hundred times slower. */
   #evaluate(lost: readonly string[], zone: string | null): Evidence | Shortfall | null {
     const { blame } = this.#options;
     const moves = this.#headroom.findPlacements(lost, blame);
