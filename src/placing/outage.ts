@@ -36,9 +36,9 @@ export function outageService(
     }
   };
   /**
-     * A node reports its boot to the first leader that it finds. So if this node leads and has not reported yet, no other node has led since this
-     * host booted. This is checked at the start of each term, before any VM is placed.
-     */
+   * A node reports its boot to the first leader that it finds. So if this node leads and has not reported yet, no other node has led since this
+   * host booted. This is checked at the start of each term, before any VM is placed.
+   */
   const begin = (): void => {
     const { leading, term } = store.leadership();
     if (!leading || term === seenTerm) return;

@@ -136,7 +136,7 @@ function admit(view: View, request: PlanRequest): { vms: Vm[]; refused: Map<stri
 function checkPlannable(vm: Vm, request: PlanRequest): { code: string; detail: string } | null {
   const name = vm.definition.name;
   if (vm.state === "deleted") return { code: "vm-unknown", detail: `${name} was deleted` };
-  if (vm.desired.hold && request.manual !== true) return { code: "held", detail: `${name} is on hold until you deploy it` };
+  if (vm.desired.hold && request.manual !== true) return { code: "held", detail: `${name} is on hold until you start it` };
   if (request.kind === "start" && vm.claim !== null) return { code: "claimed", detail: `${name} is already placed` };
   if (request.kind === "migrate" && vm.claim === null) return { code: "not-running", detail: `${name} is not running on any node` };
   return null;

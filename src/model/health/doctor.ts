@@ -128,7 +128,7 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
     const disks = detached.filter(({ vmId }) => vmId === vm.id);
     if (disks.length > 0) add("detached-disk", describeDetached(disks), describeRescue(name, disks));
     if (isStoppedBySignal(vm)) {
-      const powerOff = disks.length > 0 ? "" : `; or power it off with \`roost vm force-shutdown ${name}\``;
+      const powerOff = disks.length > 0 ? "" : `; or power it off with \`roost vm stop ${name} --force\``;
       add(
         "vm-sigstop",
         "its QEMU process was stopped by SIGSTOP",

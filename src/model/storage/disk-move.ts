@@ -23,7 +23,7 @@ export function findDiskMoveTask(tasks: readonly (Task | undefined)[]): Task | u
 /** The command to suggest. A running VM must be shut down first and started again afterwards. */
 export function formatDiskMoveCommand(name: string, pool: string, runs: boolean): string {
   const move = `roost vm move-disks ${name} --pool ${pool} --wait`;
-  return runs ? `roost vm shutdown ${name} --wait && ${move} && roost vm start ${name}` : move;
+  return runs ? `roost vm stop ${name} --wait && ${move} && roost vm start ${name}` : move;
 }
 
 /** Explains how to stop a VM from depending on a local pool. */

@@ -36,7 +36,7 @@ export function newVm(
     desired: { power, how: "graceful", deleted: false, hold, nodeId },
     state,
     stateSinceMs: by.atMs,
-    reason: hold && power === "on" ? "on hold; deploy it with `roost vm deploy`" : null,
+    reason: hold && power === "on" ? "on hold; start it with `roost vm start`" : null,
     pendingReasons: [],
     claim: null,
     generation: by.cluster.generation * GENERATIONS_PER_CLUSTER_GENERATION,

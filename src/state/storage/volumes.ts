@@ -87,7 +87,7 @@ function prepareCapture(tx: Transaction, reference: string, nodeId: string): { s
   if (running.length > 0)
     throw new RoostError(
       { kind: "precondition", reason: `${formatList(running)} could write to volume ${reference} during the copy` },
-      `first run \`roost vm shutdown ${running.join(" ")} --wait\``,
+      `first run \`roost vm stop ${running.join(" ")} --wait\``,
     );
   return {
     sizeBytes: source.sizeBytes,

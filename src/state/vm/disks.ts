@@ -46,7 +46,7 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   }
   if (vm.claim !== null || vm.desired.deleted) {
     const why = vm.desired.deleted ? "is being deleted" : `is ${vm.state}, so its disks are in use`;
-    throw new RoostError({ kind: "precondition", reason: `VM ${name} ${why}` }, `stop it first with \`roost vm force-shutdown ${name}\``);
+    throw new RoostError({ kind: "precondition", reason: `VM ${name} ${why}` }, `stop it first with \`roost vm stop ${name} --force\``);
   }
   requireNoDiskMove(tx, vm);
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
