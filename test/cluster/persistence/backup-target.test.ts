@@ -108,7 +108,7 @@ t.test("a command gets the file, and its failure is told in its last words", asy
   t.equal(readFileSync(join(data, "copy")).length, bytes);
   await t.rejects(
     openStateBackupTarget("| echo no route >&2; exit 3", data).put(headAt(0), snapshotTables(state)),
-    /exit code 3: no route/,
+    /exited with code 3: no route/,
   );
   t.strictSame(readdirSync(data), ["copy"], "nothing else is left");
 });

@@ -23,7 +23,7 @@ const probe = (emulatorPath: string, arch = "x86_64"): ReturnType<typeof probeAc
 
 void t.test("KVM counts only if a guest prints on it", async (t) => {
   t.match(await probe(emulator("both", WORKS, WORKS)), { kvm: true, reason: /ran on KVM/ });
-  t.match(await probe(emulator("stuck", WORKS, STUCK)), { kvm: false, reason: /no output within \d+ ms/ });
+  t.match(await probe(emulator("stuck", WORKS, STUCK)), { kvm: false, reason: /no output within [\dms]+ / });
   t.match(await probe(emulator("denied", WORKS, "echo no access >&2; exit 1")), { kvm: false, reason: /no access/ });
   t.match(await probe(emulator("both", WORKS, WORKS), "aarch64"), { kvm: false });
 });
@@ -46,5 +46,5 @@ void t.test("the boot sector is one, and QEMU runs it", async (t) => {
   }
   const result = await probe(emulatorPath);
   t.comment(result.reason);
-  t.match(result, { kvm: Boolean, reason: /emulated/ });
+  t.match(result, { kvm: Boolean, reason: /with emulation/ });
 });
