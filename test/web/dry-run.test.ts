@@ -50,7 +50,7 @@ t.test("a dry run says what follows for which VMs", async (t) => {
   t.match(await effects("POST", "/vms/web1/migrate", {}), /^web1 would be live-migrated to n\d$/);
   const sized = (name: string, memoryMib: number) => effects("PUT", `/vms/${name}`, { definition: { name, cpus: 1, memoryMib } });
   t.match(await sized("large", 1024), /^large would start on n\d$/);
-  t.match(await sized("large", 8_000), /^large would still wait: /);
+  t.match(await sized("large", 8_000), /^large would stay pending: /);
   const policy = { name: "away", rule: "must-not", members: ["web1"], nodes: [node] };
   t.match(await effects("POST", "/policies", policy), /^web1 would .* another node .*\nweb1 would be placed by policy away$/);
   const firewall = { name: "web", vms: ["web1", "shop1"], allow: ["tcp/80"] };

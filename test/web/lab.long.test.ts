@@ -190,7 +190,7 @@ await t.test("serial: keys reach a guest on another node, a second window sees t
   await press("More");
   await press("Migrate");
   await fillForm(page, { node: "n3" });
-  await sees("talk would move to n3");
+  await sees("talk would be live-migrated to n3");
   await submitForm(page);
   await bothSee("talk on n3");
   await windows[1].keyboard.type("after-it-moved\n");

@@ -130,9 +130,9 @@ const CASES: Record<string, Case> = {
     at: HARDWARE,
     press: ["Edit Memory"],
     wrong: ["memory", "lots"],
-    fill: { memory: "1GiB" },
-    would: /memory: 128MiB → 1GiB, after a restart/,
-    shows: /Memory\s*1 GiB\s*Restart pending \(currently 128 MiB\)/,
+    fill: { memory: "192MiB" },
+    would: /memory: 128MiB → 192MiB, after a restart/,
+    shows: /Memory\s*192 MiB\s*Restart pending \(currently 128 MiB\)/,
   },
   changeCpus: { at: HARDWARE, press: ["Edit CPUs"], wrong: ["sockets", "3"], fill: { cpus: "2" }, would: /cpus: 1 → 2/, shows: "2 vCPUs" },
   changeFirmware: {
@@ -170,7 +170,7 @@ const CASES: Record<string, Case> = {
     before: () => cluster.create({ mover2: 128 }),
     at: "/vms/mover2",
     press: ["More", "Migrate"],
-    would: /mover2 would move to n\d/,
+    would: /mover2 would be live-migrated to n\d/,
   },
   forceStopVm: { at: "/vms/shop1", press: ["More", "Force stop"], would: /shop1 would stop/ },
   captureImage: {
@@ -186,7 +186,7 @@ const CASES: Record<string, Case> = {
     at: "/alerts",
     press: ["Replace the disk of shop1"],
     fill: { confirmation: "shop1" },
-    would: /vda given up/,
+    would: /vda written off/,
   },
   startVm: {
     async before() {
@@ -512,7 +512,7 @@ const CASES: Record<string, Case> = {
     before: () => must("roost vm create boxed --disk 1GiB --memory 128MiB --stopped", "roost pool create far --path /srv/far --shared"),
     at: "/vms/boxed",
     press: ["More", "Move disks"],
-    would: /its disks are in pool/,
+    would: /disks moved to pool far/,
   },
 };
 

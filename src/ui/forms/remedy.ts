@@ -1,4 +1,4 @@
-/** The form for each remedy that the API names, with the remedy's values filled in. */
+/** Maps each remedy that the API suggests to a prefilled form. */
 import type { ListSettingsResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { GetNodeResponse__Output } from "../../gen/roost/v1/node.ts";
@@ -22,7 +22,7 @@ function required<Thing>(thing: Thing | null | undefined): Thing {
 
 type Opener = (name: string, remedy: Remedy__Output) => Form | Promise<Form>;
 
-/** The fields of these forms have the names of the command's options. */
+/** These forms name their fields after the command's flags, so the remedy's options can prefill them. */
 function vmOpener(formOf: (vm: Vm) => Form | Promise<Form>): Opener {
   return async (name, { options }) => ({
     ...(await formOf(required((await read<GetVmResponse__Output>(`/vms/${name}`)).vm))),
@@ -46,7 +46,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "node fence": nodeOpener(fenceNode),
   "node enable": enableNode,
   "node undrain": undrainNode,
-  // Of two labels with one key, the last counts.
+  // If a key is repeated, the last value wins.
   "node set": nodeOpener((node, { options }) => ({
     ...changeNode(node),
     typed: { labels: [...formatPairs(node.labels), options["label"]].join(", ") },
@@ -58,7 +58,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "token create": addNode,
   async "trash empty"(_first, { arguments: ids }) {
     const vms = (await read<ListTrashResponse__Output>("/trash")).vms.filter(({ id }) => ids.includes(id));
-    // Without a VM the call would empty all of the trash.
+    // An empty list would empty the whole trash.
     required(vms[0]);
     return emptyTrash(vms);
   },

@@ -7,7 +7,7 @@ import type { Form } from "../../forms/form.ts";
 import { path } from "../../router.ts";
 import { Action, type ActionProps, ErrorMessage } from "../basics.tsx";
 
-/** The frame draws it. So it stays when an event takes its button away. */
+/** The frame renders the open dialog, so it survives an event that removes its button. */
 export const openForm = signal<JSX.Element | null>(null);
 effect(() => void (path.value, (openForm.value = null)));
 
@@ -19,7 +19,7 @@ export function FormButton({ form, ...action }: FormButtonProps): JSX.Element {
   return <Action {...action} onClick={() => void showForm(form)} />;
 }
 
-/** @param what for those who hear the page: `image debian` */
+/** @param what for screen readers: `image debian` */
 export function DeleteButton({ what, ...props }: Omit<FormButtonProps, "children"> & { what: string }): JSX.Element {
   return (
     <FormButton {...props}>
@@ -31,7 +31,7 @@ export function DeleteButton({ what, ...props }: Omit<FormButtonProps, "children
 export async function showForm(choose: FormSelector): Promise<void> {
   try {
     const forms = await import("../../forms/all.ts").catch(() => {
-      throw new ApiError(0, "The node does not answer, or has another version now.", { hint: "Load the page again." });
+      throw new ApiError(0, "The node is unreachable or has been upgraded.", { hint: "Reload the page." });
     });
     const form = await choose(forms);
     const closed = (): void => {
@@ -41,6 +41,6 @@ export async function showForm(choose: FormSelector): Promise<void> {
     openForm.value = dialog;
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    openForm.value = <ErrorMessage what="The form could not be opened." error={error} />;
+    openForm.value = <ErrorMessage what="Could not open the form." error={error} />;
   }
 }
