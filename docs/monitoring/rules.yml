@@ -1,4 +1,5 @@
-# Alert rules for Prometheus. roost sends most of these alerts itself (roost alert --help); without a leader it cannot, so keep at least the first two.
+# Alerting rules for Prometheus. roost raises most of these alerts itself (see `roost docs alerts`),
+# but it needs a leader to do so. Keep at least the first two rules.
 groups:
   - name: roost
     rules:
@@ -7,40 +8,40 @@ groups:
         for: 1m
         labels: { severity: error }
         annotations:
-          summary: No node leads the cluster, or Prometheus reaches none
-          description: Nothing can be changed, and VMs under HA stop soon. Start the nodes that vote again; `roost cluster show --stale` says which are silent.
+          summary: The cluster has no leader, or Prometheus cannot reach it
+          description: The cluster cannot accept changes, and HA-enabled VMs will stop soon. Run `roost cluster show --stale` to find the unreachable voters, and restart them.
       - alert: RoostNodeNotScraped
         expr: up{job="roost"} == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} gives no metrics"
+          summary: Prometheus cannot scrape {{ $labels.instance }}
       - alert: RoostNodeDown
         expr: roost_cluster_node_up == 0
         for: 2m
         labels: { severity: error }
         annotations:
-          summary: The leader does not hear {{ $labels.node }}
-          description: "`roost ha show` says what happens to its VMs."
+          summary: Node {{ $labels.node }} is unreachable
+          description: Run `roost ha show` to check the failover of its VMs.
       - alert: RoostQuorumAtRisk
         expr: roost_cluster_voters_up < roost_cluster_voters and roost_cluster_voters_up <= floor(roost_cluster_voters / 2) + 1
         for: 2m
         labels: { severity: error }
         annotations:
-          summary: If one more node that votes fails, the cluster has no quorum
+          summary: The cluster will lose quorum if another voter fails
       - alert: RoostAlerts
         expr: roost_cluster_alerts{severity="error"} > 0
         for: 1m
         labels: { severity: error }
         annotations:
-          summary: "{{ $value }} × {{ $labels.code }}"
-          description: "`roost alert` says what is wrong, and what to do."
+          summary: roost is reporting {{ $labels.code }} ({{ $value }} active)
+          description: Run `roost alert list` for details and remedies.
       - alert: RoostPoolFull
         expr: roost_pool_free_bytes / roost_pool_size_bytes < 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Pool {{ $labels.pool }} has {{ $value | humanizePercentage }} of its space left on {{ $labels.instance }}
+          summary: Pool {{ $labels.pool }} has {{ $value | humanizePercentage }} free space on {{ $labels.instance }}
       - alert: RoostFsyncSlow
         expr: histogram_quantile(0.99, rate(roost_raft_fsync_duration_seconds_bucket[5m])) > 0.25
         for: 10m
@@ -53,13 +54,13 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has almost no memory left"
+          summary: Memory usage on {{ $labels.instance }} is above 95%
       - alert: RoostCertificateEnds
         expr: roost_node_certificate_expires_timestamp_seconds - time() < 7 * 86400
         for: 1h
         labels: { severity: error }
         annotations:
-          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }} and was not renewed
+          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }} and has not been renewed
       - alert: RoostStateBackupOld
         expr: time() - roost_state_backup_timestamp_seconds > 2 * 86400
         labels: { severity: error }

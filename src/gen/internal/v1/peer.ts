@@ -2,9 +2,9 @@
 import type { Rpc, Sent } from "../../message.ts";
 
 export interface Peer {
-  /** One stream per peer pair, direction and lane, opened by the sender; the answers carry nothing but its end. */
+  /** Sends frames to a peer. The sender opens one stream per peer and lane. The response only marks the end of the stream. */
   Send: Rpc<Frame__Output, SendResponse__Output>;
-  /** A checkpoint of the state in chunks, asked for by who needs it, on a connection of its own. Broken off, it goes on from any chunk. */
+  /** Downloads a checkpoint in chunks, over a dedicated connection. An interrupted download can resume at any chunk. */
   Checkpoint: Rpc<CheckpointRequest__Output, CheckpointChunk__Output>;
 }
 
@@ -18,20 +18,20 @@ export type SendResponse__Output = Record<never, never>;
 export type SendResponse = Sent<SendResponse__Output>;
 
 export interface CheckpointRequest__Output {
-  /** As it was offered. */
+  /** The checkpoint ID from the offer. */
   id: string;
-  /** Number of the first chunk that is wanted; 0 is the head. */
+  /** The first chunk to send. Chunk 0 is the header. */
   fromChunk: number;
 }
 export type CheckpointRequest = Sent<CheckpointRequest__Output>;
 
 export interface CheckpointChunk__Output {
-  /** Of the checkpoint, in the first message only. */
+  /** The checkpoint ID. Set only in the first message. */
   id: string;
   number: number;
-  /** CRC-32 of everything up to the end of this chunk. */
+  /** CRC-32 of all data up to the end of this chunk. */
   crc: number;
-  /** Empty after the last chunk: then the checkpoint is whole. */
+  /** An empty payload follows the last chunk and marks the checkpoint as complete. */
   payload: Buffer;
 }
 export type CheckpointChunk = Sent<CheckpointChunk__Output>;
