@@ -273,7 +273,7 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
   );
   t.match(
     await db.replace(at(7), checkpoint, () => t.fail("taken over")).catch((error: unknown) => error),
-    expected(/a checkpoint, of level 9/),
+    expected(/a checkpoint at feature level 9/),
   );
   await db.close();
 

@@ -193,7 +193,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   ["an empty disk without size", { disks: [{ pool: "p" }] }, [/^disks\[0\]\.size: expected a size, because/]],
   ["a size for a source used as it is", { disks: [{ source: "p/x", clone: false, size: "1GiB" }] }, [/^disks\[0\]\.size: cannot be set/]],
   ["an empty cdrom", { disks: [{ pool: "p", device: "cdrom" }] }, [/^disks\[0\]\.source: .*CD-ROM/]],
-  ["a cdrom on virtio", { disks: [{ source: "p/x.iso", device: "cdrom", bus: "virtio" }] }, [/^disks\[0\]\.bus: IDE is not available/]],
+  ["a cdrom on virtio", { disks: [{ source: "p/x.iso", device: "cdrom", bus: "virtio" }] }, [/^disks\[0\]\.bus: expected sata/]],
   [
     "one target twice",
     {

@@ -62,6 +62,8 @@ t.test("a pause stands in the VM's history, once", async (t) => {
   log.report("v", { kind: "paused", signal: true });
   t.match(log.vm("v"), { state: "paused", reason: /SIGSTOP/ });
   t.match(findSourceBlocker(log.state, log.vm("v")), { detail: /SIGSTOP/ }, "a refused migration names the cause");
+  const reason = "its process was stopped by a signal (SIGSTOP); on its node, kill -CONT PID lets it continue";
+  t.match(findSourceBlocker(log.state, { ...log.vm("v"), reason }), { detail: /SIGSTOP/ }, "also with the wording that level 4 stored");
 });
 
 t.test("a cluster freezes its VMs by default", async (t) => {
