@@ -106,8 +106,8 @@ const ROOT: Overview = {
     },
   ],
   footer: `Examples:
-  roost image import debian URL                Import a cloud image
-  roost vm create web1 --image debian --ssh-key ~/.ssh/id_ed25519.pub --wait
+  roost image import debian-13                 Download a cloud image
+  roost vm create web1 --image debian-13 --ssh-key ~/.ssh/id_ed25519.pub --wait
   roost vm ssh web1                            Log in to the new VM
   roost ui                                     Open the web UI
 
@@ -178,8 +178,8 @@ const VM: Overview = {
     },
   ],
   footer: `Examples:
-  roost image import debian URL
-  roost vm create web1 --image debian --ssh-key ~/.ssh/id_ed25519.pub --wait
+  roost image import debian-13
+  roost vm create web1 --image debian-13 --ssh-key ~/.ssh/id_ed25519.pub --wait
   roost vm ssh web1
   roost vm set web1 --memory 4GiB --label app=web
   roost vm restart -l app=web --wait

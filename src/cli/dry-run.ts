@@ -37,6 +37,7 @@ const READ_ONLY: ReadonlySet<string> = new Set([
   "events",
   "doctor",
   "help",
+  "docs",
   "version",
   "licenses",
   "completion",

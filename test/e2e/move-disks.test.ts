@@ -20,7 +20,7 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
 
   await cluster.must(["vm", "force-shutdown", "web", "--wait"]);
   const before = await readSerial(home, "web");
-  t.equal(await cluster.must(["vm", "move-disks", "web", "--pool", "shared", "--wait"]), "web: its disks are in pool shared\n");
+  t.equal(await cluster.must(["vm", "move-disks", "web", "--pool", "shared", "--wait"]), "web: disks are in pool shared\n");
   t.match(await cluster.must(["volume", "list"]), /^default\/vol-\S+.qcow2 .*trash/m);
   t.notMatch((await cluster.roost(["doctor"])).stdout, /volume|not HA-protected/i);
   await cluster.must(["vm", "start", "web", "--node", home.name, "--wait"]);

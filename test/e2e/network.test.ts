@@ -39,7 +39,7 @@ t.test("guests on the network default", { skip: await labSkipReason() }, async (
     "web2",
     "also behind a firewall that allows nothing",
   );
-  const printed = await cluster.must(["vm", "console", "web1", "--last"]);
+  const printed = await cluster.must(["vm", "logs", "web1"]);
   t.match(printed, /BEGIN SSH HOST KEY KEYS/, "what it had printed on the other node has come along");
 
   const node = lab.node("n1");

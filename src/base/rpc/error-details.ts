@@ -1,4 +1,6 @@
 /** Errors travel in trailers, as ErrorDetail and google.rpc.Status. The client converts them back into the same RoostError. */
+import type { IncomingHttpHeaders } from "node:http2";
+import { unescape } from "node:querystring";
 import grpc from "@grpc/grpc-js";
 import protobuf from "protobufjs";
 import type { ErrorDetail, ErrorDetail__Output } from "../../gen/roost/v1/common.ts";
@@ -42,8 +44,10 @@ const GOOGLE_RPC = {
   },
 };
 
-const google = protobuf.Root.fromJSON(GOOGLE_RPC);
-const detailType = messageType("roost.v1.ErrorDetail");
+// Loaded on first use, so that a successful CLI command does not pay for them.
+let googleRoot: protobuf.Root | undefined;
+const getGoogleType = (name: string): protobuf.Type => (googleRoot ??= protobuf.Root.fromJSON(GOOGLE_RPC)).lookupType(name);
+const getDetailType = (): protobuf.Type => messageType("roost.v1.ErrorDetail");
 
 export function toDetail(info: ErrorInfo, hint?: string): ErrorDetail {
   return {
@@ -119,18 +123,18 @@ function toErrorInfo(detail: ErrorDetail__Output): ErrorInfo {
  */
 export function errorTrailers(info: ErrorInfo, hint: string | undefined, code: number): grpc.Metadata {
   const detail = toDetail(info, hint);
-  const bytes = detailType.encode(detailType.fromObject(detail)).finish();
+  const bytes = getDetailType().encode(getDetailType().fromObject(detail)).finish();
   const trailers = new grpc.Metadata();
   trailers.set(ERROR_TRAILER, Buffer.from(bytes));
   const pack = (name: string, value: object): { typeUrl: string; value: Uint8Array } => {
-    const type = google.lookupType(name);
+    const type = getGoogleType(name);
     return { typeUrl: `type.googleapis.com/google.rpc.${name}`, value: type.encode(type.fromObject(value)).finish() };
   };
   const details = [pack("ErrorInfo", { reason: detail.reason, domain: "roost" })];
   if (info.kind === "invalid") {
     details.push(pack("BadRequest", { fieldViolations: info.violations.map(({ field, message }) => ({ field, description: message })) }));
   }
-  const status = google.lookupType("Status");
+  const status = getGoogleType("Status");
   const packed = status.encode(status.fromObject({ code, message: describeError(info).slice(0, 1_024), details })).finish();
   trailers.set(STATUS_TRAILER, Buffer.from(packed));
   return trailers;
@@ -140,7 +144,7 @@ export function errorTrailers(info: ErrorInfo, hint: string | undefined, code: n
 export function fromServiceError(error: grpc.ServiceError, context: { endpoint: string; timeoutMs: number }): RoostError {
   const raw = error.metadata?.get(ERROR_TRAILER)[0];
   if (raw instanceof Buffer) {
-    const detail = detailType.toObject(detailType.decode(raw), { defaults: true, longs: Number }) as ErrorDetail__Output;
+    const detail = getDetailType().toObject(getDetailType().decode(raw), { defaults: true, longs: Number }) as ErrorDetail__Output;
     return fromDetail(detail);
   }
   const options = { cause: error };
@@ -159,4 +163,11 @@ export function fromServiceError(error: grpc.ServiceError, context: { endpoint: 
     default:
       return new RoostError({ kind: "internal", reason: `${context.endpoint}: ${error.details}` }, undefined, options);
   }
+}
+
+/** Like `fromServiceError`, for a call that was made without grpc-js. */
+export function fromTrailers(trailers: IncomingHttpHeaders, context: { endpoint: string; timeoutMs: number }): RoostError {
+  const details = unescape(String(trailers["grpc-message"] ?? ""));
+  const status = { code: Number(trailers["grpc-status"]), details, metadata: grpc.Metadata.fromHttp2Headers(trailers) };
+  return fromServiceError(Object.assign(new Error(details), status), context);
 }

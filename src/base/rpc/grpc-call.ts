@@ -63,7 +63,7 @@ export const MAX_RESPONSE_BYTES = 64 * 2 ** 20;
 const UNIT_MS: Record<string, number> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
 const CONTENT_TYPE = "application/grpc";
 /** Each message starts with a one-byte compression flag and a four-byte length. */
-const HEADER_BYTES = 5;
+export const HEADER_BYTES = 5;
 const UNLIMITED = new CallerQuotas().get(null);
 
 /** The abort signal is created lazily, because most calls finish before they could be cancelled. */

@@ -47,9 +47,32 @@ function loadMessage(fullName: string): protobuf.Type {
     // Scalar types have no declaration.
     if (declaration === undefined || namespace.get(name) !== null) continue;
     namespace.addJSON({ [name]: declaration as protobuf.AnyNestedObject });
+    const added = namespace.get(name);
+    if (added instanceof protobuf.Type) compileOnFirstUse(added);
     for (const field of Object.values(declaration.fields ?? {})) names.add(field.type);
   }
   return root.resolveAll().lookupType(fullName);
+}
+
+const GENERATORS = {
+  encode: protobuf.encoder,
+  decode: protobuf.decoder,
+  fromObject: protobuf.converter.fromObject,
+  toObject: protobuf.converter.toObject,
+};
+
+/** protobufjs compiles five functions for a type as soon as one is called. A CLI command needs only two of them for each type. */
+function compileOnFirstUse(type: protobuf.Type): void {
+  const { Reader, Writer, util } = protobuf;
+  for (const [name, generate] of Object.entries(GENERATORS)) {
+    const compileAndCall = (...args: unknown[]): unknown => {
+      const types = type.fieldsArray.map((field) => field.resolve().resolvedType);
+      const compiled = generate(type)({ Reader, Writer, util, types }) as (...args: unknown[]) => unknown;
+      Reflect.set(type, name, compiled);
+      return compiled.apply(type, args);
+    };
+    Reflect.set(type, name, compileAndCall);
+  }
 }
 
 /** The methods of a service by name. @param service `roost.v1.VmService` */

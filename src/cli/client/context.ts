@@ -180,9 +180,10 @@ function absolute(path: string): string {
 
 /** gRPC is loaded only here, so that help and completion start fast. */
 export async function connect({ endpoints, tls, token, nodes }: Target): Promise<RpcClient> {
+  if (tls === undefined) return (await import("../../base/rpc/local-client.ts")).createLocalClient(endpoints[0] ?? "");
   const { createClient } = await import("../../base/rpc/client.ts");
   const client = createClient({ endpoints, tls, ...(token === undefined ? {} : { token }), ...(nodes === undefined ? {} : { nodes }) });
-  return tls === undefined ? client : withCaMismatchHint(client, endpoints, tls.ca);
+  return withCaMismatchHint(client, endpoints, tls.ca);
 }
 
 /** Silently refreshes the context's node list if it is out of date. */

@@ -10,6 +10,8 @@ import { watchWithRetry } from "./watch.ts";
 
 export const WAIT = ["-w, --wait", "Wait until the operation finishes (see --timeout)"] as const;
 
+const OUTCOMES: Readonly<Record<string, string>> = { failed: "failed", cancelled: "was cancelled", unknown: "has an unknown outcome" };
+
 export interface FollowOptions {
   /** Also follow successor tasks, such as the retry of a start or the second half of a restart. */
   onward: boolean;
@@ -55,7 +57,7 @@ export async function followTask(session: Session, task: { id: string; name: str
       continue;
     }
     if (ended.state === goal) return;
-    const how = ended.state === "failed" ? "failed" : ended.state === "cancelled" ? "was cancelled" : `is ${ended.state}`;
+    const how = OUTCOMES[ended.state] ?? `is ${ended.state}`;
     io.err(
       `${colorize(io, "red", "error:", "err")} task ${ended.id} (${ended.action} ${task.name}) ${how}${ended.error === null ? "" : `: ${ended.error.message}`}\n`,
     );

@@ -28,7 +28,7 @@ t.test("a file of this machine, over a connection that breaks", async (t) => {
     if (++calls === 3) throw new RoostError({ kind: "unavailable", reason: "the line is down" });
   };
   const ran = await host.run(["image", "import", "debian", path], {}, { openToSend });
-  t.match(ran, { code: 0, out: /importing; follow it/, err: /the line is down; trying again/ });
+  t.match(ran, { code: 0, out: /importing; follow it/, err: /the line is down; retrying/ });
   t.same(host.node.offsets, [0, 2 ** 20, 2 ** 20, 2 ** 21], "the same piece again, which the node has already");
   t.ok((await host.node.arrived()).equals(IMAGE));
   t.match(await host.run(["image", "show", "debian"]), { out: new RegExp(`an upload[^]*${SHA256}`) });

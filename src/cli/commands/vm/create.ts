@@ -60,8 +60,8 @@ export function addCreateCommand(vm: RoostCommand): void {
       "after",
       `
 Examples:
-  roost vm create web1 --image debian --ssh-key ~/.ssh/id_ed25519.pub --wait
-  roost vm create db1 --image debian --user ann --password --ip 10.200.0.50
+  roost vm create web1 --image debian-13 --ssh-key ~/.ssh/id_ed25519.pub --wait
+  roost vm create db1 --image debian-13 --user ann --password --ip 10.200.0.50
   roost vm create win1 --os windows --cdrom win11`,
     )
     .sessionAction((session, name: string | undefined, options: CreateOptions) => createVms(session, name, options));

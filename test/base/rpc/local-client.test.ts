@@ -1,0 +1,43 @@
+/** The local client's shortcut for reads must behave exactly like the full client. */
+import { once } from "node:events";
+import { createServer } from "node:net";
+import t from "tap";
+import { asRoostError } from "../../../src/base/errors.ts";
+import { type CallLimits, createClient } from "../../../src/base/rpc/client.ts";
+import { createLocalClient } from "../../../src/base/rpc/local-client.ts";
+import { cliHost } from "../../support/api/cli.ts";
+
+const host = await cliHost(1);
+t.teardown(() => host.close());
+
+/** Returns the result of the local client, after checking that the full client agrees. */
+async function getWithBoth(socket: string, vm: string, limits: CallLimits = { timeoutMs: 15_000 }): Promise<unknown> {
+  const [local, full] = await Promise.all(
+    [createLocalClient(socket), createClient({ endpoints: [socket] })].map((client) =>
+      client
+        .call("VmService", "GetVm", { vm }, limits)
+        .catch((error: unknown) => ({ ...asRoostError(error).fault, hint: asRoostError(error).hint }))
+        .finally(() => client.close()),
+    ),
+  );
+  t.same(local, full);
+  return local;
+}
+
+const userData = `#!/bin/sh\n${"echo hello\n".repeat(4_000)}`;
+host.files.set("-", JSON.stringify({ name: "web", cpus: 1, memory: 64, context: { "user-data": userData } }));
+await host.run(["vm", "create", "-f", "-", "--stopped"]);
+
+t.match(await getWithBoth(host.socket, "web"), { vm: { definition: { context: { userData } } } }, "a response of several frames");
+t.match(await getWithBoth(host.socket, "nope"), { kind: "not-found" });
+t.match(await getWithBoth(`${host.folder}/missing.sock`, "web"), { kind: "unavailable", hint: /roost up/ });
+
+t.test("an agent that accepts the connection but never responds", async (t) => {
+  const path = `${host.folder}/hung.sock`;
+  const server = createServer((socket) => void socket.resume()).listen(path);
+  await once(server, "listening");
+  const client = createLocalClient(path);
+  t.teardown(() => (client.close(), void server.close()));
+  await t.rejects(client.call("VmService", "ListVms", {}, { timeoutMs: 1_500 }), { fault: { kind: "unavailable" } });
+  await t.rejects(client.call("VmService", "ListVms", {}, { timeoutMs: 50 }), { fault: { kind: "timeout" } });
+});
