@@ -24,11 +24,11 @@ async function getWithBoth(socket: string, vm: string, limits: CallLimits = { ti
   return local;
 }
 
-const userData = `#!/bin/sh\n${"echo hello\n".repeat(4_000)}`;
+const userData = `#!${"x".repeat(15_900)}`;
 host.files.set("-", JSON.stringify({ name: "web", cpus: 1, memory: 64, context: { "user-data": userData } }));
-await host.run(["vm", "create", "-f", "-", "--stopped"]);
+t.match(await host.run(["vm", "create", "-f", "-", "--stopped"]), { code: 0, err: "" });
 
-t.match(await getWithBoth(host.socket, "web"), { vm: { definition: { context: { userData } } } }, "a response of several frames");
+t.match(await getWithBoth(host.socket, "web"), { vm: { definition: { context: { userData } } } }, "a large response");
 t.match(await getWithBoth(host.socket, "nope"), { kind: "not-found" });
 t.match(await getWithBoth(`${host.folder}/missing.sock`, "web"), { kind: "unavailable", hint: /roost up/ });
 
