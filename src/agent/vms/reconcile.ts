@@ -91,7 +91,7 @@ function findJobFailure(job: DispatchedJob, memory: VmCacheEntry | null, nowMs: 
 export function jobTimeoutError(job: DispatchedJob, lastProblem: string): TaskError {
   const limit = `${formatDurationExact(job.limitMs)} (setting ${job.setting})`;
   if (job.name === "wait-for-power-off") {
-    const hint = "force it off with `roost vm force-shutdown`, or raise the setting and try again if the guest needs longer";
+    const hint = "force it off with `roost vm stop --force`, or raise the setting and try again if the guest needs longer";
     return { code: "timeout", message: `the guest did not shut down within ${limit}`, hint };
   }
   const last = lastProblem === "" ? "" : `; last error: ${lastProblem}`;
@@ -425,7 +425,7 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
     default:
   }
   if (failed === null) return null;
-  const hint = "use `roost vm force-shutdown` or `roost vm delete`, which work without it";
+  const hint = "use `roost vm stop --force` or `roost vm delete`, which work without it";
   return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: reason, hint } : failed)]);
 }
 
@@ -457,7 +457,7 @@ const MIN_REPORTED_PAUSE_MS = 1_000;
 const PAUSED_ERROR: TaskError = {
   code: "precondition",
   message: "the VM is paused, so the guest cannot shut down",
-  hint: "unpause it first, or use `roost vm force-shutdown`",
+  hint: "unpause it first, or use `roost vm stop --force`",
 };
 
 const MIGRATED_ERROR: TaskError = { code: "lost", message: "the VM migrated to another node before the job finished", hint: "try again" };

@@ -318,7 +318,7 @@ function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: 
     if (wait.kind === "turn") add(`to stop waiting, cancel the earlier task with \`roost task cancel ${wait.text.split(" ")[0] ?? ""}\``);
     if (wait.kind === "back-off" && job !== undefined && isUndoing(job))
       add(`fix the error on ${node}; the rollback then continues automatically, and other tasks for ${name} wait until it finishes`);
-    if (wait.kind === "guest") add(`to stop the VM immediately, run \`roost vm force-shutdown ${name}\``);
+    if (wait.kind === "guest") add(`to stop the VM immediately, run \`roost vm stop --force ${name}\``);
   }
   switch (task.state) {
     case "failed":

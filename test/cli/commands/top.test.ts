@@ -44,6 +44,6 @@ t.test("the busiest come first, and a silent node is named", async (t) => {
   t.equal(json.vms.length, 2);
   t.match((await host.run(["top", "--sort", "size"])).err, /--sort: expected one of cpu, memory, disk, net/);
   t.match((await host.run(["vm", "show", "busy"])).out, /Usage: +CPU 99%, memory 100 MiB, disk 1.5 KiB\/s read and 0 B\/s write/);
-  t.match((await host.run(["node", "show", "n1"])).out, /Load: +CPUs 12% busy/);
-  t.match((await host.run(["vm", "list", "-o", "wide"])).out, /busy .* 99% +100MiB/);
+  t.match((await host.run(["node", "show", "n1"])).out, /Load: +CPU 12%/);
+  t.match((await host.run(["vm", "list", "-o", "wide"])).out, /busy .* 99% +100 MiB/);
 });

@@ -52,7 +52,7 @@ t.test("roost help vm-file shows a definition that is valid, and names every key
   t.same(await faultsOf(example), []);
   for (const wrap of [(x: object) => x, ...["boot", "ha", "cpu", "cpu-pinning", "disks", "nics", "context"].map(inside)]) {
     const known = readDefinition(wrap({ nonsense: 1 }))
-      .violations[0]!.message.split("known: ")[1]!
+      .violations[0]!.message.split("valid keys: ")[1]!
       .split(", ");
     for (const key of known) t.match(example, new RegExp(`\\b${key}:?\\b`), key);
   }
@@ -76,7 +76,7 @@ t.test("an empty document is no document", async (t) => {
     const { definitions, faults } = await parseVmFile("f", text);
     t.match([definitions.length, definitions[0], faults], [1, { name: "a" }, []], JSON.stringify(text));
   }
-  await t.rejects(parseVmFile("f", "---\n---\n"), /expected at least one VM definition/);
+  await t.rejects(parseVmFile("f", "---\n---\n"), /contains no VM definitions/);
 });
 
 t.test("a node's config file: its texts, and both spellings of its keys", (t) => {

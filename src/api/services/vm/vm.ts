@@ -161,7 +161,7 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   if (vm.claim !== null) {
     throw precondition(
       `VM ${vm.definition.name} is ${vm.state}, and \`--cold\` requires a stopped VM`,
-      `omit \`--cold\` to migrate it live, or stop it first with \`roost vm shutdown ${vm.definition.name} --wait\``,
+      `omit \`--cold\` to migrate it live, or stop it first with \`roost vm stop ${vm.definition.name} --wait\``,
     );
   }
   if (request.node === "") throw invalid("node", "is required to migrate a stopped VM");

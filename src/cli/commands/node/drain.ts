@@ -105,7 +105,7 @@ async function waitForDrained(session: Session, name: string): Promise<void> {
     const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
     io.err(`${colorize(io, "red", "error:", "err")} the drain cannot finish: the disks of ${formatList(stay)} are local to ${name}\n`);
-    const todo = `move the disks as shown above, or run \`roost vm shutdown ${stay.join(" ")}\`; the drain continues until you run \`roost node undrain ${name}\``;
+    const todo = `move the disks as shown above, or run \`roost vm stop ${stay.join(" ")}\`; the drain continues until you run \`roost node undrain ${name}\``;
     io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}\n`);
     throw new Exit(EXIT.goal);
   }
