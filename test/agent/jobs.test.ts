@@ -354,7 +354,7 @@ t.test("a guest that does not listen: the setting is named, and the VM goes on",
   agent.requestReconcile();
   t.match(await task(id, ended), {
     state: "failed",
-    error: { code: "timeout", message: /did not shut down within 2m \(setting vm.shutdownTimeoutMs\)/, hint: /force-shutdown/ },
+    error: { code: "timeout", message: /did not shut down within 2m \(setting vm.shutdownTimeoutMs\)/, hint: /vm stop --force/ },
   });
   t.match(store.view().vms.get(ID), { state: "running", desired: { power: "on" } });
 });

@@ -42,6 +42,9 @@ const UNREACHABLE_STATES: ReadonlySet<Node["state"]> = new Set<Node["state"]>(["
 const ACTION_VERBS: Partial<Record<TaskAction, string>> = {
   deploy: "start",
   recover: "start",
+  shutdown: "stop",
+  "force-shutdown": "stop --force",
+  "force-restart": "restart --force",
   "import-volume": "import",
   "delete-volume": "delete",
 };
