@@ -26,13 +26,13 @@ async function getWithBoth(socket: string, vm: string, limits: CallLimits = { ti
 }
 
 t.test("responses, errors and a missing socket", async (t) => {
-const userData = `#!${"x".repeat(15_900)}`;
-host.files.set("-", JSON.stringify({ name: "web", cpus: 1, memory: 64, context: { "user-data": userData } }));
-t.match(await host.run(["vm", "create", "-f", "-", "--stopped"]), { code: 0, err: "" });
+  const userData = `#!${"x".repeat(15_900)}`;
+  host.files.set("-", JSON.stringify({ name: "web", cpus: 1, memory: 64, context: { "user-data": userData } }));
+  t.match(await host.run(["vm", "create", "-f", "-", "--stopped"]), { code: 0, err: "" });
 
-t.match(await getWithBoth(host.socket, "web"), { vm: { definition: { context: { userData } } } }, "a large response");
-t.match(await getWithBoth(host.socket, "nope"), { kind: "not-found" });
-t.match(await getWithBoth(`${host.folder}/missing.sock`, "web"), { kind: "unavailable", hint: /roost up/ });
+  t.match(await getWithBoth(host.socket, "web"), { vm: { definition: { context: { userData } } } }, "a large response");
+  t.match(await getWithBoth(host.socket, "nope"), { kind: "not-found" });
+  t.match(await getWithBoth(`${host.folder}/missing.sock`, "web"), { kind: "unavailable", hint: /roost up/ });
 });
 
 t.test("an agent that accepts the connection but never responds", async (t) => {
