@@ -41,6 +41,8 @@ t.test("an agent that accepts the connection but never responds", async (t) => {
   await once(server, "listening");
   const client = createLocalClient(path);
   t.teardown(() => (client.close(), void server.close()));
-  await t.rejects(client.call("VmService", "ListVms", {}, { timeoutMs: 1_500 }), { fault: { kind: "unavailable" } });
-  await t.rejects(client.call("VmService", "ListVms", {}, { timeoutMs: 50 }), { fault: { kind: "timeout" } });
+  const getErrorKind = (timeoutMs: number): Promise<unknown> =>
+    client.call("VmService", "ListVms", {}, { timeoutMs }).catch((error: unknown) => asRoostError(error).fault.kind);
+  t.equal(await getErrorKind(1_500), "unavailable");
+  t.equal(await getErrorKind(50), "timeout");
 });
