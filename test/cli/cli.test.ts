@@ -139,7 +139,7 @@ t.test("a context file is found by flag, environment and name", async (t) => {
   const path = `${cli.folder}/.config/roost/lab.yaml`;
   cli.files.set(path, issued.out);
   t.equal((await cli.run(["context", "use", "lab"])).code, 0);
-  t.match((await cli.run(["context", "list"])).out, /^lab {3}\* {8}in 364d23h {2}127\.0\.0\.1:1$/m);
+  t.match((await cli.run(["context", "list"])).out, /^lab {3}yes {6}in 364d23h {2}127\.0\.0\.1:1$/m);
   // The context is used, because its endpoint is what cannot be reached.
   t.match(await cli.run(["vm", "list"], { env: {} }), { code: 5, err: /127\.0\.0\.1:1/ });
   t.equal((await cli.run(["vm", "list", "--socket", cli.socket], { env: { ROOST_CONTEXT: "lab" } })).code, 0, "--socket is strongest");
