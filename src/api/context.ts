@@ -147,6 +147,8 @@ export interface CallContext extends ServerContext {
   from: string;
   /** A hash of caller, method and request (src/api/request-fingerprint.ts). */
   fingerprint: () => string;
+  /** Throws `denied` if the caller's credential or roles have changed since the call arrived. Call it right before issuing a credential. */
+  reauthenticate: () => void;
   /** The caller's deadline in wall-clock ms; Infinity if it has none. */
   deadlineMs: number;
   signal: AbortSignal;

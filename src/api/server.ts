@@ -195,6 +195,13 @@ function createGrpcServer(adapter: Adapter<CallContext>, health: Health, callers
 
 function createAdapter(context: ServerContext, identify: (info: CallInfo) => Identity): Adapter<CallContext> {
   const turns = new UserConcurrencyLimiter();
+  const recheck = (before: Identity, info: CallInfo): void => {
+    const identity = identify(info);
+    authorize(identity, info.path, context.store.view());
+    if (identity.kind !== "user" || before.kind !== "user") return;
+    if (formatGrants(identity.grants) === formatGrants(before.grants)) return;
+    throw denied(`the roles of ${identity.name} have changed`, "retry the request");
+  };
   return {
     measure: measureCall,
     throttle({ identity }, info, begin) {
@@ -211,6 +218,7 @@ function createAdapter(context: ServerContext, identify: (info: CallInfo) => Ide
         store: scopeStore(context.store, identity, info.path.split("/")[2] ?? ""),
         identity,
         fingerprint: () => requestFingerprint(actorName(identity), info.path, request),
+        reauthenticate: () => recheck(identity, info),
         from: info.from,
         deadlineMs: info.deadlineMs,
         // Created lazily, because few calls need it.
@@ -219,13 +227,7 @@ function createAdapter(context: ServerContext, identify: (info: CallInfo) => Ide
         },
       };
     },
-    recheck(before, info) {
-      const identity = identify(info);
-      authorize(identity, info.path, context.store.view());
-      if (identity.kind !== "user" || before.identity.kind !== "user") return;
-      if (formatGrants(identity.grants) === formatGrants(before.identity.grants)) return;
-      throw denied(`the roles of ${identity.name} have changed`, "retry the request");
-    },
+    recheck: ({ identity }, info) => recheck(identity, info),
     toStatus(error: RoostError, info) {
       logCallError(context, error, info, identify);
       return toGrpcStatus(error);

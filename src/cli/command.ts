@@ -26,3 +26,6 @@ export class RoostCommand extends Command {
     return this.action((...args) => withSession(this.#io, this, (session) => run(session, ...(args as Args)), { votersOnly }));
   }
 }
+
+/** For `sessionAction` of commands that send or receive a secret. A non-voter is less trusted, and could record it. */
+export const VOTERS_ONLY = { votersOnly: true };

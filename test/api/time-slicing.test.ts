@@ -1,7 +1,10 @@
 /** Expensive calculations leave most of the main thread to other work. */
 import t from "tap";
 import type { CallContext } from "../../src/api/context.ts";
+import { vmService } from "../../src/api/services/vm/vm.ts";
 import { runPaced } from "../../src/api/time-slicing.ts";
+import type { CreateVmRequest__Output } from "../../src/gen/roost/v1/vm.ts";
+import { testCluster } from "../support/api/cluster.ts";
 import type { Steps } from "../../src/base/async/steps.ts";
 
 function caller(name: string, signal = new AbortController().signal): Pick<CallContext, "identity" | "signal"> {
@@ -28,4 +31,10 @@ t.test("a cancelled call does no work", async (t) => {
   const spans: [number, number][] = [];
   await t.rejects(runPaced(caller("a", AbortSignal.abort()), burn(2, spans)), /cancelled/);
   t.same(spans, []);
+});
+
+t.test("guest passwords are hashed in a slice", async (t) => {
+  const context = { ...(await testCluster()).as(), signal: AbortSignal.abort() };
+  const request = { definitions: [], password: "hunter2", node: "", requestId: "" } as unknown as CreateVmRequest__Output;
+  await t.rejects(async () => await vmService.CreateVm(request, context), /waited for CPU time/);
 });

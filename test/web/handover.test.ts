@@ -88,3 +88,22 @@ tap.test("someone else's ticket does not replace a valid session", async (t) => 
   t.equal(await startSession("n2", body, { cookie }), null);
   t.equal(await startSession("n2", body), null, "it is used up all the same");
 });
+
+tap.test("one user cannot use up the tickets of all others", async (t) => {
+  const { cluster, startSession, cookie, ticketForN2 } = await setUp(t);
+  const [n1 = "", n2 = ""] = cluster.nodeIds;
+  const grants = { role: "viewer" } as const;
+  const { user } = await userService.CreateUser(
+    { name: "eve", description: "", grants: { ...grants, vdcs: {} }, requestId: "" },
+    cluster.as(),
+  );
+  const endsMs = Date.now() + 60 * MINUTE_MS;
+  const eve = cluster.as({ kind: "user", name: "eve", grants, endsMs, sessionId: `${user!.id}.${cluster.store.state.index}.${endsMs}` });
+  await t.rejects(async () => {
+    for (;;) {
+      const { links } = await userService.CreateHandoverLinks({}, { ...eve, nodeId: n1 });
+      await userService.UseHandoverTicket({ ticket: links![0]!.ticket! }, { ...eve, nodeId: n2 });
+    }
+  }, /no longer valid/);
+  t.equal(await startSession("n2", await ticketForN2()), cookie);
+});

@@ -5,6 +5,7 @@ import { formatDuration } from "../../base/units.ts";
 import { hasRole } from "../../model/access/rbac.ts";
 import { isActive, isRoot, isUserName, USER_NAME_RULE, type User } from "../../model/access/user.ts";
 import type { View } from "../../model/view.ts";
+import { clusterLevel, LEVEL_5 } from "../../state/feature-levels.ts";
 import { requireStrongAuth, requireRole } from "./authorize.ts";
 import type { CallContext } from "../context.ts";
 import { hasUsers, formatCertificateUnit, type UserIdentity } from "./authenticate.ts";
@@ -35,6 +36,12 @@ export function canAdminister({ grants }: UserIdentity, user: User): boolean {
 export function requireSelfOrAdmin(context: CallContext, view: View, user: User, what: string): void {
   const caller = requireUserCaller(context);
   if (caller.name !== user.name && !canAdminister(caller, user)) requireRole(caller, view, { right: "admin", scope: null, what });
+}
+
+/** Checks the caller again, and returns the command field that makes the applier reject a credential if its user is revoked in the meantime. */
+export function guardAgainstRevocation(context: CallContext, view: View): { authorizedAt?: number } {
+  context.reauthenticate();
+  return clusterLevel(view) >= LEVEL_5 ? { authorizedAt: view.index } : {};
 }
 
 /** Returns the expiry of a new credential, never later than the caller's own. A requested lifetime of 0 selects the default. */

@@ -20,6 +20,7 @@ export function startAlerts({ vault, stopping, components, clock, log }: PartCon
     identity: localRootIdentity(store.view(), nodeId),
     from: "",
     fingerprint: () => "",
+    reauthenticate: () => {},
     deadlineMs: clock.wallMs() + INSPECT_TIMEOUT_MS,
     signal: ending.signal,
   });

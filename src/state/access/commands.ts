@@ -16,7 +16,7 @@ export const USER_COMMANDS = {
   /** Ends one session, which would otherwise last until `endsMs`. */
   "session.end": command({ id: text, endsMs: number }, { level: 5 }),
   /** `hash` is a sealed argon2id hash, or null to remove the password. Revokes all sessions. */
-  "user.set-password": command({ userId: text, hash: nullable(text) }),
+  "user.set-password": command({ userId: text, hash: nullable(text), authorizedAt: optional(wholeNumber) }),
   /** Ends all of the user's sessions except `keepSession`. `ifRevision` is that of the row against which the password was verified. */
   "user.enable-totp": command({ userId: text, ifRevision: wholeNumber, totp: totpSchema, keepSession: nullable(text) }, { level: 5 }),
   "user.disable-totp": command({ userId: text }, { level: 5 }),
@@ -26,7 +26,8 @@ export const USER_COMMANDS = {
   "user.revoke": command({ userId: text }),
   "user.revoke-certificate": command({ userId: text, serial: text }),
   "user.delete": command({ userId: text }),
-  "user.add-token": command({ userId: text, token: apiTokenSchema }),
+  /** `authorizedAt`, here and in `user.set-password`, is the revision at which the caller was last checked. It needs level 5. */
+  "user.add-token": command({ userId: text, token: apiTokenSchema, authorizedAt: optional(wholeNumber) }),
   /** By the token's name. */
   "user.drop-token": command({ userId: text, name: text }),
 };

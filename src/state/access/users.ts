@@ -1,5 +1,5 @@
 /** Users, their roles and their API tokens. */
-import { RoostError } from "../../base/errors.ts";
+import { denied, RoostError } from "../../base/errors.ts";
 import { applyGrantChanges, formatGrants, hasRole } from "../../model/access/rbac.ts";
 import { isActive, USER_LIMITS, type User } from "../../model/access/user.ts";
 import { requireVdcs } from "./vdcs.ts";
@@ -16,6 +16,14 @@ const REVOCATION_RETENTION_MS = 5 * 365 * 86_400_000;
 export function requireUser(tx: Transaction, id: string): User {
   const user = tx.get("users", id);
   if (user === undefined || !isActive(user)) throw new RoostError({ kind: "not-found", what: "user", name: user?.name ?? id });
+  return user;
+}
+
+/** Otherwise a request that overlaps with a revocation would leave the user a credential, and no second factor. */
+function requireUnrevokedUser(tx: Transaction, { userId, authorizedAt = Infinity }: { userId: string; authorizedAt?: number }): User {
+  const user = requireUser(tx, userId);
+  if (tx.hasLevel(LEVEL_5) && user.credentialsSince > authorizedAt)
+    throw denied(`the credentials of ${user.name} were revoked while this request was in progress`);
   return user;
 }
 
@@ -117,8 +125,9 @@ export function endSessions(tx: Transaction, { userId }: Command<"user.end-sessi
   return { ids: [userId] };
 }
 
-export function setPassword(tx: Transaction, { userId, hash }: Command<"user.set-password">): CommandResult {
-  const { passwordHash: _, ...user } = requireUser(tx, userId);
+export function setPassword(tx: Transaction, command: Command<"user.set-password">): CommandResult {
+  const { userId, hash } = command;
+  const { passwordHash: _, ...user } = requireUnrevokedUser(tx, command);
   if (hash !== null) requireSealedText(tx, hash);
   tx.put("users", userId, withSessionsEnded(tx, { ...user, ...(hash === null ? {} : { passwordHash: hash }) }));
   tx.emit(
@@ -164,8 +173,9 @@ export function remove(tx: Transaction, { userId }: Command<"user.delete">): Com
   return { ids: [userId] };
 }
 
-export function addToken(tx: Transaction, { userId, token }: Command<"user.add-token">): CommandResult {
-  const user = requireUser(tx, userId);
+export function addToken(tx: Transaction, command: Command<"user.add-token">): CommandResult {
+  const { userId, token } = command;
+  const user = requireUnrevokedUser(tx, command);
   const { name } = token;
   // Expired tokens are pruned when a new one is created, so no timer is needed.
   const tokens = user.tokens.filter(({ expiresAtMs }) => expiresAtMs > tx.atMs);

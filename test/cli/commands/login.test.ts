@@ -120,3 +120,27 @@ t.test("two-factor authentication is enabled, asked for at login, and disabled",
   );
   t.match(await host.run(login, script), { code: 0 });
 });
+
+t.test("passwords and other secrets are never sent to a node that does not vote", async (t) => {
+  const host = await cliHost(2, Date.now());
+  t.teardown(() => host.close());
+  const { cluster, files } = host;
+  const api = await serveWithVdc(t, cluster);
+  const { ca, cert, key } = await cluster.identity({ kind: "user", name: "ann" });
+  // The only node that responds is not among the context's voters.
+  const known = { nodes: cluster.nodeIds, voters: cluster.nodeIds.slice(1), seenMs: Date.now() };
+  files.set("./ann.yaml", await serializeContext({ name: "ann", endpoints: [`127.0.0.1:${api.port}`], ca, cert, key, ...known }));
+  const answer = async (): Promise<string> => "correct horse battery";
+  const run = (line: string) =>
+    host.run([...line.split(" "), "--context", "./ann.yaml"], { env: {}, nowMs: () => Date.now(), ask: answer, askSecret: answer });
+  t.match(await run("vm list"), { code: 0 });
+  for (const line of [
+    "user totp enable",
+    "user totp disable",
+    "user password",
+    "user provider set --issuer https://id.example.org --client-id roost --grant groups=ops:admin",
+    "vm password web1 --login root",
+    "node fencing set n1 --agent redfish",
+  ])
+    t.match((await run(line)).err, /not\s+a\s+known\s+node/, line);
+});

@@ -185,6 +185,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
       identity,
       from: "",
       fingerprint: () => "asked",
+      reauthenticate: () => {},
       deadlineMs: Infinity,
       signal: new AbortController().signal,
     }),

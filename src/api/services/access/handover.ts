@@ -16,8 +16,8 @@ import { type CallContext, readState } from "../../context.ts";
 import { requireVoter } from "./login.ts";
 
 const TICKET_TTL_MS = 15 * 60_000;
-/** Bounds the memory for used tickets. Beyond it, users log in again. */
-const MAX_USED_TICKETS = 10_000;
+/** Bounds the memory for used tickets. It applies per user, so that nobody can block the handovers of others. */
+const MAX_USED_TICKETS = 50;
 
 interface Ticket {
   id: string;
@@ -27,8 +27,8 @@ interface Ticket {
   issuedAtMs: number;
 }
 
-/** When each used ticket expires, by its id. */
-const usedTickets = new Map<string, number>();
+/** For each user name, when each used ticket expires, by its id. */
+const usedTicketsByUser = new Map<string, Map<string, number>>();
 
 /** A separate key, so that no other signed value passes as a ticket. */
 function ticketKey(context: CallContext, view: View): Buffer {
@@ -36,7 +36,9 @@ function ticketKey(context: CallContext, view: View): Buffer {
 }
 
 /** Returns false if the ticket may have been used before. */
-function markUsed({ id, issuedAtMs }: Ticket, nowMs: number): boolean {
+function markUsed({ id, issuedAtMs }: Ticket, user: string, nowMs: number): boolean {
+  const usedTickets = usedTicketsByUser.get(user) ?? new Map<string, number>();
+  usedTicketsByUser.set(user, usedTickets);
   for (const [other, expiresAtMs] of usedTickets) if (expiresAtMs <= nowMs) usedTickets.delete(other);
   // This process does not know which tickets were used before it started.
   if (issuedAtMs < performance.timeOrigin || usedTickets.has(id) || usedTickets.size >= MAX_USED_TICKETS) return false;
@@ -69,7 +71,7 @@ export const handoverMethods: Pick<ServiceMethods<"UserService", CallContext>, "
     if (ticket?.nodeId !== context.nodeId) throw denied("the ticket has expired or is not for this node", "log in again");
     const session = parseSessionId(ticket.sessionId);
     const { name, endsMs } = resumeSession(session, view, nowMs);
-    if (session === null || !markUsed(ticket, nowMs)) throw denied("the ticket is no longer valid", "log in again");
+    if (session === null || !markUsed(ticket, name, nowMs)) throw denied("the ticket is no longer valid", "log in again");
     auditLogin(context, name);
     return { session: encodeSession(session, sessionKey(context.vault, view)), expiresAtMs: endsMs };
   },

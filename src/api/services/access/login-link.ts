@@ -40,6 +40,7 @@ export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, 
   async CreateLoginLink(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
+    context.reauthenticate();
     const { name, endsMs: shownEndsMs } = requireUserCaller(context);
     const endsMs = context.nowMs() + LINK_TTL_MS;
     const of = sessionOwner(view, name);

@@ -7,7 +7,7 @@ import { hasRole } from "../../../model/access/rbac.ts";
 import { type User, findUserByName } from "../../../model/access/user.ts";
 import { passwordSecretPath } from "../../../model/cluster/keyring.ts";
 import type { View } from "../../../model/view.ts";
-import { requireUserCaller, findUser, requireSelfOrAdmin, requireLongLived } from "../../auth/user-admin.ts";
+import { guardAgainstRevocation, requireUserCaller, findUser, requireSelfOrAdmin, requireLongLived } from "../../auth/user-admin.ts";
 import { requireStrongAuth } from "../../auth/authorize.ts";
 import { auditLogin } from "../../auth/audit-notes.ts";
 import { type CallContext, propose, readState } from "../../context.ts";
@@ -113,6 +113,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
 
   async SetPassword({ user: text, password, oldPassword }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const guard = guardAgainstRevocation(context, view);
     const caller = requireUserCaller(context);
     const user = findUser(view, text, caller);
     requireSelfOrAdmin(context, view, user, `setting the password of ${user.name}`);
@@ -137,7 +138,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
         );
     }
     const hash = password === "" ? null : await sealPassword(view, user.id, password);
-    await propose(context, { type: "user.set-password", userId: user.id, hash }, "");
+    await propose(context, { type: "user.set-password", userId: user.id, hash, ...guard }, "");
     return {};
   },
 };

@@ -5,10 +5,8 @@ import { sealSecret } from "../../../cluster/secrets/vault.ts";
 import { findUserByName, type User } from "../../../model/access/user.ts";
 import { totpSecretPath } from "../../../model/cluster/keyring.ts";
 import type { View } from "../../../model/view.ts";
-import { resumeSession } from "../../auth/authenticate.ts";
 import { requireStrongAuth } from "../../auth/authorize.ts";
 import { requireSecondFactor, resetCodeThrottle } from "../../auth/second-factor.ts";
-import { parseSessionId } from "../../auth/session.ts";
 import {
   createRecoveryCodes,
   describeTotpSecret,
@@ -58,7 +56,7 @@ export const twoFactorMethods: Pick<ServiceMethods<"UserService", CallContext>, 
       );
     const { sessionId } = requireUserCaller(context);
     // The call was authenticated against an older state. A session that has ended since then must not be the one that survives.
-    if (sessionId !== undefined) resumeSession(parseSessionId(sessionId), view, context.nowMs());
+    context.reauthenticate();
     const recoveryCodes = createRecoveryCodes(context.newSecret);
     const totp = {
       secret: sealSecret(view.cluster, { place: totpSecretPath(user.id), text: secret }),

@@ -23,6 +23,7 @@ import {
   requireUserCaller,
   computeExpiryMs,
   findUser,
+  guardAgainstRevocation,
   requireLongLived,
   requireSelfOrAdmin,
 } from "../../auth/user-admin.ts";
@@ -253,6 +254,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
 
   async CreateUserToken({ user: text, name, grants, allowedMethods, ttlMs, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const guard = guardAgainstRevocation(context, view);
     const user = findUser(view, text, requireUserCaller(context));
     requireSelfOrAdmin(context, view, user, `creating a token for ${user.name}`);
     if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
@@ -284,7 +286,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       expiresAtMs: computeExpiryMs(context, ttlMs, DEFAULT_TOKEN_MS),
       createdBy: actorName(context.identity),
     };
-    await propose(context, { type: "user.add-token", userId: user.id, token }, requestId);
+    await propose(context, { type: "user.add-token", userId: user.id, token, ...guard }, requestId);
     const after = context.store.view();
     const info = latestUser(context, user.id)?.tokens?.find((one) => one.name === name) ?? null;
     if (after.users.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {

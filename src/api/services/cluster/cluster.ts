@@ -430,6 +430,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (ttlMs !== 0 && (ttlMs < 60_000 || ttlMs > 5 * USER_TTL_MS)) throw invalid("ttl_ms", "expected 1m to 5 years");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = requireCluster(view);
+    context.reauthenticate();
     const subject = certificateSubject(context, view, request.user);
     const certificate = await issueCertificate(context.vault.ca(view, cluster), request.certificateRequest, {
       subject,

@@ -25,6 +25,7 @@ import { changeVm } from "./update.ts";
 import { checkMacs, requireDisksInPlace, requireLevels, type VmCandidate, warnUnknownBridges } from "../../vm/admission.ts";
 import { describeVmWait } from "../../messages/wait-reasons.ts";
 import { requireInVdcs } from "../../auth/vdc-scope.ts";
+import { runPacedOnce } from "../../time-slicing.ts";
 import { watchChanges } from "../../watch.ts";
 import { isStoppedBySignal, type VmAction } from "../../../model/vm/lifecycle.ts";
 import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
@@ -40,17 +41,19 @@ import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts
 /** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
 export const MAX_BATCH = 500;
 
-function applyPassword({ definitions, password }: CreateVmRequest__Output): CreateVmRequest__Output["definitions"] {
-  if (password === "") return definitions;
+async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
+  const { definitions, password } = request;
+  if (password === "") return request;
   const violations = validateGuestPassword(password);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
-  const hash = sha512Crypt(password);
-  return definitions.map((definition) => withPasswordHash(definition, hash));
+  // Hashing blocks the main thread for tens of milliseconds, and any tenant can request it.
+  const hash = await runPacedOnce(context, () => sha512Crypt(password));
+  return { ...request, definitions: definitions.map((definition) => withPasswordHash(definition, hash)) };
 }
 
 /** Validates all definitions. Each violation names its field, prefixed with `definitions[i].` if there are several. */
 function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
-  const definitions = applyPassword(request);
+  const { definitions } = request;
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
   if (definitions.length > MAX_BATCH)
     throw invalid("definitions", `expected at most ${MAX_BATCH} definitions per request, not ${definitions.length}`);
@@ -321,7 +324,8 @@ function parseLabels(texts: string[]): [string, string][] {
 }
 
 export const vmService: ServiceMethods<"VmService", CallContext> = {
-  async CreateVm(request, context) {
+  async CreateVm(received, context) {
+    const request = await applyPassword(received, context);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, request.requestId);
     if (first !== null) return toCreateResponse(context, view, first);

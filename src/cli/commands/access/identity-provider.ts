@@ -1,7 +1,7 @@
 /** roost user provider: single sign-on with OpenID Connect. */
 import { invalid } from "../../../base/errors.ts";
 import type { Provider__Output } from "../../../gen/roost/v1/user.ts";
-import type { RoostCommand } from "../../command.ts";
+import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import type { Io } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
@@ -78,7 +78,7 @@ Example:
       const provider = { issuer, clientId, scope, nameClaim, rules: grant.map(readRule) };
       const request = { provider, clientSecret: secret.trim(), requestId: io.newId() };
       await show(session, (await session.call("UserService", "SetProvider", request)).provider);
-    });
+    }, VOTERS_ONLY);
   provider
     .command("delete")
     .aliases(["rm", "unset"])

@@ -14,7 +14,7 @@ import {
   type TargetFlags,
 } from "../../client/context.ts";
 import type { GlobalOptions } from "../../client/session.ts";
-import type { RoostCommand } from "../../command.ts";
+import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { confirm } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
 import { isHumanFormat, printValue } from "../../output/format.ts";
@@ -195,7 +195,7 @@ export function addPasswordCommand(user: RoostCommand, io: Io): void {
         throw invalid("", "the passwords do not match", "nothing was changed");
       await call("UserService", "SetPassword", { user: whose, password, oldPassword });
       io.out(`${whose}: ${remove ? "password removed" : "password set"}\n`);
-    });
+    }, VOTERS_ONLY);
 }
 
 export function addUiCommand(program: RoostCommand, io: Io): void {

@@ -1,6 +1,6 @@
 /** roost user totp: two-factor authentication for password logins. */
 import { invalid } from "../../../base/errors.ts";
-import type { RoostCommand } from "../../command.ts";
+import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import type { Io } from "../../io.ts";
 
 type Ask = NonNullable<Io["ask"]>;
@@ -29,7 +29,7 @@ export function addTotpCommands(user: RoostCommand, io: Io): void {
       io.err("Two-factor authentication is enabled, and your other sessions have ended.\n");
       io.err("Store these recovery codes in a safe place. Each works once, and they are not shown again:\n\n");
       io.out(`${recoveryCodes.join("\n")}\n`);
-    });
+    }, VOTERS_ONLY);
   totp
     .command("disable [user]")
     .description("Disable your two-factor authentication, or reset another user's")
@@ -43,5 +43,5 @@ export function addTotpCommands(user: RoostCommand, io: Io): void {
       const code = (await terminal?.ask("Authentication code or recovery code: ")) ?? "";
       await call("UserService", "DisableTotp", { user: whose, password, code });
       io.out(`${whose}: two-factor authentication disabled\n`);
-    });
+    }, VOTERS_ONLY);
 }

@@ -1,6 +1,6 @@
 /** roost cluster recovery-key. */
 import { invalid } from "../../../base/errors.ts";
-import type { RoostCommand } from "../../command.ts";
+import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
 
@@ -40,9 +40,6 @@ export function addRecoveryKeyCommands(cluster: RoostCommand, io: Io): void {
       io.out(`${answer.nodes.join(", ")}: access to the cluster's secrets restored\n`);
     }, VOTERS_ONLY);
 }
-
-/** Every node stores the encrypted secrets, so a non-voter must never see a recovery key. */
-const VOTERS_ONLY = { votersOnly: true };
 
 function readKey(io: Io, file: string): Promise<string> {
   return file === "-" ? io.readStdin() : io.readFile(file);

@@ -2,7 +2,7 @@
 import { invalid, notFound, RoostError } from "../../../base/errors.ts";
 import { formatDurationExact, parseDuration } from "../../../base/units.ts";
 import type { NodeFencing__Output, TestedFenceDevice__Output, WatchNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
-import type { RoostCommand } from "../../command.ts";
+import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
@@ -217,7 +217,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       if (row === null) return;
       if (session.isStructured) return session.print(session.json("NodeFencing")(row));
       io.out(`${row.node}: ${row.devices.map((one) => `${one.name} (level ${one.level})`).join(", ")}\n`);
-    });
+    }, VOTERS_ONLY);
   fencing
     .command("delete <node> [device]")
     .aliases(["rm", "unset"])

@@ -1,7 +1,7 @@
 /** Commands that need the guest agent: passwords, SSH keys, and freezing file systems (docs/how-to/guests.md). */
 import { invalid } from "../../../base/errors.ts";
 import { parseDuration } from "../../../base/units.ts";
-import type { RoostCommand } from "../../command.ts";
+import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import type { Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Session } from "../../client/session.ts";
@@ -20,7 +20,7 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
       const password = await readNewPassword(io, `New password for ${user} on ${name}: `);
       await session.call("GuestService", "SetGuestPassword", { vm: name, user, password });
       io.out(`${name}: password set for ${user}\n`);
-    });
+    }, VOTERS_ONLY);
 
   vm.command("keys <vm> <file...>")
     .description("Add or remove a user's SSH public keys in a running VM, using its guest agent.")

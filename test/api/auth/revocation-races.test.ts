@@ -1,0 +1,62 @@
+/** A call that is in progress when its caller is revoked must not leave them a new credential. */
+import { TOTP } from "otpauth";
+import tap from "tap";
+import type { Command } from "../../../src/state/commands.ts";
+import { catchError, createApiToken, LIMITS, openTestApi } from "../../support/api/users.ts";
+
+// Password hashes are slow by design.
+tap.setTimeout(120_000);
+
+const DENIED = { kind: "denied" };
+const password = "correct horse battery";
+
+async function setUp(t: Pick<typeof tap, "teardown">) {
+  const api = await openTestApi(t);
+  const { store } = api.cluster;
+  await api.root.call("UserService", "CreateUser", { name: "ann", grants: { role: "admin" }, password }, LIMITS);
+  const logIn = () => api.client({}).call("UserService", "Login", { user: "ann", password }, LIMITS);
+  const ann = api.client({ token: (await logIn()).session });
+  const userId = store.state.userIdByName.get("ann")!;
+  const propose = store.propose.bind(store);
+  const apply = (type: "user.revoke" | "user.end-sessions"): void => void propose({ type, userId }, { actor: "test" });
+  /** The revocation enters the log just before the caller's own command. */
+  const revokeBefore = (type: Command["type"]): void => {
+    store.propose = (command, options) => (command.type === type && apply("user.revoke"), propose(command, options));
+  };
+  return { ...api, store, ann, logIn, apply, revokeBefore };
+}
+
+tap.test("revoking yourself during a password change does not remove the second factor from a working password", async (t) => {
+  const { ann, logIn, revokeBefore } = await setUp(t);
+  const { secret } = await ann.call("UserService", "CreateTotpSecret", {}, LIMITS);
+  await ann.call("UserService", "EnableTotp", { secret, code: new TOTP({ secret }).generate(), password }, LIMITS);
+  revokeBefore("user.set-password");
+  t.match(await catchError(ann.call("UserService", "SetPassword", { password, oldPassword: password }, LIMITS)), DENIED);
+  t.match(await catchError(logIn()), DENIED);
+});
+
+tap.test("a token is not added after the revocation", async (t) => {
+  const { ann, revokeBefore } = await setUp(t);
+  revokeBefore("user.add-token");
+  t.match(await catchError(createApiToken(ann, { user: "ann" })), DENIED);
+});
+
+tap.test("a revocation that is applied while the call waits for the leader counts", async (t) => {
+  for (const what of ["certificate", "token", "password"] as const) {
+    const { ann, store, apply, certified } = await setUp(t);
+    store.read = () => (apply("user.revoke"), Promise.resolve(store.state));
+    const issue = {
+      certificate: () => certified("ann", ann),
+      token: () => createApiToken(ann, { user: "ann" }),
+      password: () => ann.call("UserService", "SetPassword", { password }, LIMITS),
+    }[what];
+    t.match(await catchError(issue()), DENIED, what);
+  }
+});
+
+tap.test("a session that ends while its call is queued gets no login link", async (t) => {
+  const { ann, store, apply } = await setUp(t);
+  // A stale read asks for this, after the call was authenticated.
+  store.leadership = () => (apply("user.end-sessions"), store.leads);
+  t.match(await catchError(ann.call("UserService", "CreateLoginLink", {}, LIMITS)), DENIED);
+});
