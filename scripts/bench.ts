@@ -1,6 +1,6 @@
 /**
- * Benchmarks: `npm run bench -- NAME [ARGUMENTS]` runs test/bench/NAME.bench.ts, without NAME it lists them.
- * Each is a program that prints its numbers and what they were taken on; none asserts a time.
+ * `npm run bench -- NAME [ARGUMENTS]` runs test/bench/NAME.bench.ts. Without NAME, it lists the benchmarks.
+ * Each one prints its measurements and the machine that it ran on. None asserts a time.
  */
 import { spawnSync } from "node:child_process";
 import { existsSync, globSync, readFileSync } from "node:fs";
@@ -15,7 +15,7 @@ function main(name: string | undefined, args: string[]): number {
     .toSorted();
   if (name === undefined || !names.includes(name)) {
     const text = names.map((known) => `  ${known.padEnd(12)} ${firstComment(join(FOLDER, `${known}.bench.ts`))}\n`).join("");
-    process.stderr.write(`${name === undefined ? "" : `no benchmark is named ${name}\n`}npm run bench -- NAME\n${text}`);
+    process.stderr.write(`${name === undefined ? "" : `unknown benchmark ${name}\n`}npm run bench -- NAME\n${text}`);
     return name === undefined ? 0 : 2;
   }
   const file = join(FOLDER, `${name}.bench.ts`);

@@ -1,11 +1,11 @@
 /**
- * Builds dist/roost: one executable with Node, the program, its worker threads and native addons inside.
+ * Builds dist/roost, a single executable that contains Node, roost, its worker threads and its native addons.
  *
  *   npm run build                       src/main.ts → dist/roost
- *   npm run build -- --version 9.0.0 --out FILE  a roost that says it has this version, also to test upgrades
- *   npm run build -- --main FILE --out FILE [--worker NAME=FILE]   another program, for tests of the wheel itself
+ *   npm run build -- --version 9.0.0 --out FILE  override the version, for example to test upgrades
+ *   npm run build -- --main FILE --out FILE [--worker NAME=FILE]   bundle another entry point, to test the bundler itself
  *
- * Everything comes from node_modules (base Node from the npm package node-linux-*), so it works offline; settings are in pkg.config.json.
+ * Everything comes from node_modules, including Node (node-linux-*), so the build works offline. The settings are in pkg.config.json.
  */
 import { execFileSync } from "node:child_process";
 import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
@@ -42,7 +42,7 @@ interface BuildOptions {
   main: string;
   out: string;
   workers: Record<string, string>;
-  /** Version that the program says it has; absent: the one of package.json. */
+  /** The version that the binary reports. Defaults to the one in package.json. */
   version?: string;
 }
 
@@ -75,9 +75,9 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
   const { default: sea } = required as { default: SeaStep };
   const baked = join(work, "roost");
   await sea(main, { targets: [{ ...target, output: baked }], nodePath: node, seaConfig: { ...config.pkg.seaConfig, assets } });
-  // Copied beside and renamed: a running roost keeps its file, and a failed build leaves the last good one. The copy also matters by
-  // itself: pkg writes the file with one huge write, which leaves it in the page cache in pieces so large that every process is
-  // charged some 18 MB more resident memory than it touches.
+  // Copy and rename, so that a running roost keeps its file and a failed build leaves the last good one. The copy also saves memory:
+  // pkg writes the file in one huge write, which leaves such large pages in the page cache that every process is charged about
+  // 18 MB more resident memory than it touches.
   const fresh = `${options.out}.new`;
   copyFileSync(baked, fresh);
   rmSync(baked);
@@ -85,7 +85,7 @@ export async function buildBinary(options: BuildOptions): Promise<void> {
   renameSync(fresh, options.out);
 }
 
-/** One CommonJS file without outer modules; `await import()` stays lazy inside it. Returns the paths of its sources, from the root of the source tree. */
+/** Bundles into one self-contained CommonJS file, in which `await import()` stays lazy. Returns the input paths, relative to the repository. */
 async function bundle(entry: string, out: string, { version = VERSION }: BuildOptions): Promise<string[]> {
   const { metafile } = await esbuild({
     entryPoints: [entry],
@@ -95,8 +95,8 @@ async function bundle(entry: string, out: string, { version = VERSION }: BuildOp
     platform: "node",
     target: "node24",
     format: "cjs",
-    // A stack trace still has the names of methods, which are most of it. keepNames would define all others anew for each function whenever it is
-    // made, 6 % of an agent's time; left in the text they would cost every process 2 MB.
+    // Stack traces still show method names, which make up most frames. keepNames would redefine the other names each time a function is
+    // created, costing 6% of an agent's CPU time. Not minifying them would cost every process 2 MB.
     minify: true,
     legalComments: "none",
     define: {
@@ -107,7 +107,7 @@ async function bundle(entry: string, out: string, { version = VERSION }: BuildOp
       "process.env.WS_NO_UTF_8_VALIDATE": "true",
     },
     plugins: [embeddedAddon(ROOT), embeddedProtos(ROOT)],
-    // Uses of import.meta outside the binary are cut off by the defines above, but esbuild warns before it cuts.
+    // The defines above eliminate these uses of import.meta, but esbuild warns before it removes them.
     logOverride: { "empty-import-meta": "silent" },
     logLevel: "warning",
   });
@@ -120,11 +120,13 @@ function parseTarget(text: string | undefined, output: string): Target {
   if (platform === undefined || arch === undefined)
     throw new Error(`pkg.config.json: target ${text ?? "(none)"} is not nodeNN-linux-(x64|arm64)`);
   if (arch !== process.arch)
-    throw new Error(`target is ${arch}, but the code cache can only be made on the same kind of machine (this is ${process.arch})`);
+    throw new Error(
+      `the target is ${arch}, but the code cache can be built only on the same architecture (this machine is ${process.arch})`,
+    );
   return { platform, arch, nodeRange: `node${process.versions.node}`, output };
 }
 
-/** The npm package's Node without its symbol tables (a tenth of its size), made once per version. */
+/** Strips the symbol tables (a tenth of the size) from the npm package's Node, once per version. */
 function baseNode(target: Target, work: string): string {
   const source = join(ROOT, "node_modules", `node-linux-${target.arch}`, "bin", "node");
   if (!existsSync(source)) throw new Error(`${relative(ROOT, source)} is missing: run \`npm ci\``);
@@ -137,7 +139,7 @@ function baseNode(target: Target, work: string): string {
   } catch (error) {
     const missing = error instanceof Error && "code" in error && error.code === "ENOENT";
     if (!missing) throw error;
-    process.stderr.write("strip is not installed (package binutils): the binary will be some 15 MB bigger\n");
+    process.stderr.write("strip is not installed (package binutils), so the binary will be about 15 MB larger\n");
     rmSync(partial);
     return source;
   }
@@ -145,14 +147,14 @@ function baseNode(target: Target, work: string): string {
   return stripped;
 }
 
-/** Short commit, `-dirty` with changes in tracked files; `unknown` outside a checkout. */
+/** The short commit hash, with `-dirty` if tracked files have changed, or `unknown` outside a checkout. */
 function commit(): string {
   const git = (...args: string[]): string =>
     execFileSync("git", args, { cwd: ROOT, encoding: "utf8", stdio: ["ignore", "pipe", "ignore"] }).trim();
   try {
     return git("rev-parse", "--short=7", "HEAD") + (git("status", "--porcelain", "--untracked-files=no") === "" ? "" : "-dirty");
   } catch {
-    // No git or no repository (a source archive): the version alone names it.
+    // Without git or a repository, as in a source archive, only the version identifies the build.
     return "unknown";
   }
 }

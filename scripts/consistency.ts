@@ -1,4 +1,4 @@
-/** Linearizability on a lab: `node scripts/consistency.ts [--seed S] [--seconds N] [--nodes N]`; the test in test/e2e with other numbers. */
+/** Runs the linearizability test from test/e2e with other parameters: `node scripts/consistency.ts [--seed S] [--seconds N] [--nodes N]`. */
 import { spawnSync } from "node:child_process";
 import { parseArgs } from "node:util";
 

@@ -1,10 +1,13 @@
 /**
- * Drills on a lab with real guests: `npm run drill -- --kind KIND[,KIND…] --trials N [--nodes 3|5] [--vms N] [--seed S] [--profile aggressive]
- * [--set SETTING=VALUE]… [--qemu PATH|RELEASE] [-o json|table]`. The nodes use this emulator, or that of a Debian release, instead of the host's.
- * Kinds: test/support/drill/faults.ts, blip, deadline, storage, zone, migrate, and soak, which goes by --minutes M. Several kinds run one
- * after the other on one cluster, each with its table row and its JSON. Exit code 1 if a VM ran twice, moved without a reason, or that cannot
- * be judged. SIGTERM or SIGINT: no further trial, and what there is is told; a second one breaks off. Needs root, libvirt and network
- * namespaces.
+ * Runs failure drills in a lab with real guests. Needs root, libvirt and network namespaces.
+ *
+ *   npm run drill -- --kind KIND[,KIND…] --trials N [--nodes 3|5] [--vms N] [--seed S] [--profile aggressive]
+ *                    [--set SETTING=VALUE]… [--qemu PATH|RELEASE] [-o json|table]
+ *
+ * The kinds are those in test/support/drill/faults.ts, plus blip, deadline, storage, zone, migrate and soak (which takes --minutes M).
+ * Several kinds run in sequence on one cluster, and are reported separately. --qemu selects an emulator by path or Debian release.
+ * Exits with 1 if a VM ran twice, failed over without cause, or the result is inconclusive. SIGTERM or SIGINT stops after the current
+ * trial and prints the results so far. A second signal aborts.
  */
 import { spawn } from "node:child_process";
 import { availableParallelism, cpus, loadavg, release } from "node:os";
@@ -37,14 +40,15 @@ const { values } = parseArgs({
   },
 });
 
-/** A marker disk holds 120 runs of its VM, and a third to a half of the trials hits it. */
+/** A marker disk can record 120 runs of its VM, and a third to a half of the trials affect each VM. */
 const MAX_TRIALS = 200;
 const OTHERS = ["blip", "deadline", "storage", "zone", "migrate", "soak"] as const;
 type Other = (typeof OTHERS)[number];
 
 function whole(name: "trials" | "nodes" | "vms" | "seed" | "minutes", min: number, max: number): number {
   const value = Number(values[name]);
-  if (!Number.isInteger(value) || value < min || value > max) throw new Error(`--${name}: expected ${min} to ${max}, not ${values[name]}`);
+  if (!Number.isInteger(value) || value < min || value > max)
+    throw new Error(`--${name} must be between ${min} and ${max}, got ${values[name]}`);
   return value;
 }
 
@@ -52,7 +56,7 @@ function kindsAsked(): (Kind | Other)[] {
   const known = [...KINDS, ...OTHERS] as const;
   return values.kind.split(",").map((text) => {
     const kind = known.find((one) => one === text);
-    if (kind === undefined) throw new Error(`--kind: expected ${known.join(", ")}, or several with commas between, not ${text}`);
+    if (kind === undefined) throw new Error(`--kind must be a comma-separated list of ${known.join(", ")}; got ${text}`);
     return kind;
   });
 }
@@ -62,7 +66,7 @@ const say = (line: string): void => void process.stderr.write(`${line}\n`);
 async function main(): Promise<number> {
   const kinds = kindsAsked();
   const trials = whole("trials", 1, MAX_TRIALS);
-  if (trials * kinds.length > MAX_TRIALS) throw new Error(`--trials: ${MAX_TRIALS} on one cluster at most, over all kinds`);
+  if (trials * kinds.length > MAX_TRIALS) throw new Error(`--trials is limited to ${MAX_TRIALS} per cluster, across all kinds`);
   const minutes = whole("minutes", 1, 10_000);
   const seed = whole("seed", 0, 2 ** 31);
   const refused = await checkNamespaces();
@@ -72,13 +76,13 @@ async function main(): Promise<number> {
   const nodes = whole("nodes", 3, 20);
   const vmsPerNode = whole("vms", 1, 20);
 
-  // Whoever breaks it off, also while it is being made, gets the lab taken down all the same.
+  // Tear the lab down on an abort, even while it is still being created.
   let cluster: DrillCluster | null = null;
   const stop = new AbortController();
   const onSignal = async (): Promise<void> => {
     if (cluster !== null && !stop.signal.aborted) {
       stop.abort();
-      return say("stopping after this trial; once more to break it off");
+      return say("stopping after this trial; interrupt again to abort now");
     }
     await (cluster === null ? Lab.downAt(base) : cluster.down());
     process.exit(130);
@@ -120,7 +124,7 @@ function trialsOf(cluster: DrillCluster, kind: Kind | Other, options: Options): 
   return kind === "zone" ? runZones(cluster, options) : runDrill(cluster, { ...options, kind });
 }
 
-/** While all CPUs have something else to do. */
+/** Keeps all CPUs busy until `work` settles. */
 async function busy<T>(work: Promise<T>): Promise<T> {
   const burners = Array.from({ length: availableParallelism() }, () => spawn("sh", ["-c", "while :; do :; done"]));
   try {

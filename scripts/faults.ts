@@ -1,6 +1,6 @@
 /**
- * The fault matrix: `node scripts/faults.ts [--seed S] [--samples N] [--only TEXT] [--jobs J] [--verbose]`. Every moment of every task, on
- * the simulated driver whole; with `--samples` also so many seeded points on real libvirt in a lab, with processes killed for good.
+ * Runs the fault matrix: `node scripts/faults.ts [--seed S] [--samples N] [--only TEXT] [--jobs J] [--verbose]`. Every step of every task is
+ * tested with the simulated driver. `--samples` also runs N random cases against real libvirt in a lab, killing real processes.
  */
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
@@ -28,13 +28,13 @@ async function main(): Promise<void> {
     return;
   }
   console.log(`seed ${seed}`);
-  for (const [action, why] of Object.entries(NOT_COVERED)) console.log(`not in it: ${action}: ${why}`);
+  for (const [action, why] of Object.entries(NOT_COVERED)) console.log(`not covered: ${action}: ${why}`);
   const all = await entries(seed, values.only);
   let [passed, failed] = [0, 0];
   const failure = (text: string, problem: string): void => {
     failed++;
     console.log(
-      `FAILED ${text}\n       ${problem}\n       again: npm run faults -- --seed ${seed} --only ${JSON.stringify(text)} --verbose`,
+      `FAILED ${text}\n       ${problem}\n       rerun with: npm run faults -- --seed ${seed} --only ${JSON.stringify(text)} --verbose`,
     );
   };
   if (values.verbose && all.length === 1) {
@@ -44,7 +44,7 @@ async function main(): Promise<void> {
       const ended = await runFault(one, entry.fault, { seed, verbose: true }).catch((thrown: unknown) =>
         failure(entry.text, (thrown as Error).message),
       );
-      if (ended !== undefined) console.log(`its task ended ${ended}`);
+      if (ended !== undefined) console.log(`task result: ${ended}`);
       passed += 1 - failed;
     }
   } else {

@@ -1,11 +1,11 @@
 /**
- * Generates src/hypervisor/libvirt/rpc/protocol.gen.ts from libvirt's own protocol descriptions and public headers.
+ * Generates src/hypervisor/libvirt/rpc/protocol.gen.ts from libvirt's protocol descriptions and public headers.
  *
- *   node scripts/gen-libvirt.ts                 fetches Debian's libvirt source package into a temporary folder
+ *   node scripts/gen-libvirt.ts                 downloads Debian's libvirt source package to a temporary directory
  *   node scripts/gen-libvirt.ts LIBVIRT_SOURCE  reads an unpacked libvirt source tree
  *
- * The `.x` files are LGPL: they are read at generation time and never committed; numbers, names and shapes of the
- * wire protocol are what the output holds.
+ * The `.x` files are LGPL, so they are read at generation time and never committed. The output contains only the numbers, names
+ * and shapes of the wire protocol.
  */
 import { execFileSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -19,12 +19,12 @@ const PROTOCOLS = [
   "src/remote/remote_protocol.x",
   "src/remote/qemu_protocol.x",
 ];
-/** Programs whose procedures can be called: the enum that numbers them, and how its members' names begin. */
+/** The RPC programs, each with the enum that numbers its procedures and the prefix of that enum's members. */
 const PROGRAMS = [
   { program: "REMOTE_PROGRAM", procedures: "remote_procedure", label: "REMOTE_PROC_", prefix: "" },
   { program: "QEMU_PROGRAM", procedures: "qemu_procedure", label: "QEMU_PROC_", prefix: "QEMU_" },
 ] as const;
-/** The procedures that roost calls and the events that it takes. Only these, and the types that they need, are in the output. */
+/** The procedures and events that roost uses. The output contains only these and the types that they need. */
 const WANTED = new Set([
   "AUTH_LIST",
   "CONNECT_BASELINE_HYPERVISOR_CPU",
@@ -92,7 +92,7 @@ const WANTED = new Set([
   "QEMU_DOMAIN_MONITOR_EVENT",
 ]);
 const HEADERS = ["libvirt-common.h.in", "libvirt-host.h", "libvirt-domain.h", "virterror.h"].map((name) => `include/libvirt/${name}`);
-/** Enums of the public headers whose numbers travel on the wire and that this driver speaks of. */
+/** The enums from the public headers that appear on the wire and that the driver uses. */
 const HEADER_ENUMS = new Set([
   "virErrorNumber",
   "virTypedParameterType",
@@ -171,7 +171,7 @@ function parseProtocol(path: string): void {
   let at = 0;
   const next = (): string => {
     const token = list[at++];
-    if (token === undefined) throw new Error(`${path}: ends in the middle of a definition`);
+    if (token === undefined) throw new Error(`${path}: unexpected end of file in a definition`);
     return token;
   };
   const expect = (wanted: string): void => {
@@ -275,7 +275,7 @@ function parseProtocol(path: string): void {
       }
       expect("}");
       unions.set(name, cases);
-    } else throw new Error(`${path}: cannot read a definition that begins with ${keyword}`);
+    } else throw new Error(`${path}: cannot parse a definition that starts with ${keyword}`);
     expect(";");
   }
 }
@@ -327,7 +327,7 @@ const typeName = (name: string): string =>
     .replace(/^remote_/, "")
     .replaceAll(/(^|_)([a-z0-9])/g, (_, __, letter: string) => letter.toUpperCase())
     .replace(/^VirNet/, "Net")
-    .replace(/^Error$/, "RemoteError"); // never shadow the language's own
+    .replace(/^Error$/, "RemoteError"); // Do not shadow the built-in Error.
 
 function tsType(type: Type): string {
   if (typeof type === "string") return type === "hyper" || type === "uhyper" ? "bigint" : type === "bool" ? "boolean" : "number";
@@ -375,7 +375,7 @@ function neededTypes(): Set<string> {
     else if (type[0] === "optional") add(type[1]);
     else if (type[0] === "array" || type[0] === "vector") add(type[2]);
   };
-  // A set that grows is walked to its new end.
+  // Iterating a Set also visits the elements added during the loop.
   for (const name of needed) for (const { type } of [...(structs.get(name) ?? []), ...(unions.get(name)?.values() ?? [])]) add(type);
   return needed;
 }
@@ -450,7 +450,7 @@ function render(version: string): string {
   return out.join("\n");
 }
 
-/** Unpacks the wanted files of Debian's libvirt source package, from the mirror that apt itself uses, into `folder`. */
+/** Downloads Debian's libvirt source package from apt's mirror, and unpacks the required files into `folder`. */
 function fetchSource(folder: string): string {
   for (const name of ["sources", "lists/partial", "cache/archives/partial"]) mkdirSync(join(folder, name), { recursive: true });
   const dump = execFileSync("apt-config", ["shell", "MAIN", "Dir::Etc::sourcelist/f", "PARTS", "Dir::Etc::sourceparts/d"], {
@@ -480,7 +480,7 @@ function fetchSource(folder: string): string {
   if (tarball === undefined) throw new Error(`apt-get source left no libvirt tarball in ${folder}`);
   run("tar", ["-xf", tarball, "--wildcards", ...[...PROTOCOLS, ...HEADERS].map((path) => `*/${path}`)]);
   const tree = readdirSync(folder).find((name) => /^libvirt-\d/.test(name));
-  if (tree === undefined) throw new Error(`${tarball} holds no libvirt-VERSION folder`);
+  if (tree === undefined) throw new Error(`${tarball} contains no libvirt-VERSION directory`);
   return join(folder, tree);
 }
 
@@ -488,7 +488,7 @@ function listFolder(path: string): string[] {
   try {
     return readdirSync(path).map((name) => join(path, name));
   } catch {
-    return []; // apt allows the folder to be missing
+    return []; // apt allows the directory to be missing
   }
 }
 
@@ -496,7 +496,7 @@ function readIfThere(path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch {
-    return ""; // either of apt's two places may be missing
+    return ""; // apt allows either source location to be missing
   }
 }
 
@@ -505,7 +505,7 @@ function main(): void {
   const folder = given === undefined ? mkdtempSync(join(tmpdir(), "gen-libvirt-")) : null;
   try {
     const tree = given ?? fetchSource(folder ?? "");
-    // Headers first: the protocol's own limits name their buffer lengths.
+    // Parse the headers first, because the protocol's limits refer to their buffer lengths.
     for (const path of HEADERS) parseHeader(join(tree, path));
     for (const path of PROTOCOLS) parseProtocol(join(tree, path));
     const missing = [...HEADER_ENUMS].filter((name) => !enums.has(name));

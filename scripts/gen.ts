@@ -1,11 +1,11 @@
 /**
- * Generates src/gen from proto/: a JSON descriptor for run time, and for compile time one file of types for each .proto file.
+ * Generates src/gen from proto/: a JSON descriptor for runtime, and one file of types for each .proto file.
  * It first generates the standard methods of the resource kinds into proto/.
  *
  *   npm run gen            write src/gen
- *   npm run gen -- --check exit 1 and name the files when src/gen is not what proto/ says
+ *   npm run gen -- --check list outdated files and exit with 1
  *
- * src/gen is committed: a build or a test needs no generation step, and a change of the API is seen in review.
+ * src/gen is committed, so builds and tests need no generation step, and API changes are visible in review.
  */
 import { existsSync, globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -17,7 +17,7 @@ import { generateTypes } from "./gen/types.ts";
 const ROOT = join(import.meta.dirname, "..");
 const PROTO = join(ROOT, "proto");
 
-/** As the run time loads the descriptor; scripts/gen/types.ts writes the types that these options lead to. */
+/** The loader options used at runtime. The types from scripts/gen/types.ts must match them. */
 const RUNTIME_OPTIONS = "{ keepCase: false, longs: Number, enums: String, defaults: true, oneofs: true }";
 
 /** Generates everything into `out` from all .proto files under proto/. */
@@ -66,7 +66,7 @@ export const descriptor = json as INamespace;
 `;
 }
 
-/** JSON with one line for each message, enum and service, so that a change of the API is a small difference. */
+/** Formats JSON with one line for each message, enum and service, so that API changes produce small diffs. */
 function messagePerLine(space: protobuf.NamespaceBase, indent = ""): string {
   const parts = space.nestedArray
     .toSorted((a, b) => (a.name < b.name ? -1 : 1))
@@ -85,12 +85,12 @@ function listFiles(folder: string): string[] {
     .toSorted();
 }
 
-/** Paths that differ between two folders, with what is wrong with each. */
+/** Describes each path that differs between two directories. */
 export function compareDirs(expected: string, actual: string): string[] {
   const want = new Set(listFiles(expected));
   const have = new Set(listFiles(actual));
   const missing = [...want].filter((file) => !have.has(file)).map((file) => `${file} is missing`);
-  const extra = [...have].filter((file) => !want.has(file)).map((file) => `${file} is not generated any more`);
+  const extra = [...have].filter((file) => !want.has(file)).map((file) => `${file} is no longer generated`);
   const stale = [...want]
     .filter((file) => have.has(file) && readFileSync(join(expected, file), "utf8") !== readFileSync(join(actual, file), "utf8"))
     .map((file) => `${file} is out of date`);
@@ -109,7 +109,7 @@ function main(args: string[]): void {
       process.exitCode = isProtoCurrent && differences.length === 0 ? 0 : 1;
       return;
     }
-    // Files that did not change keep their times, and files of removed messages go.
+    // Preserve the timestamps of unchanged files, and delete obsolete ones.
     for (const line of differences) process.stdout.write(`src/gen/${line}: written\n`);
     if (differences.length > 0) {
       rmSync(target, { recursive: true, force: true });

@@ -1,9 +1,9 @@
 /**
- * Makes the test guest: Debian's cloud kernel and a busybox initramfs that prints marks on its serial console and counts
- * on its disk (guest/init.sh). Made once, kept in `.lab/guest/` of the checkout. Needs Debian's apt and busybox-static.
+ * Builds the test guest: Debian's cloud kernel and a busybox initramfs that prints marks on its serial console and increments a counter
+ * on its disk (guest/init.sh). The result is cached in `.lab/guest/`. Needs Debian's apt and busybox-static.
  *
- *   node scripts/guest.ts            make it if it is not there, print where it is
- *   node scripts/guest.ts --force    make it again
+ *   node scripts/guest.ts            build it if necessary, and print its paths
+ *   node scripts/guest.ts --force    rebuild it
  */
 import { createHash } from "node:crypto";
 import { copyFile, mkdir, mkdtemp, readdir, readFile, rename, rm, writeFile } from "node:fs/promises";
@@ -18,19 +18,19 @@ export interface Guest {
   /** Kernel image for direct boot. */
   kernelPath: string;
   initrdPath: string;
-  /** The same with an SSH server in it, which takes the keys of its seed. Four more MB to unpack for each boot. */
+  /** The initramfs with an SSH server that accepts the keys from the seed. Adds 4 MB to unpack at each boot. */
   loginInitrdPath: string;
-  /** All of it as a disk that boots by itself, for `roost image import`. */
+  /** The guest as a bootable disk, for `roost image import`. */
   diskPath: string;
 }
 
-/** What a VM that boots the guest needs, in MiB; 96 is the least that works. */
+/** The guest needs at least 96 MiB. */
 export const GUEST_MEMORY_MIB = 128;
 
 const FOLDER = join(CHECKOUT, ".lab", "guest");
 const KERNEL_PACKAGE = "linux-image-cloud-amd64";
 
-/** In the order in which they are loaded; those that a kernel has built in are not there and are left out. */
+/** In load order. Modules that are built into the kernel are skipped. */
 const MODULES = [
   "virtio_ring",
   "virtio",
@@ -48,21 +48,21 @@ const MODULES = [
   "cdrom",
   "isofs",
 ];
-/** The line of a guest agent. It is loaded only if a test asks for it. */
+/** The driver for the guest agent's channel. It is loaded only if a test asks for it. */
 const AGENT_MODULE = "virtio_console";
 
-/** An SSH server with the libraries that Debian builds it with, by the names under which it looks for them. */
+/** An SSH server and the shared libraries that it needs. */
 const LOGIN_PACKAGES = ["dropbear-bin", "libtomcrypt1", "libtommath1", "libgmp10", "libcrypt1", "zlib1g", "libc6"];
 const LOGIN_LIBRARIES = ["libtomcrypt.so.1", "libtommath.so.1", "libgmp.so.10", "libcrypt.so.1", "libz.so.1", "libc.so.6"];
 const LOADER = "ld-linux-x86-64.so.2";
 
-/** The kernel command line with which the guest names itself in its marks. */
+/** The kernel command line, which sets the name that the guest prints in its marks. */
 export function guestCmdline(name: string, generation?: number): string {
-  // On a busy machine an emulated timer is late, and the kernel's check of it would end the boot.
+  // On a busy machine the emulated timer is late, and the kernel's timer check would abort the boot.
   return `console=ttyS0 quiet panic=-1 no_timer_check name=${name}${generation === undefined ? "" : ` generation=${generation}`}`;
 }
 
-/** Gives the guest's files, making them first if they are missing or of another recipe. */
+/** Returns the guest's files, building them first if they are missing or the recipe has changed. */
 export async function ensureGuest(progress: Progress, options: { force?: boolean } = {}): Promise<Guest> {
   const guest = {
     kernelPath: join(FOLDER, "vmlinuz"),
@@ -77,14 +77,14 @@ export async function ensureGuest(progress: Progress, options: { force?: boolean
     return guest;
   }
   await mkdir(join(CHECKOUT, ".lab"), { recursive: true });
-  // Made beside and renamed, so that a run that is broken off leaves no half guest.
+  // Build in a temporary directory and rename, so that an interrupted run leaves no partial guest.
   const work = await mkdtemp(join(CHECKOUT, ".lab", "guest-making-"));
   try {
-    progress(`test guest: fetching Debian's cloud kernel (about 30 MB)`);
+    progress(`test guest: downloading Debian's cloud kernel (about 30 MB)`);
     const tree = await unpackKernel(work);
     const boot = await readdir(join(tree, "boot"));
     const kernel = boot.find((file) => file.startsWith("vmlinuz-"));
-    if (kernel === undefined) throw new Error(`${KERNEL_PACKAGE} has no boot/vmlinuz-*; it holds ${boot.join(", ")}`);
+    if (kernel === undefined) throw new Error(`${KERNEL_PACKAGE} has no boot/vmlinuz-*; found ${boot.join(", ")}`);
     const out = join(work, "out");
     await mkdir(out);
     await copyFile(join(tree, "boot", kernel), join(out, "vmlinuz"));
@@ -126,30 +126,31 @@ async function recipeHash(): Promise<string> {
   return hash.digest("hex");
 }
 
-/** Downloads the newest cloud kernel and unpacks it, installing nothing. Gives the folder it lies in. */
+/** Downloads and unpacks the newest cloud kernel without installing it. Returns the directory. */
 export async function unpackKernel(work: string): Promise<string> {
   const architecture = (await run(["dpkg", "--print-architecture"])).trim();
-  if (architecture !== "amd64") throw new Error(`the test guest is made for amd64 machines only, and this is ${architecture}`);
+  if (architecture !== "amd64") throw new Error(`the test guest requires amd64, but this machine is ${architecture}`);
   const depends = await tryRun(["apt-cache", "depends", KERNEL_PACKAGE], { timeoutMs: 60_000 });
   let name = /Depends: (linux-image-\S+)/.exec(depends.stdout)?.[1];
   if (name === undefined) {
     await run(["apt-get", "update", "-q"], { timeoutMs: 180_000 });
     name = /Depends: (linux-image-\S+)/.exec(await run(["apt-cache", "depends", KERNEL_PACKAGE]))?.[1];
   }
-  if (name === undefined) throw new Error(`apt knows no ${KERNEL_PACKAGE}; are Debian's own package sources in /etc/apt?`);
+  if (name === undefined)
+    throw new Error(`apt cannot find ${KERNEL_PACKAGE}; check that Debian's package sources are configured in /etc/apt`);
   return await unpackPackages(work, [name]);
 }
 
-/** Downloads Debian packages and unpacks them into one folder, which it gives; installs nothing. */
+/** Downloads and unpacks Debian packages without installing them. Returns the directory. */
 export async function unpackPackages(work: string, names: readonly string[]): Promise<string> {
   const fetch = ["apt-get", "download", "-q", ...names];
-  // The lists may be older than the archive (the file is gone there): fetched anew, once.
+  // Stale package lists can refer to deleted files, so update them and retry once.
   if ((await tryRun(fetch, { cwd: work, timeoutMs: 180_000 })).code !== 0) {
     await run(["apt-get", "update", "-q"], { timeoutMs: 180_000 });
     await run(fetch, { cwd: work, timeoutMs: 180_000 });
   }
   const archives = (await readdir(work)).filter((file) => file.endsWith(".deb"));
-  if (archives.length === 0) throw new Error(`${fetch.join(" ")} left no package in ${work}`);
+  if (archives.length === 0) throw new Error(`${fetch.join(" ")} downloaded no package to ${work}`);
   const tree = join(work, "tree");
   for (const archive of archives) await run(["dpkg", "-x", join(work, archive), tree], { timeoutMs: 60_000 });
   return tree;
@@ -169,7 +170,8 @@ async function initramfsEntries(tree: string): Promise<CpioEntry[]> {
     if (module !== AGENT_MODULE) order.push(`${module}.ko\n`);
     entries.push({ path: `lib/modules/${module}.ko`, kind: "file", mode: 0o644, content: bytes });
   }
-  if (!order.includes("virtio_blk.ko\n")) throw new Error(`the kernel package has no virtio_blk module: the guest would see no disk`);
+  if (!order.includes("virtio_blk.ko\n"))
+    throw new Error(`the kernel package has no virtio_blk module, so the guest could not access its disk`);
   entries.push({ path: "lib/modules/order", kind: "file", mode: 0o644, content: order.join("") });
   return entries;
 }
@@ -215,6 +217,6 @@ if (import.meta.main) {
     force: process.argv.includes("--force"),
   });
   console.log(
-    `kernel  ${guest.kernelPath}\ninitrd  ${guest.initrdPath}\n        ${guest.loginInitrdPath} (with ssh)\ndisk    ${guest.diskPath} (boots by itself, with ssh)`,
+    `kernel  ${guest.kernelPath}\ninitrd  ${guest.initrdPath}\n        ${guest.loginInitrdPath} (with SSH)\ndisk    ${guest.diskPath} (bootable, with SSH)`,
   );
 }

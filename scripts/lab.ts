@@ -1,6 +1,4 @@
-/**
- * N nodes on this machine, to try roost on and to break. `npm run lab -- help` tells the rest.
- */
+/** Runs N nodes on this machine, for trying out roost and injecting faults. See `npm run lab -- help`. */
 import { spawnSync } from "node:child_process";
 import { parseArgs } from "node:util";
 import { asRoostError, RoostError } from "../src/base/errors.ts";
@@ -9,27 +7,27 @@ import type { CutDirection } from "./lab/backend.ts";
 import { DEFAULT_BASE, Lab } from "./lab/lab.ts";
 import type { KillTarget, LabNode, PauseTarget } from "./lab/node.ts";
 
-const HELP = `A lab of N nodes on this machine, each with its own network, libvirtd and data folder.
+const HELP = `Run a lab of N nodes on this machine, each with its own network, libvirtd and data directory.
 
   npm run lab -- COMMAND [--base DIR]          (or: node scripts/lab.ts COMMAND …)
 
   up [--nodes 3] [--subnet 10.78.0] [--replace] [--loopback]
-                               make the nodes and power them on (libvirtd answers, no agent yet)
-  cluster                      start the agents, join them, print the line for your shell
-  status                       nodes, their power, network, processes and VMs
-  exec NODE -- CMD…            run a command inside a node; a shell if none is named
-  kill NODE [WHAT]             kill -9: agent, keeper, libvirtd, qemu or all (the default: the whole node at once)
-  start NODE                   power a dead node on again (its agent starts with it)
-  start-agent NODE             start the agent from its data folder
-  stop-agent NODE              end the agent in good order
-  start-libvirtd NODE          start libvirtd again
-  pause|resume NODE [WHAT]     SIGSTOP, SIGCONT: agent, keeper, libvirtd, all (agent and keeper; the default) or host (guests and init too)
-  cut NODE [--one-way in|out]  pull its cable, or drop only what it would receive (in) or sends (out)
-  heal NODE                    plug it in again
-  serial NODE VM               what the VM printed on its serial console there
-  down                         end everything and leave nothing
+                               Create the nodes and power them on, with libvirtd but no agent
+  cluster                      Start the agents, form a cluster, and print the export line for your shell
+  status                       Show each node's power, network, processes and VMs
+  exec NODE -- CMD…            Run a command on a node (default: a shell)
+  kill NODE [WHAT]             Send SIGKILL to agent, keeper, libvirtd, qemu or all (default: all, the whole node)
+  start NODE                   Power on a node, which also starts its agent
+  start-agent NODE             Start the agent from its data directory
+  stop-agent NODE              Stop the agent gracefully
+  start-libvirtd NODE          Start libvirtd
+  pause|resume NODE [WHAT]     Send SIGSTOP or SIGCONT to agent, keeper, libvirtd, all (default: agent and keeper) or host (every process)
+  cut NODE [--one-way in|out]  Disconnect a node, or drop only its inbound or outbound traffic
+  heal NODE                    Reconnect a node
+  serial NODE VM               Print a VM's serial log from that node
+  down                         Stop all nodes and delete the lab
 
-The lab lies in ${DEFAULT_BASE} unless --base says otherwise. Labs with different bases do not know of each other.`;
+The lab is stored in ${DEFAULT_BASE}. Use --base to run a separate lab in another directory.`;
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -51,7 +49,8 @@ async function main(): Promise<number> {
   const [command = "help", ...rest] = positionals;
   const open = (): Promise<Lab> => Lab.open(values.base);
   const node = async (): Promise<LabNode> => {
-    if (rest[0] === undefined) throw new RoostError({ kind: "precondition", reason: `${command} needs a node's name` }, "For example n1.");
+    if (rest[0] === undefined)
+      throw new RoostError({ kind: "precondition", reason: `${command} requires a node name` }, "specify a node, such as n1");
     return (await open()).node(rest[0]);
   };
   if (values.help || command === "help") {
@@ -86,19 +85,19 @@ async function main(): Promise<number> {
     }
     case "start":
       await (await node()).powerOn();
-      progress(`${rest[0]} is on`);
+      progress(`${rest[0]} is powered on`);
       return 0;
     case "start-agent":
       await (await node()).startAgent();
-      progress("the agent runs");
+      progress("agent started");
       return 0;
     case "stop-agent":
       await (await node()).stopAgent();
-      progress("the agent has ended");
+      progress("agent stopped");
       return 0;
     case "start-libvirtd":
       await (await node()).startLibvirtd();
-      progress("libvirtd answers");
+      progress("libvirtd started");
       return 0;
     case "pause":
     case "resume": {
@@ -117,10 +116,10 @@ async function main(): Promise<number> {
       process.stdout.write(await (await node()).serialLog(rest[1] ?? ""));
       return 0;
     case "down":
-      progress((await Lab.downAt(values.base)) ? "all taken away" : `there is no lab in ${values.base}`);
+      progress((await Lab.downAt(values.base)) ? "lab deleted" : `no lab found in ${values.base}`);
       return 0;
     default:
-      console.error(`no command ${JSON.stringify(command)}\n\n${HELP}`);
+      console.error(`unknown command ${JSON.stringify(command)}\n\n${HELP}`);
       return 2;
   }
 }
@@ -134,7 +133,7 @@ function oneOf<T extends string>(word: string, words: readonly T[]): T {
 
 async function status(lab: Lab): Promise<void> {
   console.log(
-    `lab in ${lab.base}, ${lab.ground === "namespaces" ? `network ${lab.subnet}.0/24` : "on loopback, simulated VMs"}, shared folder ${lab.sharedDir}`,
+    `lab in ${lab.base}, ${lab.ground === "namespaces" ? `network ${lab.subnet}.0/24` : "on loopback, simulated VMs"}, shared directory ${lab.sharedDir}`,
   );
   for (const node of lab.nodes) {
     const address = node.place.port === null ? node.ip : `${node.ip}:${node.place.port}`;
@@ -143,7 +142,7 @@ async function status(lab: Lab): Promise<void> {
       continue;
     }
     const net = await node.network();
-    const wire = net.in && net.out ? "connected" : net.in ? "sends nothing" : net.out ? "receives nothing" : "cut off";
+    const wire = net.in && net.out ? "connected" : net.in ? "outbound blocked" : net.out ? "inbound blocked" : "disconnected";
     const runs = (["agent", "keeper", "libvirtd"] as const).map((kind) => {
       const [one] = node.processes(kind);
       return one === undefined ? `no ${kind}` : `${kind} ${one.pid}${one.state === "T" ? " (stopped)" : ""}`;

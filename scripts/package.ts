@@ -53,7 +53,7 @@ Description: turns Linux hosts into one cluster of virtual machines
 
 function architecture(): { deb: string; qemu: string } {
   const known = ARCHITECTURES[process.arch];
-  if (known === undefined) throw new Error(`no package is made for ${process.arch}`);
+  if (known === undefined) throw new Error(`packaging is not supported on ${process.arch}`);
   return known;
 }
 
@@ -61,7 +61,7 @@ function architecture(): { deb: string; qemu: string } {
 export function buildPackage({ binary, folder, quick }: { binary: string; folder: string; quick: boolean }): string {
   const ask = (...words: string[]): string => execFileSync(binary, words, { encoding: "utf8" });
   const [, version] = /(\d+\.\d+\.\d+\S*)/.exec(ask("--version")) ?? [];
-  if (version === undefined) throw new Error(`${binary} does not say its version`);
+  if (version === undefined) throw new Error(`${binary} did not report its version`);
   const tree = join(folder, "package");
   rmSync(tree, { recursive: true, force: true });
   const add = (path: string, text: string | Buffer, mode = 0o644): void => {
@@ -112,6 +112,6 @@ if (import.meta.main) {
   writeFileSync(join(dist, sbom), buildSbom(version, execFileSync(binary, ["licenses"], { encoding: "utf8" })));
   signRelease(dist, [basename(path), sbom, ...(binary === join(dist, "roost") ? ["roost"] : [])], key);
   if (key === null)
-    process.stderr.write("The release is not signed, so `roost upgrade --all` will refuse it. Pass --key FILE (see SECURITY.md).\n");
+    process.stderr.write("The release is not signed, so `roost upgrade --all` will reject it. Pass `--key FILE` (see SECURITY.md).\n");
   process.stdout.write(`${relative(process.cwd(), path)}: ${(statSync(path).size / 1e6).toFixed(1)} MB\n`);
 }

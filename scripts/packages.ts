@@ -1,9 +1,8 @@
 /**
- * Gets from Debian what roost's lab and tests need on a machine: packages, and the account that libvirt's daemon insists
- * on. Does nothing where all is there.
+ * Installs the Debian packages and the libvirt account that the lab and the tests need. Does nothing if they are present.
  *
- *   node scripts/packages.ts           install what is missing (root)
- *   node scripts/packages.ts --check   only say what is missing; exit code 1 if something is
+ *   node scripts/packages.ts           install what is missing (needs root)
+ *   node scripts/packages.ts --check   list what is missing, and exit with 1 if anything is
  */
 import { mkdir } from "node:fs/promises";
 import { RoostError } from "../src/base/errors.ts";
@@ -13,34 +12,34 @@ import type { Progress } from "./lab/paths.ts";
 /** What the quickstart needs, each with its purpose. */
 export const LAB_PACKAGES: Readonly<Record<string, string>> = {
   "libvirt-daemon": "runs the VMs",
-  "libvirt-clients": "virsh, to look behind roost's back",
-  "qemu-system-x86": "emulates or virtualises the VMs",
+  "libvirt-clients": "virsh, to inspect libvirt directly",
+  "qemu-system-x86": "emulates or virtualizes the VMs",
   "qemu-utils": "qemu-img",
-  seabios: "firmware of the VMs",
-  "busybox-static": "the test guest's programs",
+  seabios: "BIOS firmware for VMs",
+  "busybox-static": "the test guest's userland",
   iproute2: "virtual networks, and the lab's network namespaces",
-  nftables: "rules of virtual networks",
-  "dnsmasq-base": "DHCP and DNS of virtual networks",
-  "openssh-client": "to log in to test guests",
+  nftables: "firewall and NAT rules for virtual networks",
+  "dnsmasq-base": "DHCP and DNS for virtual networks",
+  "openssh-client": "logs in to test guests",
   curl: "downloads images",
-  gpgv: "checks the signature of a list of images",
+  gpgv: "verifies the signatures of image checksum lists",
   "util-linux": "unshare and nsenter for the lab's nodes",
   procps: "ps",
-  "xz-utils": "compressed kernel modules",
+  "xz-utils": "decompresses kernel modules",
 };
 
 /** What the real tier needs. */
 const PACKAGES: Readonly<Record<string, string>> = {
   ...LAB_PACKAGES,
-  ovmf: "UEFI firmware of the VMs",
-  swtpm: "TPMs of the VMs",
-  "swtpm-tools": "makes them",
-  iptables: "rules as Docker makes them, to live beside them",
+  ovmf: "UEFI firmware for VMs",
+  swtpm: "virtual TPMs",
+  "swtpm-tools": "initializes virtual TPMs",
+  iptables: "tests coexistence with Docker-style rules",
   "wireguard-tools": "encrypts virtual networks",
-  "wireguard-go": "the same on kernels without WireGuard",
-  gnupg: "signs such a list in tests",
-  chromium: "opens the web page in tests",
-  mmdebstrap: "the Debian of the hosts on which the package is tested",
+  "wireguard-go": "encrypts virtual networks on kernels without WireGuard",
+  gnupg: "signs checksum lists in tests",
+  chromium: "runs the web UI tests",
+  mmdebstrap: "builds the Debian hosts on which the package is tested",
 };
 
 /** Installs a package when it is first needed. */
@@ -48,7 +47,7 @@ export async function ensurePackage(name: string, progress: Progress): Promise<v
   if ((await missingPackages([name])).length > 0) await install([name], progress);
 }
 
-/** Folders over which each node of the lab mounts its own; libvirt's packages leave some of them to be made. */
+/** Mount points for each lab node's private directories. libvirt's packages do not create all of them. */
 const LIBVIRT_FOLDERS = ["/etc/libvirt", "/var/lib/libvirt", "/var/log/libvirt", "/var/cache/libvirt"];
 
 const APT_ENV = { DEBIAN_FRONTEND: "noninteractive", APT_LISTCHANGES_FRONTEND: "none", NEEDRESTART_SUSPEND: "1" };
@@ -57,8 +56,8 @@ const APT_ENV = { DEBIAN_FRONTEND: "noninteractive", APT_LISTCHANGES_FRONTEND: "
 export async function missingPackages(names = Object.keys(PACKAGES)): Promise<string[]> {
   const asked = await tryRun(["dpkg-query", "-W", "-f=${Package} ${db:Status-Status}\n", ...names]).catch(() => {
     throw new RoostError(
-      { kind: "unsupported", what: "a system without dpkg (the set-up scripts are made for Debian 12 and later)" },
-      `Install what these Debian packages hold by your system's own means: ${names.join(" ")}`,
+      { kind: "unsupported", what: "a system without dpkg (the setup scripts require Debian 12 or later)" },
+      `install the equivalents of these Debian packages with your package manager: ${names.join(" ")}`,
     );
   });
   const installed = new Set(asked.stdout.split("\n").flatMap((line) => (line.endsWith(" installed") ? [line.split(" ")[0]] : [])));
@@ -67,7 +66,7 @@ export async function missingPackages(names = Object.keys(PACKAGES)): Promise<st
 
 /**
  * Installs what is missing.
- * @throws RoostError `denied` if something is missing and this is not root; CommandError with apt's last words.
+ * @throws RoostError `denied` if that needs root; CommandError with the end of apt's output
  */
 export async function ensurePackages(progress: Progress, packages = PACKAGES): Promise<void> {
   const missing = await missingPackages(Object.keys(packages));
@@ -76,10 +75,10 @@ export async function ensurePackages(progress: Progress, packages = PACKAGES): P
     const what =
       missing.length > 0
         ? `the packages ${missing.join(", ")} are missing`
-        : "the user or a group that libvirtd insists on is missing (libvirt-qemu, kvm)";
+        : "a user or group that libvirtd requires is missing (libvirt-qemu, kvm)";
     throw new RoostError(
       { kind: "denied", reason: `${what}, and only root can add them` },
-      "Run this once as root, with sudo for example.",
+      "run this command once as root, for example with sudo",
     );
   }
   if (missing.length === 0) progress(`packages: all ${Object.keys(packages).length} are installed`);
@@ -100,12 +99,12 @@ async function install(names: string[], progress: Progress): Promise<void> {
     onLine: (line: string) => {
       if (/^(Get:|Setting up )/.test(line)) unpacked += 1;
       if (/^(Need to get|Setting up (libvirt|qemu))/.test(line)) progress(`packages: ${line}`);
-      else if (unpacked > 0 && unpacked % 25 === 0 && line.startsWith("Get:")) progress(`packages: ${unpacked} fetched`);
+      else if (unpacked > 0 && unpacked % 25 === 0 && line.startsWith("Get:")) progress(`packages: ${unpacked} downloaded`);
     },
   };
   const first = await tryRun(command, options);
   if (first.code !== 0) {
-    // Lists older than the archive name files that are gone: fetched anew, once.
+    // Stale package lists can refer to deleted files, so update them and retry once.
     await updateLists(progress);
     await run(command, options);
   }
@@ -122,7 +121,7 @@ async function updateLists(progress: Progress): Promise<void> {
   await run(["apt-get", "update", "-q", "-o", "DPkg::Lock::Timeout=120"], { timeoutMs: 180_000, env: APT_ENV });
 }
 
-/** Commands that make what libvirtd wants of /etc/passwd; its package leaves that to libvirt-daemon-system. */
+/** Returns the commands that create the accounts that libvirtd needs. Normally libvirt-daemon-system creates them. */
 async function missingAccounts(): Promise<string[][]> {
   const commands: string[][] = [];
   for (const group of ["kvm", "libvirt-qemu"]) {

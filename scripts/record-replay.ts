@@ -20,10 +20,10 @@ const TESTS = [
   "test/cluster/secrets/secrets.test.ts",
 ];
 const MAX_ENTRIES_PER_LOG = 700;
-/** Randomised tests produce new results without end. Beyond this much JSON, a test contributes only commands that no log has yet. */
+/** Randomized tests never stop producing new results. Beyond this much JSON, a test contributes only commands that no log has yet. */
 const BUDGET_PER_TEST_BYTES = 1_500_000;
 
-/** Wraps the appliers. Tests found clusters at any level, so the wrapper moves them all to the program's. */
+/** Wraps the appliers. Tests create clusters at various feature levels, so the wrapper raises them all to the binary's level. */
 const CAPTURE = `
 import { appendFileSync } from "node:fs";
 import { encodeValue } from "../base/value-codec.ts";

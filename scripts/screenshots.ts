@@ -60,12 +60,12 @@ const web = await serveSite({ teardown: (end) => void ends.unshift(end as () => 
 for (const look of looks) {
   const { page, complaints } = await web.open(look);
   for (const path of asked.length > 0 ? asked : PAGES) {
-    // The other pages show a cluster that is whole.
+    // The other pages show a healthy cluster.
     if (path === "/failovers" && !hasDied && scene === "usual") await cluster.failNode(vmNodeId(cluster, "wiki"));
     hasDied ||= path === "/failovers";
     await page.goto(web.origin + path);
     await page.waitForSelector("main h1");
-    // The design's pictures have this font. Without it, the system's font stays.
+    // The README's screenshots use this font. If it is not installed, the system font is used.
     if (words.includes("--inter")) await page.evaluate("document.documentElement.style.setProperty('--font', 'Inter, system-ui')");
     await page.waitForSelector(scene === "alone" ? "text=s old" : "text=Live");
     await page

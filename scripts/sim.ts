@@ -1,7 +1,7 @@
 /**
- * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover] [--long] [--jobs J] [--trace]`. Every run
- * follows from its seed alone, so a failure is repeated by giving it again. With `--mutation NAME` (or `all`) it breaks a rule and
- * looks for the first seed that notices.
+ * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover] [--long] [--jobs J] [--trace]`.
+ * The seed fully determines a run, so you can reproduce a failure with it. `--mutation NAME` (or `all`) breaks a rule and searches for the
+ * first seed that detects it.
  */
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
@@ -42,7 +42,7 @@ const SCENARIOS: Record<string, (seed: number, run: Run) => object | Promise<obj
 
 interface Done {
   seed: number;
-  /** null: it held. */
+  /** null if all invariants held. */
   failure: string | null;
   result: object | null;
 }
@@ -52,8 +52,8 @@ async function runSeed(seed: number, run: Run): Promise<Done> {
     return { seed, failure: null, result: await SCENARIOS[run.scenario]!(seed, run) };
   } catch (error) {
     const text = error instanceof Error ? error.message : String(error);
-    const replay = `replay it, with every line: npm run sim -- --scenario ${run.scenario}${run.long ? " --long" : ""} --seed ${seed} --trace`;
-    const tail = error instanceof SimFailure ? `\nthe end of its trace:\n${error.tail.join("\n")}\n${replay}` : "";
+    const replay = `to replay it with the full trace, run: npm run sim -- --scenario ${run.scenario}${run.long ? " --long" : ""} --seed ${seed} --trace`;
+    const tail = error instanceof SimFailure ? `\nend of the trace:\n${error.tail.join("\n")}\n${replay}` : "";
     return { seed, failure: `seed ${seed} failed: ${text}${tail}`, result: null };
   }
 }
@@ -80,7 +80,7 @@ async function main(): Promise<void> {
   }
   if (values.mutation !== "") return await findMutations(values.mutation, first, Math.max(count, 500));
   const run: Run = { scenario: values.scenario, long: values.long, trace: values.trace };
-  console.log(`seed ${first}, ${count} of scenario ${values.scenario}${values.long ? ", long" : ""}`);
+  console.log(`seed ${first}, count ${count}, scenario ${values.scenario}${values.long ? ", long" : ""}`);
   let failed = 0;
   const tell = ({ failure, result }: Done): void => {
     if (failure !== null) failed++;
@@ -94,7 +94,7 @@ async function main(): Promise<void> {
   process.exitCode = failed === 0 ? 0 : 1;
 }
 
-/** How many seeds each mutation needs to be found, and what finds it. */
+/** Reports how many seeds it takes to detect each mutation, and which check detects it. */
 async function findMutations(name: string, first: number, patience: number): Promise<void> {
   const wanted = MUTATIONS.filter((mutation) => name === "all" || mutation.name.includes(name));
   let missed = 0;
@@ -105,11 +105,11 @@ async function findMutations(name: string, first: number, patience: number): Pro
     if (found === null) missed++;
     console.log(`${mutation.name}: ${found === null ? `not found in ${patience} seeds` : `after ${seed - first} seeds: ${found}`}`);
   }
-  console.log(`${wanted.length - missed} found, ${missed} not`);
+  console.log(`${wanted.length - missed} found, ${missed} missed`);
   process.exitCode = missed === 0 && wanted.length > 0 ? 0 : 1;
 }
 
-/** A thread that asks for one seed after the other. */
+/** Starts a worker thread that runs seeds until none are left. */
 function inThread(run: Run, seed: () => number | null, tell: (done: Done) => void): Promise<void> {
   return new Promise((resolve, reject) => {
     const worker = new Worker(new URL(import.meta.url), { workerData: run });

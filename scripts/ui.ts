@@ -1,9 +1,9 @@
 /**
- * The web page from its sources (src/ui).
+ * Builds or serves the web UI (src/ui).
  *
- *   node scripts/ui.ts          builds dist/ui.json, which the binary embeds, and says how large its files are
- *   npm run ui -- LINK          serves the page from the sources, over a cluster that runs. LINK is what `roost ui --print` prints.
- *                               Each reload shows the sources as they are then.
+ *   node scripts/ui.ts          builds dist/ui.json, which the binary embeds, and prints the file sizes
+ *   npm run ui -- LINK          serves the UI from source against a running cluster. Get LINK from `roost ui --print`.
+ *                               Each reload picks up your changes.
  */
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
@@ -19,7 +19,7 @@ const SOURCE = join(ROOT, "src", "ui");
 const PORT = 7780;
 
 export interface UiBundle {
-  /** By path, not compressed. What is imported by `import()` is a file of its own, which is loaded when it is needed. */
+  /** Uncompressed contents by path. Each `import()` becomes a separate file that loads on demand. */
   files: Map<string, Buffer>;
   /** Paths of the sources, from the root of the source tree. */
   inputs: string[];
@@ -61,7 +61,7 @@ export async function writeUiBundle(folder: string, page?: UiBundle): Promise<st
   return path;
 }
 
-/** Answers with the sources, and passes everything else on to the node that the link is of. */
+/** Serves the UI from source, and proxies all other requests to the node in the link. */
 function serve(link: URL): void {
   let page = buildUi();
   createServer((asked, answer) => {
@@ -81,7 +81,7 @@ function serve(link: URL): void {
 
 function passOn({ origin, host, hostname, port }: URL, asked: IncomingMessage, answer: ServerResponse): void {
   const headers = { ...asked.headers, host, ...(asked.headers.origin === undefined ? {} : { origin }) };
-  // The certificate is of the lab's own CA, and this is only for who changes the page.
+  // The certificate comes from the lab's own CA, and this proxy is only for development.
   const call = request({ hostname, port, method: asked.method, path: asked.url, headers, rejectUnauthorized: false }, (got) => {
     answer.writeHead(got.statusCode ?? 502, got.headers);
     got.pipe(answer);

@@ -117,14 +117,13 @@ function testJob(file: string): Job {
 /** A missing prerequisite is a failure, because a tier that is silently left out would look as if it had passed. */
 async function preparePrerequisites(fileCount: number): Promise<boolean> {
   if (process.getuid?.() !== 0) {
-    const stdout =
-      "the real tier creates network namespaces and runs libvirt, which needs root: run it with sudo, or leave it out with --fast";
+    const stdout = "the real tier needs root for network namespaces and libvirt; run it with sudo, or skip it with `--fast`";
     return reportCheck("real tier", { ending: "not root", stdout, stderr: "", tookMs: 0 });
   }
   for (const { name, command } of PREREQUISITES) {
     if (reportCheck(name, await execute(command, "normal"))) continue;
     // Never test an older binary: its failures and its passes would both mislead.
-    failures.push({ name: `${fileCount} test files did not run`, text: `they need: ${name}`, assertions: [] });
+    failures.push({ name: `${fileCount} test files did not run`, text: `missing prerequisite: ${name}`, assertions: [] });
     return false;
   }
   return true;
@@ -164,7 +163,7 @@ async function main(args: string[]): Promise<void> {
   for (const { name, assertions } of failures) process.stdout.write(`\nnot ok: ${[name, ...assertions].join("\n  ")}\n`);
   if (tally.passed + tally.failed + skips.length === 0) {
     tally.failed += 1;
-    process.stdout.write("nothing ran: no check or test has such a name\n");
+    process.stdout.write("nothing ran: no check or test matches the pattern\n");
   }
   process.stdout.write(`\n${((performance.now() - startedMs) / 1000).toFixed(0)} s\n`);
   process.stdout.write(`${[`${skips.length} skipped`, ...skips.toSorted()].join("\n  ")}\n${summaryLine(tally)}\n`);

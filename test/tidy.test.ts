@@ -63,7 +63,7 @@ t.test("layers: down is seen; sideways, up and outside are not", (t) => {
   t.same(check("src/tasks/log.ts", "../cluster/store.ts"), []);
   t.same(check("src/raft/core/step.ts", "./log.ts"), []);
   t.same(check("src/raft/core/step.ts", "../../storage/dir.ts"), [
-    "src/raft/core/step.ts: raft does not see storage (../../storage/dir.ts)",
+    "src/raft/core/step.ts: raft may not import from storage (../../storage/dir.ts)",
   ]);
   t.same(check("src/raft/core/step.ts", "../storage/level.ts"), [], "raft's own storage is not the layer's storage");
   t.equal(check("src/model/vm.ts", "../cluster/store.ts").length, 1);
@@ -133,7 +133,7 @@ t.test("links in Markdown lead somewhere", (t) => {
   const check = (text: string): string[] => linkFindings(made({ "docs/A.md": text }), exists);
   t.same(check("[b](B.md) [b](./B.md#part) [up](../docs/B.md) [web](https://example.org/x) [here](#part) `[c](C.md)`"), []);
   t.same(check("```\n[c](C.md)\n```\n"), []);
-  t.same(check("see [c](C.md)"), ["docs/A.md: C.md leads nowhere"]);
+  t.same(check("see [c](C.md)"), ["docs/A.md: broken link C.md"]);
   t.equal(check("[out](../../outside.md)").length, 1);
   t.same(
     linkFindings(FILES, (path) => existsSync(join(ROOT, path))),
@@ -169,8 +169,8 @@ t.test("every source file is reached from an entry", (t) => {
     "src/gen/x.ts": "",
   });
   t.same(deadFindings(files, ["src/main.ts"]), []);
-  t.same(deadFindings(new Map([...files, ["src/a/d.ts", ""]]), ["src/main.ts"]), ["src/a/d.ts: reached from no entry"]);
-  t.same(deadFindings(files, ["src/main.ts", "src/other.ts"]), ["src/other.ts: an entry that does not exist"]);
+  t.same(deadFindings(new Map([...files, ["src/a/d.ts", ""]]), ["src/main.ts"]), ["src/a/d.ts: not reachable from any entry point"]);
+  t.same(deadFindings(files, ["src/main.ts", "src/other.ts"]), ["src/other.ts: entry point does not exist"]);
   t.same(deadFindings(FILES, ENTRIES), []);
   t.end();
 });

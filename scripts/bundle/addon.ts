@@ -1,6 +1,6 @@
 /**
- * Loads a native addon out of the single binary. Bundled in place of `classic-level/binding.js` (scripts/bundle/plugins.ts): the
- * dynamic linker needs a file, so the embedded addon is written once under its content's hash and opened from there.
+ * Loads a native addon from the single binary, replacing `classic-level/binding.js` (scripts/bundle/plugins.ts). The dynamic linker
+ * needs a file, so the embedded addon is extracted once, named by its content hash.
  */
 import { createHash } from "node:crypto";
 import { chmodSync, lstatSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
@@ -10,12 +10,12 @@ import { getAsset } from "node:sea";
 import { getEnvironmentData, setEnvironmentData, threadId } from "node:worker_threads";
 import { RoostError } from "../../src/base/errors.ts";
 
-/** Tells threads that start later where the addons of this process are: of two files the linker would load two copies. */
+/** Passes the addon directory to threads that start later. With two files, the linker would load two copies. */
 const FOLDER_KEY = "roost.addons";
 
 /**
- * The functions of an addon, which is opened when the first of them is used. At the import the agent does not know its data folder yet, and the
- * temporary folder may be mounted noexec.
+ * Loads the addon on first use. At import time the agent does not know its data directory yet, and the temporary directory may be
+ * mounted noexec.
  */
 export function lazyAddon(name: string): object {
   const opener = new Proxy({}, { get: (_, key) => Reflect.get(Object.setPrototypeOf(addon, loadAddon(name)) as object, key) as unknown });
@@ -37,24 +37,23 @@ function loadAddon(name: string): object {
   return module.exports;
 }
 
-/** Where addons are written: in the data folder when ROOST_DATA names it (the daemon sets it), else per user under the temporary folder. */
+/** Addons are extracted to the data directory if ROOST_DATA is set (the daemon sets it), or else to a per-user temporary directory. */
 export function addonDir(env: { readonly ROOST_DATA?: string | undefined }): string {
   if (env.ROOST_DATA !== undefined && env.ROOST_DATA !== "") return join(env.ROOST_DATA, "addons");
   return join(tmpdir(), `roost-addons-${userId()}`);
 }
 
 /**
- * Writes `content` into `folder` under a name made of its SHA-256 and returns the path. A file that is there already is used only when
- * its whole content hashes right (a size may match by chance or by intent). The folder must be ours alone, 0700 and no link, since
- * whoever may write there runs code as us; anything else is refused, not repaired.
+ * Writes `content` to `folder`, named by its SHA-256, and returns the path. An existing file is reused only if its hash matches. Anyone who
+ * can write to the directory can run code as us, so it must be ours, have mode 0700 and not be a symlink. Anything else is rejected.
  */
 export function extractAddon(name: string, content: Uint8Array, folder: string): string {
   mkdirSync(folder, { recursive: true, mode: 0o700 });
   const found = lstatSync(folder);
   if (!found.isDirectory() || found.uid !== userId() || (found.mode & 0o077) !== 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `${folder} must be a folder of user ${userId()} with mode 0700 to hold native code` },
-      `remove it (rm -r ${folder}) and start again`,
+      { kind: "precondition", reason: `${folder} holds native code, so it must be a directory owned by user ${userId()} with mode 0700` },
+      `delete it with \`rm -r ${folder}\` and try again`,
     );
   }
   const hash = sha256(content);
@@ -65,19 +64,19 @@ export function extractAddon(name: string, content: Uint8Array, folder: string):
   rmSync(temporary, { force: true });
   writeFileSync(temporary, content, { mode: 0o500, flag: "wx" });
   chmodSync(temporary, 0o500);
-  if (hashOf(temporary) !== hash) throw new RoostError({ kind: "damaged", what: `${temporary}, just written,` }, "check the disk");
+  if (hashOf(temporary) !== hash) throw new RoostError({ kind: "damaged", what: `the newly written file ${temporary}` }, "check the disk");
   renameSync(temporary, path);
   return path;
 }
 
-/** The linker's words, and for a noexec mount (the common cause) what to do. */
+/** Wraps the linker's error, with a hint for the common cause, a noexec mount. */
 export function addonError(path: string, error: unknown): RoostError {
   const text = error instanceof Error ? error.message : String(error);
   const noexec = /failed to map segment|operation not permitted|permission denied/i.test(text);
   return new RoostError(
     { kind: "precondition", reason: `cannot load native code from ${path}: ${text}` },
     noexec
-      ? "its file system seems to be mounted noexec: remount it with exec, or put the data folder (ROOST_DATA, --data) elsewhere"
+      ? "its file system appears to be mounted noexec; remount it with exec, or choose another data directory with `--data` or ROOST_DATA"
       : undefined,
     { cause: error },
   );

@@ -1,4 +1,4 @@
-/** The licences of everything that the binary has in it besides roost. The packages are those that esbuild has put in, so none is forgotten. */
+/** Collects the licenses of third-party code in the binary. The list comes from esbuild's inputs, so no package is missed. */
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 
@@ -8,9 +8,9 @@ const LICENSE = /(^|\/)(licen[cs]e|copying|notice)[^/]*$/i;
 const RULE = "=".repeat(80);
 
 /**
- * A list of the packages, and after it the text of each licence.
- * @param inputs paths of bundled files, from the root of the source tree
- * @throws if a package does not say its licence: then nobody may be given the binary
+ * Returns the list of packages, followed by the text of each license.
+ * @param inputs paths of bundled files, relative to the repository
+ * @throws if a package declares no license, because the binary could not be distributed
  */
 export function collectLicenses(root: string, inputs: Iterable<string>): string {
   const bundled = [...inputs].flatMap((path) => /^(?:.*\/)?node_modules\/(?:@[^/]+\/)?[^/]+/.exec(path) ?? []);
@@ -18,8 +18,8 @@ export function collectLicenses(root: string, inputs: Iterable<string>): string 
     .map((folder) => packageIn(join(root, folder)))
     .toSorted((a, b) => a.name.localeCompare(b.name, "en"));
   return [
-    "roost is under the Apache License 2.0. This program also has these packages in it.",
-    "https://www.npmjs.com/package/NAME has the source of each.",
+    "roost is licensed under the Apache License 2.0. This binary also includes the following packages.",
+    "Their source code is available at https://www.npmjs.com/package/NAME.",
     "",
     ...packages.map(({ name, license }) => `${name.padEnd(44)} ${license}`),
     ...packages.flatMap(({ name, texts }) => texts.flatMap((text) => ["", RULE, name, "", text])),
@@ -30,6 +30,6 @@ export function collectLicenses(root: string, inputs: Iterable<string>): string 
 function packageIn(folder: string): { name: string; license: string; texts: string[] } {
   const { name, version, license } = JSON.parse(readFileSync(join(folder, "package.json"), "utf8")) as Record<string, string | undefined>;
   const files = globSync("**", { cwd: folder, exclude: (path) => path.endsWith("node_modules") }).filter((path) => LICENSE.test(path));
-  if (license === undefined) throw new Error(`${folder} does not say its licence`);
+  if (license === undefined) throw new Error(`${folder} does not declare a license`);
   return { name: `${name} ${version}`, license, texts: files.toSorted().map((path) => readFileSync(join(folder, path), "utf8").trim()) };
 }

@@ -1,4 +1,4 @@
-/** What the bundle needs changed in its dependencies: files they look for next to themselves do not exist in a single binary. */
+/** Patches dependencies that load files from their own directory, which does not exist in a single binary. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Plugin } from "esbuild";
@@ -20,11 +20,11 @@ export function embeddedAddon(root: string): Plugin {
 }
 
 interface EmbeddedProto {
-  /** The file of the library that loads a .proto from beside itself. */
+  /** The library file that loads a .proto from its own directory. */
   file: RegExp;
   proto: string;
   keepCase: boolean;
-  /** The call to replace, and what its options are called in there. */
+  /** The call to replace. */
   call: RegExp;
   options: string;
 }
@@ -63,7 +63,8 @@ export function embeddedProtos(root: string): Plugin {
       for (const entry of EMBEDDED_PROTOS) {
         build.onLoad({ filter: entry.file }, (args) => {
           const source = readFileSync(args.path, "utf8");
-          if (!entry.call.test(source)) throw new Error(`${args.path} loads its .proto differently now: see scripts/bundle/plugins.ts`);
+          if (!entry.call.test(source))
+            throw new Error(`${args.path} has changed how it loads its .proto file; update scripts/bundle/plugins.ts`);
           const json = protoJson(join(root, "node_modules", entry.proto), entry.keepCase);
           return { contents: source.replace(entry.call, () => entry.options.replace("JSON_HERE", () => json)), loader: "js" };
         });

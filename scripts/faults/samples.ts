@@ -1,6 +1,6 @@
 /**
- * Seeded points of the fault matrix on real libvirt: a lab of three nodes, real guests, and kill -9 of real processes. What a point
- * is about, its moment and the delay after it follow from the seed; what the processes do in between does not.
+ * Runs random cases of the fault matrix in a three-node lab, with real libvirt, real guests and kill -9. The seed determines each case's
+ * task, step and delay, but not the timing of the processes.
  */
 import { readFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -30,7 +30,7 @@ interface Point {
   job: string;
   when: (typeof WHENS)[number];
   fault: (typeof FAULTS)[number];
-  /** After the moment, ms. */
+  /** The delay between the step and the fault. */
   delayMs: number;
 }
 
@@ -72,7 +72,7 @@ export async function runSamples(options: { seed: number; samples: number; tell:
       tell(
         `${String(i + 1).padStart(3)}/${samples}  ${problem === null ? "ok    " : "FAILED"}  ${text}  ${((performance.now() - startedMs) / 1000).toFixed(1)} s`,
       );
-      // What one leaves behind would be blamed on the next.
+      // Leftovers from a failed case would be blamed on the next one.
       if (problem !== null) {
         tell(`        ${problem}`);
         failed = true;
@@ -87,7 +87,7 @@ export async function runSamples(options: { seed: number; samples: number; tell:
   return done;
 }
 
-/** Every definition in turn, so that few points still see them all. */
+/** Cycles through the task definitions, so that even a small sample covers all of them. */
 function pointsOf(random: Random, samples: number): Point[] {
   const pick = <T>(list: readonly T[]): T => list[random.below(list.length)] as T;
   const order = [...ACTIONS].map((action) => ({ action, at: random.unit() })).toSorted((a, b) => a.at - b.at);
@@ -124,11 +124,11 @@ async function play(lab: OpenLab, point: Point, name: string): Promise<void> {
   await ask(lab, point.action, name);
   await faulted;
   await rest(lab, name);
-  // An agent that was away for long comes back to a keeper that has ended its VMs: what the state says is old until then.
+  // After a long agent outage, the keeper has killed the VMs, and the state is stale until the agent returns.
   await findings(cluster);
   await rest(lab, name);
   const task = await findTask(lab, name, newest, point.action);
-  if (task === null) throw new Error(`there is no ${point.action} of it`);
+  if (task === null) throw new Error(`no ${point.action} task was found`);
   await check(lab, point, name, task, before);
 
   // The same request again.
@@ -138,13 +138,13 @@ async function play(lab: OpenLab, point: Point, name: string): Promise<void> {
   await waitFor(`another ${point.action} of ${name}`, () => findTask(lab, name, last, point.action), REST_MS, { everyMs: 100 });
   await rest(lab, name);
   const again = await findTask(lab, name, last, point.action);
-  if (again?.state !== "done") throw new Error(`the same request then is ${again?.state ?? "never made"}: ${again?.summary ?? ""}`);
+  if (again?.state !== "done") throw new Error(`the repeated request is ${again?.state ?? "missing"}: ${again?.summary ?? ""}`);
   await bring(lab, name, "absent");
   const left = await findings(cluster);
-  if (left !== "") throw new Error(`deleted, and the doctor says: ${left}`);
+  if (left !== "") throw new Error(`after the VM was deleted, roost doctor reported: ${left}`);
 }
 
-/** Waits for the moment, and does it. */
+/** Waits for the chosen step, then injects the fault. */
 async function strike(lab: OpenLab, point: Point, name: string, newest: number): Promise<void> {
   const { cluster } = lab;
   const task = await waitFor(`the ${point.action} of ${name}`, () => findTask(lab, name, newest, point.action), REST_MS, { everyMs: 10 });
@@ -182,7 +182,7 @@ async function strike(lab: OpenLab, point: Point, name: string, newest: number):
       await sleep(3 * RESTART_MS);
       return await cluster.powerOn(worker);
     case "cancelled":
-      // Too late is an answer, too.
+      // The cancellation may come too late, which is also a valid outcome.
       await cluster.roost(["task", "cancel", last.id]);
   }
 }
@@ -196,10 +196,10 @@ async function restart(nodes: LabNode[]): Promise<void> {
 
 async function ask(lab: OpenLab, action: Action, name: string): Promise<void> {
   const { cluster } = lab;
-  // Whoever is asked may die with the answer: then the same is asked of another.
+  // The node may be killed before it responds, so retry on another.
   const again = async (words: readonly string[], input?: string): Promise<void> => {
     await waitFor(
-      `an answer to roost ${words.join(" ")}`,
+      `a response to roost ${words.join(" ")}`,
       async (saw) => {
         const { code, stderr } = await cluster.roost(words, { timeoutMs: 20_000, ...(input === undefined ? {} : { input }) });
         saw(stderr);
@@ -212,7 +212,7 @@ async function ask(lab: OpenLab, action: Action, name: string): Promise<void> {
   if (action !== "recover") return await again(["vm", action, name]);
   const lost = cluster.node((await vmOf(lab, name))?.node ?? "");
   await lost.kill("all");
-  // Back when its VM is elsewhere; `rest` waits for both.
+  // Power the node back on after its VM has failed over. `rest` waits for both.
   void sleep(12_000).then(async () => {
     if (!lost.isOn()) await lost.powerOn();
   });
@@ -231,10 +231,10 @@ async function findTask(lab: OpenLab, name: string, after: number, action: strin
   return (await tasksOf(lab, name)).toReversed().find((task) => task.number > after && task.action === action) ?? null;
 }
 
-/** Until every node is ready and nothing of the VM is under way. */
+/** Waits until every node is ready and the VM has no active task. */
 async function rest(lab: OpenLab, name: string): Promise<void> {
   await waitFor(
-    `${name} at rest`,
+    `${name} to settle`,
     async (saw) => {
       const nodes = await nodesOf(lab);
       const open = (await tasksOf(lab, name)).filter((task) => task.endedAtMs === 0);
@@ -251,7 +251,7 @@ async function rest(lab: OpenLab, name: string): Promise<void> {
   );
 }
 
-/** Empty while nobody answers; a call is much cheaper than a command. */
+/** Returns an empty list while no node responds. Uses the API, which is much cheaper than the CLI. */
 async function nodesOf({ client }: OpenLab): Promise<{ name: string; state: string; leader: boolean }[]> {
   const answer = await client.call("NodeService", "ListNodes", {}, { timeoutMs: 5_000 }).catch(() => null);
   return answer?.nodes ?? [];
@@ -288,7 +288,7 @@ async function bring(lab: OpenLab, name: string, wanted: Standing): Promise<void
   if (wanted === "paused" && is !== "paused") await must(["vm", "pause", name]);
 }
 
-/** How often its guest started, on all nodes. */
+/** Counts the guest's boots across all nodes. */
 async function bootsOf({ lab }: Cluster, name: string): Promise<number> {
   let boots = 0;
   for (const node of lab.nodes) boots += (await readSerial(node, name).catch(() => null))?.boots ?? 0;
@@ -298,32 +298,32 @@ async function bootsOf({ lab }: Cluster, name: string): Promise<number> {
 async function check(lab: OpenLab, point: Point, name: string, task: Task__Output, bootsBefore: number): Promise<void> {
   const { cluster } = lab;
   const is = await standing(lab, name);
-  const wrong = (what: string): Error => new Error(`${what}; it is ${is}; ${task.id} ${task.action} is ${task.state}: ${task.summary}`);
-  if (task.endedAtMs === 0) throw wrong("its task has not ended");
+  const wrong = (what: string): Error => new Error(`${what}; the VM is ${is}; ${task.id} ${task.action} is ${task.state}: ${task.summary}`);
+  if (task.endedAtMs === 0) throw wrong("the task has not finished");
   const vm = (await vmOf(lab, name)) ?? undefined;
-  if (vm?.desired === "on" && is !== "running" && is !== "paused") throw wrong("it shall run");
-  if (vm?.desired === "off" && is !== "stopped") throw wrong("it shall be off");
+  if (vm?.desired === "on" && is !== "running" && is !== "paused") throw wrong("expected the VM to be running");
+  if (vm?.desired === "off" && is !== "stopped") throw wrong("expected the VM to be stopped");
   const running = vm === undefined ? 0 : cluster.lab.nodesRunning(vm.id).length;
-  if (running !== (is === "running" || is === "paused" ? 1 : 0)) throw wrong(`${running} nodes run it`);
+  if (running !== (is === "running" || is === "paused" ? 1 : 0)) throw wrong(`unexpected number of running copies (${running})`);
   const isReset = point.action === "restart" || point.action === "force-restart";
-  if (task.state === "unknown" && !isReset) throw wrong("unknown, though it can be repeated");
+  if (task.state === "unknown" && !isReset) throw wrong("the result is unknown, although the task is idempotent");
   const boots = (await bootsOf(cluster, name)) - bootsBefore;
-  if (isReset && point.fault !== "node killed" && boots > 1) throw wrong(`it was reset ${boots} times`);
+  if (isReset && point.fault !== "node killed" && boots > 1) throw wrong(`the VM was reset ${boots} times`);
   const found = await findings(cluster);
-  if (found !== "") throw wrong(`the doctor says: ${found}`);
+  if (found !== "") throw wrong(`roost doctor reported: ${found}`);
 }
 
-/** What the doctor finds once it can ask every node: an agent that was just killed needs a moment to be back. */
+/** Returns the doctor's findings once it can reach every node. A killed agent takes a moment to restart. */
 async function findings(cluster: Cluster): Promise<string> {
   return await waitFor(
-    "a doctor who can ask every node",
+    "roost doctor to reach every node",
     async (saw) => {
       const { code, stdout, stderr } = await cluster.roost(["doctor", "-o", "json"], { timeoutMs: 40_000 });
       saw(stderr || stdout);
       if (code > 1) return null;
       const answer = JSON.parse(stdout) as { findings: Record<string, string>[]; unreachableNodes: unknown[] };
       if (answer.unreachableNodes.length > 0) return null;
-      // That a lab's nodes have no guardian is no fault of what was tried.
+      // A missing guardian is a property of the lab, not a result of the fault.
       const found = answer.findings.filter(({ code: kind }) => kind !== "no-guardian");
       return { text: found.map(({ code: kind, location, subject, message }) => `${kind} ${location}: ${subject} ${message}`).join("; ") };
     },

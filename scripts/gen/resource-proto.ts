@@ -43,7 +43,7 @@ function formatMethods(kind: ResourceKind): string {
     [`List${typePlural}`]: `Lists ${kindPluralNoun(kind)}, sorted by name.`,
     [`Get${type}`]: `Returns one ${noun}.`,
     [`Create${type}`]: `Creates a ${noun}. ${kind.description}`,
-    [`Update${type}`]: `Changes some fields of a ${noun}.`,
+    [`Update${type}`]: `Updates the given fields of a ${noun}.`,
     [`Delete${type}`]: `Deletes a ${noun}. ${kind.deleteWarning}`,
   };
   return Object.entries(methods)

@@ -1,4 +1,4 @@
-/** TypeScript types of the messages and services of proto/, as @grpc/proto-loader gives them with the options in scripts/gen.ts. */
+/** Generates TypeScript types for proto/, matching what @grpc/proto-loader produces with the options in scripts/gen.ts. */
 import { posix, relative } from "node:path";
 import protobuf from "protobufjs";
 import { parseAllowedValues } from "../../src/base/rpc/field-rules.ts";
@@ -22,7 +22,7 @@ export type Sent<T> = T extends Buffer
       : T;
 `;
 
-/** Texts by path under src/gen: one file for each .proto file, and the helper types that they share. */
+/** Returns file contents by path under src/gen: one file for each .proto file, plus the shared helper types. */
 export function generateTypes(root: protobuf.Root, protoFolder: string): Map<string, string> {
   const byFile = new Map<string, protobuf.ReflectionObject[]>();
   const collect = (space: protobuf.NamespaceBase): void => {
@@ -41,7 +41,7 @@ export function generateTypes(root: protobuf.Root, protoFolder: string): Map<str
   return texts;
 }
 
-/** One interface with every service of the API, so that nobody keeps a list of them by hand. */
+/** Generates one interface with every API service, so that the list is not maintained by hand. */
 function servicesText(byFile: ReadonlyMap<string, readonly protobuf.ReflectionObject[]>): string {
   const services = [...byFile]
     .filter(([file]) => file.startsWith("roost/v1/"))
@@ -52,7 +52,7 @@ function servicesText(byFile: ReadonlyMap<string, readonly protobuf.ReflectionOb
   return `${HEAD("")}${imports.join("")}\n/** The services of the API by name, each with its methods. */\nexport interface Services {\n${fields.join("")}}\n`;
 }
 
-/** The comments of the API for run time, where the OpenAPI document has them. */
+/** Makes the proto comments available at runtime, for the OpenAPI document. */
 function commentsText(byFile: ReadonlyMap<string, readonly protobuf.ReflectionObject[]>): string {
   const parts = [...byFile].filter(([file]) => file.startsWith("roost/v1/")).flatMap(([, declared]) => declared);
   const inner = (part: protobuf.ReflectionObject): protobuf.ReflectionObject[] =>
@@ -123,8 +123,8 @@ function fieldText(field: protobuf.Field, named: (type: protobuf.Type | protobuf
   if (field instanceof protobuf.MapField) return `${field.name}: { [key: string]: ${one} }`;
   if (field.repeated) return `${field.name}: ${/^\w+$/.test(one) ? one : `(${one})`}[]`;
   if (field.partOf !== null && field.partOf.fieldsArray.length > 1)
-    throw new Error(`${field.fullName}: no types for a oneof of several yet`);
-  // An optional field that was not sent is absent, and one that was sent has the loader's mark beside it. A message that was not sent is null.
+    throw new Error(`${field.fullName}: a oneof with several fields is not supported yet`);
+  // An unset optional field is absent, and a set one comes with the loader's oneof marker. An unset message is null.
   if (field.partOf !== null) return `${field.name}?: ${one} | undefined;\n  ${field.partOf.name}?: "${field.name}" | undefined`;
   return `${field.name}: ${one}${resolvedType instanceof protobuf.Type ? " | null" : ""}`;
 }
@@ -166,7 +166,7 @@ function isSentByClients(message: protobuf.Type): boolean {
 function serviceText(part: protobuf.Service, named: (type: protobuf.Type | protobuf.Enum) => string, rpc: () => string): string {
   const methods = part.methodsArray.map((method) => {
     const { resolvedRequestType: request, resolvedResponseType: response } = method;
-    if (request === null || response === null) throw new Error(`${method.fullName}: its messages are not known`);
+    if (request === null || response === null) throw new Error(`${method.fullName}: unknown request or response type`);
     return `${comment(method, "  ")}  ${method.name}: ${rpc()}<${named(request)}, ${named(response)}>;\n`;
   });
   return `${comment(part)}export interface ${part.name} {\n${methods.join("")}}\n`;

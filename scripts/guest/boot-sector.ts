@@ -1,4 +1,4 @@
-/** The boot-sector guest as disk images; its source and what it prints: boot-sector.S beside this file. */
+/** Builds disk images of the boot-sector guest. See boot-sector.S for its source and output. */
 import { writeFile } from "node:fs/promises";
 
 /** boot-sector.S assembled, without its name field and boot signature (and the zeros before them). */
@@ -15,13 +15,13 @@ const SECTOR_BYTES = 512;
 const NAME_OFFSET = 478;
 const NAME_MAX_BYTES = 31;
 const SIGNATURE_OFFSET = 510;
-/** The firmware addresses by cylinder: a disk of less than one cylinder (516,096 bytes) does not boot. */
+/** The firmware uses CHS addressing, so a disk smaller than one cylinder (516,096 bytes) does not boot. */
 export const BOOT_SECTOR_DISK_BYTES = 1024 * 1024;
 
-/** The 512 bytes of the guest that calls itself `name` (printable ASCII, at most 31 characters). */
+/** Returns the 512-byte boot sector of a guest named `name` (at most 31 printable ASCII characters). */
 export function bootSector(name: string): Uint8Array {
   if (!/^[\x21-\x7e]{1,31}$/.test(name))
-    throw new Error(`a boot-sector guest's name is 1 to ${NAME_MAX_BYTES} printable ASCII characters, not ${JSON.stringify(name)}`);
+    throw new Error(`a boot-sector guest's name must be 1 to ${NAME_MAX_BYTES} printable ASCII characters, got ${JSON.stringify(name)}`);
   const sector = Buffer.alloc(SECTOR_BYTES);
   sector.write(CODE_HEX, 0, "hex");
   sector.write(name, NAME_OFFSET, "latin1");

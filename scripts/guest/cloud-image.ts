@@ -1,4 +1,4 @@
-/** A distribution's cloud image on this machine: the nodes of a lab do not reach the internet, so they cannot get it themselves. */
+/** Downloads a distribution's cloud image to this machine, because lab nodes have no internet access. */
 import { createHash } from "node:crypto";
 import { createReadStream, existsSync } from "node:fs";
 import { mkdir, rename, rm } from "node:fs/promises";
@@ -14,8 +14,8 @@ const LIST_MS = 30_000;
 const DOWNLOAD_MS = 30 * 60_000;
 
 /**
- * The path of the image. A download is kept for the next time, and goes on where it was broken off.
- * @param source a path, an address, or a name that `roost image import` knows
+ * Returns the path of the image. Downloads are cached, and resume if interrupted.
+ * @param source a path, a URL, or a name that `roost image import` knows
  */
 export async function cloudImage(source: string, progress: Progress): Promise<string> {
   const known = KNOWN_IMAGES.get(source);
@@ -44,5 +44,5 @@ async function check(path: string, checksum: string): Promise<void> {
   const found = hash.digest("hex");
   if (found === checksum) return;
   await rm(path);
-  throw new Error(`${path} has the checksum ${found}, and its makers publish ${checksum}; it was deleted, so run this again`);
+  throw new Error(`checksum mismatch for ${path}: expected ${checksum}, got ${found}; the file was deleted, so run the command again`);
 }

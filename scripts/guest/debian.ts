@@ -1,6 +1,6 @@
 /**
- * A Debian like the cloud images that distributions publish, with cloud-init and the guest agent. It is made from Debian's packages, so it needs
- * no other server than apt does. Made once, as root, and kept in `.lab/debian-guest/`.
+ * Builds a Debian image that resembles the official cloud images, with cloud-init and the guest agent. It needs only apt's mirror.
+ * Building requires root, and the result is cached in `.lab/debian-guest/`.
  */
 import { createHash } from "node:crypto";
 import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
@@ -29,21 +29,21 @@ const FILES = {
   "etc/hostname": "debian\n",
   "etc/machine-id": "",
   "etc/fstab": "LABEL=root / ext4 defaults,discard 0 1\n",
-  // An emulated guest needs minutes to make a locale or an RSA key, and systemd would give up waiting for devices.
+  // An emulated guest takes minutes to generate a locale or an RSA key, and systemd would time out waiting for devices.
   "etc/cloud/cloud.cfg.d/90-slow.cfg": "locale: false\nssh_genkeytypes: [ed25519]\n",
   "etc/systemd/system.conf.d/slow.conf": "[Manager]\nDefaultDeviceTimeoutSec=900s\nDefaultTimeoutStartSec=900s\n",
 };
 const DISK = {
   partitionMib: 1023,
   fileSystem: ["-t", "ext4", "-L", "root"],
-  // With random addresses an emulator translates the same libraries again for each process. So this image is for labs only.
+  // With ASLR, the emulator retranslates the same libraries for each process. Disabling it makes this image suitable only for labs.
   cmdline: "root=LABEL=root ro console=ttyS0 norandmaps mitigations=off no_timer_check",
 };
 
 export interface DebianGuest {
   /** qcow2, for `roost image import`. */
   imagePath: string;
-  /** The same files as a folder, for chroot. */
+  /** The same files as a directory, for chroot. */
   rootPath: string;
 }
 
@@ -61,7 +61,7 @@ export async function ensureDebianGuest(progress: Progress): Promise<DebianGuest
   await rm(FOLDER, { recursive: true, force: true });
   const work = join(FOLDER, "work");
   await mkdir(work, { recursive: true });
-  // With mounts of its own, so that a run that is broken off leaves no /dev in a folder that the next one deletes.
+  // Use a private mount namespace, so that an interrupted run leaves no /dev mounted in a directory that the next run deletes.
   await run(["unshare", "--mount", ...BOOTSTRAP, guest.rootPath], { timeoutMs: 30 * 60_000 });
   for (const [name, text] of Object.entries(FILES)) {
     await mkdir(dirname(join(guest.rootPath, name)), { recursive: true });

@@ -1,14 +1,14 @@
-/** A disk that boots by itself, like a distribution's cloud image: GRUB, and one partition. Made without mounting anything. */
+/** Builds a bootable disk with GRUB and one partition, like a cloud image, without mounting anything. */
 import { readFile, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { run } from "../lab/run.ts";
 
 const MIB = 1024 * 1024;
 const SECTOR_BYTES = 512;
-/** The partition begins behind the first MiB; GRUB lies in the gap before it. */
+/** The partition starts at 1 MiB, and GRUB is stored in the gap before it. */
 const PARTITION_SECTOR = MIB / SECTOR_BYTES;
 
-/** Of the boot sector: code first, then the table of partitions. */
+/** The size of the boot sector's code, which precedes the partition table. */
 const CODE_BYTES = 440;
 const TABLE_OFFSET = 446;
 const SIGNATURE_OFFSET = 510;
@@ -16,19 +16,19 @@ const LINUX_PARTITION = 0x83;
 
 const GRUB_MODULES = ["biosdisk", "part_msdos", "ext2", "linux", "boot"];
 
-/** The boot loader, and the program that packs it; neither is installed. */
+/** The boot loader and its image builder. Both are unpacked, not installed. */
 export const GRUB_PACKAGES = ["grub-common", "grub-pc-bin"];
 
 interface DiskParts {
-  /** The folder that becomes the partition. It has `vmlinuz` and `initrd.img`. */
+  /** The directory that becomes the partition. It contains `vmlinuz` and `initrd.img`. */
   files: string;
   partitionMib: number;
   /** Options of mke2fs. */
   fileSystem: readonly string[];
   cmdline: string;
-  /** Folder into which GRUB_PACKAGES are unpacked. */
+  /** The directory into which GRUB_PACKAGES are unpacked. */
   grubTree: string;
-  /** A folder for what is made on the way. */
+  /** A directory for temporary files. */
   work: string;
 }
 

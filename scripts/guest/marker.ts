@@ -1,6 +1,6 @@
-/** The guest of drills as disk images; its source, what it prints and what it writes: marker.S beside this file. */
+/** Builds disk images of the guest that drills use. See marker.S for its source, output and disk format. */
 
-/** marker.S assembled, in base64: its first sector without name and boot signature, and the two behind it; ending zeros left out. */
+/** marker.S assembled, in base64: the first sector without name and boot signature, and the next two. Trailing zeros are omitted. */
 const LOADER = "6gV8AAD6McCO2I7AjtC8AHz8uAICuQIAMPa7AH7NEw+D3QH0";
 const PROGRAM = [
   "sDbmQ7AL5kCw6eZA+w8xZqOtgGbHBpuACAAAAMcGlYB4AMcGl4AAAMcGmYAAELRC6JYBcxK+N4DoqwG+hIDopQHonwH068y/AJJmxwVSQlJOZqGtgGaJRQSD",
@@ -18,13 +18,13 @@ const NAME_OFFSET = 478;
 const NAME_MAX_BYTES = 31;
 /** Less than one cylinder (516,096 bytes) does not boot. */
 const DISK_BYTES = 1024 * 1024;
-/** Of the source: the loader and the program. */
+/** The size of the loader and the program. */
 const GUEST_BYTES = 3 * SECTOR_BYTES;
 
-/** A raw disk that boots the guest that calls itself `name` (printable ASCII, at most 31 characters). */
+/** Returns a bootable raw disk for a guest named `name` (at most 31 printable ASCII characters). */
 export function markerGuestDisk(name: string): Uint8Array {
   if (!/^[\x21-\x7e]{1,31}$/.test(name))
-    throw new Error(`a guest's name is 1 to ${NAME_MAX_BYTES} printable ASCII characters, not ${JSON.stringify(name)}`);
+    throw new Error(`a guest's name must be 1 to ${NAME_MAX_BYTES} printable ASCII characters, got ${JSON.stringify(name)}`);
   const disk = Buffer.alloc(DISK_BYTES);
   disk.write(LOADER, 0, "base64");
   disk.write(name, NAME_OFFSET, "latin1");

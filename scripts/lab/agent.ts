@@ -1,10 +1,10 @@
-/** How the agent of a lab's node is started and asked: the one place that knows roost's command lines. */
+/** Builds the command lines that start and query the agent on a lab node. */
 import { dirname, join } from "node:path";
 import { daemonEnvironment } from "../../src/base/process/environment.ts";
 import { BINARY, binaryStatus } from "./binary.ts";
 import { CHECKOUT, NODE } from "./paths.ts";
 
-/** What a command line needs to know of a node. */
+/** The node properties that a command line depends on. */
 export interface NodeLocation {
   name: string;
   /** Address that the agent listens on. */
@@ -15,10 +15,10 @@ export interface NodeLocation {
 }
 
 export type AgentStart =
-  /** Founds the cluster. */
+  /** Creates the cluster. */
   | { kind: "found" }
   | { kind: "join"; token: string; witness?: boolean }
-  /** Anything later: the data folder knows the rest. */
+  /** Restarts with the options stored in the data directory. */
   | { kind: "again" };
 
 export interface AgentCommand {
@@ -28,14 +28,14 @@ export interface AgentCommand {
 
 let looked: string[] | null = null;
 
-/** Where the agent and all commands on the node find what is the node's. What a host notes of its node goes with the lab, its key as well. */
+/** The node's directories. ROOST_ETC is inside the lab too, so that the host's record of the node and its key are deleted with it. */
 export function nodeDirsEnv({ dataDir }: { dataDir: string }): { ROOST_DATA: string; ROOST_ETC: string } {
   return { ROOST_DATA: dataDir, ROOST_ETC: join(dirname(dataDir), "etc") };
 }
 
 /**
- * `dist/roost` if it is built; else the sources, run by Node. ROOST_LAB_AGENT=source|dist, or the path of a binary, decides it.
- * Looked for once. @throws Error if dist/roost is older than its sources: what it did would be taken for what they do.
+ * Uses `dist/roost` if it exists, or else the sources. ROOST_LAB_AGENT overrides this with `source`, `dist` or a path. The result is cached.
+ * @throws Error if dist/roost is older than its sources, because testing it would be misleading
  */
 export function roostCommand(): string[] {
   looked ??= whichRoost(process.env["ROOST_LAB_AGENT"], binaryStatus);
@@ -51,7 +51,7 @@ export function whichRoost(wish: string | undefined, state: () => ReturnType<typ
   if (wish?.startsWith("/") === true) return [wish];
   const found = state();
   if (found === "stale")
-    throw new Error("dist/roost is older than its sources: `npm run build` makes it anew, ROOST_LAB_AGENT=source runs the sources");
+    throw new Error("dist/roost is older than its sources: `npm run build` rebuilds it, or set ROOST_LAB_AGENT=source to run from source");
   return found === "fresh" ? [BINARY] : source;
 }
 
@@ -76,7 +76,7 @@ export function agentCommand(
       // The service's malloc settings, so that an agent in a lab uses as much memory as a real one.
       ...daemonEnvironment<string>({}),
       ...nodeDirsEnv(node),
-      // The lab's shared folder, and what a node in namespaces has of its own.
+      // The lab's shared directory, and the private directory of a namespaced node.
       ROOST_POOL_FOLDERS: `${dirname(dirname(node.dataDir))},/var/lib/libvirt`,
       ...(start.kind === "join" ? { ROOST_TOKEN: start.token } : {}),
       ...settings(node),
@@ -86,14 +86,14 @@ export function agentCommand(
 }
 
 /**
- * A node in namespaces has a libvirtd, which may start a moment after the agent and so must not be looked for, and an init
- * that is its guardian. A node on loopback has neither.
+ * A namespaced node has a libvirtd and an init that acts as its guardian. libvirtd may start after the agent, so the driver is set
+ * explicitly instead of detected. A loopback node has neither.
  */
 function settings(node: NodeLocation): Record<string, string> {
   return node.port === null ? { ROOST_DRIVER: "libvirt", ROOST_GUARDIAN: "file" } : { ROOST_DRIVER: "simulated", ROOST_GUARDIAN: "none" };
 }
 
-/** Unix socket on which the node's agent answers its own host's CLI. */
+/** The Unix socket on which the agent serves the local CLI. */
 export function agentSocket(node: NodeLocation): string {
   return join(node.dataDir, "roost.sock");
 }

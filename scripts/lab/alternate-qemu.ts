@@ -1,4 +1,4 @@
-/** QEMU of another Debian release, unpacked into a folder of its own. Nothing is installed. */
+/** Unpacks QEMU from another Debian release into a separate directory, without installing it. */
 import { existsSync } from "node:fs";
 import { appendFile, mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -6,8 +6,8 @@ import { CHECKOUT, type Progress } from "./paths.ts";
 import { run } from "./run.ts";
 
 /**
- * The path of a program that starts this QEMU with its own libraries and firmware. It is kept for the next time.
- * QEMU's user must be able to reach the checkout.
+ * Returns the path of a cached wrapper that starts this QEMU with its own libraries and firmware.
+ * QEMU's user must be able to read the checkout.
  * @param release such as `trixie`
  */
 export async function ensureQemu(release: string, progress: Progress): Promise<string> {
@@ -15,15 +15,15 @@ export async function ensureQemu(release: string, progress: Progress): Promise<s
   const root = join(CHECKOUT, ".lab", `qemu-${release}`);
   const starter = join(root, "qemu-system-x86_64");
   if (existsSync(starter)) return starter;
-  progress(`unpacking the QEMU of Debian ${release}, once`);
+  progress(`unpacking QEMU from Debian ${release} (first run only)`);
   await rm(root, { recursive: true, force: true });
   await mkdir(root, { recursive: true });
   await run(["mmdebstrap", "--variant=extract", "--include=qemu-system-x86", release, root], { timeoutMs: 590_000 });
   const libraries = `${root}/usr/lib/x86_64-linux-gnu`;
   const firmware = ["share/qemu", "share/seabios", "lib/ipxe/qemu"].map((folder) => `-L "${root}/usr/${folder}"`).join(" ");
-  // roost knows an emulator by the name of its process. So the loader is started under QEMU's name.
+  // roost recognizes an emulator by its process name, so run the loader under QEMU's name.
   await run(["cp", `${libraries}/ld-linux-x86-64.so.2`, `${libraries}/qemu-system-x86_64`]);
-  // QEMU takes the host's module if it has none of that name, and then crashes. It passes over an empty one.
+  // QEMU falls back to the host's module if its own is missing, and then crashes. It skips an empty file.
   for (const name of await readdir("/usr/lib/x86_64-linux-gnu/qemu")) await appendFile(`${libraries}/qemu/${name}`, "");
   const script = `#!/bin/sh
 export QEMU_MODULE_DIR="${libraries}/qemu"

@@ -1,4 +1,4 @@
-/** dist/roost, and whether it is what the sources say. */
+/** Checks whether dist/roost is up to date. */
 import { globSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { CHECKOUT } from "./paths.ts";
@@ -7,7 +7,7 @@ export const BINARY = join(CHECKOUT, "dist", "roost");
 
 const MADE_OF = ["src/**/*.ts", "proto/**/*.proto", "scripts/bundle/*.ts", "scripts/bundle.ts", "package-lock.json", "pkg.config.json"];
 
-/** `absent`, `stale` if anything that it is made of was changed after it was built, or `fresh`. */
+/** The binary is `stale` if any of its inputs changed after it was built. */
 export function binaryStatus(binary = BINARY, checkout = CHECKOUT): "absent" | "stale" | "fresh" {
   const builtMs = changedMs(binary);
   if (builtMs === null) return "absent";

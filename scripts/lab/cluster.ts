@@ -1,4 +1,4 @@
-/** Makes a roost cluster of the lab's nodes. Kept thin: what roost's commands look like is all here and in agent.ts. */
+/** Forms a cluster from the lab's nodes. Only this file and agent.ts depend on roost's command syntax. */
 import { writeFile } from "node:fs/promises";
 import { roostCommand } from "./agent.ts";
 import type { Lab } from "./lab.ts";
@@ -9,22 +9,22 @@ import { waitFor } from "./wait.ts";
 /** Long enough for a busy machine with two cores. */
 const AGENT_START_MS = 60_000;
 
-/** Runs `roost WORDS` inside a node against that node's own agent; throws with its words on failure. */
+/** Runs `roost WORDS` on a node against its local agent. On failure, throws with the command's output. */
 export async function roostOn(node: LabNode, words: readonly string[], timeoutMs = 20_000): Promise<string> {
   return await node.must([...roostCommand(), ...words], { timeoutMs });
 }
 
-/** Founds the cluster on the first node, lets the others join (some as witnesses, by name), and writes the CLI's context file. */
+/** Creates the cluster on the first node, joins the others (the named ones as witnesses), and writes the CLI's context file. */
 export async function formCluster(lab: Lab, progress: Progress = () => {}, witnesses: readonly string[] = []): Promise<void> {
   const [first, ...others] = lab.nodes;
-  if (first === undefined) throw new Error("a lab without nodes");
+  if (first === undefined) throw new Error("the lab has no nodes");
   await first.startAgent({ kind: "found" });
   await waitForAgent(first);
   await first.agentHasJoined();
-  progress(`cluster: founded on ${first.name}`);
+  progress(`cluster: created on ${first.name}`);
   // Plain tokens give a vote to the first three nodes only.
   const voter = lab.nodes.length > 3 ? ["--voter"] : [];
-  // All at once: each takes some seconds of its own, mostly to find out about its hypervisor.
+  // Join in parallel, because each node takes a few seconds, mostly to probe its hypervisor.
   await Promise.all(
     others.map(async (node) => {
       const token = (await roostOn(first, ["token", "create", ...voter])).trim().split("\n").at(-1) ?? "";
@@ -38,13 +38,13 @@ export async function formCluster(lab: Lab, progress: Progress = () => {}, witne
   await writeFile(lab.contextPath, context, { mode: 0o600 });
 }
 
-/** Until the node's agent answers, and the cluster calls the node ready. */
+/** Waits until the agent responds and the cluster reports the node as ready. */
 export async function waitForAgent(node: LabNode): Promise<void> {
   await waitFor(
-    `an answer of the agent on ${node.name} (its log: ${node.agentLogPath})`,
+    `the agent on ${node.name} to respond (log: ${node.agentLogPath})`,
     async (saw) => {
       if (node.processes("agent").length === 0) {
-        saw(`no agent runs; ${(await node.exec(["tail", "-n", "5", node.agentLogPath])).stdout}`);
+        saw(`the agent is not running; ${(await node.exec(["tail", "-n", "5", node.agentLogPath])).stdout}`);
         return false;
       }
       const answer = await node.exec([...roostCommand(), "node", "list", "-o", "json"], { timeoutMs: 10_000 });

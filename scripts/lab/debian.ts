@@ -1,6 +1,6 @@
 /**
- * Hosts with a whole Debian: systemd is process 1, libvirt comes from its packages. For what only a real service manager shows: installing,
- * booting, upgrading, shutting down. Needs root. The root file system is made once, in `.lab`, and each host writes to a layer of its own.
+ * Full Debian hosts, with systemd as PID 1 and libvirt from packages, for testing installation, boot, upgrade and shutdown. Needs root.
+ * The root file system is built once in `.lab`, and each host writes to its own overlay.
  */
 import { spawn } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -16,7 +16,7 @@ import { AbortWaitError, waitFor } from "./wait.ts";
 const INIT = join(import.meta.dirname, "debian-init.sh");
 const CACHE = join(CHECKOUT, ".lab", "debian");
 const LINE_MS = 300_000;
-/** What the package depends on, so that installing it needs no network; and what a usual installation has beside it. */
+/** The package's dependencies, so that installing it needs no network, plus the tools of a typical installation. */
 const PACKAGES = [
   ..."systemd-sysv dbus udev libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils".split(" "),
   ..."dnsmasq-base nftables iproute2 procps kmod curl openssh-client ovmf swtpm swtpm-tools systemd-container apparmor".split(" "),
@@ -27,12 +27,12 @@ const RECIPE = ["mmdebstrap", "--variant=minbase", "--mode=root", "--format=dir"
   "--customize-hook=rm -f $1/etc/machine-id $1/etc/resolv.conf",
 ]);
 
-/** Path of the root file system. Making it takes some two minutes and 400 MB. */
+/** Returns the path of the root file system. Building it takes about two minutes and 400 MB. */
 export async function debianRoot(progress: Progress): Promise<string> {
   const root = join(CACHE, "root");
   const recipe = createHash("sha256").update(RECIPE.join("\n")).digest("hex");
   if ((await readFile(join(CACHE, "recipe"), "utf8").catch(() => "")) === recipe) return root;
-  progress("making a Debian from its packages, once");
+  progress("building a Debian root file system (first run only)");
   await rm(CACHE, { recursive: true, force: true });
   await mkdir(CACHE, { recursive: true });
   await run([...RECIPE, "bookworm", `${root}.new`], { timeoutMs: 590_000 });
@@ -52,7 +52,7 @@ export class DebianHosts {
     this.hosts = hosts;
   }
 
-  /** `h1`, `h2` and so on, switched off. They share a folder, at /srv/shared. */
+  /** Creates `h1`, `h2` and so on, powered off. They share /srv/shared. */
   static async make(base: string, count: number, progress: Progress): Promise<DebianHosts> {
     const root = await debianRoot(progress);
     const names = networkNames(base);
@@ -88,7 +88,7 @@ export class DebianHost {
   readonly ip: string;
   readonly #place: HostPlace;
   readonly #cgroup: string;
-  /** Of its systemd, as this machine sees it; null while the host is off. */
+  /** The PID of its systemd as seen from this machine, or null while the host is off. */
   #pid: number | null = null;
 
   constructor(place: HostPlace) {
@@ -103,13 +103,13 @@ export class DebianHost {
     const { folder, name, netns, root } = this.#place;
     await mkdir(folder, { recursive: true });
     const log = openSync(join(folder, "init.log"), "a");
-    // Not by `ip netns exec`, which hides this machine's cgroups.
+    // Avoid `ip netns exec`, which hides this machine's cgroups.
     const words = [`--net=/run/netns/${netns}`, "sh", INIT, root, folder, name, this.#cgroup];
     const outer = spawn("nsenter", words, { detached: true, stdio: ["ignore", log, log] });
     closeSync(log);
     outer.unref();
     this.#pid = await waitFor(
-      `systemd of ${name}`,
+      `systemd on ${name}`,
       (saw) => {
         const said = readFileSync(join(folder, "init.log"), "utf8");
         if (outer.exitCode !== null) throw new AbortWaitError(said);
@@ -134,7 +134,7 @@ export class DebianHost {
     );
   }
 
-  /** Runs it as root on the host; gives what it printed. @throws CommandError */
+  /** Runs a command as root on the host and returns its output. @throws CommandError */
   run(words: readonly string[], options?: RunOptions): Promise<string> {
     return run(this.#enter(words), options);
   }
@@ -143,12 +143,12 @@ export class DebianHost {
     return tryRun(this.#enter(words), options);
   }
 
-  /** Types a line into root's shell; gives what it printed. @throws CommandError */
+  /** Runs a line in root's shell and returns its output. @throws CommandError */
   async type(line: string): Promise<string> {
     return (await this.run(["sh", "-c", line], { timeoutMs: LINE_MS })).trim();
   }
 
-  /** Types the line again until it succeeds. */
+  /** Retries a line until it succeeds. */
   async until(line: string): Promise<void> {
     const succeeds = async (saw: (what: string) => void): Promise<boolean> => {
       const { code, stdout, stderr } = await this.try(["sh", "-c", line], { timeoutMs: LINE_MS });
@@ -158,7 +158,7 @@ export class DebianHost {
     await waitFor(`${this.name}: ${line}`, succeeds, LINE_MS, { everyMs: 1_000 });
   }
 
-  /** Installs packages of Debian. The host reaches no archive, so this machine fetches them. */
+  /** Installs Debian packages. The host cannot reach a mirror, so this machine downloads them. */
   async install(...packages: string[]): Promise<void> {
     const folder = join(this.#place.folder, "apt");
     await mkdir(join(folder, "partial"), { recursive: true });
@@ -170,21 +170,21 @@ export class DebianHost {
     await this.type(`${install.join(" ")} /tmp/packages/*.deb && rm -r /tmp/packages`);
   }
 
-  /** Where a path of the host is on this machine; to be used while the host is on. */
+  /** Translates a path on the host to one on this machine. Valid only while the host is on. */
   path(onHost: string): string {
     return `/proc/${this.#pid ?? 0}/root${onHost}`;
   }
 
-  /** Shuts the host down in good order, and resolves when it is off. */
+  /** Shuts the host down gracefully, and resolves when it is off. */
   async shutDown(limitMs: number): Promise<void> {
     await this.try(["systemctl", "poweroff", "--no-wall"]);
-    await waitFor(`${this.name} to be off`, () => !this.#isOn(), limitMs);
+    await waitFor(`${this.name} to power off`, () => !this.#isOn(), limitMs);
     await this.cutPower();
   }
 
   async cutPower(): Promise<void> {
     if (this.#isOn()) process.kill(this.#pid!, "SIGKILL");
-    await waitFor(`${this.name}'s processes to end`, () => !this.#isOn(), 20_000);
+    await waitFor(`${this.name}'s processes to exit`, () => !this.#isOn(), 20_000);
     this.#pid = null;
     await tryRun(["find", this.#cgroup, "-depth", "-type", "d", "-exec", "rmdir", "{}", ";"]);
   }
@@ -206,9 +206,9 @@ export class DebianHost {
   }
 }
 
-/** Where this machine has its cgroups of version 2, which systemd needs; beside those of version 1 on some. */
+/** Finds the cgroup v2 mount that systemd needs. Some machines also mount cgroup v1. */
 function cgroup2(): string {
   const [, path] = /^\S+ (\S+) cgroup2 /m.exec(readFileSync("/proc/mounts", "utf8")) ?? [];
-  if (path === undefined) throw new Error("this machine has no cgroup2 file system mounted, which systemd needs");
+  if (path === undefined) throw new Error("systemd requires a cgroup2 file system, but none is mounted on this machine");
   return path;
 }

@@ -159,7 +159,7 @@ sub guard {
     # Kill first, write afterwards: a disk that hangs must not delay it.
     kill 'KILL', -1;
     note(sprintf 'guardian: the feed ran out %d ms ago (deadline %d): node reset', ($now // 0) - $armed, $armed);
-    spew("$dir/power", "off: the guardian reset the node, the feed had run out\n");
+    spew("$dir/power", "off: the guardian reset the node because its deadline passed\n");
     exit 1;
 }
 

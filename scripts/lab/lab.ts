@@ -1,6 +1,6 @@
 /**
- * N nodes on one machine, for tests and for people. `Lab.up` makes them, `Lab.open` finds them again from another process,
- * `down` leaves nothing. Records lie in BASE/lab.json.
+ * N nodes on one machine, for tests and manual use. `Lab.up` creates them, `Lab.open` attaches from another process, and `down` removes
+ * everything. The lab's configuration is stored in BASE/lab.json.
  */
 import { existsSync } from "node:fs";
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
@@ -19,15 +19,15 @@ export { LabNode } from "./node.ts";
 export interface LabOptions {
   /** Default 3. */
   nodes?: number;
-  /** Folder for all of the lab's files; must be new, empty, or a lab's. Default /tmp/roost-lab. */
+  /** The directory for the lab's files. It must be new, empty or an existing lab. Default /tmp/roost-lab. */
   base?: string;
-  /** First three numbers of the nodes' /24 network; default: one under 10.78 that this machine does not use. */
+  /** The first three octets of the nodes' /24 subnet. Defaults to an unused one in 10.78.0.0/16. */
   subnet?: string;
-  /** Take down a lab that is there already; else that is an error. */
+  /** Replace an existing lab instead of failing. */
   replace?: boolean;
   /** Added to each agent's command line. */
   agentArgs?: string[];
-  /** Default: `namespaces` where they may be made, else `loopback`. */
+  /** Defaults to `namespaces` if they are available, or else `loopback`. */
   ground?: "namespaces" | "loopback";
   progress?: Progress;
 }
@@ -58,40 +58,40 @@ export class Lab {
     this.nodes = record.places.map((place) => new LabNode(place, this.#ground, record.agentArgs));
   }
 
-  /** Makes a lab and powers all nodes on; libvirtd answers in each when it ends. What a failure leaves, is taken away. */
+  /** Creates a lab and powers on all nodes. Resolves when every libvirtd responds, and cleans up on failure. */
   static async up(options: LabOptions = {}): Promise<Lab> {
     const base = resolve(options.base ?? DEFAULT_BASE);
     const count = options.nodes ?? 3;
     const progress = options.progress ?? (() => {});
     if (!Number.isInteger(count) || count < 1 || count > MAX_NODES)
-      throw new RoostError({ kind: "precondition", reason: `a lab has 1 to ${MAX_NODES} nodes, not ${count}` });
+      throw new RoostError({ kind: "precondition", reason: `a lab must have 1 to ${MAX_NODES} nodes, got ${count}` });
     if (Buffer.byteLength(base) > BASE_MAX_BYTES)
       throw new RoostError({
         kind: "precondition",
-        reason: `the base folder's path ${base} is too long for unix sockets below it (${BASE_MAX_BYTES} bytes at most)`,
+        reason: `the base directory ${base} is too long for Unix socket paths (at most ${BASE_MAX_BYTES} bytes)`,
       });
     if (options.subnet !== undefined && !/^\d{1,3}\.\d{1,3}\.\d{1,3}$/.test(options.subnet))
-      throw new RoostError({ kind: "precondition", reason: `a subnet is three numbers such as 10.78.0, not ${options.subnet}` });
+      throw new RoostError({ kind: "precondition", reason: `the subnet must be three octets, such as 10.78.0; got ${options.subnet}` });
 
     if (existsSync(join(base, "lab.json"))) {
       if (options.replace !== true)
         throw new RoostError(
-          { kind: "precondition", reason: `a lab is there already in ${base}` },
-          `Take it down first: npm run lab -- down --base ${base}`,
+          { kind: "precondition", reason: `a lab already exists in ${base}` },
+          `delete it first with \`npm run lab -- down --base ${base}\``,
         );
-      progress("lab: taking down the one that is there");
+      progress("lab: deleting the existing lab");
       await Lab.downAt(base);
     } else if (existsSync(base) && (await readdir(base)).length > 0) {
       throw new RoostError(
-        { kind: "precondition", reason: `${base} holds files that are not a lab's` },
-        "Name another folder with --base.",
+        { kind: "precondition", reason: `${base} contains files that do not belong to a lab` },
+        "choose another directory with `--base`",
       );
     }
 
-    const refused = options.ground === "loopback" ? "asked for" : await checkNamespaces();
+    const refused = options.ground === "loopback" ? "as requested" : await checkNamespaces();
     if (refused !== null && options.ground === "namespaces")
-      throw new RoostError({ kind: "precondition", reason: `no namespaces for a lab: ${refused}` });
-    if (refused !== null) progress(`lab: on loopback with simulated VMs, without guardian and without networks to cut (${refused})`);
+      throw new RoostError({ kind: "precondition", reason: `cannot create namespaces for the lab: ${refused}` });
+    if (refused !== null) progress(`lab: running on loopback with simulated VMs, without a guardian or network faults (${refused})`);
     const ground = refused === null ? "namespaces" : "loopback";
     const subnet = options.subnet ?? freeSubnet(base);
     const places: LabNodeConfig[] = [];
@@ -102,16 +102,16 @@ export class Lab {
       places.push({ index, name: `n${index}`, dir, dataDir: join(dir, "data"), ...address });
     }
     const record: LabRecord = { version: 1, ground, subnet, agentArgs: options.agentArgs ?? [], places };
-    // For root alone: keys and guests lie below.
+    // Restricted to root, because it contains keys and guest disks.
     await mkdir(base, { recursive: true, mode: 0o700 });
     await mkdir(join(base, "shared"), { recursive: true });
     for (const place of places) for (const folder of ["data/run", "log"]) await mkdir(join(place.dir, folder), { recursive: true });
-    // Before anything is made: a lab that is broken off can be taken down by its records.
+    // Write this first, so that a partially created lab can be torn down.
     await writeFile(join(base, "lab.json"), `${JSON.stringify(record, null, 2)}\n`);
     const lab = new Lab(base, record);
     try {
       await lab.#ground.setUp(places);
-      // The first alone: it may have to find out about this machine's QEMU, which the others then know from it.
+      // Start the first node alone. It may have to probe QEMU, and the others reuse its cache.
       const [first, ...others] = lab.nodes;
       await first?.powerOn();
       progress(`lab: ${first?.name} is on`);
@@ -123,19 +123,19 @@ export class Lab {
     }
   }
 
-  /** The lab whose files lie in `base`. */
+  /** Opens the lab in `base`. */
   static async open(base: string = DEFAULT_BASE): Promise<Lab> {
     const folder = resolve(base);
     let text: string;
     try {
       text = await readFile(join(folder, "lab.json"), "utf8");
     } catch {
-      throw new RoostError({ kind: "not-found", what: "lab", name: folder }, "Make one with: npm run lab -- up");
+      throw new RoostError({ kind: "not-found", what: "lab", name: folder }, "create one with `npm run lab -- up`");
     }
     return new Lab(folder, JSON.parse(text) as LabRecord);
   }
 
-  /** Takes a lab down if there is one; false if there was none. */
+  /** Tears down the lab in `base`. Returns false if none exists. */
   static async downAt(base: string = DEFAULT_BASE): Promise<boolean> {
     const lab = await Lab.open(base).catch(() => null);
     await lab?.down();
@@ -148,7 +148,7 @@ export class Lab {
   get subnet(): string {
     return this.#record.subnet;
   }
-  /** A folder that is the same on all nodes. */
+  /** A directory that all nodes share. */
   get sharedDir(): string {
     return join(this.base, "shared");
   }
@@ -162,26 +162,26 @@ export class Lab {
     const node = this.nodes.find((one) => one.place.index === which || one.name === which);
     if (node === undefined)
       throw new RoostError(
-        { kind: "not-found", what: "node of the lab", name: String(which) },
-        `There are ${this.nodes.map((one) => one.name).join(", ")}.`,
+        { kind: "not-found", what: "lab node", name: String(which) },
+        `choose one of ${this.nodes.map((one) => one.name).join(", ")}`,
       );
     return node;
   }
 
-  /** Which nodes run QEMU for this domain or VM id now; more than one is the disaster that all of this is about. */
+  /** Lists the nodes that are running QEMU for this domain or VM ID. More than one means that the VM is running twice. */
   nodesRunning(domainOrUuid: string): LabNode[] {
     const runs = ({ uuid, domain, state }: QemuProcess): boolean => state !== "T" && (uuid === domainOrUuid || domain === domainOrUuid);
     return this.nodes.filter((node) => node.qemuProcesses().some(runs));
   }
 
-  /** Ends everything and removes it: processes, namespaces, networks, files. */
+  /** Removes all processes, namespaces, networks and files. */
   async down(): Promise<void> {
     await this.#ground.tearDown(this.#record.places);
     await rm(this.base, { recursive: true, force: true, maxRetries: 3 });
   }
 }
 
-/** One address for all nodes, so each has three ports (API, peers and web page after it), from a range that depends on the base folder. */
+/** Loopback nodes share an address, so each gets three consecutive ports (API, peers, web UI) from a range derived from the base directory. */
 function loopbackPort(base: string, index: number): number {
   let sum = 0;
   for (const byte of Buffer.from(base)) sum = (sum * 31 + byte) % 350;

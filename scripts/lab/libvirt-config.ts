@@ -1,7 +1,7 @@
 /** Configuration of a lab node's own libvirtd. */
 import { run } from "./run.ts";
 
-/** Without its own host_uuid libvirt takes two nodes of one machine for the same host and refuses to migrate between them. */
+/** Each node needs its own host_uuid, or libvirt treats them as one host and refuses to migrate between them. */
 export function libvirtdConf(nodeIndex: number): string {
   return `listen_tls = 0
 listen_tcp = 0
@@ -17,8 +17,8 @@ log_outputs = "3:file:/var/log/libvirt/libvirtd.log"
 }
 
 /**
- * As on Debian, QEMU runs as `libvirt-qemu`, and libvirt changes the owners of its files. So a file that QEMU cannot open fails here, too.
- * No cgroups and no mount namespaces of QEMU's own: the node's namespaces hide the first and are in the way of the second.
+ * As on Debian, QEMU runs as `libvirt-qemu` and libvirt changes file ownership, so permission bugs show up here too.
+ * QEMU's cgroups and mount namespaces are disabled, because the node's namespaces hide the former and conflict with the latter.
  */
 export function qemuConf(): string {
   return `security_driver = "none"
@@ -30,7 +30,7 @@ keepalive_count = 3
 `;
 }
 
-/** Lets QEMU's user pass a folder that is closed to all others but root. */
+/** Lets QEMU's user traverse a directory that is otherwise restricted to root. */
 export async function openToQemu(folder: string): Promise<string> {
   await run(["chgrp", "libvirt-qemu", folder]);
   await run(["chmod", "g+x", folder]);

@@ -1,6 +1,6 @@
 /**
- * Nodes as plain processes on loopback ports, where this user may not make namespaces. VMs are simulated ones; there is no
- * network to cut, and no guardian: a node says so, and nothing is recovered from it by expiry.
+ * Runs nodes as plain processes on loopback ports, for users who cannot create namespaces. VMs are simulated, and network faults are not
+ * supported. The nodes have no guardian, so their claims never expire.
  */
 import { spawn } from "node:child_process";
 import { closeSync, existsSync, openSync, readFileSync } from "node:fs";
@@ -24,7 +24,7 @@ export class LoopbackBackend implements LabBackend {
   async powerOff(place: LabNodeConfig): Promise<void> {
     await rm(join(place.dir, "on"), { force: true });
     await waitFor(
-      `the end of ${place.name}'s processes`,
+      `${place.name}'s processes to exit`,
       (saw) => {
         const left = this.processes(place);
         saw(left);
@@ -32,7 +32,7 @@ export class LoopbackBackend implements LabBackend {
           try {
             process.kill(pid, "SIGKILL");
           } catch {
-            // It has ended already.
+            // It has already exited.
           }
         }
         return left.length === 0;
@@ -55,14 +55,14 @@ export class LoopbackBackend implements LabBackend {
   }
 
   async start(place: LabNodeConfig, what: "agent" | "libvirtd"): Promise<void> {
-    if (what === "libvirtd") throw unsupported("a libvirtd of the node's own");
+    if (what === "libvirtd") throw unsupported("a per-node libvirtd");
     if (this.processes(place).some((one) => one.kind === "agent")) return;
     const [environment, words] = readFileSync(join(place.dir, "agent.argv"), "utf8").split(/^\n/m, 2);
     const env: Record<string, string | undefined> = { ...process.env };
     for (const line of (environment ?? "").split("\n").filter(Boolean))
       env[line.slice(0, line.indexOf("="))] = line.slice(line.indexOf("=") + 1);
     const [command, ...args] = (words ?? "").split("\n").filter((word) => word !== "");
-    if (command === undefined) throw new Error(`${place.dir}/agent.argv names no command`);
+    if (command === undefined) throw new Error(`${place.dir}/agent.argv contains no command`);
     const log = openSync(join(place.dir, "log", "agent.log"), "a");
     const agent = spawn(command, args, { detached: true, stdio: ["ignore", log, log], cwd: "/", env });
     closeSync(log);
@@ -70,11 +70,11 @@ export class LoopbackBackend implements LabBackend {
     let failed: Error | undefined;
     agent.on("error", (error) => (failed = error));
     await waitFor(
-      `the agent of ${place.name}`,
+      `the agent on ${place.name}`,
       () => {
         if (failed !== undefined) throw new AbortWaitError(failed.message);
         if (agent.exitCode !== null)
-          throw new AbortWaitError(`it ended with code ${agent.exitCode}; see ${join(place.dir, "log", "agent.log")}`);
+          throw new AbortWaitError(`it exited with code ${agent.exitCode}; see ${join(place.dir, "log", "agent.log")}`);
         return this.processes(place).some((one) => one.kind === "agent");
       },
       10_000,
@@ -82,11 +82,11 @@ export class LoopbackBackend implements LabBackend {
   }
 
   cut(): Promise<void> {
-    return Promise.reject(unsupported("cutting the network"));
+    return Promise.reject(unsupported("disconnecting a node"));
   }
 
   heal(): Promise<void> {
-    return Promise.reject(unsupported("healing the network"));
+    return Promise.reject(unsupported("reconnecting a node"));
   }
 
   network(): Promise<NetworkState> {
@@ -99,5 +99,8 @@ export class LoopbackBackend implements LabBackend {
 }
 
 function unsupported(what: string): RoostError {
-  return new RoostError({ kind: "unsupported", what: `${what} in a lab on loopback` }, "Run the lab as root where namespaces may be made.");
+  return new RoostError(
+    { kind: "unsupported", what: `${what} in a loopback lab` },
+    "run the lab as root on a machine that allows namespaces",
+  );
 }

@@ -11,7 +11,7 @@ import { isAlive, listNamespaceProcesses, readProcess, type LabProcess } from ".
 import { tryRun } from "./run.ts";
 import { AbortWaitError, waitFor } from "./wait.ts";
 
-/** What libvirtd found out about this machine's QEMU: with it a node is ready in half a second, without in five. */
+/** libvirtd's cache of QEMU capabilities, which cuts a node's startup from five seconds to half a second. */
 const WARM_CACHE = join(CHECKOUT, ".lab", "libvirt-cache");
 
 const INIT = join(import.meta.dirname, "init.pl");
@@ -48,7 +48,7 @@ export class NamespaceBackend implements LabBackend {
     for (const file of [bootFile, join(place.dir, "init.pid"), join(place.dir, "power")]) await rm(file, { force: true });
 
     const log = openSync(join(place.dir, "log", "init.log"), "a");
-    // Enters by `ip netns exec` and not by unshare alone, since that also mounts the /sys of the network namespace.
+    // Use `ip netns exec` in addition to unshare, because it also mounts the network namespace's /sys.
     const argv =
       `netns exec ${this.#names.nodeNs(place.name)} unshare --mount --uts --ipc --pid --fork --kill-child --propagation private perl`.split(
         " ",
@@ -65,7 +65,7 @@ export class NamespaceBackend implements LabBackend {
       (saw) => {
         if (failed !== undefined) throw new AbortWaitError(failed.message);
         if (outer.exitCode !== null)
-          throw new AbortWaitError(`it ended with code ${outer.exitCode}:\n${tail(join(place.dir, "log", "init.log"))}`);
+          throw new AbortWaitError(`it exited with code ${outer.exitCode}:\n${tail(join(place.dir, "log", "init.log"))}`);
         const child = outer.pid === undefined ? null : onlyChild(outer.pid);
         saw(`the launcher ${outer.pid} ${child === null ? "without a child" : `with child ${child.argv.join(" ")}`}`);
         return existsSync(bootFile) ? child : null;
@@ -91,7 +91,7 @@ export class NamespaceBackend implements LabBackend {
             join(place.dir, "log", "libvirtd.out"),
             join(place.dir, "host", "log", "libvirtd.log"),
           ];
-          throw new AbortWaitError(`it has ended\n${logs.map(tail).join("\n")}`);
+          throw new AbortWaitError(`it has exited\n${logs.map(tail).join("\n")}`);
         }
         const answer = await tryRun(this.inside(place, ["virsh", "-c", "qemu:///system", "version"]), { timeoutMs: 40_000 });
         saw(`${answer.stderr.trim()}\n${tail(join(place.dir, "log", "libvirtd.out"))}`);
@@ -108,7 +108,7 @@ export class NamespaceBackend implements LabBackend {
     const all = listNamespaceProcesses(init.pid);
     kill(init.pid);
     await waitFor(
-      `the end of ${place.name}'s processes`,
+      `${place.name}'s processes to exit`,
       (saw) => {
         const left = all.filter((process) => isAlive(process.pid, process.startTicks));
         saw(left.map((process) => `${process.pid} ${process.argv.join(" ")}`));
@@ -131,7 +131,8 @@ export class NamespaceBackend implements LabBackend {
 
   inside(place: LabNodeConfig, argv: readonly string[]): string[] {
     const init = initOf(place);
-    if (init === null) throw new Error(`${place.name} is off (${powerNote(place)}); \`lab start ${place.name}\` powers it on`);
+    if (init === null)
+      throw new Error(`${place.name} is off (${powerNote(place)}); power it on with \`npm run lab -- start ${place.name}\``);
     return ["nsenter", "-t", String(init.pid), "-m", "-u", "-i", "-n", "-p", "--", ...argv];
   }
 
@@ -157,9 +158,9 @@ export class NamespaceBackend implements LabBackend {
 
   async tearDown(places: readonly LabNodeConfig[]): Promise<void> {
     for (const place of places) if (this.isOn(place)) await this.powerOff(place);
-    // Whatever else lives on the lab's network: commands still running inside, the init of a lab without records.
+    // Kill anything else on the lab's network, such as running commands or an unrecorded init.
     await waitFor(
-      "the end of all processes on the lab's network",
+      "all processes on the lab's network to exit",
       async (saw) => {
         const pids: number[] = [];
         for (const ns of await network.labNamespaces(this.#names)) pids.push(...(await network.pidsInNamespace(ns)));
@@ -173,18 +174,18 @@ export class NamespaceBackend implements LabBackend {
   }
 }
 
-/** True if this process may make namespaces and networks; else why not. */
+/** Returns why this process cannot create namespaces and networks, or null if it can. */
 export async function checkNamespaces(): Promise<string | null> {
-  if (process.getuid?.() !== 0) return "this is not root";
+  if (process.getuid?.() !== 0) return "not running as root";
   for (const tool of ["ip", "unshare", "nsenter", "perl", "virsh", "/usr/sbin/libvirtd"]) {
     const found = await tryRun(["sh", "-c", `command -v ${tool}`]);
-    if (found.code !== 0) return `${tool} is not installed (scripts/packages.ts installs what is missing)`;
+    if (found.code !== 0) return `${tool} is not installed (run \`node scripts/packages.ts\` to install it)`;
   }
   const probe = await tryRun(["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "mount", "-t", "proc", "proc", "/proc"]);
-  return probe.code === 0 ? null : `namespaces are refused here: ${probe.stderr.trim()}`;
+  return probe.code === 0 ? null : `this machine does not allow namespaces: ${probe.stderr.trim()}`;
 }
 
-/** The node's init as recorded at power-on, if it still lives. */
+/** The node's init as recorded at power-on, if it is still running. */
 function initOf(place: LabNodeConfig): { pid: number; startTicks: number } | null {
   let text: string;
   try {
@@ -203,16 +204,16 @@ function onlyChild(parentPid: number): LabProcess | null {
   return pid > 0 ? readProcess(pid) : null;
 }
 
-/** Why the node is off, for people. */
+/** Describes why the node is off. */
 export function powerNote(place: LabNodeConfig): string {
   try {
     return readFileSync(join(place.dir, "power"), "utf8").trim();
   } catch {
-    return "off: its init died";
+    return "off: init exited";
   }
 }
 
-/** Keeps what the first libvirtd found out for all later ones; renamed into place, since labs may start side by side. */
+/** Saves the first libvirtd's capability cache for later ones. It is renamed into place, because labs may start concurrently. */
 async function keepWarm(cache: string): Promise<void> {
   if (existsSync(WARM_CACHE) || (await readdir(cache)).length === 0) return;
   const made = `${WARM_CACHE}.${process.pid}`;
@@ -221,7 +222,7 @@ async function keepWarm(cache: string): Promise<void> {
   await rename(made, WARM_CACHE).catch(() => rm(made, { recursive: true, force: true }));
 }
 
-/** The nodes' processes see none of the settings of the shell that started the lab. */
+/** Keeps the calling shell's environment from leaking into the nodes. */
 function cleanEnvironment(): Record<string, string> {
   return { PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", LANG: "C.UTF-8", HOME: "/root", TERM: "dumb" };
 }
@@ -238,6 +239,6 @@ function kill(pid: number): void {
   try {
     process.kill(pid, "SIGKILL");
   } catch {
-    // It has ended already.
+    // It has already exited.
   }
 }

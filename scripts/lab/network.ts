@@ -1,14 +1,14 @@
 /**
- * The lab's network: each node has a network namespace with one Ethernet port, and all ports end on a bridge in a
- * namespace of its own, the switch. So no firewall rule of the machine lies between nodes, and taking the namespaces away
- * takes all of it away. This machine itself has a port too, so that its shell reaches the nodes.
+ * Each node has a network namespace with one Ethernet port. All ports connect to a bridge in a separate namespace, the switch. So the
+ * machine's firewall does not affect traffic between nodes, and deleting the namespaces removes everything. The machine has a port too,
+ * so that you can reach the nodes from its shell.
  */
 import { createHash } from "node:crypto";
 import { networkInterfaces } from "node:os";
 import { run, tryRun } from "./run.ts";
 import type { CutDirection, NetworkState } from "./backend.ts";
 
-/** Names of one lab's parts, derived from its base folder: two labs never collide. */
+/** Names are derived from the base directory, so that two labs never collide. */
 export interface NetworkNames {
   /** Namespaces: the switch and one for each node. */
   switchNs: string;
@@ -24,7 +24,7 @@ export function networkNames(base: string): NetworkNames {
   return { prefix, switchNs: `${prefix}switch`, nodeNs: (node) => `${prefix}${node}`, hostPort: `rl${hash}` };
 }
 
-/** A /24 that this machine has no address in, "10.78.N": N begins at a number derived from the base folder. */
+/** Finds an unused /24, "10.78.N". The search starts at an N derived from the base directory. */
 export function freeSubnet(base: string): string {
   const used = new Set(
     Object.values(networkInterfaces()).flatMap((list) => (list ?? []).map((entry) => entry.address.split(".").slice(0, 3).join("."))),
@@ -34,10 +34,10 @@ export function freeSubnet(base: string): string {
     const subnet = `10.78.${(first + step) % 256}`;
     if (!used.has(subnet)) return subnet;
   }
-  throw new Error("all of 10.78.0.0/16 is in use on this machine; name another network with --subnet");
+  throw new Error("all of 10.78.0.0/16 is in use on this machine; choose another subnet with `--subnet`");
 }
 
-/** Makes the switch, with this machine on it as SUBNET.254. */
+/** Creates the switch, and connects this machine as SUBNET.254. */
 export async function createSwitch(names: NetworkNames, subnet: string): Promise<void> {
   await run(["ip", "netns", "add", names.switchNs]);
   await ip(names.switchNs, "link set lo up");
@@ -49,7 +49,7 @@ export async function createSwitch(names: NetworkNames, subnet: string): Promise
   await run(["ip", "link", "set", names.hostPort, "up"]);
 }
 
-/** Makes a node's namespace with its port plugged in. */
+/** Creates a node's namespace and connects it to the switch. */
 export async function createPort(names: NetworkNames, node: string, address: string): Promise<void> {
   const ns = names.nodeNs(node);
   await run(["ip", "netns", "add", ns]);
@@ -60,7 +60,7 @@ export async function createPort(names: NetworkNames, node: string, address: str
   await ip(ns, "link set eth0 up");
 }
 
-/** Both ways: the cable is pulled. One way: a queue that holds nothing drops what is to leave on that side. */
+/** Takes the link down for both directions. For one direction, a zero-length queue drops the packets. */
 export async function cutPort(names: NetworkNames, node: string, direction: CutDirection): Promise<void> {
   if (direction === "both") await ip(names.switchNs, `link set ${node} down`);
   else if (direction === "in") await run(["tc", "-n", names.switchNs, ...`qdisc replace dev ${node} root pfifo limit 0`.split(" ")]);
@@ -69,7 +69,7 @@ export async function cutPort(names: NetworkNames, node: string, direction: CutD
 
 export async function healPort(names: NetworkNames, node: string): Promise<void> {
   await ip(names.switchNs, `link set ${node} up`);
-  // Fails where there is no such queue, which is what is wanted.
+  // Fails harmlessly if the queue does not exist.
   await tryRun(["tc", "-n", names.switchNs, "qdisc", "del", "dev", node, "root"]);
   await tryRun(["tc", "-n", names.nodeNs(node), "qdisc", "del", "dev", "eth0", "root"]);
 }
@@ -82,7 +82,7 @@ export async function portState(names: NetworkNames, node: string): Promise<Netw
   return { in: !(await dropped(names.switchNs, node)), out: !(await dropped(names.nodeNs(node), "eth0")) };
 }
 
-/** Namespaces of this lab that are there now, also of one that was broken off. */
+/** Lists the lab's existing namespaces, including leftovers from an interrupted run. */
 export async function labNamespaces(names: NetworkNames): Promise<string[]> {
   const list = await tryRun(["ip", "netns", "list"]);
   return list.stdout

@@ -1,4 +1,4 @@
-/** One node of the lab: power, processes, network, and what can be seen of it. */
+/** Controls and inspects one lab node: its power, processes and network. */
 import { readdirSync, statSync } from "node:fs";
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -51,14 +51,14 @@ export class LabNode {
   get initLogPath(): string {
     return join(this.place.dir, "log", "init.log");
   }
-  /** The file by which the keeper keeps the guardian quiet. */
+  /** The file through which the keeper feeds the guardian. */
   get guardianFeedPath(): string {
     return join(this.place.dataDir, "run", "guardian");
   }
   /** The node's libvirt socket as seen from outside, for `virsh -c qemu+unix:///system?socket=…`. */
   get libvirtSocketPath(): string {
     const init = this.processes("init")[0];
-    if (init === undefined) throw new Error(`${this.name} has no libvirtd of its own now`);
+    if (init === undefined) throw new Error(`libvirtd is not running on ${this.name}`);
     return `/proc/${init.pid}/root/run/libvirt/libvirt-sock`;
   }
 
@@ -66,19 +66,19 @@ export class LabNode {
     return this.#ground.isOn(this.place);
   }
 
-  /** Why it is off, for people; empty if it is on. */
+  /** Describes why the node is off. Empty if it is on. */
   powerNote(): string {
     return this.isOn() ? "" : powerNote(this.place);
   }
 
-  /** The kernel's boot id and the start time of the node's process 1: another one after each power-on. */
+  /** The kernel's boot ID and the start time of the node's PID 1. It changes with each power-on. */
   async bootId(): Promise<string> {
     return (await readFile(join(this.place.dir, "boot"), "utf8")).trim();
   }
 
-  /** Powers it on; the agent starts with it if the node ever had one. Ends when libvirtd answers. */
+  /** Powers the node on, and starts its agent if it has had one. Resolves when libvirtd responds. */
   async powerOn(): Promise<void> {
-    if (this.isOn()) throw new Error(`${this.name} is on already`);
+    if (this.isOn()) throw new Error(`${this.name} is already on`);
     await this.#ground.powerOn(this.place);
   }
 
@@ -96,7 +96,7 @@ export class LabNode {
     }));
   }
 
-  /** kill -9; ends when it is dead. `all` takes the node's init, and with it everything, at once. Gives how many died. */
+  /** Sends SIGKILL, waits, and returns the number of processes killed. `all` kills the node's init, and so everything at once. */
   async kill(target: KillTarget): Promise<number> {
     if (target !== "all") return await this.#signalAndWait(this.processes(target), "SIGKILL");
     const count = this.processes().length;
@@ -105,8 +105,8 @@ export class LabNode {
   }
 
   /**
-   * Starts the agent. Without `how` it is started as it was the last time it is known to have worked: from its data folder.
-   * What is given stays the way it starts when the node is powered on: call agentHasJoined() once it has joined.
+   * Starts the agent, by default from its data directory. The same command is used at later power-ons, so call agentHasJoined() once the
+   * node has joined.
    */
   async startAgent(how: AgentStart | AgentCommand = { kind: "again" }): Promise<void> {
     await this.setAgent("argv" in how ? how : agentCommand(this.place, how, { args: this.#agentArgs }));
@@ -118,16 +118,17 @@ export class LabNode {
     const path = join(this.place.dir, "agent.argv");
     if (command === null) return await rm(path, { force: true });
     const lines = [...Object.entries(command.env).map(([name, value]) => `${name}=${value}`), "", ...command.argv];
-    if (lines.some((line) => line.includes("\n"))) throw new Error(`a line break in the agent's command line: ${command.argv.join(" ")}`);
+    if (lines.some((line) => line.includes("\n")))
+      throw new Error(`the agent's command line contains a line break: ${command.argv.join(" ")}`);
     await writeFile(path, `${lines.join("\n")}\n`, { mode: 0o600 });
   }
 
-  /** From now on power-on and `startAgent()` start the agent from its data folder. */
+  /** Makes power-on and `startAgent()` start the agent from its data directory from now on. */
   async agentHasJoined(): Promise<void> {
     await this.setAgent(agentCommand(this.place, { kind: "again" }, { args: this.#agentArgs }));
   }
 
-  /** Asks the agent to end (SIGTERM) and waits until it has. */
+  /** Sends SIGTERM to the agent and waits for it to exit. */
   async stopAgent(timeoutMs = 15_000): Promise<void> {
     await this.#signalAndWait(this.processes("agent"), "SIGTERM", timeoutMs);
   }
@@ -136,7 +137,7 @@ export class LabNode {
     await this.#ground.start(this.place, "libvirtd");
   }
 
-  /** SIGSTOP; ends when they have stopped. Gives how many. */
+  /** Sends SIGSTOP, waits, and returns the number of processes stopped. */
   pause(target: PauseTarget): Promise<number> {
     return this.#stopOrContinue(target, "SIGSTOP", (one) => one.state === "T");
   }
@@ -158,20 +159,20 @@ export class LabNode {
   }
 
   /**
-   * Runs a command inside the node: an argument list, or a line for sh. ROOST_DATA names the node's data folder.
-   * Whatever its exit code; throws if it takes longer than the limit, and then has killed it inside, too.
+   * Runs an argument list or a shell line on the node, with ROOST_DATA set. Resolves regardless of the exit code.
+   * On timeout, kills the command inside the node and throws.
    */
   async exec(command: string | readonly string[], options: { timeoutMs?: number; input?: string } = {}): Promise<RunResult> {
     const timeoutMs = options.timeoutMs ?? 15_000;
     const argv = typeof command === "string" ? ["sh", "-c", command] : command;
     const startedMs = performance.now();
     const result = await tryRun(this.inside(["timeout", "-s", "KILL", String(timeoutMs / 1000), ...argv]), {
-      // The limit inside is to be the one that acts: it ends the command itself.
+      // The inner timeout must fire first, because only it kills the command itself.
       timeoutMs: timeoutMs + 1_000,
       ...(options.input === undefined ? {} : { input: options.input }),
     });
     if (result.code !== 0 && performance.now() - startedMs >= timeoutMs)
-      throw new CommandError(argv, result, `not done on ${this.name} after ${timeoutMs} ms`);
+      throw new CommandError(argv, result, `timed out on ${this.name} after ${timeoutMs} ms`);
     return result;
   }
 
@@ -181,7 +182,7 @@ export class LabNode {
     return this.#ground.inside(this.place, ["env", "-u", "ROOST_CONTEXT", "-u", "ROOST_SOCKET", ...folders, ...argv]);
   }
 
-  /** As exec, but throws unless the exit code is 0; gives standard output. */
+  /** Like exec, but returns standard output, and throws on a nonzero exit code. */
   async must(command: string | readonly string[], options: { timeoutMs?: number } = {}): Promise<string> {
     const result = await this.exec(command, options);
     if (result.code !== 0) {
@@ -192,9 +193,9 @@ export class LabNode {
     return result.stdout;
   }
 
-  /** Path of the file with a VM's serial output on this node: the newest of a VM of that name; null if none. */
+  /** Returns the path of the newest serial log for a VM with this name on this node, or null. */
   serialLogPath(name: string): string | null {
-    // The agent's, and those of domains that tests make without one.
+    // Logs of the agent's VMs, and of domains that tests create directly.
     const found = [join(this.dataDir, "serial"), join(this.place.dir, "host", "log")].flatMap((folder) => {
       try {
         return readdirSync(folder)
@@ -212,14 +213,14 @@ export class LabNode {
   async serialLog(name: string): Promise<string> {
     const path = this.serialLogPath(name);
     if (path === null) return "";
-    // A long one is cut by the agent, and what it had before lies beside it.
+    // The agent rotates long logs.
     return (await readFile(`${path}.0`, "latin1").catch(() => "")) + (await readFile(path, "latin1"));
   }
 
   async #signalAndWait(targets: LabProcess[], signal: NodeJS.Signals, timeoutMs = 10_000): Promise<number> {
     for (const { pid } of targets) send(pid, signal);
     await waitFor(
-      `the end of ${targets.map((one) => `${one.kind} ${one.pid}`).join(", ")} on ${this.name}`,
+      `${targets.map((one) => `${one.kind} ${one.pid}`).join(", ")} on ${this.name} to exit`,
       (saw) => {
         const alive = targets.filter((one) => isAlive(one.pid, one.startTicks));
         saw(alive.map((one) => `${one.pid} ${one.state} ${one.argv.join(" ")}`));
@@ -236,7 +237,7 @@ export class LabNode {
       this.processes().filter(
         (one) => target === "host" || one.kind === target || (target === "all" && (one.kind === "agent" || one.kind === "keeper")),
       );
-    // Init first: on a host that wakes up its watchdog does not wait for the guests.
+    // Signal init first, because a real watchdog does not wait for the guests when a host resumes.
     const targets = mine().toSorted((a, b) => a.innerPid - b.innerPid);
     for (const { pid } of targets) send(pid, signal);
     await waitFor(
@@ -257,6 +258,6 @@ function send(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal);
   } catch {
-    // It has ended already.
+    // It has already exited.
   }
 }

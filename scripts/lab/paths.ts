@@ -1,11 +1,11 @@
-/** Where things of the checkout lie. */
+/** Paths in the checkout. */
 import { join } from "node:path";
 
-/** The checkout's top folder. */
+/** The root of the checkout. */
 export const CHECKOUT = join(import.meta.dirname, "..", "..");
 
 /** The runtime that everything here is run and bundled with: Node 24 from the npm package, not the machine's own. */
 export const NODE = join(CHECKOUT, "node_modules", ".bin", "node");
 
-/** Takes one line about what is being done, for people. */
+/** Receives one human-readable progress line. */
 export type Progress = (line: string) => void;

@@ -1,17 +1,17 @@
-/** Which processes belong to a node of the lab, and what each is, read from /proc. */
+/** Finds and classifies a lab node's processes through /proc. */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { basename } from "node:path";
 
 export type ProcessKind = "init" | "agent" | "keeper" | "libvirtd" | "qemu" | "other";
 
 export interface LabProcess {
-  /** Process id as this program sees it; signals go to this one. */
+  /** The PID in the caller's namespace, used for signals. */
   pid: number;
   /** Process id within the node. */
   innerPid: number;
   kind: ProcessKind;
   argv: string[];
-  /** Start time in clock ticks since the kernel's boot (field 22 of /proc/PID/stat); with the pid it names one process for good. */
+  /** Start time in clock ticks since boot (field 22 of /proc/PID/stat). Together with the PID, it uniquely identifies a process. */
   startTicks: number;
   /** `T` is stopped. */
   state: string;
@@ -29,7 +29,7 @@ function scan(belongs: (pid: number) => boolean): LabProcess[] {
       const process = readProcess(pid);
       if (process !== null) found.push(process);
     } catch {
-      // It ended while it was looked at, or is the kernel's.
+      // It exited during the scan, or is a kernel thread.
     }
   }
   return found;
@@ -46,7 +46,7 @@ export function listNamespaceProcesses(initPid: number): LabProcess[] {
   return scan((pid) => readlinkSync(`/proc/${pid}/ns/pid`) === namespace);
 }
 
-/** All processes that name `folder` on their command line or in ROOST_DATA: a node without namespaces. */
+/** Lists the processes with `folder` in their command line or ROOST_DATA, for nodes without namespaces. */
 export function listDirProcesses(folder: string): LabProcess[] {
   return scan((pid) => {
     if (pid === process.pid) return false;
@@ -69,8 +69,8 @@ export function readProcess(pid: number): LabProcess | null {
 }
 
 /**
- * True if the process that had this pid and start time still lives, or any of its threads does: the first thread of a
- * killed QEMU may be a zombie while another still writes.
+ * True if any thread of the process with this PID and start time is still running. The main thread of a killed QEMU can be a zombie
+ * while another thread is still writing.
  */
 export function isAlive(pid: number, startTicks: number): boolean {
   try {
@@ -82,7 +82,7 @@ export function isAlive(pid: number, startTicks: number): boolean {
   }
 }
 
-/** The fields of /proc/PID/stat from the state on (index 0 is field 3): the name before it may hold spaces and brackets. */
+/** Returns the fields of /proc/PID/stat from the state on (index 0 is field 3). The preceding name can contain spaces and parentheses. */
 function statFields(pid: number): string[] {
   const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
   return stat.slice(stat.lastIndexOf(")") + 2).split(" ");

@@ -1,13 +1,13 @@
-/** Progress for people: one line per thing done, with the seconds since the start; on a terminal also a spinner for what is under way. */
+/** Prints one line per completed step, with the elapsed time. On a terminal, it also shows a spinner for the current step. */
 import type { Progress } from "./paths.ts";
 
 const FRAMES = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "⠧", "⠇", "⠏"];
 
 export interface Steps {
   line: Progress;
-  /** Text as it is, without a time: a command's output. */
+  /** Prints text verbatim, without a timestamp, such as a command's output. */
   text(text: string): void;
-  /** Runs it with `doing` shown while it lasts; ends with one line that says how long it took. */
+  /** Shows `doing` while `work` runs, then prints how long it took. */
   step<T>(doing: string, work: () => Promise<T>): Promise<T>;
 }
 

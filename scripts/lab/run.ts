@@ -1,10 +1,10 @@
-/** Runs commands for the scripts: always with a time limit, and with the command's own words in the error. */
+/** Runs commands for the scripts, always with a timeout, and includes their output in errors. */
 import { spawn } from "node:child_process";
 
 export interface RunResult {
   stdout: string;
   stderr: string;
-  /** Exit code; 128 + signal number's stand-in 255 if a signal ended it. */
+  /** The exit code, or 255 if a signal killed the process. */
   code: number;
 }
 
@@ -15,11 +15,11 @@ export interface RunOptions {
   /** Added to this process's environment. */
   env?: Record<string, string>;
   input?: string;
-  /** Each finished line of standard output and error as it comes, for progress. */
+  /** Called with each complete line of standard output and standard error. */
   onLine?: (line: string) => void;
 }
 
-/** Output kept of each stream: a command that prints without end must not eat the memory. */
+/** The limit per stream, so that a command with endless output cannot exhaust memory. */
 const OUTPUT_MAX_BYTES = 16 * 1024 * 1024;
 
 export class CommandError extends Error {
@@ -32,11 +32,11 @@ export class CommandError extends Error {
   }
 }
 
-/** Runs it and gives what it printed, whatever its exit code; throws only if it cannot start or takes too long. */
+/** Returns a command's output regardless of its exit code. Throws only if it cannot start or times out. */
 export function tryRun(argv: readonly string[], options: RunOptions = {}): Promise<RunResult> {
   const timeoutMs = options.timeoutMs ?? 15_000;
   const [command, ...args] = argv;
-  if (command === undefined) throw new Error("an empty command");
+  if (command === undefined) throw new Error("the command is empty");
   return new Promise((resolve, reject) => {
     const child = spawn(command, args, {
       cwd: options.cwd,
@@ -48,7 +48,7 @@ export function tryRun(argv: readonly string[], options: RunOptions = {}): Promi
     const timer = setTimeout(() => {
       late = true;
       child.kill("SIGKILL");
-      // A grandchild may hold the pipes open: their end is not waited for.
+      // A grandchild may hold the pipes open, so do not wait for them to close.
       child.stdout?.destroy();
       child.stderr?.destroy();
     }, timeoutMs);
@@ -69,18 +69,18 @@ export function tryRun(argv: readonly string[], options: RunOptions = {}): Promi
     child.on("close", (code) => {
       clearTimeout(timer);
       result.code = code ?? 255;
-      if (late) reject(new CommandError(argv, result, `not done after ${timeoutMs} ms`));
+      if (late) reject(new CommandError(argv, result, `timed out after ${timeoutMs} ms`));
       else resolve(result);
     });
     if (options.input !== undefined) {
-      // A command that ends without reading its input is judged by its exit code.
+      // Ignore EPIPE from a command that exits without reading its input.
       child.stdin?.on("error", () => {});
       child.stdin?.end(options.input);
     }
   });
 }
 
-/** Runs it; throws a CommandError with its last words unless it exits with 0. Gives standard output. */
+/** Returns a command's standard output. On a nonzero exit code, throws a CommandError with the end of its output. */
 export async function run(argv: readonly string[], options: RunOptions = {}): Promise<string> {
   const result = await tryRun(argv, options);
   if (result.code !== 0) throw new CommandError(argv, result, `exit code ${result.code}`);

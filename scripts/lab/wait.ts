@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 export interface WaitOptions {
-  /** Between two looks; default 50 ms. */
+  /** The polling interval. Default 50 ms. */
   everyMs?: number;
   signal?: AbortSignal;
 }
@@ -12,9 +12,8 @@ export class AbortWaitError extends Error {
 }
 
 /**
- * Looks until `condition` gives something truthy, and gives that. The condition tells what it sees through `saw`; if the
- * time runs out the error says what was waited for, how long, and what was seen last. A look that throws counts as "not
- * yet", with the error as what was seen.
+ * Polls until `condition` returns a truthy value, and returns that value. The condition can report what it observed through `saw`, and
+ * the timeout error includes the last observation. An exception counts as "not yet", and as an observation.
  */
 export async function waitFor<T>(
   what: string,
@@ -33,21 +32,21 @@ export async function waitFor<T>(
     try {
       answer = await withLimit(condition(saw), endMs - performance.now());
     } catch (error) {
-      if (error instanceof AbortWaitError) throw new Error(`${what} will not come: ${error.message}`, { cause: error });
+      if (error instanceof AbortWaitError) throw new Error(`stopped waiting for ${what}: ${error.message}`, { cause: error });
       seen = error;
     }
     if (answer) return answer;
-    if (performance.now() >= endMs) throw new Error(`waited ${timeoutMs} ms in vain for ${what}; seen last: ${show(seen)}`);
+    if (performance.now() >= endMs) throw new Error(`timed out after ${timeoutMs} ms waiting for ${what}; last seen: ${show(seen)}`);
     await sleep(options.everyMs ?? 50, undefined, options.signal === undefined ? {} : { signal: options.signal });
   }
 }
 
-/** One look may itself hang; it gets what is left, and a little more so that its own error wins if it has one. */
+/** A single poll can hang. It gets the remaining time plus a margin, so that its own timeout error takes precedence. */
 async function withLimit<T>(look: T | Promise<T>, leftMs: number): Promise<T> {
   if (!(look instanceof Promise)) return look;
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error("the last look did not come back")), Math.max(leftMs, 0) + 500);
+    timer = setTimeout(() => reject(new Error("the last check did not return")), Math.max(leftMs, 0) + 500);
   });
   try {
     return await Promise.race([look, late]);

@@ -1,4 +1,4 @@
-/** The files of an emulated machine (machine.ts). It tries what needs a kernel of its own. `tree` is a folder with unpacked Debian packages. */
+/** Builds the files of an emulated machine (machine.ts), for tests that need their own kernel. `tree` holds unpacked Debian packages. */
 import { readdir, readFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { moduleBytes, staticBusybox } from "../guest.ts";

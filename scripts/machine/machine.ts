@@ -1,4 +1,4 @@
-/** An emulated machine that does what is written to its serial console (init.sh). */
+/** An emulated machine that executes commands from its serial console (init.sh). */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 
@@ -10,13 +10,13 @@ export interface MachineOptions {
   memoryMib: number;
   /** A raw image, which is /dev/vda in the machine. */
   diskPath?: string;
-  /** UDP ports on this host by which two machines are one network. */
+  /** The UDP ports on this host that link two machines into one network. */
   network?: { own: number; other: number };
-  /** Its clock counts instructions, and skips the time in which it is idle. So what it measures does not depend on the load of this host. */
+  /** Drives the clock by instruction count and skips idle time, so that measurements do not depend on this host's load. */
   ownTime?: boolean;
 }
 
-/** Emulated, beside others' work: a boot took two minutes on a busy host. */
+/** An emulated boot has taken two minutes on a busy host. */
 const BOOT_LIMIT_MS = 600_000;
 const COMMAND_LIMIT_MS = 600_000;
 const LOOK_MS = 20;
@@ -57,17 +57,17 @@ export class Machine {
     }
   }
 
-  /** Runs lines of shell and gives what it printed; its exit code does not matter. */
+  /** Runs shell commands and returns their output, ignoring the exit code. */
   async run(command: string): Promise<string> {
     const mark = `end of ${++this.#commands}`;
     const from = this.#said.length;
-    // In quotes, so that an echo of the line is not taken for the end.
+    // Quote the words, so that the echoed input is not mistaken for the end marker.
     this.#process.stdin?.write(`${command}\necho "end" "of" ${this.#commands}\n`);
     const at = await this.#hear(new RegExp(`${mark}\\r?\\n`), from, COMMAND_LIMIT_MS);
     return this.#said.slice(from, at).replaceAll("\r", "").trim();
   }
 
-  /** As its guardian does: nothing that its kernel still had to send is sent. */
+  /** Resets the machine as a guardian would, discarding anything that its kernel has not yet sent. */
   async reset(): Promise<void> {
     if (this.#process.exitCode !== null || this.#process.signalCode !== null) return;
     const ended = once(this.#process, "exit");
@@ -75,7 +75,7 @@ export class Machine {
     await ended;
   }
 
-  /** All of it stands still, its kernel too. */
+  /** Freezes the whole machine, including its kernel. */
   stop(): void {
     this.#process.kill("SIGSTOP");
   }
@@ -90,7 +90,7 @@ export class Machine {
       const found = what.exec(this.#said.slice(from));
       if (found !== null) return from + found.index;
       if (performance.now() > endMs || this.#process.exitCode !== null)
-        throw new Error(`${this.#name} did not say ${what.source}; its last words:\n${this.#said.slice(-2_000)}`);
+        throw new Error(`${this.#name} did not print ${what.source}; its last output was:\n${this.#said.slice(-2_000)}`);
       await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
     }
   }

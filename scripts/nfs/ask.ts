@@ -1,4 +1,4 @@
-/** Runs in the client of scripts/nfs.ts: `node ask.ts mount FOLDER`, `node ask.ts writes FILE`, answered by the product's own code. */
+/** Runs roost's own checks on the client of scripts/nfs.ts: `node ask.ts mount DIRECTORY` or `node ask.ts writes FILE`. */
 import { waitForWrites } from "../../src/base/files/pending-writes.ts";
 import { readMount } from "../../src/storage/dir/mount.ts";
 

@@ -1,4 +1,4 @@
-/** The file systems of the two machines of scripts/nfs.ts, made anew for each run: Debian's cloud kernel, its NFS tools, qemu-io, and roost's own code. */
+/** Builds the file systems for scripts/nfs.ts on each run, with Debian's cloud kernel, its NFS tools, qemu-io and roost's code. */
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { unpackKernel, unpackPackages } from "../guest.ts";
@@ -15,13 +15,13 @@ export interface Images {
 
 const DRIVERS = ["virtio_pci", "virtio_net", "nfsd", "nfsv4"];
 const TOOLS = ["exportfs", "rpc.nfsd", "rpc.mountd", "nfsdcld", "mount.nfs"];
-/** What the client asks by the product's own code. */
+/** The roost sources that the client runs. */
 const SOURCES = ["scripts/nfs/ask.ts", "src/base/files/pending-writes.ts", "src/storage/dir/mount.ts"];
 
 export async function buildImages(work: string): Promise<Images> {
   const tree = await unpackKernel(work);
   const depends = await run(["apt-cache", "depends", "nfs-kernel-server", "nfs-common"], { timeoutMs: 60_000 });
-  // The C library must be the one of the loader, which is this host's.
+  // The C library must match the loader, which comes from this host.
   const libraries = [...depends.matchAll(/Depends: (lib(?!c6)\S+)/g)].map((found) => found[1] ?? "");
   await unpackPackages(work, ["nfs-kernel-server", "nfs-common", "libtirpc-common", ...new Set(libraries)]);
   const kernelPath = await findKernel(tree);
@@ -30,7 +30,7 @@ export async function buildImages(work: string): Promise<Images> {
   const serverPath = join(work, "server.cpio");
   const clientPath = join(work, "client.cpio");
   const diskPath = join(work, "disk.qcow2");
-  // Raw ones are not locked by qemu-io against a second writer.
+  // qemu-io does not lock raw images against a second writer.
   await run(["qemu-img", "create", "-q", "-f", "qcow2", diskPath, "1M"]);
   await writeFile(serverPath, cpioArchive([...common, await fileEntry("disk.qcow2", diskPath)]));
   const ours = await Promise.all(SOURCES.map((path) => fileEntry(`roost/${path}`, join(CHECKOUT, path))));

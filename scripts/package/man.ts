@@ -1,6 +1,6 @@
-/** roost(1), put together from what the program says of itself, so that no command can be missing from it. */
+/** Generates roost(1) from the binary's own help output, so that no command can be missing. */
 
-/** @param ask runs the program with these words, and returns what it prints */
+/** @param ask runs roost with these arguments, and returns its output */
 export function manPage(version: string, ask: (...words: string[]) => string): string {
   return `.TH ROOST 1 "" "roost ${version}" "User Commands"
 .SH NAME
@@ -36,7 +36,7 @@ Documentation; start with README.md, or run \\fBroost docs\\fR
 `;
 }
 
-/** Lines as they are: a backslash, and a dot or quote at the start of a line, would mean something to the formatter. */
+/** Escapes backslashes, and leading dots and quotes, which are special to roff. */
 function verbatim(text: string): string {
   const lines = text
     .trimEnd()

@@ -16,10 +16,10 @@ export interface CommandOptions {
   timeoutMs: number;
 }
 
-/** What is kept of each stream, in characters: its end, where the reason is. */
+/** How many characters to retain from the end of each stream, where the error usually is. */
 const KEPT = 50_000_000;
 
-/** Process groups that run now: they go when this process is told to go. */
+/** The running process groups, which are killed when this process is terminated. */
 const running = new Set<number>();
 
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
@@ -33,7 +33,7 @@ for (const signal of ["SIGINT", "SIGTERM"] as const) {
 export function runCommand(command: readonly string[], options: CommandOptions): Promise<Outcome> {
   const startedMs = performance.now();
   const { promise, resolve } = Promise.withResolvers<Outcome>();
-  // A group of its own, so that a test's guests and daemons end with it at a timeout.
+  // Use a separate process group, so that a timeout also kills the test's guests and daemons.
   const child = spawn(command[0] ?? "", command.slice(1), {
     cwd: options.cwd,
     env: options.env,
@@ -61,7 +61,7 @@ export function runCommand(command: readonly string[], options: CommandOptions):
     resolve({ ending, ...text, tookMs: performance.now() - startedMs });
   };
   child.on("error", (error) => end(`cannot start: ${error.message}`));
-  // Not "exit": the last output comes after it. But a daemon left behind may hold the pipes for ever, so exit starts a short grace.
+  // Output can arrive after "exit", but a leftover daemon may hold the pipes open forever. So "exit" starts a short grace period.
   child.on("exit", () => {
     setTimeout(() => {
       child.stdout.destroy();
@@ -79,7 +79,7 @@ function killGroup(group: number): void {
   try {
     process.kill(-group, "SIGKILL");
   } catch (error) {
-    // Gone already.
+    // The group has already exited.
     if (!(error instanceof Error && "code" in error && error.code === "ESRCH")) throw error;
   }
 }

@@ -1,4 +1,4 @@
-/** Judges what a test file printed and how it ended; the totals CI reads. */
+/** Evaluates a test file's output and exit status, and computes the totals that CI reads. */
 import type { Outcome } from "./command.ts";
 
 export interface Tally {
@@ -10,21 +10,21 @@ export interface TestVerdict {
   tally: Tally;
   /** `name (reason)` of each test that did not run. */
   skipped: string[];
-  /** Why it is not simply good; undefined if it is. */
+  /** Why the file failed, or undefined if it passed. */
   reason: string | undefined;
 }
 
 export type Tier = "fast" | "real" | "long";
 
-/** The tier that a test file belongs to: by folder, or by name where it lies beside others. */
+/** Determines a test file's tier from its directory or suffix. */
 export function getTier(file: string): Tier {
   if (file.endsWith(".long.test.ts")) return "long";
   return /^test\/(e2e|lab)\//.test(file) || file.endsWith(".real.test.ts") ? "real" : "fast";
 }
 
 /**
- * Counts the subtests of one file at every depth, not their assertions. A file without subtests is one test. A file that ends badly, or without
- * tap's totals, or with nothing asserted counts as failed even if all it printed was "ok": it did not get to run the rest.
+ * Counts a file's subtests at every depth, not their assertions. A file without subtests is one test. A file that exits with an error,
+ * prints no totals or asserts nothing fails even if it printed only "ok", because it did not run to completion.
  */
 export function judgeTest({ stdout, ending }: Outcome): TestVerdict {
   // tap adds a time to the result line of a subtest, but not to that of an assertion.
@@ -40,7 +40,7 @@ export function judgeTest({ stdout, ending }: Outcome): TestVerdict {
   const fail = (reason: string): TestVerdict => ({ tally: { passed, failed: 1 }, skipped, reason });
   if (assertions !== undefined && assertions.failed > 0) return fail("an assertion failed");
   if (ending !== "exit 0") return fail(ending);
-  if (assertions === undefined) return fail("ended without totals");
+  if (assertions === undefined) return fail("exited without totals");
   if (assertions.passed === 0 && skipped.length === 0) return fail("asserted nothing");
   return { tally: { passed: passed === 0 && assertions.passed > 0 ? 1 : passed, failed: 0 }, skipped, reason: undefined };
 }
@@ -68,11 +68,11 @@ export function filterFailureOutput(stdout: string): string {
     .replace(/\n\s*\n+/g, "\n");
 }
 
-/** The names of the innermost assertions that failed: a subtest that fails with them says no more. */
+/** Returns the names of the innermost failed assertions. Their enclosing subtests add no information. */
 export function failedAssertions(stdout: string): string[] {
   const failed: string[] = [];
   let before = 0;
-  // A subtest is told after what is in it, and further left.
+  // A subtest's result follows its contents, with less indentation.
   for (const [, indent = "", name = ""] of stdout.matchAll(/^( *)not ok \d+ - (.*?)(?: # time=\S+)?$/gm)) {
     if (indent.length >= before) failed.push(name);
     before = indent.length;

@@ -1,6 +1,6 @@
 /**
- * What keeps the house tidy and no linter rule says: pure functions from file texts to findings, run over the repository by
- * test/tidy.test.ts and shown failing there on made-up texts.
+ * Repository checks that no linter rule covers, as pure functions from file contents to findings. test/tidy.test.ts tests them on
+ * sample input and then runs them on the repository.
  */
 import { posix } from "node:path";
 import { IMPURE_GLOBALS, isPure, visibleFrom } from "./layers.ts";
@@ -10,9 +10,9 @@ export type Files = ReadonlyMap<string, string>;
 
 export interface Import {
   specifier: string;
-  /** True for `import type` and `export type`: gone at run time. */
+  /** True for `import type` and `export type`, which are erased at runtime. */
   typeOnly: boolean;
-  /** True for `import()` and `require()`: loaded when it is run, if ever. */
+  /** True for `import()` and `require()`, which load only when executed. */
   lazy: boolean;
 }
 
@@ -43,7 +43,7 @@ export function layerFindings(files: Files): string[] {
     if (folder === undefined) continue;
     const visible = visibleFrom(folder);
     if (visible === undefined) {
-      findings.push(`${path}: src/${folder} is in no layer (scripts/tidy/layers.ts)`);
+      findings.push(`${path}: src/${folder} is not assigned to a layer (scripts/tidy/layers.ts)`);
       continue;
     }
     for (const { specifier } of listImports(source)) {
@@ -53,24 +53,25 @@ export function layerFindings(files: Files): string[] {
       const module = folderOf(target);
       if (!target.startsWith("src/")) findings.push(`${path}: imports ${specifier}, outside src`);
       else if (module === undefined) findings.push(`${path}: imports ${specifier}, the top layer`);
-      else if (module !== folder && !visible.includes(module)) findings.push(`${path}: ${folder} does not see ${module} (${specifier})`);
+      else if (module !== folder && !visible.includes(module))
+        findings.push(`${path}: ${folder} may not import from ${module} (${specifier})`);
     }
   }
   return findings;
 }
 
-/** The folder of src a path lies in; undefined for main.ts and for files elsewhere. */
+/** Returns the top-level directory under src, or undefined for main.ts and files outside src. */
 function folderOf(path: string): string | undefined {
   const match = /^src\/([^/]+)\//.exec(path);
   return match?.[1];
 }
 
-/** Not fields that are called so: `{ async: true }`, `ready.async`. */
+/** Does not match fields with these names, such as `{ async: true }` or `ready.async`. */
 const ASYNC = /(?<![.\w$])(?:async(?=\s*[(*]|\s+[\w$#])|await(?=\s*[([`]|\s+[\w$]))/;
 /** Matches `...process.env` and `a ? Date : b`, but not the fields `a.process` and `{ process: 1 }`. */
 const IMPURE_WORDS = new RegExp(`(?<![\\w$]|(?<!\\.)\\.)(${IMPURE_GLOBALS.join("|")})(?![\\w$:])`);
 
-/** Time, chance, effects, async and node: modules in pure modules, the last also through other modules. */
+/** Finds clocks, randomness, side effects, async and node: imports (including transitive ones) in pure modules. */
 export function purityFindings(files: Files): string[] {
   const findings: string[] = [];
   for (const [path, source] of files) {
@@ -85,7 +86,7 @@ export function purityFindings(files: Files): string[] {
   return findings;
 }
 
-/** node: modules that `entry` loads at run time, with the file that does it. */
+/** Lists the node: modules that `entry` loads at runtime, each with its importer. */
 function nodeModulesReached(files: Files, entry: string): string[] {
   const reached: string[] = [];
   const seen = new Set([entry]);
@@ -100,7 +101,7 @@ function nodeModulesReached(files: Files, entry: string): string[] {
   return reached;
 }
 
-/** Packages that are loaded as soon as `entry` is, with the file that does it: what a short-lived or small process must not pay for. */
+/** Lists the packages that `entry` loads eagerly, each with its importer. Short-lived or small processes must avoid that cost. */
 export function eagerPackages(files: Files, entry: string): string[] {
   const found: string[] = [];
   const seen = new Set([entry]);
@@ -164,7 +165,7 @@ export function isGenerated(path: string): boolean {
   return path.startsWith("src/gen/") || path.endsWith(".gen.ts");
 }
 
-/** Hand-written source files that have grown out of one person's head. */
+/** Finds hand-written source files that exceed the line limit. */
 export function sizeFindings(files: Files): string[] {
   return [...files]
     .filter(([path]) => path.endsWith(".ts") && !isGenerated(path))
@@ -173,7 +174,7 @@ export function sizeFindings(files: Files): string[] {
     .map(({ path, lines }) => `${path}: ${lines} lines, more than ${MAX_LINES}`);
 }
 
-/** Relative links and images in Markdown that lead nowhere; `exists` takes a path relative to the repository. */
+/** Finds broken relative links and images in Markdown. `exists` takes a path relative to the repository. */
 export function linkFindings(files: Files, exists: (path: string) => boolean): string[] {
   const findings: string[] = [];
   for (const [path, text] of files) {
@@ -183,25 +184,25 @@ export function linkFindings(files: Files, exists: (path: string) => boolean): s
       const link = (match[1] ?? "").split("#")[0] ?? "";
       if (link === "" || /^[a-z][a-z0-9+.-]*:/i.test(link)) continue;
       const target = posix.normalize(posix.join(posix.dirname(path), decodeURIComponent(link)));
-      if (target.startsWith("..") || !exists(target)) findings.push(`${path}: ${link} leads nowhere`);
+      if (target.startsWith("..") || !exists(target)) findings.push(`${path}: broken link ${link}`);
     }
   }
   return findings;
 }
 
-// In pieces, or this file would find itself.
+// The patterns are split so that this file does not match them.
 const FORBIDDEN: readonly { pattern: RegExp; what: string; only?: RegExp }[] = [
-  { pattern: new RegExp("/wo" + "rk/"), what: "a path of somebody's machine" },
+  { pattern: new RegExp("/wo" + "rk/"), what: "a machine-specific path" },
   {
     pattern: /\b(?:API|BEY|CLU|CON|ECO|HA|HOST|IF|LIM|NET|OBS|RAFT|SCH|SEC|STA|STO|TSK|USR|VDC|VM|WEB)-\d+\b/,
     what: "a requirement id that this repository does not define: state the reason, or link to docs/",
   },
-  { pattern: /(?<![\w}.])\/(?:home|root|Users)\/[a-z]+\/[a-z]/i, what: "a path of somebody's machine" },
+  { pattern: /(?<![\w}.])\/(?:home|root|Users)\/[a-z]+\/[a-z]/i, what: "a machine-specific path" },
   {
     pattern: /\b(?:artifac[t]ory|verdacc[i]o|npmmirr[o]r)\b|\bregistry\.(?!example\.org\b)[a-z0-9-]+\.[a-z]+/i,
     what: "a package registry's host",
   },
-  { pattern: new RegExp("\\.on" + "ly\\(|\\bonly: true"), what: "a test that keeps others from running", only: /^test\// },
+  { pattern: new RegExp("\\.on" + "ly\\(|\\bonly: true"), what: "a focused test, which skips the others", only: /^test\// },
   {
     pattern: new RegExp("\\.(?:sk" + 'ip|todo)\\(|\\b(?:skip|todo): true|\\btest\\(.*\\b(?:skip|todo): "'),
     what: "a test that never runs",
@@ -225,7 +226,7 @@ export function wordFindings(files: Files): string[] {
 
 /** Source files under src that no entry reaches. */
 export function deadFindings(files: Files, entries: readonly string[]): string[] {
-  const missing = entries.filter((entry) => !files.has(entry)).map((entry) => `${entry}: an entry that does not exist`);
+  const missing = entries.filter((entry) => !files.has(entry)).map((entry) => `${entry}: entry point does not exist`);
   const seen = new Set(entries);
   for (const path of seen) {
     for (const { specifier } of listImports(files.get(path) ?? "")) {
@@ -236,5 +237,5 @@ export function deadFindings(files: Files, entries: readonly string[]): string[]
   const dead = [...files.keys()].filter(
     (path) => path.startsWith("src/") && path.endsWith(".ts") && !path.startsWith("src/gen/") && !seen.has(path),
   );
-  return [...missing, ...dead.map((path) => `${path}: reached from no entry`)];
+  return [...missing, ...dead.map((path) => `${path}: not reachable from any entry point`)];
 }

@@ -1,6 +1,6 @@
-/** The two rules of the source tree as data: which folder of src sees which, and which modules are pure. The tidy test reads it. */
+/** Defines which directories of src may import from which, and which modules are pure. test/tidy.test.ts enforces both. */
 
-/** Folders by layer, the lowest first. A folder imports from itself and from lower layers, never sideways, never up. */
+/** Directories by layer, lowest first. A directory may import only from itself and from lower layers. */
 export const LAYERS: readonly (readonly string[])[] = [
   ["gen"],
   ["base"],
@@ -15,8 +15,8 @@ export const LAYERS: readonly (readonly string[])[] = [
 ];
 
 /**
- * Folders that see less than their layer would let them: the command line and the web page are clients and know the API only, and generated types stop
- * at the converters, so the modules that hold the rules speak the model's own types.
+ * Directories with stricter rules than their layer. The CLI and web UI are clients, and know only the API. Generated types stop at the
+ * converters, so that the business logic uses the model's own types.
  */
 export const NARROWER: Readonly<Record<string, readonly string[]>> = {
   cli: ["gen", "base", "model"],
@@ -25,7 +25,7 @@ export const NARROWER: Readonly<Record<string, readonly string[]>> = {
   scheduler: ["base", "model"],
 };
 
-/** Pure modules, as folders (with a slash) or files under src: data in, data out. */
+/** Pure modules, as directories (with a trailing slash) or files under src. */
 export const PURE: readonly string[] = [
   "model/",
   "raft/core/",
@@ -53,7 +53,7 @@ export const PURE: readonly string[] = [
   "tasks/orchestrate.ts",
 ];
 
-/** Globals that carry time, chance, effects or Node's own types, none of which a pure module may touch. */
+/** Globals that expose time, randomness, side effects or Node's types. Pure modules may not use them. */
 export const IMPURE_GLOBALS: readonly string[] = [
   "Date",
   "setTimeout",
@@ -68,7 +68,7 @@ export const IMPURE_GLOBALS: readonly string[] = [
   "fetch",
 ];
 
-/** Folders of src that `folder` may import from, itself left out; undefined for a folder that is in no layer. */
+/** Returns the other directories that `folder` may import from, or undefined if it has no layer. */
 export function visibleFrom(folder: string): readonly string[] | undefined {
   const layer = LAYERS.findIndex((folders) => folders.includes(folder));
   if (layer < 0) return undefined;

@@ -1,6 +1,6 @@
 /**
- * Keeps package-lock.json complete. A registry that mirrors only what somebody asked for has no native parts for other platforms; npm
- * then leaves them out of the lock, and `npm ci` refuses that lock everywhere. Run after every `npm install`:
+ * Keeps package-lock.json complete. An on-demand registry mirror may lack the native packages for other platforms. npm then omits them
+ * from the lock file, and `npm ci` rejects it everywhere. Run this after every `npm install`:
  *
  *   node scripts/tidy/lock.ts
  */
@@ -25,7 +25,7 @@ interface Gap {
   dev: boolean;
 }
 
-/** Optional dependencies that a package of the lock names and the lock does not have. */
+/** Lists the optional dependencies that are referenced in the lock file but have no entry. */
 export function lockGaps(lock: Lock): Gap[] {
   const gaps = new Map<string, Gap>();
   for (const [path, entry] of Object.entries(lock.packages)) {
@@ -44,13 +44,13 @@ function isLocked(lock: Lock, path: string, name: string): boolean {
   }
 }
 
-/** The lock with its gaps filled: `@oxlint/binding-linux-x64-musl` says for which system it is. No hash: none is ever fetched here. */
+/** Adds the missing entries, inferring the platform from names like `@oxlint/binding-linux-x64-musl`. They get no integrity hash, because nothing is downloaded. */
 export function completeLock(lock: Lock): Lock {
   const added = lockGaps(lock).map(({ name, version, dev }): [string, LockEntry] => {
     const parts = (name.split("/").at(-1) ?? "").replace(/^binding-/, "").split("-");
     const [os, cpu, abi] = parts;
     if (os === undefined || cpu === undefined || !/^\d+\.\d+\.\d+$/.test(version))
-      throw new Error(`cannot tell which system ${name}@${version} is for`);
+      throw new Error(`cannot determine the platform of ${name}@${version}`);
     const libc = abi?.startsWith("musl") === true ? "musl" : abi?.startsWith("gnu") === true ? "glibc" : undefined;
     return [
       `node_modules/${name}`,
@@ -66,5 +66,5 @@ if (import.meta.main) {
   const lock = JSON.parse(readFileSync(file, "utf8")) as Lock;
   const gaps = lockGaps(lock);
   if (gaps.length > 0) writeFileSync(file, `${JSON.stringify(completeLock(lock), null, 2)}\n`);
-  process.stdout.write(`package-lock.json: ${gaps.length} native parts for other platforms added\n`);
+  process.stdout.write(`package-lock.json: added ${gaps.length} native packages for other platforms\n`);
 }

@@ -67,7 +67,7 @@ await t.test("a lab of three nodes", { skip: refused, timeout: 180_000 }, async 
     }
     t.equal(uuids.size, 3, "three host UUIDs");
     t.same(await n1.exec("echo out; echo err >&2; exit 3"), { stdout: "out\n", stderr: "err\n", code: 3 });
-    await t.rejects(n1.exec("sleep 100; echo", { timeoutMs: 300 }), /not done on n1 after 300 ms/);
+    await t.rejects(n1.exec("sleep 100; echo", { timeoutMs: 300 }), /timed out on n1 after 300 ms/);
     await waitFor("the end of the killed command", () => n1.processes("other").length === 0, 5_000);
   });
 
@@ -299,8 +299,8 @@ await t.test("a lab of three nodes", { skip: refused, timeout: 180_000 }, async 
       [true, true, true],
     );
     t.equal(found.subnet, lab.subnet);
-    await t.rejects(Lab.up({ base: lab.base }), /a lab is there already/);
-    await t.rejects(Lab.up({ base: "/usr" }), /holds files that are not a lab's/);
+    await t.rejects(Lab.up({ base: lab.base }), /a lab already exists/);
+    await t.rejects(Lab.up({ base: "/usr" }), /contains files that do not belong to a lab/);
     await t.rejects(Lab.up({ nodes: 0 }), /1 to 20 nodes/);
   });
 
@@ -324,7 +324,7 @@ await t.test("a lab of three nodes", { skip: refused, timeout: 180_000 }, async 
 await t.test("without namespaces: processes on loopback", { timeout: 30_000 }, async (t) => {
   const said: string[] = [];
   const lab = await labForTest(t, { nodes: 2, ground: "loopback", progress: (line) => said.push(line) });
-  t.match(said.join("\n"), /on loopback with simulated VMs, without guardian and without networks to cut/);
+  t.match(said.join("\n"), /on loopback with simulated VMs, without a guardian or network faults/);
   const [n1, n2] = [lab.node(1), lab.node(2)];
   t.equal(n1.ip, "127.0.0.1");
   t.not(n1.place.port, n2.place.port);
@@ -338,7 +338,7 @@ await t.test("without namespaces: processes on loopback", { timeout: 30_000 }, a
   t.equal(n2.processes("agent").length, 1, "the other lives");
   await n1.powerOn();
   t.equal(n1.processes("agent").length, 1);
-  await t.rejects(n1.cut(), /cutting the network in a lab on loopback is not supported/);
+  await t.rejects(n1.cut(), /disconnecting a node in a loopback lab is not supported/);
   await lab.down();
   t.same(listDirProcesses(lab.base), []);
   t.notOk(existsSync(lab.base));

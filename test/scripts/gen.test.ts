@@ -8,7 +8,7 @@ t.test("differences between what is generated and what is there are named", (t) 
     there: { "a.ts": "1", sub: { "b.ts": "old" }, "gone.ts": "4" },
   });
   const at = (name: string): string => join(folder, name);
-  t.same(compareDirs(at("fresh"), at("there")), ["sub/c.ts is missing", "gone.ts is not generated any more", "sub/b.ts is out of date"]);
+  t.same(compareDirs(at("fresh"), at("there")), ["sub/c.ts is missing", "gone.ts is no longer generated", "sub/b.ts is out of date"]);
   t.same(compareDirs(at("fresh"), at("fresh")), []);
   t.equal(compareDirs(at("fresh"), at("nowhere")).length, 3);
   t.end();

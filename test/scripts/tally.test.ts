@@ -37,9 +37,9 @@ t.test("a test file is good only if it ended well and asserted something", (t) =
     { passed: 1, failed: 1 },
     "a failure outside any subtest",
   );
-  t.same(judgeTest(outcome(subtest)).reason, "ended without totals");
+  t.same(judgeTest(outcome(subtest)).reason, "exited without totals");
   t.same(judgeTest(outcome("# { total: 0, pass: 0 }\n")).reason, "asserted nothing");
-  t.same(judgeTest(outcome("    # { total: 9, pass: 9 }\n")).reason, "ended without totals", "a subtest's totals are not the file's");
+  t.same(judgeTest(outcome("    # { total: 9, pass: 9 }\n")).reason, "exited without totals", "a subtest's totals are not the file's");
   t.same(judgeTest(outcome("# { total: 9, pass: 9 }\n", "timed out after 120 s")).tally.failed, 1);
   t.end();
 });

@@ -1,4 +1,4 @@
-/** The NoCloud and ConfigDrive seed formats; see docs.cloud-init.io/en/latest/reference/datasources/. */
+/** The NoCloud and ConfigDrive seed formats; see the datasources reference at docs.cloud-init.io. */
 import { formatIp } from "../../../model/network/ipv4.ts";
 
 /** A NIC, as version 1 of cloud-init's network-config has it. */

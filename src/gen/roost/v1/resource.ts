@@ -15,7 +15,7 @@ export interface ResourceService {
   GetVdc: Rpc<GetVdcRequest__Output, GetVdcResponse__Output>;
   /** Creates a vdc. Virtual datacenters group VMs under their own users and quotas. Lowering a quota does not affect existing VMs. */
   CreateVdc: Rpc<CreateVdcRequest__Output, CreateVdcResponse__Output>;
-  /** Changes some fields of a vdc. */
+  /** Updates the given fields of a vdc. */
   UpdateVdc: Rpc<UpdateVdcRequest__Output, UpdateVdcResponse__Output>;
   /** Deletes a vdc. Users will lose their roles in it. */
   DeleteVdc: Rpc<DeleteVdcRequest__Output, DeleteVdcResponse__Output>;
@@ -25,7 +25,7 @@ export interface ResourceService {
   GetPool: Rpc<GetPoolRequest__Output, GetPoolResponse__Output>;
   /** Creates a pool. Storage pools hold volumes. VMs in a shared pool can restart on another node when theirs fails. */
   CreatePool: Rpc<CreatePoolRequest__Output, CreatePoolResponse__Output>;
-  /** Changes some fields of a pool. */
+  /** Updates the given fields of a pool. */
   UpdatePool: Rpc<UpdatePoolRequest__Output, UpdatePoolResponse__Output>;
   /** Deletes a pool. The pool and its images will be removed from roost. Their files will not be deleted. */
   DeletePool: Rpc<DeletePoolRequest__Output, DeletePoolResponse__Output>;
@@ -35,7 +35,7 @@ export interface ResourceService {
   GetNetwork: Rpc<GetNetworkRequest__Output, GetNetworkResponse__Output>;
   /** Creates a network. Virtual networks connect VMs across all nodes. With a host bridge, the VMs join that bridge's LAN instead. */
   CreateNetwork: Rpc<CreateNetworkRequest__Output, CreateNetworkResponse__Output>;
-  /** Changes some fields of a network. */
+  /** Updates the given fields of a network. */
   UpdateNetwork: Rpc<UpdateNetworkRequest__Output, UpdateNetworkResponse__Output>;
   /** Deletes a network. Its bridge will be removed from all nodes. */
   DeleteNetwork: Rpc<DeleteNetworkRequest__Output, DeleteNetworkResponse__Output>;
@@ -45,7 +45,7 @@ export interface ResourceService {
   GetFirewall: Rpc<GetFirewallRequest__Output, GetFirewallResponse__Output>;
   /** Creates a firewall. Firewalls restrict inbound connections to VMs. A VM without a firewall accepts all connections. */
   CreateFirewall: Rpc<CreateFirewallRequest__Output, CreateFirewallResponse__Output>;
-  /** Changes some fields of a firewall. */
+  /** Updates the given fields of a firewall. */
   UpdateFirewall: Rpc<UpdateFirewallRequest__Output, UpdateFirewallResponse__Output>;
   /** Deletes a firewall. Its VMs will accept all connections, unless another firewall applies to them. */
   DeleteFirewall: Rpc<DeleteFirewallRequest__Output, DeleteFirewallResponse__Output>;
@@ -55,7 +55,7 @@ export interface ResourceService {
   GetPolicy: Rpc<GetPolicyRequest__Output, GetPolicyResponse__Output>;
   /** Creates a policy. Placement policies keep VMs together, apart, or on certain nodes. They apply whenever a VM starts or migrates. */
   CreatePolicy: Rpc<CreatePolicyRequest__Output, CreatePolicyResponse__Output>;
-  /** Changes some fields of a policy. */
+  /** Updates the given fields of a policy. */
   UpdatePolicy: Rpc<UpdatePolicyRequest__Output, UpdatePolicyResponse__Output>;
   /** Deletes a policy. Its VMs will stay where they are. */
   DeletePolicy: Rpc<DeletePolicyRequest__Output, DeletePolicyResponse__Output>;
@@ -65,7 +65,7 @@ export interface ResourceService {
   GetPortForward: Rpc<GetPortForwardRequest__Output, GetPortForwardResponse__Output>;
   /** Creates a port forward. Port forwards send traffic from a port on every node to a port of a VM, wherever the VM is running. */
   CreatePortForward: Rpc<CreatePortForwardRequest__Output, CreatePortForwardResponse__Output>;
-  /** Changes some fields of a port forward. */
+  /** Updates the given fields of a port forward. */
   UpdatePortForward: Rpc<UpdatePortForwardRequest__Output, UpdatePortForwardResponse__Output>;
   /** Deletes a port forward. The port will be closed. Established connections will continue. */
   DeletePortForward: Rpc<DeletePortForwardRequest__Output, DeletePortForwardResponse__Output>;
@@ -75,7 +75,7 @@ export interface ResourceService {
   GetReceiver: Rpc<GetReceiverRequest__Output, GetReceiverResponse__Output>;
   /** Creates a receiver. Receivers are notified of alerts, by webhook or by email. */
   CreateReceiver: Rpc<CreateReceiverRequest__Output, CreateReceiverResponse__Output>;
-  /** Changes some fields of a receiver. */
+  /** Updates the given fields of a receiver. */
   UpdateReceiver: Rpc<UpdateReceiverRequest__Output, UpdateReceiverResponse__Output>;
   /** Deletes a receiver. It will no longer be notified of alerts, and its URL or password will be erased. */
   DeleteReceiver: Rpc<DeleteReceiverRequest__Output, DeleteReceiverResponse__Output>;
@@ -85,7 +85,7 @@ export interface ResourceService {
   GetSubscription: Rpc<GetSubscriptionRequest__Output, GetSubscriptionResponse__Output>;
   /** Creates a subscription. Subscriptions track how far a consumer has read the event stream. Admins can refer to another user's subscription as OWNER/NAME. */
   CreateSubscription: Rpc<CreateSubscriptionRequest__Output, CreateSubscriptionResponse__Output>;
-  /** Changes some fields of a subscription. */
+  /** Updates the given fields of a subscription. */
   UpdateSubscription: Rpc<UpdateSubscriptionRequest__Output, UpdateSubscriptionResponse__Output>;
   /** Deletes a subscription. Its consumer will lose its position in the event stream. */
   DeleteSubscription: Rpc<DeleteSubscriptionRequest__Output, DeleteSubscriptionResponse__Output>;
