@@ -123,7 +123,7 @@ t.test("a guest that a full pool stopped goes on when there is room; one that so
   await reaches(ID, "paused");
   t.match(store.view().vms.get(ID), {
     diskTrouble: { cause: "no-space", disks: ["vda"] },
-    reason: /is full on n1: disk vda cannot be written/,
+    reason: /cannot write to disk vda because pool .*is full on n1/,
   });
   await free;
   await reaches(ID, "running");

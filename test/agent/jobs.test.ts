@@ -43,7 +43,7 @@ t.test("what happened is told step by step", limits, async (t) => {
   t.strictSame(steps(deploy, "configure"), ["disk copy started", "disks ready"]);
   t.strictSame(steps(deploy, "power-on").slice(1), [
     "registered with the keeper",
-    "begun",
+    "started",
     "domain defined",
     "domain started paused",
     "claim confirmed",
@@ -173,7 +173,7 @@ t.test("an unbroken daemon away for a while: jobs wait for it, and say so", limi
   await reaches(ID, "running");
   driver.injectFault({ operation: "pause", fail: away, times: 2 });
   const { id } = await desire(ID, "pause");
-  await until(ID, () => jobOf(tasksOf(ID).at(-1), "pause")?.steps.some(({ name }) => name === "waits") === true);
+  await until(ID, () => jobOf(tasksOf(ID).at(-1), "pause")?.steps.some(({ name }) => name === "waiting") === true);
   t.equal((await task(id, ended)).state, "done");
 });
 

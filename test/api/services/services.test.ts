@@ -71,7 +71,7 @@ t.test("a plan says where VMs would go, why they would wait, and what their node
   t.match(await create(cluster, [], { definitions, dryRun: true }), {
     vms: [
       { name: "a", node: "n1", pendingReasons: [] },
-      { name: "b", node: "", pendingReasons: [{ detail: /no bridge br9/ }] },
+      { name: "b", node: "", pendingReasons: [{ detail: /bridge br9 does not exist/ }] },
     ],
     skippedChecks: [],
   });
@@ -413,7 +413,7 @@ t.test("settings keep to their ranges and to each other", async (t) => {
   t.match(await faultOf(set("raft.voters", "4")), { kind: "invalid", violations: [{ message: /one of 1, 3, 5, 7/ }] });
   await set("ha.claimMs", "8000");
   t.match(await faultOf(set("ha.claimMs", "")), { kind: "invalid", violations: [{ field: "value" }] });
-  t.match(await faultOf(set("ha.heartbeatMs", "5000")), { kind: "precondition", reason: /at least 4 ×/ });
+  t.match(await faultOf(set("ha.heartbeatMs", "5000")), { kind: "precondition", reason: /at least 4 times/ });
   t.match(await faultOf(set("toString", "1")), { kind: "invalid", violations: [{ field: "key" }] });
   const reset = (key: string): Promise<unknown> =>
     clusterService.UpdateSetting({ key, value: "", requestId: "", vdc: "", reset: true }, cluster.as());
@@ -427,7 +427,11 @@ t.test("settings keep to their ranges and to each other", async (t) => {
   t.notOk("ha.freezeMs" in cluster.store.view().cluster!.settings, "it follows the default, even if that changes");
   await set("ha.claimMs", "20s");
   await set("ha.heartbeatMs", "5s");
-  t.match(await faultOf(reset("ha.claimMs")), { kind: "precondition", reason: /at least 4 ×/ }, "a default has to go with the others, too");
+  t.match(
+    await faultOf(reset("ha.claimMs")),
+    { kind: "precondition", reason: /at least 4 times/ },
+    "a default has to go with the others, too",
+  );
 });
 
 t.test("claims stay long enough for the elections and the watchdogs of the nodes", async (t) => {
@@ -450,7 +454,7 @@ t.test("claims stay long enough for the elections and the watchdogs of the nodes
   });
   t.match(await profile("aggressive").catch((thrown: unknown) => (thrown as RoostError).hint), /--raft-tick-ms 50/);
   const claim = { key: "ha.claimMs", value: "2900", requestId: "", vdc: "", reset: false };
-  t.match(await faultOf(clusterService.UpdateSetting(claim, cluster.as())), { reason: /leave 1900 ms/ }, "nor one by one");
+  t.match(await faultOf(clusterService.UpdateSetting(claim, cluster.as())), { reason: /allows only 1\.9s/ }, "nor one by one");
   await tell(1, 1_000, 3_000);
   t.match(await faultOf(profile("aggressive")), { reason: /watchdog timeout is 3s on n2, but a claim of 1\.8s allows only 1\.15s/ });
   await tell(1, 1_000);
@@ -528,7 +532,7 @@ t.test("a node named that cannot take the VM is refused at once with every reaso
   const refusal = (reason: RegExp): object => ({ kind: "precondition", reason });
   const start = (vm: string, node: string): Promise<unknown> => vmService.StartVm({ vm, node, force: true, requestId: "" }, cluster.as());
   await nodeService.DisableNode({ node: "n2", requestId: "" }, cluster.as());
-  const disabled = /^n2 cannot run VM a right now: is disabled/;
+  const disabled = /^n2 cannot run VM a right now: node is disabled/;
   t.match(await faultOf(create(cluster, ["a"], { node: "n2" })), refusal(disabled));
   t.match(await faultOf(create(cluster, ["a"], { node: "n2", dryRun: true })), refusal(disabled), "a plan says the same");
   t.equal(store.view().vms.size, 0, "nothing was created");
