@@ -483,7 +483,7 @@ const CASES: Record<string, Case> = {
   undrainNode: {
     before: () => must(`roost vm create --file - <<END\n{name: second, cpus: 1, memory: 1GiB, requirements: 'name = "n2"'}\nEND`),
     at: "/vms/second?tab=where",
-    press: ["End maintenance on n2"],
+    press: ["Return n2 to service"],
     would: /n2/,
   },
   remedyForm: {

@@ -15,7 +15,7 @@ const LABELS: Readonly<Record<RemedyCommand, string>> = {
   "vm replace-disk": "Replace the disk of %",
   "node fence": "Fence %",
   "node enable": "Enable %",
-  "node undrain": "End maintenance on %",
+  "node undrain": "Return % to service",
   "node set": "Edit the labels of %",
   "pool create": "Create shared pool",
   "pool delete": "Delete pool %",

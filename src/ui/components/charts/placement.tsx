@@ -174,6 +174,11 @@ function stripNodePrefix(text: string, node: string): string {
   return text.startsWith(`${node}: `) ? text.slice(node.length + 2) : text;
 }
 
+/** The button next to the text replaces the command in it. */
+function withoutCommand(text: string): string {
+  return text.replace(/ with `roost [^`]+`$/, "");
+}
+
 function SuggestedChange({ answer }: { answer: WhyNot__Output }): JSX.Element {
   return (
     <section class="stack">
@@ -186,7 +191,7 @@ function SuggestedChange({ answer }: { answer: WhyNot__Output }): JSX.Element {
           changes.map(({ text, remedy }, k) => (
             <li key={`${i} ${text}`} class="head">
               <span class={i === 0 ? undefined : "soft"}>
-                <Prose text={`${k > 0 ? "and " : i > 0 ? "or " : ""}${text}`} period={false} />
+                <Prose text={`${k > 0 ? "and " : i > 0 ? "or " : ""}${remedy === null ? text : withoutCommand(text)}`} period={false} />
               </span>
               <RemedyButton remedy={remedy} />
             </li>
