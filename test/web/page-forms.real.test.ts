@@ -507,7 +507,12 @@ const CASES: Record<string, Case> = {
     fill: { confirmation: "n3" },
     would: /last.* would start on n\d/,
   },
-  removeNode: { at: "/nodes/n3", press: ["More", "Remove node"], fill: { vms: "lost", confirmation: "n3" }, would: /being removed/ },
+  removeNode: {
+    at: "/nodes/n3",
+    press: ["More", "Remove node"],
+    fill: { vms: "lost", confirmation: "n3" },
+    would: /n3: removal requested/,
+  },
   moveDisks: {
     before: () => must("roost vm create boxed --disk 1GiB --memory 128MiB --stopped", "roost pool create far --path /srv/far --shared"),
     at: "/vms/boxed",
