@@ -37,7 +37,7 @@ t.test("responses, errors and a missing socket", async (t) => {
 
 t.test("an agent that accepts the connection but never responds", async (t) => {
   const path = `${host.folder}/hung.sock`;
-  const server = createServer((socket) => void socket.resume()).listen(path);
+  const server = createServer((socket) => t.teardown(() => void socket.destroy())).listen(path);
   await once(server, "listening");
   const client = createLocalClient(path);
   t.teardown(() => (client.close(), void server.close()));
