@@ -15,6 +15,7 @@ import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
 import { planMigrations, type PlannedMigration } from "./migration-plan.ts";
+import { formatVmState } from "../model/vm/lifecycle.ts";
 
 export interface DrainStep {
   vm: Vm;
@@ -56,7 +57,7 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
       return { vm, action: "blocked", move: null, reasons: [`${notReady.why}, so ${how}`] };
     }
     const reasons = reason.get(vm.id);
-    if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`it is ${vm.state}`] };
+    if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`it is ${formatVmState(vm.state)}`] };
     const local = findLocalPool(view, vm.definition);
     if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };
     const hints = local === null ? [] : [localPoolHint(view, vm.definition, true)];

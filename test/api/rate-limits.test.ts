@@ -13,7 +13,7 @@ tap.setTimeout(120_000);
 tap.test("a request of too many parts is not decoded, and the largest usual one is", async (t) => {
   const { root } = await openTestApi(t);
   const many = { definitions: Array.from({ length: 60_000 }, () => ({})) };
-  const refused = { violations: [{ message: /at most 50000 parts/ }] };
+  const refused = { violations: [{ message: /the limit is 50000 fields/ }] };
   t.match(await catchError(root.call("VmService", "CreateVm", many, LIMITS)), refused);
   const labels = Object.fromEntries(Array.from({ length: 40 }, (_, i) => [`k${i}`, "v"]));
   const definitions = Array.from({ length: 500 }, (_, i) => ({ ...vm(`vm${i}`), labels }));

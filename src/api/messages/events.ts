@@ -81,13 +81,13 @@ const BY_NODE_STATE: Readonly<Record<NodeState, Presentation>> = {
 
 const BY_VM_STATE: Readonly<Record<VmState, Presentation>> = {
   pending: "VM % is pending",
-  prolog: "Preparing the disks of VM %",
+  prolog: "VM % is preparing its disks",
   boot: "VM % is starting",
   running: "VM % is running",
   paused: "VM % was paused",
   suspended: "VM % was suspended",
-  shutdown: "VM % is shutting down",
-  epilog: "Deleting the disks of VM %",
+  shutdown: "VM % is stopping",
+  epilog: "VM % is being deleted",
   stopped: "VM % stopped",
   migrating: "VM % is migrating",
   recovering: ["VM % is recovering", "warning"],

@@ -1,6 +1,7 @@
 /** Formats a VM's state and its HA warnings. */
 import { formatCount } from "../../base/text/plural.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
 
 /** The VM's state and node, with the reason if it is not in its desired state. */
 export function formatVmStatus(vm: Vm__Output): string {
@@ -8,7 +9,7 @@ export function formatVmStatus(vm: Vm__Output): string {
   const where = vm.node === "" ? "" : ` on ${vm.node}`;
   const reasons = vm.pendingReasons.map(formatPendingReason);
   const why = reasons.length > 0 ? reasons.join("; ") : vm.reason;
-  return `${vm.state}${where}${why === "" ? "" : `: ${why}`}`;
+  return `${formatVmState(vm.state)}${where}${why === "" ? "" : `: ${why}`}`;
 }
 
 export function formatPendingReason({ nodes, code, detail }: Vm__Output["pendingReasons"][number]): string {

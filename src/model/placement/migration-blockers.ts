@@ -4,7 +4,7 @@
  */
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import type { Node } from "../node/node.ts";
-import { isStoppedBySignal, STOPPED_BY_SIGNAL } from "../vm/lifecycle.ts";
+import { formatVmState, isStoppedBySignal, STOPPED_BY_SIGNAL } from "../vm/lifecycle.ts";
 import { findLocalPool } from "./constraints.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
@@ -34,7 +34,7 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   if (isStoppedBySignal(vm) && clusterLevel(view) >= LEVEL_5)
     return { code: "not-running", detail: `VM ${name} is paused: ${STOPPED_BY_SIGNAL}` };
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
-    return { code: "not-running", detail: `VM ${name} is ${vm.state}; live migration requires a running VM` };
+    return { code: "not-running", detail: `VM ${name} is ${formatVmState(vm.state)}; live migration requires a running VM` };
   if (vm.detachedDevices !== undefined) {
     const detail = `the guest of VM ${name} released ${vm.detachedDevices.join(", ")}; wait for its reconfigure task, or restart the VM`;
     return { code: "under-way", detail };

@@ -94,3 +94,11 @@ export function isStoppedBySignal({ state, reason }: Vm): boolean {
 export function shouldStayPaused({ history }: Vm): boolean {
   return history.findLast(({ state }) => state !== "migrating" && state !== "unknown")?.state === "paused";
 }
+
+/** The API keeps the stored names of these states. */
+const DISPLAY_NAMES: Readonly<Record<string, string>> = { prolog: "preparing", boot: "starting", shutdown: "stopping", epilog: "deleting" };
+
+/** The name of a state in the CLI, the web UI and messages. */
+export function formatVmState(state: string): string {
+  return DISPLAY_NAMES[state] ?? state;
+}

@@ -23,6 +23,7 @@ import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { getVolumePool, checkDisksDeletable } from "./volumes.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -43,7 +44,7 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   if (disks.length === 0) return { ids: [vm.id] };
   if (vm.claim !== null || vm.migration !== undefined || vm.desired.power === "on")
     throw new RoostError(
-      { kind: "precondition", reason: `VM ${name} is ${vm.state}; disks can only be moved while it is stopped` },
+      { kind: "precondition", reason: `VM ${name} is ${formatVmState(vm.state)}; disks can only be moved while it is stopped` },
       `run \`${formatDiskMoveCommand(name, pool.name, true)}\``,
     );
   // No node has had the VM, so it has no files yet.

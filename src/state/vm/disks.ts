@@ -8,6 +8,7 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { requireNoDiskMove } from "../storage/disk-move.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
 
 /** A node is about to start a guest of this VM. */
 export function onStartBegun(tx: Transaction, vm: Vm): void {
@@ -45,7 +46,7 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
       );
   }
   if (vm.claim !== null || vm.desired.deleted) {
-    const why = vm.desired.deleted ? "is being deleted" : `is ${vm.state}, so its disks are in use`;
+    const why = vm.desired.deleted ? "is being deleted" : `is ${formatVmState(vm.state)}, so its disks are in use`;
     throw new RoostError({ kind: "precondition", reason: `VM ${name} ${why}` }, `stop it first with \`roost vm stop ${name} --force\``);
   }
   requireNoDiskMove(tx, vm);

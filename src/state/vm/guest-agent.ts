@@ -7,6 +7,7 @@ import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
 
 export function recordAddresses(tx: Transaction, command: Command<"guest.addresses">): CommandResult {
   const vm = requireReportedVm(tx, command);
@@ -20,7 +21,7 @@ export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce
   const { name } = vm.definition;
   if (forMs < QUIESCE_MS.least || forMs > QUIESCE_MS.most)
     throw invalid("for", `expected a duration from ${formatDuration(QUIESCE_MS.least)} to ${formatDuration(QUIESCE_MS.most)}`);
-  if (vm.state !== "running") throw new RoostError({ kind: "precondition", reason: `VM ${name} is ${vm.state}` });
+  if (vm.state !== "running") throw new RoostError({ kind: "precondition", reason: `VM ${name} is ${formatVmState(vm.state)}` });
   if (vm.guest?.quiesced !== undefined)
     throw new RoostError(
       { kind: "precondition", reason: `VM ${name} is already quiesced by ${vm.guest.quiesced.owner}` },

@@ -4,7 +4,7 @@ import { formatGeneration } from "../../base/units.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatCount } from "../../base/text/plural.ts";
-import { allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
+import { formatVmState, allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { newVm } from "../../model/vm/new-vm.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
@@ -87,7 +87,7 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
     }
     throw new RoostError({
       kind: "precondition",
-      reason: `cannot ${command.action} VM ${vm.definition.name} in state ${vm.state}`,
+      reason: `cannot ${command.action} VM ${vm.definition.name} while it is ${formatVmState(vm.state)}`,
       legal: [...legal],
     });
   }
@@ -338,7 +338,7 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `VM ${name} is ${vm.state}; cold migration requires a stopped VM`,
+        reason: `VM ${name} is ${formatVmState(vm.state)}; cold migration requires a stopped VM`,
         legal: [...allowedActions(vm.state)],
       },
       "shut it down first",

@@ -2,37 +2,27 @@
 import { computed } from "@preact/signals";
 import { formatCount } from "../../base/text/plural.ts";
 import { formatMib } from "../../base/units.ts";
-import { allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
+import { formatVmState, allowedActions, type VmAction } from "../../model/vm/lifecycle.ts";
 import { send } from "../client/api.ts";
 import { nodes, type VmRow } from "../client/store.ts";
 import type { Shape } from "../components/basics.tsx";
 import { formatFree } from "../format/text.ts";
 import { freeMemoryMib } from "./sizes.ts";
 
-const BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
-  pending: ["wait", "pending"],
-  prolog: ["go", "starting"],
-  boot: ["go", "starting"],
-  running: ["run", "running"],
-  paused: ["off", "paused"],
-  suspended: ["off", "suspended"],
-  shutdown: ["go", "stopping"],
-  epilog: ["go", "stopping"],
-  stopped: ["off", "stopped"],
-  migrating: ["go", "migrating"],
-  recovering: ["go", "recovering"],
-  failed: ["bad", "failed"],
-  unknown: ["bad", "unknown"],
+const SHAPES: Readonly<Record<string, Shape>> = {
+  prolog: "go",
+  boot: "go",
+  running: "run",
+  shutdown: "go",
+  epilog: "go",
+  migrating: "go",
+  recovering: "go",
+  failed: "bad",
+  unknown: "bad",
 };
 
-export function formatState(state: string): string {
-  return BADGES[state]?.[1] ?? state;
-}
-
 export function vmBadge(vm: VmRow): { shape: Shape; word: string } {
-  if (isPending(vm)) return { shape: "wait", word: "pending" };
-  const [shape, word] = BADGES[vm.state] ?? (["off", vm.state] as const);
-  return { shape, word };
+  return isPending(vm) ? { shape: "wait", word: "pending" } : { shape: SHAPES[vm.state] ?? "off", word: formatVmState(vm.state) };
 }
 
 /** The VM should be running, but no node can host it. */

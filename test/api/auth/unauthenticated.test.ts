@@ -79,7 +79,7 @@ tap.test("a made-up token lets nobody in, whatever request it names, and leaves 
     for (const tokenId of [id, "made-up"])
       t.match(await joinAs(doors, { tokenId, tokenSecret: "guess" }, requestId), {
         code: grpc.status.PERMISSION_DENIED,
-        details: /not known/,
+        details: /not valid for this cluster/,
       });
   t.equal(store.state.index, before);
   t.equal(store.state.nodes.size, 1);

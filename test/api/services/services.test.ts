@@ -574,6 +574,12 @@ t.test("replicas are compared as soon as all have answered that can", async (t) 
   const cluster = await testCluster(3);
   const { store, nodeIds } = cluster;
   const [n1 = "", n2 = "", n3 = ""] = nodeIds;
+  await t.rejects(
+    clusterService.VerifyCluster({ requestId: "" }, cluster.as()),
+    /requires feature level 5/,
+    "level-4 nodes hash differently",
+  );
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
   await store.propose({ type: "node.suspect", nodeId: n3, silentMs: 2_000 }, { actor: "leader" });
   const verified = clusterService.VerifyCluster({ requestId: "" }, cluster.as());
   const report = async (nodeId: string): Promise<void> => {

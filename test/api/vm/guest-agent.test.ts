@@ -49,8 +49,8 @@ t.test("a password is for operators of the VM's vdc, is checked, and is kept now
   const set = async (who: CallContext, user: string, password: string): Promise<unknown> =>
     await guestService.SetGuestPassword({ vm: "web", user, password }, who);
   await t.rejects(set(as("eve", { role: "viewer", vdcs: { shop: "operator" } }), "root", "x"), /requires the operator role/);
-  await t.rejects(set(as("eve", { vdcs: { shop: "operator" } }), "root", "x"), /no vm/i);
-  await t.rejects(set(as("ann"), "ann", "x\nroot:y"), /in one line/);
+  await t.rejects(set(as("eve", { vdcs: { shop: "operator" } }), "root", "x"), /VM "web" not found/);
+  await t.rejects(set(as("ann"), "ann", "x\nroot:y"), /on one line/);
   await t.rejects(set(as("ann"), "root:y", "x"), /user name in the guest/);
   await set(as("ann", { vdcs: { default: "operator" } }), "debian", "open sesame");
   t.same(asked, [["debian", "open sesame"]]);

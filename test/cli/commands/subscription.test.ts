@@ -39,7 +39,10 @@ t.test("each reader gets what the one before has not acknowledged, or hears what
   await happens("c");
   const over = new AbortController();
   const stop = store.subscribe(({ view }) => void (view.subscriptions!.get("root@/billing")!.acknowledged > index && over.abort()));
-  t.match((await host.run(["events", "--subscription", "billing", "--follow"], { signal: over.signal })).out, /pool.created +c /);
+  t.match(
+    (await host.run(["events", "--subscription", "billing", "--follow"], { signal: over.signal })).out,
+    /pool.created +Pool c was created/,
+  );
   stop();
   await happens("d");
   t.same(await read(), ["d"], "who follows acknowledges, too");

@@ -3,7 +3,7 @@
  * has failed. A ticket yields the same session, not a new one, so its expiry, age and revocation carry over (docs/design/030-second-factor.md).
  */
 import { createHmac } from "node:crypto";
-import { denied, precondition } from "../../../base/errors.ts";
+import { denied, invalid, precondition } from "../../../base/errors.ts";
 import { webOrigin } from "../../../base/host-port.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { isResponsive } from "../../../model/node/node.ts";
@@ -64,6 +64,7 @@ export const handoverMethods: Pick<ServiceMethods<"UserService", CallContext>, "
   },
 
   async UseHandoverTicket({ ticket: text }, context) {
+    if (text === "") throw invalid("ticket", "is required");
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
     const nowMs = context.nowMs();

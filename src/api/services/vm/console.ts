@@ -23,6 +23,7 @@ import { connectToGuest, hasNoLease } from "../../vm/guest-port.ts";
 import { actorName } from "../../auth/authenticate.ts";
 import { findVm } from "../../lookup.ts";
 import { waitForChange } from "../../watch.ts";
+import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
 type ConsoleOutput = ConnectVmResponse;
 /** The caller's messages after the first one. */
@@ -122,7 +123,7 @@ async function* streamSerial(
     const { name } = vm.definition;
     const nodeId = vm.claim?.nodeId ?? null;
     const isOver = target.noFollow || (nodeId === null && !STARTING_STATES.has(vm.state));
-    if (nodeId === null && !isOver) yield { status: `${name} is ${vm.state}; waiting for it to start` };
+    if (nodeId === null && !isOver) yield { status: `${name} is ${formatVmState(vm.state)}; waiting for it to start` };
     const from = nodeId ?? (isOver ? lastNodeId(vm) : null);
     if (from !== null) {
       const left = new AbortController();
@@ -151,7 +152,7 @@ async function* streamSerial(
         stop();
       }
     }
-    if (isOver) return target.noFollow ? undefined : yield { status: `${name} is ${vm.state}` };
+    if (isOver) return target.noFollow ? undefined : yield { status: `${name} is ${formatVmState(vm.state)}` };
     const untilMs = context.nowMs() + (from === null ? STREAM_TIMEOUT_MS : RETRY_MS);
     await waitForChange(store, { untilMs, nowMs: context.nowMs, signal }, (now) => (now.vms.get(vmId) === vm ? null : true));
   }
@@ -243,7 +244,7 @@ async function* waitForRunning(context: CallContext, vm: Vm, waitMs: number): As
   const found = withClaim(store.view());
   if (found !== null) return found;
   if (waitMs <= 0 || !STARTING_STATES.has(vm.state)) throw notRunningError(vm);
-  yield { status: `${vm.definition.name} is ${vm.state}; waiting` };
+  yield { status: `${vm.definition.name} is ${formatVmState(vm.state)}; waiting` };
   const later = await waitForChange(store, { untilMs: nowMs() + waitMs, nowMs, signal }, withClaim);
   if (later === null) throw notRunningError(store.view().vms.get(vm.id) ?? vm);
   return later;

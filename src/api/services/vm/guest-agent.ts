@@ -15,6 +15,7 @@ import { requireRole } from "../../auth/authorize.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
 import { actorName } from "../../auth/authenticate.ts";
 import { findVm } from "../../lookup.ts";
+import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
 /** A Linux or Windows user name. The guest passes `USER:PASSWORD` to chpasswd, so a colon or newline would allow injection. */
 const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
@@ -93,7 +94,7 @@ async function locateGuest(context: CallContext, reference: string): Promise<Gue
   if (context.identity.kind !== "node") requireRole(context.identity, view, { right: "operator", scope: getVdcName(vm.definition), what });
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
   if (node === undefined || !["running", "migrating", "shutdown"].includes(vm.state))
-    throw precondition(`VM ${name} is ${vm.state}`, "the guest agent is only available while the VM is running");
+    throw precondition(`VM ${name} is ${formatVmState(vm.state)}`, "the guest agent is only available while the VM is running");
   if (findDriver(node.info?.driver ?? "")?.hasGuestAgents === false) throw noGuestAgentError(node);
   return { vm, node };
 }

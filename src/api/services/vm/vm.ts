@@ -27,7 +27,7 @@ import { describeVmWait } from "../../messages/wait-reasons.ts";
 import { requireInVdcs } from "../../auth/vdc-scope.ts";
 import { runPacedOnce } from "../../time-slicing.ts";
 import { watchChanges } from "../../watch.ts";
-import { isStoppedBySignal, type VmAction } from "../../../model/vm/lifecycle.ts";
+import { formatVmState, isStoppedBySignal, type VmAction } from "../../../model/vm/lifecycle.ts";
 import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
 import { findLocalPool } from "../../../model/placement/constraints.ts";
 import { localPoolHint } from "../../../model/storage/disk-move.ts";
@@ -163,7 +163,7 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   if (mode === "live" || (mode === "" && vm.claim !== null)) return await migrateLive(request, vm, view, context);
   if (vm.claim !== null) {
     throw precondition(
-      `VM ${vm.definition.name} is ${vm.state}, and \`--cold\` requires a stopped VM`,
+      `VM ${vm.definition.name} is ${formatVmState(vm.state)}, and \`--cold\` requires a stopped VM`,
       `omit \`--cold\` to migrate it live, or stop it first with \`roost vm stop ${vm.definition.name} --wait\``,
     );
   }

@@ -129,10 +129,8 @@ async function followEvents(
 }
 
 function formatEvent(io: Io, event: Event__Output): string {
-  const name = event.subjectName === "" ? event.subjectId : event.subjectName;
-  // For task events, subjectName is the task's target and subjectId is the task itself.
-  const subject = /^(?:task|job)\./.test(event.kind) ? `${name} ${event.subjectId}` : name;
+  const text = event.reason === "" ? event.title : `${event.title}: ${event.reason}`;
   // Raft's internal entries have no timestamp.
   const time = event.atMs === 0 ? "-".padEnd(formatTime(io.nowMs()).length) : formatTime(event.atMs);
-  return `${time}  ${colorize(io, "cyan", event.kind)}  ${subject}  ${event.message}  ${colorize(io, "dim", `[${event.actor} @${event.revision}]`)}\n`;
+  return `${time}  ${colorize(io, "cyan", event.kind)}  ${text}  ${colorize(io, "dim", `[${event.actor} @${event.revision}]`)}\n`;
 }

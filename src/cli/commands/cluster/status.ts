@@ -10,6 +10,7 @@ import { formatFields } from "../../output/table.ts";
 import { formatTaskLine } from "../../output/task.ts";
 import { formatNodeState } from "../node/state.ts";
 import { formatShutdown } from "./shutdown.ts";
+import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
 type Status = GetStatusResponse__Output;
 
@@ -18,7 +19,6 @@ const MAX_LINE_LENGTH = 100;
 const MAX_HEALTHY_ROWS = 5;
 /** States that need no attention, so their members are not named. */
 const NORMAL_STATES: ReadonlySet<string> = new Set(["ready", "running", "stopped"]);
-const VM_PHASES: Readonly<Record<string, string>> = { prolog: "starting", boot: "starting", shutdown: "stopping", epilog: "stopping" };
 
 const colorHealth = statePainter({
   ok: "green",
@@ -73,7 +73,7 @@ function formatStatus(io: Io, status: Status): string {
     ["Quorum", formatQuorum(io, status)],
     ["Power", formatShutdown(status.shutdown)],
     ["Nodes", seesCluster ? formatStateCounts(status.nodes, formatNodeState) : ""],
-    ["VMs", formatStateCounts(status.vms, (state) => VM_PHASES[state] ?? state)],
+    ["VMs", formatStateCounts(status.vms, formatVmState)],
     ["HA", status.hasQuorum ? colorizeHa(io, haStatus, haSummary) : "unknown without quorum"],
     ["Storage", formatRows(formatPools(status.pools), status.poolCount, "roost pool list")],
     ["Alerts", seesCluster ? formatRows(alerts, status.alertCount, "roost alert list") : ""],

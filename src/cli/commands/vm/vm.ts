@@ -27,6 +27,7 @@ import { addSshCommands } from "./ssh.ts";
 import { addVmVerbs } from "./lifecycle.ts";
 import { type FetchedVm, getVm, listAllVms, SELECTOR } from "./select.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
+import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
 export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
@@ -36,7 +37,7 @@ function mayHaveStopped(vm: FetchedVm): boolean {
 }
 
 function formatState(io: Io, vm: FetchedVm): string {
-  return mayHaveStopped(vm) ? colorize(io, "yellow", "was running") : colorVmState(io, vm.state);
+  return mayHaveStopped(vm) ? colorize(io, "yellow", "was running") : colorVmState(io, formatVmState(vm.state));
 }
 
 const STALE_NOTE = "stale state: without quorum, the VM is frozen or stopped";
@@ -244,7 +245,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
       if (deleted) io.err(`VM ${name} (ID ${vmId}) has been deleted.\n`);
       await session.printList("HistoryEntry", history, [
         { header: "TIME", cell: (entry) => formatTime(entry.atMs) },
-        { header: "STATE", cell: (entry) => colorVmState(io, entry.state) },
+        { header: "STATE", cell: (entry) => colorVmState(io, formatVmState(entry.state)) },
         {
           header: "DURATION",
           cell: (entry) => formatDuration((history[history.indexOf(entry) + 1]?.atMs ?? io.nowMs()) - entry.atMs),

@@ -34,7 +34,8 @@ import {
 } from "../../client/store.ts";
 import { formatTime, formatNames, formatSeconds } from "../../format/text.ts";
 import { isCd, RESTART_POLICIES } from "../../view-models/vm-hardware.ts";
-import { formatState, isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
+import { isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
+import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
 const TABS = { summary: "Summary", hardware: "Hardware", network: "Network", where: "Where", definition: "Definition", history: "History" };
 
@@ -214,7 +215,7 @@ function History({ vm }: { vm: Vm }): JSX.Element {
             {formatTime(entry.atMs, "second")}
           </time>
           <span>
-            {formatState(entry.state)}
+            {formatVmState(entry.state)}
             {entry.node === "" ? "" : ` on ${entry.node}`}
             {entry.reason !== "" && <span class="soft">: {entry.reason}</span>}
           </span>

@@ -500,8 +500,8 @@ await t.test("what a start made is taken back, what was there before stays", asy
   t.same(await ours(other), []);
   t.same(steps, [
     `disk copy started: p/base.raw to p/${raw}`,
-    `disk copy finished: p/${raw}, 4KiB`,
-    `disk made: q/vm-${ID}-vdb.raw, 8 KiB`,
+    `disk copy finished: p/${raw}, 4 KiB`,
+    `disk created: q/vm-${ID}-vdb.raw, 8 KiB`,
     `disk deleted: p/${raw}`,
     `disk deleted: q/vm-${ID}-vdb.raw`,
   ]);
