@@ -155,7 +155,7 @@ export function createDryRunService(findService: (name: ServiceName) => object):
       const [, service, name = ""] = /(\w+)\/(\w+)$/.exec(path) ?? [];
       const codec = supportsDryRun(path) ? serviceDefinition(`roost.v1.${service as ServiceName}`)[name] : undefined;
       if (codec === undefined || codec.requestStream || codec.responseStream)
-        throw invalid("method", `${name} has no dry run`, "methods that only read, stream data or issue a login have none");
+        throw invalid("method", `${name} does not support dry runs`, "read-only, streaming and login methods do not support dry runs");
       authorize(context.identity, path, asState(context.store.view()));
       const request = decodeRequest(withPartLimit<unknown>(codec.requestDeserialize), bytes);
       requirePlainText(request);

@@ -123,7 +123,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 600_000,
     about:
-      "How long a node may keep running its HA-protected VMs after its last acknowledged heartbeat. Must cover an election, a stall and a heartbeat.",
+      "How long a node may keep running its HA-protected VMs after its last acknowledged heartbeat. Must be long enough for a leader election, a brief stall and one heartbeat interval.",
   },
   "ha.marginMs": {
     kind: "number",
@@ -138,7 +138,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 500,
     min: 50,
     max: 60_000,
-    about: "How long before a claim expires the keeper starts killing VMs.",
+    about: "Lead time for self-fencing: the keeper starts killing VMs this long before their claim expires.",
   },
   "ha.onQuorumLoss": {
     kind: "choice",
@@ -421,7 +421,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 480_000,
     storedOnlyIfSet: true,
-    about: "When a host shuts down, the timeout for migrating its VMs, and then again for shutting down the remaining guests.",
+    about: "Timeout for each phase of a host shutdown: migrating VMs, then shutting down the remaining guests.",
   },
   "ha.openSession": {
     kind: "number",

@@ -109,8 +109,8 @@ function describeNextStart(was: VmInState, is: VmInState): string | null {
 function describePolicies(was: VmInState, is: VmInState): string[] {
   const [before = [], after = []] = [was, is].map(({ state, vm }) => listVmPolicies(state, vm.id).map(({ name }) => name));
   return [
-    ...after.filter((name) => !before.includes(name)).map((name) => `be placed by policy ${name}`),
-    ...before.filter((name) => !after.includes(name)).map((name) => `no longer be placed by policy ${name}`),
+    ...after.filter((name) => !before.includes(name)).map((name) => `be subject to policy ${name}`),
+    ...before.filter((name) => !after.includes(name)).map((name) => `no longer be subject to policy ${name}`),
   ];
 }
 

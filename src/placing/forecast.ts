@@ -166,7 +166,7 @@ export function failoverObstacles(
 function checkProvable(vm: Vm, whyNoExpiry: string | null): string | null {
   if (!needsDeadline(vm)) return "on-quorum-loss is set to keep, so failover requires power fencing or an operator's confirmation";
   if (whyNoExpiry !== null) return whyNoExpiry.replace(/^it /, "its node ");
-  return vm.claim?.deadline === true ? null : "its node has not armed the HA deadline yet";
+  return vm.claim?.deadline === true ? null : "its node has not activated HA for it yet";
 }
 
 interface PlannedRecovery {

@@ -261,7 +261,10 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
     case "requested-node":
       return [
         {
-          ...vmAs(`request ${node.name}, or no specific node`, "request", (row) => ({ ...row, desired: { ...row.desired, nodeId: null } })),
+          ...vmAs(`use \`--node ${node.name}\`, or omit \`--node\``, "request", (row) => ({
+            ...row,
+            desired: { ...row.desired, nodeId: null },
+          })),
           remedy: remedy("vm start", [vm.definition.name]),
         },
       ];
@@ -290,7 +293,7 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
         ...info,
         pools: info.pools.map((pool) => ({ ...pool, freeBytes: pool.totalBytes })),
       });
-      const text = `free up space on ${node.name}, where ${reason} (check \`roost trash list\` for deleted VMs that still use space)`;
+      const text = `free up space on ${node.name} (${reason}); \`roost trash list\` shows deleted VMs that still use space`;
       return [nodeAs(text, "storage", (row) => withInfo(row, emptied))];
     }
     case "home-node": {

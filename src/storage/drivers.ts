@@ -26,7 +26,7 @@ export function validatePoolSettings(kind: string, settings: Settings, secrets: 
   for (const [name, { isOptional, isSecret = false, validate }] of Object.entries(driver.settings)) {
     const [own, other] = isSecret ? [secrets[name], settings[name]] : [settings[name], secrets[name]];
     if (other !== undefined)
-      violations.push({ field: name, message: isSecret ? "is a secret and must be passed as one" : "is not a secret" });
+      violations.push({ field: name, message: isSecret ? "is a secret; pass it with `--secrets-file`" : "is not a secret" });
     else if (own === undefined ? isOptional !== true : own !== stored[name]) {
       const message = validate(own ?? "");
       if (message !== null) violations.push({ field: name, message });

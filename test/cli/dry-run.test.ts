@@ -117,7 +117,7 @@ t.test("every method that changes something has a dry run, and then changes noth
     const before = snapshot();
     const error = await client.call("DryRunService", "DryRun", { method, request }, LIMITS).then(() => "", String);
     t.ok(snapshot() === before, `${method} changes nothing`);
-    t.equal(error.includes("has no dry run"), !supportsDryRun(method) || method.endsWith("/ConnectVm"), `${method}: ${error}`);
+    t.equal(error.includes("does not support dry runs"), !supportsDryRun(method) || method.endsWith("/ConnectVm"), `${method}: ${error}`);
   }
 });
 

@@ -53,7 +53,7 @@ t.test("a Debian guest", { skip: await labSkipReason(), timeout: ALL_MS }, async
   await waitForAgent(n2);
   await until("the end of its time", async () => (await row()).quiescedBy === "");
   t.match(await fileSystems(), "thawed", "the deadline outlives agent and libvirtd");
-  await t.rejects(roost("vm unquiesce web1"), /discard any copy/);
+  await t.rejects(roost("vm unquiesce web1"), /discard any snapshot or copy/);
 
   await ssh("sudo date -s 2001-06-01; sudo pkill -STOP qemu-ga");
   await t.rejects(roost("vm password web1", "x"), /is not responding/, "an agent that hangs");

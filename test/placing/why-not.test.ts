@@ -32,7 +32,7 @@ t.test("by example", async (t) => {
   ]);
   t.same(why("x cpus=1 memory=512", "n2"), [["n2", true, true, []]]);
   t.same(why("x cpus=1 memory=4096 bridges=br9 requestedNode=n1", "n2"), [
-    ["n2", false, true, ["request n2, or no specific node", "set up bridge br9 on n2", "stop c (3.5 GiB, 1 vCPU) on n2"]],
+    ["n2", false, true, ["use `--node n2`, or omit `--node`", "set up bridge br9 on n2", "stop c (3.5 GiB, 1 vCPU) on n2"]],
   ]);
   t.same(why("x cpus=1 memory=64 requirements=\"label.disk = 'ssd' & cpus > 2\"", "n1"), [
     ["n1", false, true, ["add the label disk=ssd to n1"]],

@@ -52,7 +52,7 @@ t.test("a dry run says what follows for which VMs", async (t) => {
   t.match(await sized("large", 1024), /^large would start on n\d$/);
   t.match(await sized("large", 8_000), /^large would stay pending: /);
   const policy = { name: "away", rule: "must-not", members: ["web1"], nodes: [node] };
-  t.match(await effects("POST", "/policies", policy), /^web1 would .* another node .*\nweb1 would be placed by policy away$/);
+  t.match(await effects("POST", "/policies", policy), /^web1 would .* another node .*\nweb1 would be subject to policy away$/);
   const firewall = { name: "web", vms: ["web1", "shop1"], allow: ["tcp/80"] };
   t.equal(await effects("POST", "/firewalls", firewall), "shop1,web1 would accept only tcp/80");
   await call("POST", "/v1/firewalls", { cookie }, firewall);

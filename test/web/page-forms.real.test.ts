@@ -342,7 +342,7 @@ const CASES: Record<string, Case> = {
     press: ["Create policy"],
     wrong: ["weight", "heavy"],
     fill: { name: "away", members: "guest", rule: "must-not", nodes: "n3" },
-    would: /guest would be placed by policy away/,
+    would: /guest would be subject to policy away/,
     shows: "must-not",
   },
   "editResource policy": {
@@ -351,8 +351,8 @@ const CASES: Record<string, Case> = {
     fill: { nodes: "n1" },
     would: /guest would keep running, but need another node/,
   },
-  "setPolicyEnabled false": { at: "/policies", press: ["Disable"], would: /guest would no longer be placed by policy away/ },
-  "setPolicyEnabled true": { at: "/policies", press: ["Enable"], would: /guest would be placed by policy away/ },
+  "setPolicyEnabled false": { at: "/policies", press: ["Disable"], would: /guest would no longer be subject to policy away/ },
+  "setPolicyEnabled true": { at: "/policies", press: ["Enable"], would: /guest would be subject to policy away/ },
   "deleteResource policy": { at: "/policies", press: ["Delete policy away"], would: /no longer/ },
 
   "editResource vdc": {

@@ -205,7 +205,7 @@ function pauseFingerprint({ frozen, history }: Vm): string {
 function notQuiescedError({ definition: { name } }: Vm): RoostError {
   return new RoostError(
     { kind: "precondition", reason: `VM ${name} is not quiesced` },
-    "if you quiesced it, it thawed early: discard any copy taken since, and retry with a longer `--for`",
+    "if you quiesced it, it was thawed early: discard any snapshot or copy made since then, and retry with a longer `--for`",
   );
 }
 

@@ -12,7 +12,7 @@ import { hasUsers, formatCertificateUnit, type UserIdentity } from "./authentica
 
 export function requireUserCaller({ identity }: CallContext): UserIdentity {
   if (identity.kind === "user") return identity;
-  throw denied("only users can do this");
+  throw denied("this action requires a user account");
 }
 
 /** Finds a user by name or ID. An empty `text` means the caller. */

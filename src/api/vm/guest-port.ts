@@ -26,7 +26,7 @@ async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
     const nic = nics.find((one) => one.mac === mac);
     if (nic === undefined) continue;
     const before = await checkNeighbor(ip, nic);
-    reason = `${name} reports the address ${ip}, but ${before ?? "another machine is using it"}`;
+    reason = `${name} reports the address ${ip}, but ${before ?? "another host is using it"}`;
     if (before !== null) continue;
     const socket = await dial(vm, ip, port);
     // The kernel's neighbor entry may have been stale.

@@ -327,7 +327,7 @@ function poolPathFindings(view: View): Finding[] {
     [...view.nodes.values()].flatMap((node): Finding[] => {
       const outside = node.state === "removed" ? undefined : node.info?.pools.find(({ poolId }) => poolId === id)?.outside;
       if (outside === undefined) return [];
-      const what = `${outside.why}; the pool still works because it predates this check`;
+      const what = `${outside.why}; the pool still works because it was created before this restriction`;
       return [{ code: "pool-folder", severity: "warning", where: node.name, ...findingSubject("pool", name), what, do: outside.todo }];
     }),
   );

@@ -31,7 +31,7 @@ function checkNodeAddresses(network: NewNetwork, nodes: readonly Node[]): void {
       .map((address) => address.split(":")[0] ?? "")
       .find((host) => checkLeasable(network, host) === null);
     if (ip === undefined) continue;
-    throw precondition(`the addresses for VMs include ${ip}, which belongs to node ${name}`, "choose addresses that are not in use");
+    throw precondition(`the VM address range includes ${ip}, which belongs to node ${name}`, "choose addresses that are not in use");
   }
 }
 

@@ -85,7 +85,7 @@ function validateGateway(network: NewNetwork, expect: Expect): void {
   expect(checkLeasable(network, gateway) !== null, "gateway", `${gateway} could be assigned to a VM; exclude it from the VMs' addresses`);
   if (network.lan !== undefined) return;
   const isOfNodes = ip > leaseRange(network).last && ip < last - 1;
-  expect(!isOfNodes, "gateway", `${gateway} is reserved for a node; use an address below the VMs' range, or ${formatIp(last - 1)}`);
+  expect(!isOfNodes, "gateway", `${gateway} is reserved for a node; use ${formatIp(last - 1)} or an address below the VM address range`);
   expect(network.dns?.includes(gateway) !== true, "dns", `VMs already use ${gateway} for DNS; list only the upstream servers`);
 }
 

@@ -127,7 +127,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "auto",
     expected: "auto, file, watchdog, watchdog:/dev/NAME or none",
     about:
-      "What resets the host if both the agent and the keeper fail: a watchdog device, or (file) an init or service manager that locks <data>/run/guardian and reads it every 50ms. " +
+      "Mechanism that resets the host if both the agent and the keeper fail. watchdog uses a watchdog device. file relies on an init or service manager that locks <data>/run/guardian and reads it every 50ms. " +
       "auto uses /dev/watchdog if it exists. Without a guardian, an unreachable node's VMs fail over only after `roost node fence`.",
     valid: (text) => /^(?:auto|file|none|watchdog(?::\/dev\/[A-Za-z0-9_-]+)?)$/.test(text),
   },

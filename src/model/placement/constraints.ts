@@ -92,12 +92,12 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
     code: "requested-node",
     kind: "fixed",
-    about: "the node is the requested one, if a node was requested",
+    about: "the node matches the requested node, if any",
     // This check comes first: if a node was requested, problems on the other nodes are irrelevant.
     check: (context, vm, node) => {
       const wanted = vm.desired.nodeId;
       if (wanted === null || wanted === node.id) return null;
-      return rejection("requested-node", node, `the VM was requested on ${nodeName(context.view, wanted)}`);
+      return rejection("requested-node", node, `the VM is restricted to ${nodeName(context.view, wanted)}`);
     },
   },
   {

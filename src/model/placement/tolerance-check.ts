@@ -149,7 +149,7 @@ function validateCapacity(view: View, { all, among, more }: FailureSet): string[
         among.map((id) => shares.get(id) ?? 0),
         more,
       );
-    if (left < (limited ? 2 : 1) + 1e-9) return [`${where}: not enough for VMs such as ${group.example.definition.name}`];
+    if (left < (limited ? 2 : 1) + 1e-9) return [`${where}: not enough capacity for VMs such as ${group.example.definition.name}`];
   }
   return [];
 }

@@ -64,7 +64,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     gateway: {
       type: "text",
       label: "Gateway",
-      help: "the LAN's router, or the address on which the nodes route a virtual network",
+      help: "gateway address: the router on a LAN, or the nodes' gateway IP on a virtual network",
       immutable: true,
     },
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
@@ -231,7 +231,7 @@ function listNetworkNodes(view: View, network: Network): NetworkNode__Output[] {
 function describeNode({ mode, address, problem }: NetworkNode__Output): string {
   if (problem !== "") return problem;
   if (mode !== "outgoing") return `${mode} ${address}`.trim();
-  return "outbound only; inbound connections require the node to run as root on its own host, with a non-loopback address";
+  return "outbound only; for inbound connections, run the agent as root, as the only node on its host, and on a non-loopback address";
 }
 
 function summarizeProblems({ nodes }: Network__Output): string {

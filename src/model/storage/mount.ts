@@ -87,7 +87,7 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
     return [
       {
         severity: "warning",
-        what: `is on ${name}, where locks and delayed writes after a node failure are untested`,
+        what: `is on ${name}, whose locking and write-back behavior after a node failure has not been tested`,
         do: "test a failover before you rely on HA with this pool, or use NFSv4, which is tested",
       },
     ];

@@ -65,7 +65,7 @@ export function updateSetting(tx: Transaction, command: Command<"setting.update"
     if (before === undefined && Object.keys(cluster.limits ?? {}).length >= MAX_DRIVER_LIMITS)
       throw new RoostError(
         { kind: "exhausted", reason: `too many per-driver limits are set (the maximum is ${MAX_DRIVER_LIMITS})` },
-        "remove one with `--reset`",
+        "remove one with `roost settings reset KEY`",
       );
     tx.put("cluster", "self", { ...cluster, limits: sortKeys({ ...cluster.limits, [command.key]: limit.value }) });
     tx.emit("cluster.setting", cluster.id, command.key, `${command.key}: ${before ?? "inherited"} → ${limit.value}`);

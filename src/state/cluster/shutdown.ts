@@ -45,7 +45,7 @@ export function markOff(tx: Transaction, _command: Command<"cluster.off">): Comm
 export function recordOutage(tx: Transaction, { boots }: Command<"cluster.outage">): CommandResult {
   const cluster = tx.requireCluster();
   tx.put("cluster", "self", { ...cluster, outage: { sinceMs: tx.atMs, boots } });
-  tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were powered off; each VM is waiting for the node it last ran on");
+  tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were powered off; each VM is waiting for its previous node");
   return { ids: [cluster.id] };
 }
 

@@ -264,20 +264,23 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `node ${node.name} was left out of generation ${node.leftOut} and the old voters may still acknowledge it, so expiry proves nothing`,
+        reason: `node ${node.name} was left out of generation ${node.leftOut} and the old voters may still renew its claims, so its VMs may still be running`,
       },
       "confirm that it is powered off with `roost node fence`",
     );
   }
   if (node.info !== null && node.info.guardian === null) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} has no guardian, so expiry proves nothing` },
+      { kind: "precondition", reason: `node ${node.name} has no guardian, so its VMs may still be running after their claims expire` },
       "confirm that it is powered off with `roost node fence`",
     );
   }
   if (!canKeeperKill(tx.state, node.id)) {
     throw new RoostError(
-      { kind: "precondition", reason: `the keeper of node ${node.name} cannot kill its VMs, so expiry proves nothing` },
+      {
+        kind: "precondition",
+        reason: `the keeper on node ${node.name} cannot kill its VMs, so they may still be running after their claims expire`,
+      },
       "confirm that its VMs are stopped with `roost node fence`",
     );
   }

@@ -34,7 +34,7 @@ export function endClaims(
 function describeProof(proof: Proof): string {
   switch (proof.kind) {
     case "expiry":
-      return `no heartbeat for ${formatDurationExact(Math.round(proof.sinceAckMs))}, so its HA-protected VMs are certain to have stopped`;
+      return `no heartbeat for ${formatDurationExact(Math.round(proof.sinceAckMs))}, so its HA-protected VMs are guaranteed to have stopped`;
     case "fence":
       return `powered off by fence device ${proof.device}`;
     case "operator":

@@ -124,7 +124,10 @@ export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }
   if (taken.length === 0) return;
   const names = taken.map(volumeReference);
   throw new RoostError(
-    { kind: "precondition", reason: `old files of VM ${definition.name} are still using the names that it needs: ${formatList(names)}` },
+    {
+      kind: "precondition",
+      reason: `the target file names for VM ${definition.name} are taken by its old disk files: ${formatList(names)}`,
+    },
     `if you no longer need their data, run \`roost volume delete ${names.join(" ")} --wait\``,
   );
 }

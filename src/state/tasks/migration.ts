@@ -24,7 +24,7 @@ export function recordHandover(tx: Transaction, vmId: string, from: Claim, to: C
   if (task === undefined) return;
   const { nodeId, generation } = to;
   const named = (id: string): string => tx.get("nodes", id)?.name ?? id;
-  const detail = `from ${named(from.nodeId)} to ${named(nodeId)}, which resumes the guest`;
+  const detail = `from ${named(from.nodeId)} to ${named(nodeId)}; resuming the guest there`;
   updateTask(tx, task, { kind: "handed-over", nodeId, generation, step: { atMs: tx.atMs, name: STEPS.handedOver, detail } });
 }
 

@@ -51,6 +51,6 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
   }
   requireNoDiskMove(tx, vm);
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
-  tx.emit("vm.disk", vm.id, name, `data on ${targets.join(", ")} written off; missing disks will be recreated at the next start`);
+  tx.emit("vm.disk", vm.id, name, `data on ${targets.join(", ")} marked as lost; missing disks will be recreated at the next start`);
   return { ids: [vm.id] };
 }

@@ -73,7 +73,7 @@ function onSeenRunning(tx: Transaction, vm: Vm): Vm {
   const sent = tx.listOpenTasks(vm.id)[0]?.jobs.find((job) => isDispatched(job) || (job.state === "waiting" && job.attempt > 0))?.name;
   if (sent === "power-on") return vm;
   const ending = sent === "shutdown" || sent === "wait-for-power-off" || sent === "power-off";
-  return tx.transitionVm(vm, ending ? "shutdown" : "running", "its node is reporting it again");
+  return tx.transitionVm(vm, ending ? "shutdown" : "running", "its node is reporting its state again");
 }
 
 function onMigrationArrived(tx: Transaction, vm: Vm): Vm {
@@ -91,7 +91,11 @@ export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
   const { heldTries: _, definedOn: _before, ...rest } = vm;
   // The VM runs on the node that was asked for. From now on it may be recovered elsewhere.
   const row = rest.desired.nodeId === null ? rest : { ...rest, desired: { ...rest.desired, nodeId: null } };
-  const moved = tx.transitionVm(markVmStarted(tx, row), "running", vm.state === "unknown" ? "its node is reporting it again" : "started");
+  const moved = tx.transitionVm(
+    markVmStarted(tx, row),
+    "running",
+    vm.state === "unknown" ? "its node is reporting its state again" : "started",
+  );
   const { failover } = moved;
   if (failover === null || failover.toNodeId !== claim.nodeId || failover.runningMs !== null) return moved;
   tx.emit(

@@ -108,7 +108,7 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
   const { nodes } = await read<ListFencingResponse__Output>("/fencing");
   const hasDevice = nodes.some(({ node, devices }) => node === name && devices.length > 0);
   const options = {
-    ...(hasDevice ? { device: "Power it off with its power device" } : {}),
+    ...(hasDevice ? { device: "Power it off with its fence device" } : {}),
     confirmed: "I have confirmed that the host is powered off",
   };
   return form({

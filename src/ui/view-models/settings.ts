@@ -89,7 +89,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "network.encryption": { ...networking, label: "Encryption between nodes", choices: { none: "None", wireguard: "WireGuard" } },
   "network.allowToNodes": { ...networking, advanced, label: "VM access to nodes" },
   "network.allowToPoolServers": { ...networking, advanced, label: "VM access to storage servers" },
-  "network.allowToPowerDevices": { ...networking, advanced, label: "VM access to power devices" },
+  "network.allowToPowerDevices": { ...networking, advanced, label: "VM access to fence devices" },
 
   "raft.voters": { ...cluster, label: "Number of voters", choices: { 1: "1", 3: "3", 5: "5", 7: "7" } },
   "state.backupMs": { ...cluster, label: "State backup interval", zero: "Never" },
@@ -102,10 +102,10 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "node.certificateMs": { ...cluster, advanced, label: "Node certificate lifetime" },
   "bench.enabled": { ...cluster, advanced, label: "Benchmark store", choices: { true: "On", false: "Off" } },
 
-  openSession: { ...concurrency, label: "Operations per node" },
+  openSession: { ...concurrency, label: "Concurrent operations per node" },
   "openSession.byvdc": { ...concurrency, label: "Apply the node limit per vdc", choices: YES_NO },
   "openSession.faststatechanges": { ...concurrency, label: "Exempt power operations", choices: YES_NO },
-  "ha.openSession": { ...concurrency, label: "Recoveries per node" },
+  "ha.openSession": { ...concurrency, label: "Concurrent failovers per node" },
   "device.openSession": { ...concurrency, label: "Operations per network device" },
   "device.openSession.byvdc": { ...concurrency, label: "Apply the device limit per vdc", choices: YES_NO },
   "backup.openSession": { ...concurrency, label: "Operations per backup manager" },

@@ -102,7 +102,7 @@ t.test("a login at the identity provider", async (t) => {
   provider.people.set("mallory", { preferred_username: "alice", groups: ["staff"] });
   t.match(await faultOf(login("mallory")), { kind: "denied", reason: /different user named alice/ });
   provider.people.set("guest", { preferred_username: "guest", groups: [] });
-  t.match(await faultOf(login("guest")), { kind: "denied", reason: /no rule grants guest a role/ });
+  t.match(await faultOf(login("guest")), { kind: "denied", reason: /no role mapping grants guest a role/ });
   const { url } = await stranger.call("UserService", "BeginProviderLogin", begin, LIMITS);
   const { ticket } = await stranger.call("UserService", "BeginProviderLogin", begin, LIMITS);
   const answer = await provider.browse(url, "olga");

@@ -30,7 +30,7 @@ for (const ip of process.argv.slice(1)) {
 
 t.test("only its own address is dialled", { skip: await labSkipReason(), timeout: 120_000 }, async (t) => {
   const expected = {
-    "192.168.77.6": /but (another machine is using it|nothing responds at that address)/,
+    "192.168.77.6": /but (another host is using it|nothing responds at that address)/,
     "192.168.77.1": /but it is a local address of the node/,
     "192.168.77.255": /but it is a broadcast address/,
     "192.168.77.9": /but nothing responds at that address/,

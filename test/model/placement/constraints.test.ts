@@ -39,7 +39,7 @@ t.test("one reason each, in the order of the chain", async (t) => {
     ],
     ["no facts yet", testVm("v", {}), { ...good, info: null }, "node-unknown"],
     ["asked for it", testVm("v", {}, { wanted: "n1" }), good, null],
-    ["asked for another", testVm("v", {}, { wanted: "n2" }), good, "requested-node", "n1: the VM was requested on n2"],
+    ["asked for another", testVm("v", {}, { wanted: "n2" }), good, "requested-node", "n1: the VM is restricted to n2"],
     ["architecture", testVm("v", { arch: "aarch64" }), good, "architecture", "n1: node is x86_64, but the VM needs aarch64"],
     ["firmware", testVm("v", { firmware: "uefi" }), testNode("n1", { firmwares: ["uefi", "uefi-secure"] }), null],
     [

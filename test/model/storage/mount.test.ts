@@ -24,7 +24,9 @@ t.test("what HA cannot trust, and what hurts guests", async (t) => {
   t.equal(lockTimeoutMs(noLocks), 0);
   t.match(mountFindings(noLocks)[0]?.do, /san:\/vms \/mnt\/vms nfs4 vers=4.2,hard,_netdev 0 0`$/, "a line for fstab");
   t.match(says({ ...NFS4, options: "rw,vers=4.2,softerr,timeo=10" }), [/^warning: is mounted with the soft option/]);
-  t.match(says({ type: "ceph", source: "mon:/", at: "/mnt", options: "rw" }), [/^warning: is on CephFS, where locks .* are untested/]);
+  t.match(says({ type: "ceph", source: "mon:/", at: "/mnt", options: "rw" }), [
+    /^warning: is on CephFS, whose locking .* has not been tested/,
+  ]);
   t.same(says({ type: "xfs", source: "/dev/sda", at: "/", options: "rw" }), []);
 });
 

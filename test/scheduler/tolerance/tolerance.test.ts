@@ -212,7 +212,7 @@ t.test("arithmetic that is one MiB short is no evidence", async (t) => {
   t.same(checkTolerance(world(4), goal).evidence, [room]);
   t.same(validateToleranceProof(world(4), { viewIndex: 7, goal, evidence: [room] }), []);
   t.same(validateToleranceProof(world(5), { viewIndex: 7, goal, evidence: [room] }), [
-    "capacity after the failure of 1 of 3 nodes: not enough for VMs such as v-n1",
+    "capacity after the failure of 1 of 3 nodes: not enough capacity for VMs such as v-n1",
   ]);
   t.same(
     checkTolerance(world(5), goal).evidence.map(({ kind }) => kind),

@@ -59,7 +59,10 @@ function parseProvider({ issuer, clientId, scope, nameClaim, rules }: Provider__
   if (clientId === "")
     violations.push({ field: "client_id", message: "expected the client ID registered for this cluster at the provider" });
   if (rules.length === 0 || rules.length > MAX_RULES)
-    violations.push({ field: "rules", message: `expected 1 to ${MAX_RULES} rules; users get their roles only from rules` });
+    violations.push({
+      field: "rules",
+      message: `expected 1 to ${MAX_RULES} role mappings; users get their roles only from these mappings`,
+    });
   rules.forEach(({ claim, value, role, vdc }, i) => {
     if (claim === "" || value === "") violations.push({ field: `rules[${i}]`, message: "expected a claim and its value" });
     if (!ROLES.some((one) => one === role))
@@ -94,7 +97,10 @@ function mapClaims(
     );
   const grants = grantsFromClaims(claims, rules);
   if (formatGrants(grants) === formatGrants({}))
-    throw denied(`no rule grants ${name} a role in this cluster`, "ask an admin to check the rules with `roost user provider show`");
+    throw denied(
+      `no role mapping grants ${name} a role in this cluster`,
+      "ask an admin to check the role mappings with `roost user provider show`",
+    );
   return { name, subject: `${issuer} ${claims.sub}`, grants };
 }
 

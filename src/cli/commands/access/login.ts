@@ -159,9 +159,7 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
 export function addLoginCommands(program: RoostCommand, io: Io): void {
   program
     .command("login [address]")
-    .description(
-      "Log in with a password or single sign-on. The address is the HOST:PORT of a voter. Without one, log in to the current cluster.",
-    )
+    .description("Log in with a password or single sign-on. The address is the HOST:PORT of a voter; it defaults to the current cluster.")
     .option("--user <name>", "Username (default: prompt)")
     .option("--code <code>", "Two-factor code or recovery code (default: prompt if needed)")
     .option("--browser", "Log in through the identity provider in a browser")

@@ -110,10 +110,13 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
     .command("restore <file>")
     .summary("Restore a cluster from a state backup")
     .description("Create a one-node cluster from a state backup in an empty data directory. Without --yes, only show what would happen.")
-    .option("--as <node>", "Restore as this node from the backup, on its original host, keeping its VMs")
+    .option("--as <node>", "Take over the identity and VMs of this node in the backup (run on its original host)")
     .option("--recovery-key-file <file>", RECOVERY_KEY)
     .option("--off <nodes>", "Comma-separated nodes that you have confirmed are powered off; their VMs can start elsewhere")
-    .option("--generation <n>", "Generation of the restored cluster, higher than any used before (default: the backup's plus 1 to 1000)")
+    .option(
+      "--generation <n>",
+      "Generation of the restored cluster; must exceed all earlier ones (default: the backup's generation plus 1 to 1000)",
+    )
     .option("-y, --yes", "Apply the changes instead of previewing them");
   for (const key of NODE_OPTION_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
   restore.action(async (file: string, options: Record<string, unknown>, command: RoostCommand) => {

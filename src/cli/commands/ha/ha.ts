@@ -22,8 +22,8 @@ export function addHaCommands(program: RoostCommand, io: Io): void {
 function addShow(ha: RoostCommand, io: Io): void {
   ha.command("show [vm...]")
     .summary("Show HA protection and failover history")
-    .description("Show which failures the cluster can survive, what VMs and nodes are waiting for, and the timelines of past failovers.")
-    .option("--tolerate <n>", "Check the failure of any N nodes (default: ha.tolerate, or 1)")
+    .description("Show which failures the cluster can survive, why any VMs or nodes are waiting, and the timelines of past failovers.")
+    .option("--tolerate <n>", "Check whether the cluster can survive N node failures (default: ha.tolerate, or 1)")
     .option("--zones", "Also check the failure of any one zone")
     .option("--disable <nodes>", "Check as if these comma-separated nodes were disabled")
     .addHelpText(

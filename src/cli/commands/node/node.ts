@@ -128,7 +128,12 @@ function formatNode(io: Io, node: NodeWithUsage): string {
       ],
       ["VMs", String(node.vms)],
       ["Drain", node.drain === null ? "" : formatDrain(node.drain, io.nowMs())],
-      ["Guardian", node.guardian === "" ? "none; this node's VMs are recovered only after it releases them or is fenced" : node.guardian],
+      [
+        "Guardian",
+        node.guardian === ""
+          ? "none; this node's VMs fail over only after it confirms that they have stopped, or is fenced"
+          : node.guardian,
+      ],
       ["Bridges", node.bridges.join(", ")],
     ]),
     ...node.problems.map((problem) => `${colorize(io, "red", `Problem: ${problem}`)}\n`),

@@ -35,7 +35,7 @@ function addExplain(program: RoostCommand, io: Io): void {
     .description(
       "Explain why a VM was placed on its node, or why it is pending. Shows each node's verdict and score at the time of the decision.",
     )
-    .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node, or `all` for every node")
+    .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node (use `all` to check every node)")
     .option("--revision <n>", "Explain the decision at this revision (default: the latest)")
     .addHelpText("after", "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n")
     .sessionAction(async (session, vm: string, options: { whyNot?: string; revision?: string }) => {
@@ -178,7 +178,7 @@ function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   );
   add("explain", "Explain a VM's placement in a plan file")
     .requiredOption("--vm <name>", "VM to explain")
-    .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node, or `all` for every node")
+    .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node (use `all` to check every node)")
     .action(async (options: { cluster: string; request: string; vm: string; whyNot?: string }, command: RoostCommand) => {
       const { cluster, request, vm, whyNot = null } = options;
       await printOffline(io, command, await handlers.schedulerExplain({ cluster, request }, { vm, whyNot }));

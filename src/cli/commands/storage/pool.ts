@@ -21,7 +21,7 @@ export function addPoolVerbs(group: RoostCommand, io: Io): void {
     });
   group
     .command("take-over <pool>")
-    .summary("Adopt a pool's existing or replaced directory")
+    .summary("Take over a pool's directory with its current contents")
     .description(
       "Let a node use the pool's directory as it is, after you replaced a disk or reused the directory of a removed node or a deleted pool.",
     )

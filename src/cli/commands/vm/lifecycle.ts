@@ -165,7 +165,7 @@ function addMigrate(vm: RoostCommand, io: Io): void {
     .option("--node <node>", "Target node; required for stopped VMs (default: chosen by the scheduler)")
     .option("--live", "Fail unless the VM is running")
     .option("--cold", "Fail unless the VM is stopped")
-    .option("--force", "Override `prefer` policies, and migrate even if that loses a disk whose only copy is held by QEMU")
+    .option("--force", "Override `prefer` policies, and migrate even if a disk's file was deleted while in use (its data is lost)")
     .option("--abort", "Cancel a migration and leave the VM on its current node")
     .option(...YES)
     .option(...WAIT)
@@ -215,7 +215,7 @@ function addDelete(vm: RoostCommand, io: Io): void {
     .description("Delete VMs. Their disks stay in the trash for a while, so that `roost vm undelete` can restore them.")
     .option("--now", "Delete the disks immediately, bypassing the trash")
     .option("--keep-volumes", "Keep the volumes for use by other VMs; UEFI and TPM state is still deleted")
-    .option("--force", "Delete even if QEMU holds the only copy of a disk")
+    .option("--force", "Delete even if a disk's file was deleted or replaced while in use (its data is lost)")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions & { now?: boolean; keepVolumes?: boolean }) => {

@@ -58,7 +58,7 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--description <text>", "Free-form description")
     .option("--name <name>", "Rename the VM")
     .option("--rerun", "Run cloud-init again at the next start; this creates new SSH host keys")
-    .option("--force", "Remove a disk even if QEMU holds its only copy")
+    .option("--force", "Remove a disk even if its file was deleted or replaced while in use (its data is lost)")
     .option("--dry-run", "Show what would change without changing it")
     .option(...YES)
     .sessionAction((session, names: string[], options: SetOptions & ConfirmFlags) => setVms(session, names, options));

@@ -103,7 +103,7 @@ function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
   const reason =
     verdict?.refusals.map(({ detail }) => stripNodePrefix(detail, node.name))[0] ??
     answer.changes[0]?.text ??
-    (answer.exact ? "no known change would help" : "excluded by a placement rule");
+    (answer.exact ? "no known change would help" : "excluded by a placement policy");
   const [word, detail] = isHere
     ? ["current node", ""]
     : answer.fits

@@ -53,7 +53,11 @@ export function BulkActions({ selected }: { selected: Signal<ReadonlySet<string>
       <b>{all.length} selected</b>
       {BULK_ACTIONS.map((action) => {
         const targets = all.filter((vm) => disabledReason(vm, action) === null);
-        const blocked = busy.value ? "another action is in progress" : targets.length === 0 ? "it applies to none of these VMs" : null;
+        const blocked = busy.value
+          ? "another action is in progress"
+          : targets.length === 0
+            ? "this action does not apply to any of the selected VMs"
+            : null;
         const batch = { action, targets };
         return (
           <Action

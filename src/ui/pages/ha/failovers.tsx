@@ -185,7 +185,7 @@ function describeSafety({ node, vms }: NodeFailure): string {
     case "release":
       return `${node} confirmed that the VM's process had exited before the VM was restarted.`;
     case "fence":
-      return `A fencing device confirmed that ${node} was powered off or cut off from its disks before its VMs were restarted.`;
+      return `A fence device confirmed that ${node} was powered off or cut off from its disks before its VMs were restarted.`;
     default:
       return `An operator confirmed that ${node} was powered off. roost did not verify this.`;
   }

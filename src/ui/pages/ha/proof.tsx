@@ -70,7 +70,7 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
       >
         A node that loses contact with the leader stops its own VMs, and its watchdog enforces this. The cluster waits for that deadline
         before restarting them.
-        {fenced.length > 0 && ` ${formatNames(fenced)} would be fenced by a power device instead.`}
+        {fenced.length > 0 && ` ${formatNames(fenced)} would be powered off by a fence device instead.`}
       </Condition>
       <Condition
         holds="Other nodes can access all disks"

@@ -303,7 +303,7 @@ function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
     <section class="stack">
       <div>
         <h2>Unmanaged VMs</h2>
-        <p class="soft">These libvirt VMs were created outside roost. It accounts for their memory but does not manage them.</p>
+        <p class="soft">These libvirt VMs were created outside roost. Their memory counts as allocated, but roost does not manage them.</p>
       </div>
       <Table
         rows={foreign}
