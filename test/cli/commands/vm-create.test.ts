@@ -35,7 +35,7 @@ t.test("the list has a warning's first words, and the VM's own page all of them"
   await cli.run(["pool", "create", "fast", "--path", "/srv/fast"]);
   cli.files.set("-", "name: a\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: fast, size: 1GiB}]\n");
   await cli.run(["vm", "create", "-f", "-", "--stopped"]);
-  t.match((await cli.run(["vm", "list"])).out, /  not protected\n$/);
+  t.match((await cli.run(["vm", "list"])).out, /  not HA-protected\n$/);
   t.match((await cli.run(["vm", "show", "a"])).out, /Warning: not HA-protected: pool fast is local to one node, so/);
 });
 
