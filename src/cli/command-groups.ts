@@ -126,11 +126,11 @@ const VM: Overview = {
         show: "Show the state and configuration of VMs",
         create: "Create a VM from an image, an ISO or a file",
         start: "Start VMs",
-        stop: "Shut down VMs, or power them off with --force",
-        restart: "Reboot VMs, or reset them with --force",
+        stop: "Shut down VMs, or force stop them with --force",
+        restart: "Reboot VMs, or force restart them with --force",
         delete: "Delete VMs and move their disks to the trash",
       },
-      rare: { pause: "Pause VMs, keeping their memory", unpause: "Resume paused VMs" },
+      rare: { pause: "Pause VMs without releasing their memory", unpause: "Resume paused VMs" },
     },
     {
       heading: "Connect",
@@ -139,7 +139,7 @@ const VM: Overview = {
         console: "Attach to the serial console of a VM",
         vnc: "Open the screen of a VM in a VNC viewer",
       },
-      rare: { tunnel: "Connect standard input and output to a port of a VM" },
+      rare: { tunnel: "Connect standard input and output to a VM's port" },
     },
     {
       heading: "Configure",
@@ -155,7 +155,7 @@ const VM: Overview = {
         keys: "Add or remove SSH keys in a VM",
         apply: "Create or update VMs from a file",
         export: "Print VM definitions",
-        adopt: "Import an existing libvirt VM",
+        adopt: "Adopt an existing libvirt VM into the cluster",
       },
     },
     {

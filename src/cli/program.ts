@@ -76,7 +76,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
     .description("Run virtual machines on a cluster of Linux hosts.")
     .version(versionLine(), "-V, --version", "Show the version")
     .option("-o, --output <format>", "Output format: table, wide, json or yaml", "table")
-    .option("--timeout <duration>", "Time limit for a request (15s) or --wait (5m)")
+    .option("--timeout <duration>", "Request timeout (default: 15s; 5m with --wait)")
     .option("--context <name|file>", "Cluster and user to connect as")
     .option("--socket <path>", "Socket of the local agent")
     .option("--stale", "Read the node's local state, even without quorum")

@@ -77,7 +77,7 @@ export function addResourceCommands(program: RoostCommand, io: Io, kind: Resourc
     const setCommand = group.command(`set <${argument}>`).alias("update").action(action(set));
     setCommand.summary(`Change a ${noun}`).description(`Change a ${noun}. Omitted options keep their values; pass "" to clear one.`);
     for (const field of mutable) addOptions(setCommand, field);
-    setCommand.option("--if-revision <n>", "Fail unless this is the current revision");
+    setCommand.option("--if-revision <n>", "Only make the change if the resource is still at this revision");
   }
   group
     .command(`delete <${argument}...>`)

@@ -131,14 +131,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 10,
     max: 60_000,
     about:
-      "Safety margin added to a claim before the node's VMs fail over. The ratio of margin to claim is the tolerated clock drift (6% by default).",
+      "Extra time to wait after a node's claim expires before its VMs fail over. This allows for clock drift of up to ha.marginMs / ha.claimMs (6% by default).",
   },
   "ha.killLeadMs": {
     kind: "number",
     initial: 500,
     min: 50,
     max: 60_000,
-    about: "Lead time for self-fencing: the keeper starts killing VMs this long before their claim expires.",
+    about: "How long before its claim expires a node that has lost contact with the leader starts killing its own HA-protected VMs (self-fencing).",
   },
   "ha.onQuorumLoss": {
     kind: "choice",
@@ -146,8 +146,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["freeze", "kill"],
     storedOnlyIfSet: true,
     about:
-      "What happens to an HA-protected VM when its claim expires because its node has lost quorum. freeze pauses the VM and resumes it if quorum " +
-      "returns soon. kill terminates it. A VM can override this with on-quorum-loss.",
+      "What happens to an HA-protected VM when its node loses quorum and its claim expires. `freeze` pauses the VM and resumes it if quorum " +
+      "returns soon. `kill` terminates it. A VM can override this with on-quorum-loss.",
   },
   "ha.freezeMs": {
     kind: "number",
@@ -183,7 +183,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: "needed",
     choices: ["never", "needed", "first"],
     about:
-      "When the leader powers off an unreachable node through its fence devices. needed: only if its HA-protected VMs cannot fail over otherwise (no guardian, or on-quorum-loss: keep). first: whenever it has an HA-protected VM. never: only when you run `roost node fence`.",
+      "When to power off an unreachable node with its fence devices. `needed`: only if its HA-protected VMs cannot fail over otherwise (the node has no guardian, or a VM sets on-quorum-loss: keep). `first`: whenever it has an HA-protected VM. `never`: only when you run `roost node fence`.",
   },
   "ha.fenceAfterMs": {
     kind: "number",
@@ -237,7 +237,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: "balance",
     choices: ["balance", "even", "consolidate", "rank"],
     about:
-      "How the scheduler chooses a node. balance spreads VMs, even spreads memory and vCPUs separately, consolidate packs VMs onto few nodes, and rank picks the node with the highest scheduler.rank. A VM's own rank takes precedence.",
+      "How the scheduler chooses a node. `balance` spreads VMs across nodes, `even` spreads memory and vCPUs separately, `consolidate` packs VMs onto as few nodes as possible, and `rank` picks the node with the highest scheduler.rank. A VM's own rank expression takes precedence.",
   },
   "scheduler.rank": {
     kind: "rank",
@@ -270,7 +270,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 20_000,
     min: 100,
     max: 1_000_000,
-    about: "Number of events to retain. A watcher that falls further behind must restart from the oldest one.",
+    about: "Number of events to retain. A client that falls further behind than this must resume from the oldest retained event.",
   },
   "scheduler.historyMib": {
     kind: "number",
@@ -285,7 +285,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1,
     max: 100_000,
     about:
-      "Bandwidth limit, in Mbit/s, for sending checkpoints to nodes that are too far behind the log. It also limits how fast the receiver writes them.",
+      "Bandwidth limit, in Mbit/s, for sending a full copy of the state (a checkpoint) to a node that has fallen too far behind. It also limits how fast that node writes the copy to disk.",
   },
   "state.verifyMs": {
     kind: "number",
@@ -327,7 +327,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 31_536_000_000,
     min: 10_000,
     max: 157_680_000_000,
-    about: "Lifetime of node certificates, starting with their next renewal. Nodes renew when 25% to 40% of the lifetime remains.",
+    about: "Lifetime of node certificates. A change applies at each node's next renewal, which happens when 25% to 40% of the lifetime remains.",
   },
   "vm.bootTimeoutMs": {
     kind: "number",
@@ -348,7 +348,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 300,
     min: 10,
     max: 60_000,
-    about: "Maximum time a guest is paused at the end of a live migration. A guest that writes to memory too fast for this is throttled.",
+    about: "Maximum time that a guest is paused at the end of a live migration. If it writes to memory too fast to meet this limit, it is throttled.",
   },
   "vm.migrateMibps": {
     kind: "number",
@@ -376,7 +376,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 15_000,
     min: 1_000,
     max: 600_000,
-    about: "Timeout for quick operations: power off, pause, unpause, reset and requests to the guest.",
+    about: "Timeout for quick operations: force stop, force restart, pause, unpause and requests to the guest.",
   },
   "vm.sshKeys": {
     kind: "keys",
@@ -412,8 +412,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["migrate", "shutdown", "leave"],
     storedOnlyIfSet: true,
     about:
-      "What a node does with its VMs when its host shuts down. migrate live-migrates those that it can and shuts down the rest. " +
-      "shutdown shuts them all down. leave lets the host's service manager stop them. HA-protected VMs always restart on another node.",
+      "What a node does with its VMs when its host shuts down. `migrate` live-migrates them where possible and shuts down the rest. " +
+      "`shutdown` shuts them all down. `leave` lets the host's service manager stop them. HA-protected VMs always restart on another node.",
   },
   "host.shutdownLimitMs": {
     kind: "number",
@@ -428,7 +428,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 16,
     min: 1,
     max: 1_000,
-    about: "Number of concurrent failovers per node, in addition to openSession. Capped at the node's CPU count.",
+    about: "Maximum number of concurrent failovers per node, capped at its CPU count. Failovers do not count toward openSession.",
   },
   openSession: {
     kind: "number",
@@ -436,28 +436,28 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1,
     max: 1_000,
     about:
-      "Number of concurrent operations per node, capped at its CPU count. To set it for one driver, add the driver as a prefix: libvirt.openSession.",
+      "Maximum number of concurrent jobs per node, capped at its CPU count. To set it for one driver, add the driver as a prefix: libvirt.openSession.",
   },
   "openSession.byvdc": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "Apply openSession to each vdc separately, with no overall limit. Requires a driver that supports vdcs.",
+    about: "Apply the openSession limit to each vdc separately, with no overall limit. Requires a driver that supports vdcs.",
   },
   "openSession.faststatechanges": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "Count only disk preparation and deletion toward openSession, so that starts, stops, pauses and resets never wait.",
+    about: "Count only disk preparation and deletion toward the openSession limit, so that starts, stops, pauses and restarts are never queued.",
   },
-  "device.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Number of concurrent operations per network device." },
+  "device.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Maximum number of concurrent jobs per network device." },
   "device.openSession.byvdc": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
     about: "Apply device.openSession to each vdc separately. Requires devices that support vdcs.",
   },
-  "backup.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Number of concurrent operations per backup manager." },
+  "backup.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Maximum number of concurrent jobs per backup manager." },
   "backup.openSession.byvdc": {
     kind: "choice",
     initial: "false",

@@ -18,7 +18,7 @@ export function addLimitCommands(program: RoostCommand, io: Io): void {
   const limits = program
     .command("limits")
     .description("Show job concurrency limits and queues")
-    .option("--all", "Include idle limits")
+    .option("--all", "Include limits that no job is currently using")
     .sessionAction(async (session, options: { all?: boolean }) => {
       const { pools } = await session.call("LimitService", "ListLimits", { consistency: session.consistency });
       const structured = session.isStructured;

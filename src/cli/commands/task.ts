@@ -118,7 +118,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
     .option("--node <node>", "Show only tasks with a job on this node")
     .option(
       "--state <state...>",
-      "Filter by state: waiting, running, rolling-back, done, failed, cancelled, unknown, or open for the first three",
+      "Filter by state: waiting, running, rolling-back, done, failed, cancelled, unknown, or open (any unfinished task)",
     )
     .option("--open", "Show only unfinished tasks")
     .option("--limit <n>", `Maximum number of tasks (default: ${DEFAULT_LIMIT})`)
@@ -135,7 +135,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
   task
     .command("watch <task>")
     .summary("Follow a task until it finishes")
-    .description("Follow a task until it finishes. Exits with 8 if it does not succeed.")
+    .description("Follow a task until it finishes. Exits with status 8 if it does not succeed.")
     .sessionAction(async (session, id: string) => {
       const first = await getTask(session, id);
       await followTask(session, { id: first.id, name: first.objectName }, { onward: false });

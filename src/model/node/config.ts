@@ -165,8 +165,8 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "an absolute path, or | followed by a command",
     about:
-      "Destination for this node's state backups: a directory on a mounted share, or `| command`, which receives the file's path in " +
-      "$ROOST_BACKUP. Only voters make state backups. Set this on two of them, so that one takes over when the other is down.",
+      "Destination for the state backups that this node creates: a directory on a mounted share, or `| command`, which receives the file's path in " +
+      "$ROOST_BACKUP. Only voters create state backups. Set this on two of them, so that backups continue when one is down.",
     valid: (text) => text === "" || isCanonicalPath(text) || /^\|\s*\S/.test(text),
   },
   raftTickMs: {
@@ -175,7 +175,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "100",
     expected: "10 to 1000",
     about:
-      "Raft tick interval. The leader sends a heartbeat every tick, and the other nodes elect a new leader after missing 10 to 20. Must be the same on all nodes.",
+      "Raft tick interval. The leader sends a heartbeat every tick, and the other nodes elect a new leader after 10 to 20 missed heartbeats. Must be the same on all nodes.",
     valid: (text) => /^\d{2,4}$/.test(text) && Number(text) >= 10 && Number(text) <= 1_000,
   },
   simulatedCpus: {

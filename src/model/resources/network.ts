@@ -40,18 +40,18 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     subnet: {
       type: "text",
       label: "Subnet",
-      help: "in CIDR notation; defaults to an unused /16",
+      help: "subnet in CIDR notation; defaults to an unused /16",
       immutable: true,
       example: "192.168.50.0/24",
     },
     first: {
       type: "text",
       label: "First address",
-      help: "first address for VMs; required on a LAN",
+      help: "first IP address to assign to VMs; required with a host bridge",
       flag: "--first-address",
       immutable: true,
     },
-    size: { type: "integer", label: "Number of addresses", help: "number of addresses for VMs; required on a LAN" },
+    size: { type: "integer", label: "Number of addresses", help: "number of IP addresses to assign to VMs; required with a host bridge" },
     fixed: { type: "list", label: "Fixed addresses", help: "individual addresses for VMs instead of a range, each as IP or IP=MAC" },
     hostBridge: {
       type: "text",
@@ -68,7 +68,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
-    mtu: { type: "integer", label: "MTU", help: "defaults to the MTU of the `default` network, or 1500 on a LAN", immutable: true },
+    mtu: { type: "integer", label: "MTU", help: "maximum packet size; defaults to the MTU of the `default` network, or 1500 on a LAN", immutable: true },
   },
   advancedFields: ["first", "size", "fixed", "vlan", "gateway", "dns", "mtu"],
   columns: [

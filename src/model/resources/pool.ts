@@ -16,7 +16,7 @@ export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "createdAtMs" | "revis
 export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   name: "pool",
   plural: "pools",
-  description: "Storage pools hold volumes. VMs in a shared pool can restart on another node when theirs fails.",
+  description: "Storage pools hold volumes. VMs with their disks in a shared pool can fail over to another node.",
   table: { prefix: "13", readByScheduler: true },
   limit: 1_000,
   scope: "shared",

@@ -41,11 +41,11 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   fields: {
     maxVms: { type: "integer", label: "VM limit", help: "maximum number of VMs, including stopped ones" },
     maxCpus: { type: "integer", label: "CPU limit", help: "maximum number of vCPUs" },
-    maxMemoryMib: { type: "mib", label: "Memory limit", help: "maximum memory of all VMs", example: "64GiB" },
-    maxDiskBytes: { type: "bytes", label: "Disk limit", help: "maximum size of all disks, including the trash", example: "2TiB" },
+    maxMemoryMib: { type: "mib", label: "Memory limit", help: "maximum total memory of its VMs", example: "64GiB" },
+    maxDiskBytes: { type: "bytes", label: "Disk limit", help: "maximum total size of its disks, including those in the trash", example: "2TiB" },
     maxIps: { type: "integer", label: "IP address limit", help: "maximum number of addresses in virtual networks" },
-    maxDefinitionBytes: { type: "bytes", label: "Definition limit", help: "maximum size of all VM definitions", example: "1MiB" },
-    description: { type: "text", label: "Description", help: "who it belongs to, or what it is for" },
+    maxDefinitionBytes: { type: "bytes", label: "Definition size limit", help: "maximum total size of its VM definitions", example: "1MiB" },
+    description: { type: "text", label: "Description", help: "owner or purpose of the vdc" },
   },
   advancedFields: ["maxIps", "maxDefinitionBytes"],
   columns: [

@@ -11,11 +11,11 @@ type ActionLabels = readonly [infinitive: string, inProgress: string, done: stri
 
 const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
   deploy: ["start", "Starting", "Started"],
-  recover: ["recover", "Recovering", "Recovered"],
+  recover: ["fail over", "Failing over", "Failed over"],
   shutdown: ["stop", "Stopping", "Stopped"],
   "force-shutdown": ["force stop", "Force stopping", "Force stopped"],
   restart: ["restart", "Restarting", "Restarted"],
-  "force-restart": ["reset", "Resetting", "Reset"],
+  "force-restart": ["force restart", "Force restarting", "Force restarted"],
   pause: ["pause", "Pausing", "Paused"],
   unpause: ["resume", "Resuming", "Resumed"],
   delete: ["delete", "Deleting", "Deleted"],

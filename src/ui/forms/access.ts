@@ -23,7 +23,7 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
     );
   return {
     title: `Edit roles of ${name}`,
-    about: "Changes take effect immediately. A role in a vdc adds to the cluster role.",
+    about: "Changes take effect immediately. Roles in a vdc apply in addition to the cluster role.",
     verb: "Save roles",
     edits: true,
     fields: {

@@ -49,5 +49,5 @@ export function resetSetting({ key, defaultValue }: Setting__Output): Form {
 
 export function cancelTask(id: string): Form {
   const call = { method: "POST", path: `/tasks/${id}/cancel`, body: {} };
-  return confirmForm(`Cancel task ${id}`, "The steps that have already finished are rolled back.", call, ["task", "cancel", id]);
+  return confirmForm(`Cancel task ${id}`, "Jobs that have already finished are rolled back.", call, ["task", "cancel", id]);
 }

@@ -114,7 +114,7 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
   return form({
     title: `Fence ${name}`,
     about:
-      "Its VMs restart on other nodes as soon as the host is off. If you confirm this while the host is still running, the VMs will run twice and corrupt their disks.",
+      "Its VMs restart on other nodes as soon as the host is off. If you confirm while the host is still running, each VM will run on two nodes at once and corrupt its disks.",
     verb: `Fence ${name}`,
     isFinal: true,
     confirms: name,
@@ -144,7 +144,7 @@ export function removeNode(node: Node): Form {
 export function adoptVm(node: Node, domain: string): Form {
   return form({
     title: `Adopt ${domain}`,
-    about: "Imports this libvirt VM into the cluster. Its disks stay where they are. The VM must be stopped.",
+    about: "The cluster manages this libvirt VM from now on. Its disks stay where they are. The VM must be stopped.",
     verb: `Adopt ${domain}`,
     fields: { name: { label: "Name", value: domain.toLowerCase(), isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: `/nodes/${node.id}/adopt`, body: { domain, name } }),

@@ -69,7 +69,7 @@ export function migrateVm(vm: Vm): Form {
 
 export function abortMigration(vm: Vm): Form {
   const words = ["vm", "migrate", vm.name, "--abort"];
-  return confirmForm(`Abort migration of ${vm.name}`, "The VM keeps running on its current node.", post(vm, "abort-migration"), words);
+  return confirmForm(`Cancel migration of ${vm.name}`, "The VM keeps running on its current node.", post(vm, "abort-migration"), words);
 }
 
 export function deleteVm(vm: Vm): Form {

@@ -16,7 +16,7 @@ export function changeVm(vm: Vm): Form {
     ha: {
       label: "High availability (HA)",
       value: ha?.enabled === true ? "on" : ha?.enabled === false ? "off" : "auto",
-      options: { auto: "On if all disks are shared", on: "On", off: "Off" },
+      options: { auto: "On if all disks are in shared pools", on: "On", off: "Off" },
       help: "Restarts the VM on another node if its node fails",
     },
     priority: { label: "Restart priority", value: String(ha?.priority ?? 0), help: "After a node failure, higher numbers restart first" },

@@ -68,7 +68,7 @@ export function LoginForm({ initialUser = "", onSuccess, children }: LoginFormPr
       }}
     >
       <ErrorMessage what="Login failed." error={error.value} />
-      <TextField id="user" label="User name" autocomplete="username" required value={user} />
+      <TextField id="user" label="Username" autocomplete="username" required value={user} />
       <TextField id="password" label="Password" isSecret autocomplete="current-password" required value={password} />
       {needsCode.value && (
         <>

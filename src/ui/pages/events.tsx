@@ -98,7 +98,7 @@ export function EventList(): JSX.Element {
           <Filter by="name, event type or user" />
           <label class="acts">
             <input type="checkbox" checked={hasJobs} onChange={() => updateQuery({ jobs: hasJobs ? null : "1" })} />
-            Show task steps
+            Show task jobs
           </label>
           <label class="acts">
             <input

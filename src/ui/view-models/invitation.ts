@@ -36,7 +36,7 @@ export function buildInvitation(facts: InvitationFacts): { text: string; isLocal
     "",
     `Web UI: ${url}`,
     ...(others.length === 0 ? [] : [`Also at: ${others.join(", ")}`]),
-    `User name: ${user}`,
+    `Username: ${user}`,
     `Password: ${password}`,
     "",
     "After you log in, change your password under Account settings.",

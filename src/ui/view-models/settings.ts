@@ -45,16 +45,16 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "ha.tolerate": { ...ha, label: "Reserve capacity for node failures", choices: { 0: "None", 1: "1 node", 2: "2 nodes", 3: "3 nodes" } },
   "ha.tolerateZones": { ...ha, label: "Reserve capacity for a zone failure", choices: { 0: "No", 1: "Yes" } },
   "ha.onQuorumLoss": { ...ha, label: "On quorum loss", choices: { freeze: "Freeze VMs", kill: "Stop VMs" } },
-  "ha.fence": { ...ha, label: "Power fencing", choices: { never: "Manual only", needed: "When needed", first: "Always" } },
+  "ha.fence": { ...ha, label: "Use fence devices", choices: { never: "Manual only", needed: "When needed", first: "Always" } },
   "ha.fenceAfterMs": { ...ha, advanced, label: "Fencing delay" },
   "ha.freezeMs": { ...ha, advanced, label: "Maximum freeze time" },
   "ha.heartbeatMs": { ...ha, advanced, label: "Heartbeat interval" },
-  "ha.suspectMs": { ...ha, advanced, label: "Unreachable timeout" },
+  "ha.suspectMs": { ...ha, advanced, label: "Time until a node is unreachable" },
   "ha.claimMs": { ...ha, advanced, label: "Claim duration" },
   "ha.marginMs": { ...ha, advanced, label: "Clock drift margin" },
   "ha.killLeadMs": { ...ha, advanced, label: "Self-fencing lead time" },
   "ha.restartsInPlace": { ...ha, advanced, label: "Start attempts per node" },
-  "ha.maxFailures": { ...ha, advanced, label: "Total start attempts" },
+  "ha.maxFailures": { ...ha, advanced, label: "Maximum failed starts" },
 
   "scheduler.scoring": {
     ...scheduling,
@@ -80,7 +80,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "host.onShutdown": {
     ...migration,
     label: "On host shutdown",
-    choices: { migrate: "Migrate VMs", shutdown: "Shut down VMs", leave: "Leave VMs to the host" },
+    choices: { migrate: "Migrate VMs", shutdown: "Shut down VMs", leave: "Let the host stop them" },
   },
   "vm.migrateDowntimeMs": { ...migration, advanced, label: "Maximum migration downtime" },
   "vm.migrateTimeoutMs": { ...migration, advanced, label: "Migration timeout" },
@@ -100,16 +100,16 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "tasks.kept": { ...cluster, advanced, label: "Task history size" },
   "usage.everyMs": { ...cluster, advanced, label: "Usage sampling interval" },
   "node.certificateMs": { ...cluster, advanced, label: "Node certificate lifetime" },
-  "bench.enabled": { ...cluster, advanced, label: "Benchmark store", choices: { true: "On", false: "Off" } },
+  "bench.enabled": { ...cluster, advanced, label: "Allow benchmarks", choices: { true: "On", false: "Off" } },
 
-  openSession: { ...concurrency, label: "Concurrent operations per node" },
-  "openSession.byvdc": { ...concurrency, label: "Apply the node limit per vdc", choices: YES_NO },
-  "openSession.faststatechanges": { ...concurrency, label: "Exempt power operations", choices: YES_NO },
+  openSession: { ...concurrency, label: "Concurrent jobs per node" },
+  "openSession.byvdc": { ...concurrency, label: "Separate node limit for each vdc", choices: YES_NO },
+  "openSession.faststatechanges": { ...concurrency, label: "Exempt starts and stops from the limit", choices: YES_NO },
   "ha.openSession": { ...concurrency, label: "Concurrent failovers per node" },
-  "device.openSession": { ...concurrency, label: "Operations per network device" },
-  "device.openSession.byvdc": { ...concurrency, label: "Apply the device limit per vdc", choices: YES_NO },
-  "backup.openSession": { ...concurrency, label: "Operations per backup manager" },
-  "backup.openSession.byvdc": { ...concurrency, label: "Apply the backup limit per vdc", choices: YES_NO },
+  "device.openSession": { ...concurrency, label: "Concurrent jobs per network device" },
+  "device.openSession.byvdc": { ...concurrency, label: "Separate device limit for each vdc", choices: YES_NO },
+  "backup.openSession": { ...concurrency, label: "Concurrent jobs per backup manager" },
+  "backup.openSession.byvdc": { ...concurrency, label: "Separate backup limit for each vdc", choices: YES_NO },
 };
 
 /** The API also lists per-driver limits such as `libvirt.openSession`, and a newer node may have other settings. */

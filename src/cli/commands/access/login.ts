@@ -159,7 +159,7 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
 export function addLoginCommands(program: RoostCommand, io: Io): void {
   program
     .command("login [address]")
-    .description("Log in with a password or single sign-on. The address is the HOST:PORT of a voter; it defaults to the current cluster.")
+    .description("Log in with a password or single sign-on. The address is the HOST:PORT of a voting node (default: the current cluster).")
     .option("--user <name>", "Username (default: prompt)")
     .option("--code <code>", "Two-factor code or recovery code (default: prompt if needed)")
     .option("--browser", "Log in through the identity provider in a browser")
@@ -189,7 +189,7 @@ export function addPasswordCommand(user: RoostCommand, io: Io): void {
       const isOwn = whose === caller.name && known?.hasPassword === true;
       const oldPassword = isOwn ? await readPassword(io, "Current password: ") : "";
       const password = remove ? "" : await readPassword(io, `New password for ${whose}: `);
-      if (!remove && io.askSecret !== null && (await io.askSecret("Retype the password: ")) !== password)
+      if (!remove && io.askSecret !== null && (await io.askSecret("Confirm password: ")) !== password)
         throw invalid("", "the passwords do not match", "nothing was changed");
       await call("UserService", "SetPassword", { user: whose, password, oldPassword });
       io.out(`${whose}: ${remove ? "password removed" : "password set"}\n`);

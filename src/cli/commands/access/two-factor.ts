@@ -32,7 +32,7 @@ export function addTotpCommands(user: RoostCommand, io: Io): void {
     }, VOTERS_ONLY);
   totp
     .command("disable [user]")
-    .description("Disable your two-factor authentication, or reset another user's")
+    .description("Disable two-factor for yourself or another user")
     .sessionAction(async ({ call }, name: string | undefined) => {
       const { user: found } = await call("UserService", "GetUser", { user: name ?? "" });
       const { name: whose = "", hasTotp = false } = found ?? {};

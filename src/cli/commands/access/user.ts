@@ -160,8 +160,8 @@ Examples:
   user
     .command("set <name>")
     .description("Change a user's roles or description")
-    .option(`${ROLE[0]}`, `${ROLE[1]}; none removes it`)
-    .option(`${VDC[0]}`, `${VDC[1]}; NAME=none removes it`)
+    .option(`${ROLE[0]}`, `${ROLE[1]}; use none to remove the role`)
+    .option(`${VDC[0]}`, `${VDC[1]}; use NAME=none to remove the role`)
     .option("--description <text>", "Description, such as the user's full name")
     .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
       const { description } = options;
@@ -185,7 +185,7 @@ Examples:
     .sessionAction(async ({ call }, names: string[], { serial = "" }: { serial?: string }) => {
       await forEachItem(io, names, async (name) => {
         await call("UserService", "RevokeUser", { user: name, serial, requestId: io.newId() });
-        if (serial !== "") return io.out(`${name}: certificate revoked. Credentials that were issued with it stay valid.\n`);
+        if (serial !== "") return io.out(`${name}: certificate revoked. Other credentials that were created using it stay valid.\n`);
         io.out(
           `${name}: certificates, tokens, sessions and password revoked. Restore access with \`roost context create --user ${name}\`.\n`,
         );

@@ -80,7 +80,7 @@ export function addReceiverVerbs(group: RoostCommand, io: Io): void {
   group
     .command("pause <receiver...>")
     .summary("Pause notifications")
-    .description("Pause notifications. Alerts that are still active when the pause expires are sent then.")
+    .description("Pause notifications. When the pause ends, the receiver is notified of any alerts that are still active.")
     .requiredOption("--for <duration>", "How long to pause, such as 2h")
     .sessionAction((session, names: string[], options: { for: string }) => {
       const pauseMs = parseDurationFlag("--for", options.for);

@@ -87,7 +87,7 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
     .option("--ttl <duration>", "How long the token is valid (default: 1h, maximum: 7d)")
     .option("--uses <n>", "How many nodes can join with the token (default: 1)")
     .option("--zone <zone>", "Put the new nodes in this zone")
-    .option("--voter", "Allow the new nodes to become voters (default: only until three nodes are eligible)")
+    .option("--voter", "Allow the new nodes to become voters (default: only if fewer than three nodes can vote)")
     .option("--no-voter", "Never promote the new nodes to voters")
     .addHelpText("after", "\nExamples:\n  roost token create\n  roost token create --uses 3 --ttl 1d --zone east\n")
     .sessionAction(async (session, options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }) => {
@@ -249,7 +249,7 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
     .command("reset <key>")
     .alias("unset")
     .summary("Reset a setting to its default")
-    .description("Reset a setting to its default. A driver-specific limit falls back to the general limit.")
+    .description("Reset a setting to its default. A per-driver limit, such as libvirt.openSession, reverts to the limit for all drivers.")
     .option("--vdc <vdc>", "Remove this vdc's override, so that it inherits the cluster's value")
     .sessionAction((session, key: string, options: { vdc?: string }) => update(session, key, { vdc: options.vdc ?? "", reset: true }));
   settings

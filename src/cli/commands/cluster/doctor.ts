@@ -17,7 +17,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
   program
     .command("doctor")
     .description(
-      "Check every node for problems, such as orphaned libvirt domains and volumes, or jobs that keep failing. Exits with 1 if it finds any.",
+      "Check every node for problems, such as orphaned libvirt domains and volumes, or jobs that keep failing. Exits with status 1 if it finds any.",
     )
     .option(
       "--host",

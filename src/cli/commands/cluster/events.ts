@@ -21,7 +21,7 @@ export function addEventCommands(program: RoostCommand, io: Io): void {
     .description("Show cluster events, oldest first.")
     .option("-f, --follow", "Stream new events until interrupted, reconnecting to another node if necessary (ignores --timeout)")
     .option("--from <revision>", "Start at this revision; to resume, use the last revision you saw plus 1")
-    .option("--subscription <name>", "Print and acknowledge this subscription's unacknowledged events")
+    .option("--subscription <name>", "Print this subscription's new events and acknowledge them")
     .option("--no-ack", "Do not acknowledge the subscription's events; use `roost subscription ack` later")
     .sessionAction(
       async (session, options: { follow?: boolean; from?: string; subscription?: string; ack: boolean }, command: RoostCommand) => {

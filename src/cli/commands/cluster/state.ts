@@ -40,7 +40,7 @@ function addVerify(cluster: RoostCommand, io: Io): void {
   cluster
     .command("verify")
     .summary("Check that all nodes have the same state")
-    .description("Check that the replicated state is identical on all nodes. Exits with 1 if it differs.")
+    .description("Check that the replicated state is identical on all nodes. Exits with status 1 if it differs.")
     .sessionAction(async (session) => {
       const answer = await session.call("ClusterService", "VerifyCluster", { requestId: io.newId() });
       const differs = answer.nodes.some((node) => node.result === "differs");
@@ -110,12 +110,12 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
     .command("restore <file>")
     .summary("Restore a cluster from a state backup")
     .description("Create a one-node cluster from a state backup in an empty data directory. Without --yes, only show what would happen.")
-    .option("--as <node>", "Take over the identity and VMs of this node in the backup (run on its original host)")
+    .option("--as <node>", "Name of the backed-up node to restore, along with its VMs; run the command on that node's original host")
     .option("--recovery-key-file <file>", RECOVERY_KEY)
     .option("--off <nodes>", "Comma-separated nodes that you have confirmed are powered off; their VMs can start elsewhere")
     .option(
       "--generation <n>",
-      "Generation of the restored cluster; must exceed all earlier ones (default: the backup's generation plus 1 to 1000)",
+      "Generation number for the restored cluster; must be higher than any used before (default: the backup's, plus a random number from 1 to 1000)",
     )
     .option("-y, --yes", "Apply the changes instead of previewing them");
   for (const key of NODE_OPTION_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
@@ -153,7 +153,7 @@ function addRecover(cluster: RoostCommand, io: Io, handlers: Handlers): void {
     .command("recover")
     .summary("Recover from a permanent loss of quorum")
     .description(
-      "Continue with this node as the only member after quorum is permanently lost. Without --yes, only show what would be lost.",
+      "Rebuild the cluster with this node as its only member, after quorum is permanently lost. Without --yes, only show what would be lost.",
     )
     .option("--data <path>", CONFIG_RULES.data.about)
     .option("--off <nodes>", "Comma-separated nodes that you have confirmed are powered off; their HA VMs restart elsewhere")

@@ -34,7 +34,7 @@ export function addStatusCommand(program: RoostCommand): void {
   program
     .command("status")
     .description("Show quorum, nodes, VMs, HA protection, storage, alerts and running tasks on one screen. Works even without quorum.")
-    .option("--components", "Check roost's internal services on every node instead")
+    .option("--components", "Show the health of roost's internal services on every node")
     .addHelpText(
       "after",
       `

@@ -6,7 +6,7 @@ export function addSubscriptionVerbs(group: RoostCommand): void {
   group
     .command("ack <subscription> <revision>")
     .summary("Acknowledge events up to a revision")
-    .description("Acknowledge all events up to this revision. Read the rest with `roost events --subscription NAME`.")
+    .description("Acknowledge all events up to this revision. Read later events with `roost events --subscription NAME`.")
     .sessionAction(async ({ call }, subscription: string, text: string) => {
       await call("SubscriptionService", "AcknowledgeEvents", { subscription, revision: parseRevision("revision", text) });
     });

@@ -137,7 +137,7 @@ async function followAttempt(session: Session, node: string, attempt: number): P
 export function addFencingCommands(node: RoostCommand, io: Io): void {
   node
     .command("fence <node>")
-    .summary("Power off an unreachable node and recover its VMs")
+    .summary("Power off an unreachable node so its VMs fail over")
     .description("Make sure that an unreachable node is powered off, so that its VMs can restart elsewhere immediately.")
     .option("--confirmed", "Confirm that you have powered off the host yourself; no fence device is used")
     .option("--no-wait", "Return immediately instead of waiting for the result")
@@ -146,7 +146,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       [
         "",
         "The node's fence devices (see `roost node fencing`) power it off and verify that\nit is off.\n",
-        "If the agent is responding but its hypervisor is not, use --confirmed. The node\nthen stops the VMs that can run elsewhere.",
+        "If the node's agent is responding but its hypervisor is not, use --confirmed. The\nnode then stops each VM that can fail over to another node.",
       ].join("\n"),
     )
     .sessionAction(async (session, name: string, options: { confirmed?: boolean; wait: boolean }) => {
@@ -191,7 +191,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     .option("--option <key=value...>", "Agent options; key=@FILE reads the value from a file")
     .option("--secret-file <file>", "Read secret options (key=value lines, such as password=…) from this file, or - for standard input")
     .option("--device <name>", "Device name, if the node has several devices (default: the agent's name)")
-    .option("--level <n>", "Fencing level; if any device in a level fails, the next level is tried", "1")
+    .option("--level <n>", "Fencing level; levels are tried in order until all devices in one level succeed", "1")
     .option("--time-limit <duration>", "How long to wait for the device to report that the power is off", "30s")
     .option("--unchecked", "Add the device without testing it")
     .addHelpText(
@@ -232,7 +232,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
   fencing
     .command("test <node>")
     .summary("Query the power state from a node's fence devices")
-    .description("Query the power state from a node's fence devices. The queries are sent from the node that serves this request.")
+    .description("Query the power state from a node's fence devices. The node you are connected to sends the queries.")
     .sessionAction(async (session, name: string) => {
       const answer = await session.call("NodeService", "TestFencing", { node: name });
       const shown: Column<TestedFenceDevice__Output>[] = [

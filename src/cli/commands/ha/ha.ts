@@ -50,7 +50,7 @@ function addShow(ha: RoostCommand, io: Io): void {
 function addForecast(ha: RoostCommand, io: Io): void {
   ha.command("forecast [node...]")
     .summary("Predict what would happen if a node failed")
-    .description("Predict which VMs would recover if a node failed now, on which nodes and how quickly. Nothing is changed.")
+    .description("Predict which VMs would fail over if a node failed now, to which nodes and how quickly. Nothing is changed.")
     .option("--kill <nodes>", "Simulate the simultaneous failure of these comma-separated nodes")
     .option("--zone <zone>", "Simulate the failure of every node in this zone")
     .addHelpText("after", "\nExamples:\n  roost ha forecast\n  roost ha forecast n1\n  roost ha forecast --kill n1,n2 -o json\n")
@@ -87,7 +87,7 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
     overcommitted: `overcommitted: not enough to survive the failure of ${goal}`,
     unproven: `unproven: could not verify ${formatCount(unprovenCount, "failure scenario")}, such as ${unproven.join("; ")}`,
   };
-  const rest = answer.votersMayFail === 0 ? "no VMs can be recovered if another voter fails" : `${answer.votersMayFail} more can fail`;
+  const rest = answer.votersMayFail === 0 ? "no VMs can fail over if another voter fails" : `${answer.votersMayFail} more can fail`;
   const unreachable = answer.votersUnreachable === 0 ? "" : `, ${answer.votersUnreachable} unreachable`;
   // Printed first: if a node's claims never expire, no amount of spare capacity recovers its VMs.
   const stuck = answer.withoutExpiry.filter(({ hint }) => hint !== "");
@@ -111,13 +111,13 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
           .map((row) => `  ${line(row)}\n`)
           .join("")}${many(rows.length)}`;
   const names = stuck.map(({ node }) => node).join(", ");
-  const warning = `NOT SAFE: if ${names} ${stuck.length === 1 ? "fails, its" : "fail, their"} VMs will not be recovered automatically`;
+  const warning = `NOT SAFE: if ${names} ${stuck.length === 1 ? "fails, its" : "fail, their"} VMs will not fail over automatically`;
   return (
     voters +
     list(colorize(io, "red", warning), stuck, ({ node, reason, hint }) => `${node}: ${reason}\n    ${hint}`) +
     lines +
     list(
-      "Recovery depends on a fence device:",
+      "Failover depends on a fence device:",
       answer.withoutExpiry.filter(({ hint }) => hint === ""),
       ({ node, reason }) => `${node}: ${reason}`,
     ) +
@@ -127,7 +127,7 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
       ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
     ) +
     list(
-      "HA-protected, but slow to recover (see `roost doctor`):",
+      "HA-protected, but slow to fail over (see `roost doctor`):",
       answer.lockedPools,
       ({ pool, vms, lockedMs }) =>
         `pool ${pool} (${formatCount(vms, "VM")}): a failed node's disks stay locked ${lockedMs === 0 ? "until it returns" : `for up to ${formatDuration(lockedMs)}`}`,
@@ -143,7 +143,7 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
 
 /** Warns that the next voter failure loses quorum, after which nothing is recovered regardless of capacity. */
 function votersWarning(io: Io, unreachable: number): string {
-  const what = `NOT SAFE: if ${unreachable === 0 ? "a voter" : "one more voter"} fails, no VMs will be recovered`;
+  const what = `NOT SAFE: if ${unreachable === 0 ? "a voter" : "one more voter"} fails, no VMs will fail over`;
   const todo =
     unreachable === 0
       ? "add a node with `roost token create` (a witness is enough: `roost join --witness`), or promote a follower with `roost node set NODE --voter`"
@@ -172,8 +172,8 @@ function formatOverview(forecasts: readonly HaForecast__Output[]): string {
     one.expectedMs === 0 || one.recoveredCount === 0 ? "" : formatSeconds(one.expectedMs),
     [...(one.leader ? ["leader"] : []), ...(one.quorum ? [] : ["quorum lost"])].join(", "),
   ]);
-  return formatTable(["IF THIS FAILS", "RECOVER", "PENDING", "STAY DOWN", "WITHIN", "EXPECTED", "NOTE"], rows, [
-    "RECOVER",
+  return formatTable(["IF THIS FAILS", "FAIL OVER", "PENDING", "STAY DOWN", "WITHIN", "EXPECTED", "NOTE"], rows, [
+    "FAIL OVER",
     "PENDING",
     "STAY DOWN",
     "WITHIN",
@@ -189,8 +189,8 @@ function formatForecast(io: Io, one: HaForecast__Output): string {
       : ` (expected: ${formatSeconds(one.expectedMs)}, based on ${formatCount(one.measured, "past failover")})`;
   const quorum = one.quorum
     ? ""
-    : "Quorum would be lost. No VMs would be recovered, and HA VMs on all nodes would stop unless their on-quorum-loss is keep.\n";
-  const head = `${colorize(io, "bold", `If ${formatScenario(one)} failed`)}${one.leader ? " (including the leader)" : ""}: ${one.recoveredCount} of ${formatCount(one.vms.length, "VM")} would recover${within}${measured}\n`;
+    : "Quorum would be lost. No VMs would fail over, and HA VMs on all nodes would stop unless they set `on-quorum-loss: keep`.\n";
+  const head = `${colorize(io, "bold", `If ${formatScenario(one)} failed`)}${one.leader ? " (including the leader)" : ""}: ${one.recoveredCount} of ${formatCount(one.vms.length, "VM")} would fail over${within}${measured}\n`;
   const rows = one.vms.map((fate) => [
     fate.vm,
     fate.from,

@@ -15,7 +15,7 @@ export function addAuditCommands(program: RoostCommand, io: Io): void {
   audit
     .command("runs [vm...]")
     .summary("Verify that no VM ran in two places at once")
-    .description("Show where and when each VM ran. Exits with 1 if a VM ran on two nodes at the same time.")
+    .description("Show where and when each VM ran. Exits with status 1 if a VM ran on two nodes at the same time.")
     .option("--from <time>", "Show only runs after this time: a timestamp, or an age such as 2h")
     .option("--to <time>", "Show only runs before this time")
     .sessionAction(async (session, vms: string[], options: { from?: string; to?: string }) => {

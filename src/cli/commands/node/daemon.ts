@@ -57,7 +57,7 @@ async function exitWith(code: Promise<number>): Promise<void> {
 }
 
 export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
-  withConfigOptions(program.command("up").description("Start this host's node. On a new host, this creates a one-node cluster."))
+  withConfigOptions(program.command("up").description("Start the agent on this host. On a new host, this creates a one-node cluster."))
     .option("--cluster-name <name>", "Name of the new cluster")
     .action((options: Record<string, unknown>) => {
       const name = options["clusterName"];
@@ -68,13 +68,13 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     program
       .command("join [token]")
       .description(
-        "Join this host to a cluster with a token from `roost token create`. Also readmits a node whose certificate expired while it was offline.",
+        "Join this host to a cluster with a token from `roost token create`. Also use this to rejoin a node whose certificate expired while it was offline.",
       ),
   )
     .usage("[options]")
     .option("--token-file <file>", "Read the token from this file, or - for standard input")
     .option("--witness", "Join as a witness, which votes but runs no VMs (a tiebreaker for two nodes)")
-    .option("--abandon", "Delete a cluster that `roost up` created here by mistake (only if it has no VMs, disks or other nodes)")
+    .option("--abandon", "First delete a cluster that `roost up` created on this host by mistake (only if it has no VMs, disks or other nodes)")
     .option(...YES)
     .addHelpText("after", TOKEN_HELP)
     .action(async (argument: string | undefined, options: Record<string, unknown> & { tokenFile?: string }) => {
@@ -102,11 +102,11 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
 
   program
     .command("down")
-    .description("Stop this node's agent. Its VMs keep running, and the node is parked so that they do not fail over.")
+    .description("Stop this node's agent. Its VMs keep running, and their failover is suspended for a limited time (the node is parked).")
     .option("--data <dir>", "Data directory of the node")
     .option("--park <duration>", "How long the agent can stay down before HA VMs fail over (default: 10m)")
-    .option("--no-park", "Stop without parking, for a node that has no quorum or was removed; its HA VMs stop when their claims expire")
-    .option("--all", "Also stop the keeper (not allowed while HA VMs are running on this node)")
+    .option("--no-park", "Stop without suspending failover, for example if the node has no quorum or was removed; its HA VMs stop when their claims expire")
+    .option("--all", "Also stop the keeper, the process that guards HA VMs (not allowed while any are running on this node)")
     .action((options: { data?: string; park?: string | boolean; all?: boolean }, command: RoostCommand) => {
       const park = typeof options.park === "string" ? parseDuration(options.park) : null;
       if (park !== null && !park.ok) throw invalid("--park", `expected ${park.expected}`);

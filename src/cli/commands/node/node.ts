@@ -238,9 +238,9 @@ function addSetCommands(node: RoostCommand): void {
     .description("Change the labels, zone, partition, voting eligibility or address of nodes. Running VMs are not migrated.")
     .option("--label <key=value...>", "Set labels; key- removes a label")
     .option("--zone <zone>", 'Availability zone, or "" for none')
-    .option("--partition <name>", 'Run only VMs of this partition, or "" for none')
+    .option("--partition <name>", 'Dedicate the node to VMs in this partition, or "" for none')
     .option("--voter", "Allow the node to become a voter")
-    .option("--no-voter", "Never promote the node to voter; if it is one, another node replaces it")
+    .option("--no-voter", "Never promote the node to voter; if it is already a voter, another node replaces it")
     .option("--address <ip[:port]>", "New address for peers and clients; it must already be configured on the host")
     .addHelpText("after", "\nExamples:\n  roost node set n1 n2 --label rack=r1\n  roost node set -l rack=r1 --zone east\n")
     .sessionAction(async (session, names: string[], options: SetOptions, command: RoostCommand) => {

@@ -27,7 +27,7 @@ export function addRebalanceLimits(command: RoostCommand): RoostCommand {
   return command
     .option("--max-mib <size>", "Maximum total memory to migrate, such as 64GiB; a bare number is MiB")
     .option("--max-steps <n>", "Maximum number of migrations")
-    .option("--min-gain <x>", "Stop when no migration improves the score by at least this much (default: 0.001)");
+    .option("--min-gain <x>", "Stop when no migration improves the balance score by at least this much (default: 0.001)");
 }
 
 export function rebalanceLimits({ maxMib, maxSteps, minGain }: RebalanceFlags): RebalanceLimits {

@@ -33,7 +33,7 @@ function addExplain(program: RoostCommand, io: Io): void {
   program
     .command("explain <vm>")
     .description(
-      "Explain why a VM was placed on its node, or why it is pending. Shows each node's verdict and score at the time of the decision.",
+      "Explain why a VM was placed on its node, or why it is pending. Shows whether each node could run it, and how each scored, at the time of the decision.",
     )
     .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node (use `all` to check every node)")
     .option("--revision <n>", "Explain the decision at this revision (default: the latest)")
@@ -96,7 +96,7 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
     .option("--from <revision>", "First revision (default: the oldest retained)")
     .option("--to <revision>", "Last revision (default: the latest)")
     .option("--set <key=value...>", "Override a setting for the replay")
-    .option("--cluster <file>", "Replay from a plan file, which needs recorded history or --request")
+    .option("--cluster <file>", "Replay from a plan file; requires --request unless the file was exported with --history")
     .option("--request <file>", "With --cluster, replay this request file instead of the history")
     .option("--answer <file>", "With --request, compare against this output of `roost scheduler plan -o json`")
     .addHelpText("after", "\nExamples:\n  roost scheduler replay\n  roost scheduler replay --set scheduler.scoring=consolidate\n")
@@ -186,7 +186,7 @@ function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   addRebalanceLimits(
     scheduler
       .command("rebalance")
-      .description("Plan a rebalance for a plan file")
+      .description("Plan a rebalance of the cluster in a plan file")
       .requiredOption("--cluster <file>", "Plan file that describes the cluster, or - for standard input"),
   ).action(async ({ cluster, ...flags }: RebalanceFlags & { cluster: string }, command: RoostCommand) => {
     const { maxMib = null, maxSteps = null, ...rest } = rebalanceLimits(flags);
@@ -361,6 +361,6 @@ function formatWhatIf(io: Io, answer: WhatIfResponse__Output): string {
 }
 
 function formatHa(io: Io, { haFailed, haRecovered }: WhatIfResponse__Output): string {
-  if (haRecovered === haFailed) return `${haRecovered} of ${formatCount(haFailed, "affected HA VM")} would recover`;
-  return colorize(io, "red", `${haFailed - haRecovered} of ${formatCount(haFailed, "affected HA VM")} would not recover`);
+  if (haRecovered === haFailed) return `${haRecovered} of ${formatCount(haFailed, "affected HA VM")} would fail over`;
+  return colorize(io, "red", `${haFailed - haRecovered} of ${formatCount(haFailed, "affected HA VM")} would not fail over`);
 }

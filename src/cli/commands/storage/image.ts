@@ -145,7 +145,7 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
     .option("--for-all", "With --from-vm or --from-volume, share the image with all vdcs")
     .option("--checksum <hex>", "Expected SHA-256 or SHA-512 checksum")
     .option("--pool <pool>", 'Pool to store the image in (default: the pool named "default", or the only pool)')
-    .option("--node <node>", "Node that downloads the URL or has the file (default: upload the file from this machine)")
+    .option("--node <node>", "Node to download the URL on, or where the file is stored (default: upload the file from this machine)")
     .option(...WAIT)
     .addHelpText(
       "after",

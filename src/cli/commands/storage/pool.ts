@@ -23,7 +23,7 @@ export function addPoolVerbs(group: RoostCommand, io: Io): void {
     .command("take-over <pool>")
     .summary("Take over a pool's directory with its current contents")
     .description(
-      "Let a node use the pool's directory as it is, after you replaced a disk or reused the directory of a removed node or a deleted pool.",
+      "Take over a pool's directory with its current contents. Use this after replacing a disk, or to reuse the directory of a removed node or a deleted pool.",
     )
     .option("--node <node>", "Node that has the directory (not needed for a shared pool)")
     .sessionAction(async ({ call }, name: string, { node = "" }: { node?: string }) => {

@@ -80,7 +80,7 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
     .description(
       "Copy a disk image into a pool from an HTTPS URL or a file on a node. The name's extension, .raw or .qcow2, sets the volume's format.",
     )
-    .option("--node <node>", "Node that has the file or downloads the URL (default: the node you are connected to)")
+    .option("--node <node>", "Node to download the URL on, or where the file is stored (default: the node you are connected to)")
     .option("--checksum <hex>", "Expected SHA-256 or SHA-512 checksum of the download")
     .option(...WAIT)
     .sessionAction(async (session, name: string, source: string, options: { node?: string; checksum?: string; wait?: boolean }) => {

@@ -103,20 +103,20 @@ const POWER_VERBS = [
     alias: "shutdown",
     method: "ShutdownVm",
     description: "Shut down VMs gracefully",
-    forceHelp: "Power off immediately, without asking the guest",
+    forceHelp: "Force stop: cut the power immediately, without a clean shutdown",
     forceCommand: "force-shutdown",
     state: undefined,
-    confirmVerbs: ["Stop", "Power off"],
+    confirmVerbs: ["Stop", "Force stop"],
   },
   {
     verb: "restart",
     alias: "reboot",
     method: "RestartVm",
     description: "Reboot VMs gracefully, and apply their pending changes",
-    forceHelp: "Reset immediately, without asking the guest",
+    forceHelp: "Force restart: reset immediately, without a clean shutdown",
     forceCommand: "force-restart",
     state: "running",
-    confirmVerbs: ["Restart", "Reset"],
+    confirmVerbs: ["Restart", "Force restart"],
   },
 ] as const;
 
@@ -140,7 +140,7 @@ function addPowerVerbs(vm: RoostCommand, io: Io): void {
   }
 
   addBatchCommand(vm, "pause")
-    .description("Pause the CPUs of VMs. Their memory stays allocated.")
+    .description("Pause VMs. Their CPUs stop, but their memory stays allocated.")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions) => {
@@ -163,8 +163,8 @@ function addMigrate(vm: RoostCommand, io: Io): void {
     .alias("move")
     .description("Migrate VMs to another node. Running VMs are migrated live.")
     .option("--node <node>", "Target node; required for stopped VMs (default: chosen by the scheduler)")
-    .option("--live", "Fail unless the VM is running")
-    .option("--cold", "Fail unless the VM is stopped")
+    .option("--live", "Require a live migration; fail if the VM is not running")
+    .option("--cold", "Require a cold migration; fail if the VM is not stopped")
     .option("--force", "Override `prefer` policies, and migrate even if a disk's file was deleted while in use (its data is lost)")
     .option("--abort", "Cancel a migration and leave the VM on its current node")
     .option(...YES)
@@ -249,7 +249,7 @@ function describeUndo(vms: readonly Vm__Output[], bypassesTrash: boolean): strin
 
 function addReplaceDisk(vm: RoostCommand, io: Io): void {
   vm.command("replace-disk <vm> <disk>")
-    .description("Replace a lost disk. The next start creates a new disk, either empty or from the original source.")
+    .description("Replace a lost disk. When the VM next starts, the disk is recreated, either empty or from its original source.")
     .option(...YES)
     .sessionAction(async (session, text: string, disk: string, options: { yes?: boolean }) => {
       const found = await getVm(session, text);

@@ -23,7 +23,7 @@ export function addSshCommands(vm: RoostCommand): void {
   vm.command("ssh <vm> [command...]")
     .description("Log in to a VM over SSH, or run a command in it: `roost vm ssh web1 -- uptime`. Waits for the VM to finish booting.")
     .option("-l, --login <user>", "User to log in as (default: the VM's cloud-init user)")
-    .option("-i, --identity <file>", "Private key file (default: the ssh default)")
+    .option("-i, --identity <file>", "Private key file (default: chosen by ssh)")
     .option("--now", "Do not wait for cloud-init to finish")
     .sessionAction(async (session, target: string, words: string[], given: SshOptions, command: RoostCommand) => {
       const [, login = given.login, name = target] = /^(.+)@(.+)$/.exec(target) ?? [];

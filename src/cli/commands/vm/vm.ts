@@ -40,7 +40,7 @@ function formatState(io: Io, vm: FetchedVm): string {
   return mayHaveStopped(vm) ? colorize(io, "yellow", "was running") : colorVmState(io, formatVmState(vm.state));
 }
 
-const STALE_NOTE = "stale state: without quorum, the VM is frozen or stopped";
+const STALE_NOTE = "out of date: without quorum, the VM is frozen or stopped";
 
 function columns(io: Io): Column<VmWithUsage>[] {
   return [
@@ -206,7 +206,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
     .option("--node <node>", "Show only VMs on this node")
     .option(...SELECTOR)
     .addOption(new Option("--label <key=value...>").hideHelp())
-    .option("--foreign", "List libvirt VMs that roost does not manage; import them with `roost vm adopt`")
+    .option("--foreign", "List libvirt VMs that roost does not manage; adopt them with `roost vm adopt`")
     .sessionAction(async (session, options: { node?: string; selector?: string[]; label?: string[]; foreign?: boolean }) => {
       if (options.foreign === true) return await printUnmanaged(session, options.node ?? "");
       const labels = [...(options.selector ?? []), ...(options.label ?? [])];

@@ -38,7 +38,7 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
       {isOn ? dialog("Stop", disabledReason(vm, VM_ACTIONS.stop), (forms) => forms.stopVm(vm)) : direct(VM_ACTIONS.start, "main")}
       <Menu label="More">
         {vm.state === "migrating" ? (
-          <FormButton form={(forms) => forms.abortMigration(vm)}>Abort migration</FormButton>
+          <FormButton form={(forms) => forms.abortMigration(vm)}>Cancel migration</FormButton>
         ) : (
           <FormButton blocked={unlessIn("running", "paused", "stopped")} form={(forms) => forms.migrateVm(vm)}>
             Migrate

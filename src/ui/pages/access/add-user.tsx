@@ -62,7 +62,7 @@ function Reauthenticate({ caller: { name, hasUsers }, onSuccess, closeButton }: 
   return (
     <>
       <p>
-        For security, adding a user needs a login from the last 15 minutes. {hasUsers ? "Log in again, or get" : "Get"} a new login link
+        For security, you can only add a user within 15 minutes of logging in. {hasUsers ? "Log in again, or get" : "Get"} a new login link
         with <code>roost ui</code>.
       </p>
       {hasUsers ? (
@@ -138,7 +138,7 @@ function UserForm({ caller: self, onCreated, closeButton }: StepProps & { onCrea
           <p class="soft">The first user must be an admin, so this also creates your own account.</p>
           <div class="even gapped">
             <div class="field wide">
-              <TextField {...fieldProps("own-name")} label="Your user name" autocomplete="username" required value={ownName} />
+              <TextField {...fieldProps("own-name")} label="Your username" autocomplete="username" required value={ownName} />
             </div>
             <TextField
               {...fieldProps("own-password")}
@@ -162,7 +162,7 @@ function UserForm({ caller: self, onCreated, closeButton }: StepProps & { onCrea
       {isOwnCreated.value && <p class="soft">Your admin account {ownName.value} was created.</p>}
       <TextField
         {...fieldProps("form-name")}
-        label={self.hasUsers ? "User name" : "Colleague's user name (optional)"}
+        label={self.hasUsers ? "Username" : "Colleague's username (optional)"}
         required={self.hasUsers}
         value={name}
       />

@@ -128,8 +128,8 @@ function FailureDetails({ loss }: { loss: NodeFailure }): JSX.Element {
       <div>
         <h1 aria-live="polite">{describeRecovery(loss)}</h1>
         <p class="soft">
-          Started at {formatTime(loss.atMs)}.{done !== null && ` Recovery finished ${formatSeconds(done)} after the last heartbeat.`}
-          {loss.budgetMs > 0 && ` The budget for requesting the restarts is ${formatSeconds(loss.budgetMs)}.`}{" "}
+          Started at {formatTime(loss.atMs)}.{done !== null && ` Failover finished ${formatSeconds(done)} after the last heartbeat.`}
+          {loss.budgetMs > 0 && ` The target is to request all restarts within ${formatSeconds(loss.budgetMs)}.`}{" "}
           <a href={`/failovers/${encodeURIComponent(loss.key)}`}>Permalink</a>
         </p>
       </div>
@@ -224,7 +224,7 @@ function PastFailures({ losses }: { losses: readonly NodeFailure[] }): JSX.Eleme
           ["Event", (loss) => <a href={`/failovers/${encodeURIComponent(loss.key)}`}>{describe(loss)}</a>, "text"],
           ["Proof", (loss) => PROOFS[loss.vms[0]?.proofKind ?? ""], "lo text"],
           ["VMs", (loss) => loss.vms.length, "n"],
-          ["Recovery time", (loss) => formatDowntime(recoveredAfterMs(loss)), "n"],
+          ["Failover time", (loss) => formatDowntime(recoveredAfterMs(loss)), "n"],
         ]}
       />
     </section>

@@ -276,7 +276,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
       {couldRestart && (
         <label class="acts">
           <input type="checkbox" checked={allowRestart.value} onChange={() => (allowRestart.value = !allowRestart.value)} />
-          <span>Restart VMs that cannot be live-migrated on other nodes</span>
+          <span>If a VM cannot be live-migrated, restart it on another node</span>
         </label>
       )}
       <div class="acts">

@@ -44,7 +44,7 @@ export function NodeList(): JSX.Element {
           </h1>
           <p class="soft">
             Quorum requires {Math.floor(voters / 2) + 1} of {formatCount(voters, "voter")}.
-            {!hasForecasts && ` Filter the list to ${MAX_FORECASTS} nodes or fewer to see the impact of each failing.`}{" "}
+            {!hasForecasts && ` Filter the list to ${MAX_FORECASTS} nodes or fewer to see what happens if each one fails.`}{" "}
             <DocsLink page="how-to/nodes">How to add and remove nodes</DocsLink>
           </p>
         </div>

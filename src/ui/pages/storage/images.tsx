@@ -108,7 +108,7 @@ function Import(): JSX.Element {
       <div>
         <h2>Import an image</h2>
         <p class="soft">
-          Upload or download a cloud image (raw or qcow2) or an installer ISO. In a local pool, two nodes each store a copy.
+          Upload a cloud image (raw or qcow2) or an installer ISO, or import one from a URL. In a local pool, the image is stored on two nodes.
         </p>
       </div>
       <form

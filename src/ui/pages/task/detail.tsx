@@ -96,7 +96,7 @@ function Header({ task }: { task: Task__Output }): JSX.Element {
           <div class="acts">
             <FormButton
               vdc={task.vdc || null}
-              blocked={task.cancelledBy === "" ? null : `already canceled by ${formatActor(task.cancelledBy)}`}
+              blocked={task.cancelledBy === "" ? null : `already cancelled by ${formatActor(task.cancelledBy)}`}
               form={(forms) => forms.cancelTask(task.id)}
             >
               Cancel task
