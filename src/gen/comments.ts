@@ -735,7 +735,7 @@ export const comments: Readonly<Record<string, string>> = {
   "ResourceService.CreateFirewall": "Creates a firewall. Firewalls restrict inbound connections to VMs. A VM without a firewall accepts all connections.",
   "ResourceService.CreateNetwork": "Creates a network. Virtual networks connect VMs across all nodes. With a host bridge, the VMs join that bridge's LAN instead.",
   "ResourceService.CreatePolicy": "Creates a policy. Placement policies keep VMs together, apart, or on certain nodes. They apply whenever a VM starts or migrates.",
-  "ResourceService.CreatePool": "Creates a pool. Storage pools hold volumes. VMs in a shared pool can restart on another node when theirs fails.",
+  "ResourceService.CreatePool": "Creates a pool. Storage pools hold volumes. VMs with their disks in a shared pool can fail over to another node.",
   "ResourceService.CreatePortForward": "Creates a port forward. Port forwards send traffic from a port on every node to a port of a VM, wherever the VM is running.",
   "ResourceService.CreateReceiver": "Creates a receiver. Receivers are notified of alerts, by webhook or by email.",
   "ResourceService.CreateSubscription": "Creates a subscription. Subscriptions track how far a consumer has read the event stream. Admins can refer to another user's subscription as OWNER/NAME.",

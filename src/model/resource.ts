@@ -46,7 +46,7 @@ export interface SpecContext<Row> {
   before: Row | undefined;
   /** The fields that an update sets. */
   updated: ReadonlySet<string>;
-  /** The caller's user name. */
+  /** The caller's username. */
   owner: string;
   newId: () => string;
   findVm: (name: string) => { id: string };

@@ -138,7 +138,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 500,
     min: 50,
     max: 60_000,
-    about: "How long before its claim expires a node that has lost contact with the leader starts killing its own HA-protected VMs (self-fencing).",
+    about:
+      "How long before its claim expires a node that has lost contact with the leader starts killing its own HA-protected VMs (self-fencing).",
   },
   "ha.onQuorumLoss": {
     kind: "choice",
@@ -327,7 +328,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 31_536_000_000,
     min: 10_000,
     max: 157_680_000_000,
-    about: "Lifetime of node certificates. A change applies at each node's next renewal, which happens when 25% to 40% of the lifetime remains.",
+    about:
+      "Lifetime of node certificates. A change applies at each node's next renewal, which happens when 25% to 40% of the lifetime remains.",
   },
   "vm.bootTimeoutMs": {
     kind: "number",
@@ -348,7 +350,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 300,
     min: 10,
     max: 60_000,
-    about: "Maximum time that a guest is paused at the end of a live migration. If it writes to memory too fast to meet this limit, it is throttled.",
+    about:
+      "Maximum time that a guest is paused at the end of a live migration. If it writes to memory too fast to meet this limit, it is throttled.",
   },
   "vm.migrateMibps": {
     kind: "number",
@@ -448,7 +451,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "Count only disk preparation and deletion toward the openSession limit, so that starts, stops, pauses and restarts are never queued.",
+    about:
+      "Count only disk preparation and deletion toward the openSession limit, so that starts, stops, pauses and restarts are never queued.",
   },
   "device.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Maximum number of concurrent jobs per network device." },
   "device.openSession.byvdc": {

@@ -29,9 +29,9 @@ t.test("notes are read back in their order, by a later process too", async (t) =
 t.test("a caller who is refused again and again is noted once a minute, and the file has a bound", async (t) => {
   const folder = t.testdir();
   const file = new AuditFile(join(folder, "notes.log"), { log: silentLogger, maxBytes: 1_000 });
-  for (let i = 0; i < 100; i++) file.add(entry(i, { refused: "incorrect user name or password", done: "" }));
+  for (let i = 0; i < 100; i++) file.add(entry(i, { refused: "incorrect username or password", done: "" }));
   t.equal((await file.read()).length, 1);
-  file.add(entry(60_000, { refused: "incorrect user name or password", done: "" }));
+  file.add(entry(60_000, { refused: "incorrect username or password", done: "" }));
   t.equal((await file.read()).length, 2);
   for (let i = 0; i < 100; i++) {
     file.add(entry(100_000 + i));

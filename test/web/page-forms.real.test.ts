@@ -163,7 +163,7 @@ const CASES: Record<string, Case> = {
       await shell("roost vm migrate mover");
     },
     at: "/vms/mover",
-    press: ["More", "Abort migration"],
+    press: ["More", "Cancel migration"],
     would: /mover/,
   },
   migrateVm: {

@@ -120,7 +120,7 @@ t.test("root adds the first colleague in one dialog, and later another one witho
   await page.fill("#form-name", "cleo");
   await page.selectOption("#form-vdc", "web");
   await page.keyboard.press("Enter");
-  await page.waitForSelector("dialog .code:has-text('User name: cleo')");
+  await page.waitForSelector("dialog .code:has-text('Username: cleo')");
   await page.waitForSelector("td:text-is('operator in web')");
 });
 

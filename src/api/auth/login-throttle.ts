@@ -2,7 +2,7 @@
 import { RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 
-/** Failures without a delay: for one user name from one network, and for all names from one network, which may be an office behind NAT. */
+/** Failures without a delay: for one username from one network, and for all names from one network, which may be an office behind NAT. */
 export const FREE_FAILURES = { perName: 5, perNetwork: 20 } as const;
 const HOUR_MS = 3_600_000;
 const PASSWORD_DELAYS = { maxDelayMs: 5 * 60_000, forgetAfterMs: HOUR_MS };

@@ -68,7 +68,12 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
-    mtu: { type: "integer", label: "MTU", help: "maximum packet size; defaults to the MTU of the `default` network, or 1500 on a LAN", immutable: true },
+    mtu: {
+      type: "integer",
+      label: "MTU",
+      help: "maximum packet size; defaults to the MTU of the `default` network, or 1500 on a LAN",
+      immutable: true,
+    },
   },
   advancedFields: ["first", "size", "fixed", "vlan", "gateway", "dns", "mtu"],
   columns: [

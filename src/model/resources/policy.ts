@@ -48,7 +48,13 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       required: true,
     },
     place: { type: "text", label: "Affinity", help: "keep the VMs apart or together", choices: AFFINITIES },
-    nodes: { type: "list", picks: "nodes", label: "Nodes", help: "nodes to use or avoid; cannot be combined with an affinity", example: "n1, n2" },
+    nodes: {
+      type: "list",
+      picks: "nodes",
+      label: "Nodes",
+      help: "nodes to use or avoid; cannot be combined with an affinity",
+      example: "n1, n2",
+    },
     nodeLabels: {
       type: "labels",
       picks: "node-labels",
@@ -57,7 +63,12 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       flag: "--node-label",
       example: "rack=r1",
     },
-    zones: { type: "list", picks: "zones", label: "Zones", help: "zones to run in, by name or by role (primary or secondary); cannot be combined with nodes" },
+    zones: {
+      type: "list",
+      picks: "zones",
+      label: "Zones",
+      help: "zones to run in, by name or by role (primary or secondary); cannot be combined with nodes",
+    },
     weight: { type: "integer", label: "Weight", help: "when preferences conflict, the higher weight wins", default: "1" },
     enabled: { type: "boolean", label: "Enabled", help: "whether the scheduler follows the policy", default: "true" },
   },

@@ -30,7 +30,12 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     protocol: { type: "text", label: "Protocol", help: "transport protocol", choices: ["tcp", "udp"], default: "tcp" },
     vm: { type: "text", picks: "vms", label: "VM", help: "VM to forward to", required: true, refersToVms: true, example: "web1" },
     vmPort: { type: "integer", label: "VM port", help: "port on the VM; defaults to the node port", example: "22" },
-    network: { type: "text", picks: "networks", label: "Network", help: "network to forward to; required if the VM is in more than one routed network" },
+    network: {
+      type: "text",
+      picks: "networks",
+      label: "Network",
+      help: "network to forward to; required if the VM is in more than one routed network",
+    },
   },
   columns: [
     { label: "Port", cell: formatPort },

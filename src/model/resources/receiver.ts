@@ -37,7 +37,12 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
       choices: ["warning", "error"],
       default: "warning",
     },
-    repeatMs: { type: "duration", label: "Repeat interval", help: "how often to resend alerts that are still active; 0s never resends them", default: "1d" },
+    repeatMs: {
+      type: "duration",
+      label: "Repeat interval",
+      help: "how often to resend alerts that are still active; 0s never resends them",
+      default: "1d",
+    },
   },
   columns: [
     { label: "Type", cell: ({ type }) => type },

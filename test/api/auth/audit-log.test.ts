@@ -48,7 +48,7 @@ t.test("logins, issued certificates and refused calls are noted with who and fro
   t.match(find("DeletePool"), [{ actor: "user:ann", from, error: /requires the admin role/, result: "" }]);
   t.match(find("ListVms"), [{ actor: "anonymous", from, error: /requires a token or a valid certificate/ }]);
   t.match(find("Login"), [
-    { actor: "anonymous", subject: "ann", from, error: /incorrect user name or password/ },
+    { actor: "anonymous", subject: "ann", from, error: /incorrect username or password/ },
     { actor: "anonymous", from, subject: "" },
     { actor: "user:ann", from, subject: "ann", result: "done" },
   ]);

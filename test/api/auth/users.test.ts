@@ -505,8 +505,8 @@ tap.test("a login by password writes nothing, and its session ends at once when 
   cluster.store.read = () => Promise.resolve(cluster.store.view());
   t.equal(cluster.store.state.index, before);
   t.match(await alice.call("UserService", "GetCaller", {}, LIMITS), { name: "alice", token: "" });
-  t.match(await catchError(login("correct horse battery staple")), { kind: "denied", reason: "incorrect user name or password" });
-  t.match(await catchError(login(PASSWORD, "bob")), { kind: "denied", reason: "incorrect user name or password" });
+  t.match(await catchError(login("correct horse battery staple")), { kind: "denied", reason: "incorrect username or password" });
+  t.match(await catchError(login(PASSWORD, "bob")), { kind: "denied", reason: "incorrect username or password" });
   const made = await alice.call("UserService", "CreateUserToken", { name: "ci" }, LIMITS);
   t.ok((made.info?.expiresAtMs ?? 0) > Date.now() + 89 * 24 * HOUR_MS, "whoever knows the password may issue for longer than a session");
 

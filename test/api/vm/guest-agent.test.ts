@@ -51,7 +51,7 @@ t.test("a password is for operators of the VM's vdc, is checked, and is kept now
   await t.rejects(set(as("eve", { role: "viewer", vdcs: { shop: "operator" } }), "root", "x"), /requires the operator role/);
   await t.rejects(set(as("eve", { vdcs: { shop: "operator" } }), "root", "x"), /VM "web" not found/);
   await t.rejects(set(as("ann"), "ann", "x\nroot:y"), /on one line/);
-  await t.rejects(set(as("ann"), "root:y", "x"), /user name in the guest/);
+  await t.rejects(set(as("ann"), "root:y", "x"), /username in the guest/);
   await set(as("ann", { vdcs: { default: "operator" } }), "debian", "open sesame");
   t.same(asked, [["debian", "open sesame"]]);
   const notes = await server.localAudit.read();

@@ -27,7 +27,7 @@ interface Ticket {
   issuedAtMs: number;
 }
 
-/** For each user name, when each used ticket expires, by its id. */
+/** For each username, when each used ticket expires, by its id. */
 const usedTicketsByUser = new Map<string, Map<string, number>>();
 
 /** A separate key, so that no other signed value passes as a ticket. */

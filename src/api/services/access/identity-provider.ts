@@ -79,7 +79,7 @@ function parseProvider({ issuer, clientId, scope, nameClaim, rules }: Provider__
   };
 }
 
-/** Maps claims to a user name and roles. */
+/** Maps claims to a username and roles. */
 function mapClaims(
   { issuer, nameClaim, rules }: Provider,
   claims: OidcClaims & { sub: string },
@@ -87,7 +87,7 @@ function mapClaims(
   const [name = ""] = getClaimValues(claims, nameClaim);
   if (!isUserName(name)) {
     const reason =
-      name === "" ? `did not return the ${nameClaim} claim` : `returned ${JSON.stringify(name)}, which is not a valid user name`;
+      name === "" ? `did not return the ${nameClaim} claim` : `returned ${JSON.stringify(name)}, which is not a valid username`;
     throw denied(`${issuer} ${reason}`, "ask an admin to choose another claim with `roost user provider set --name-claim`");
   }
   if (nameClaim === "email" && !isEmailVerified(claims))

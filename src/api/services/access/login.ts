@@ -78,7 +78,7 @@ export async function sealPassword(view: View, userId: string, password: string)
 
 export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
   async Login({ user: name, password, code }, context) {
-    if (name === "" || password === "") throw invalid("password", "expected a user name and a password");
+    if (name === "" || password === "") throw invalid("password", "expected a username and a password");
     // A stale read, so that people can still log in and investigate when quorum is lost.
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);
@@ -86,8 +86,8 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     // The state advances while the hash is computed. A new password or second factor in that time must end this session too.
     const revision = view.index;
     if (!(await checkPassword(context, view, { name, password })) || user === undefined) {
-      context.log.warn("incorrect user name or password", { from: context.from });
-      throw denied("incorrect user name or password");
+      context.log.warn("incorrect username or password", { from: context.from });
+      throw denied("incorrect username or password");
     }
     if (user.totp !== undefined) await requireSecondFactor(context, user, code);
     return newSession(context, view, { name, of: { userId: user.id }, revision });

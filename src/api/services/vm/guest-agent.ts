@@ -17,7 +17,7 @@ import { actorName } from "../../auth/authenticate.ts";
 import { findVm } from "../../lookup.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
-/** A Linux or Windows user name. The guest passes `USER:PASSWORD` to chpasswd, so a colon or newline would allow injection. */
+/** A Linux or Windows username. The guest passes `USER:PASSWORD` to chpasswd, so a colon or newline would allow injection. */
 const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
 
 export const guestService: ServiceMethods<"GuestService", CallContext> = {
@@ -100,7 +100,7 @@ async function locateGuest(context: CallContext, reference: string): Promise<Gue
 }
 
 function requireAccount({ definition: { name }, guest }: Vm, user: string): void {
-  if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected a user name in the guest, such as debian or Administrator");
+  if (!ACCOUNT_PATTERN.test(user)) throw invalid("user", "expected a username in the guest, such as debian or Administrator");
   if (guest?.quiesced !== undefined)
     throw precondition(
       `VM ${name} is quiesced, so its file systems cannot be written to`,

@@ -238,7 +238,7 @@ async function requestAction(
   return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
 }
 
-/** Starting does not move a VM. If the user names a different node, the error explains how to migrate it. */
+/** Starting does not move a VM. If the usernames a different node, the error explains how to migrate it. */
 function requireOnNode(view: View, vm: Vm, hereId: string, wanted: Node): void {
   if (hereId === wanted.id) return;
   const { name } = vm.definition;

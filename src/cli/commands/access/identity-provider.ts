@@ -57,7 +57,10 @@ export function addProviderCommands(user: RoostCommand, io: Io): void {
     .description("Set the identity provider and its role mappings")
     .requiredOption("--issuer <url>", "Issuer URL of the provider")
     .requiredOption("--client-id <id>", "Client ID registered for this cluster")
-    .requiredOption("--grant <claim=value:role...>", "Role mappings: grant a role to users whose claim has this value; append @VDC to limit it to one vdc")
+    .requiredOption(
+      "--grant <claim=value:role...>",
+      "Role mappings: grant a role to users whose claim has this value; append @VDC to limit it to one vdc",
+    )
     .option("--secret-file <file>", "Read the client secret from this file, or - for standard input (default: keep the current secret)")
     .option("--scope <text>", 'Scopes to request (default: "openid profile email")')
     .option("--name-claim <claim>", "Claim to use as the username (default: preferred_username)")

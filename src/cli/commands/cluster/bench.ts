@@ -46,7 +46,9 @@ export function addBenchCommand(cluster: RoostCommand, io: Io): void {
           ["Clients", String(plan.clients)],
         ]),
       );
-      io.err("These figures include the CLI's own overhead. A client written in a compiled language can reach about twice the throughput.\n");
+      io.err(
+        "These figures include the CLI's own overhead. A client written in a compiled language can reach about twice the throughput.\n",
+      );
     });
 }
 

@@ -19,7 +19,9 @@ export function addRecoveryKeyCommands(cluster: RoostCommand, io: Io): void {
     .sessionAction(async (session, options: { yes?: boolean; currentKeyFile?: string }) => {
       const currentKey = options.currentKeyFile === undefined ? "" : await readKey(io, options.currentKeyFile);
       const { name, hasRecoveryKey } = await session.call("ClusterService", "GetCluster", {});
-      const losses = hasRecoveryKey ? [`The current recovery key of cluster ${name} will not decrypt future state backups. Keep it for the existing ones.`] : [];
+      const losses = hasRecoveryKey
+        ? [`The current recovery key of cluster ${name} will not decrypt future state backups. Keep it for the existing ones.`]
+        : [];
       await confirm(io, losses, "Replace the recovery key?", options.yes === true);
       const answer = await session.call("ClusterService", "CreateRecoveryKey", { currentKey, requestId: io.newId() });
       if (session.isStructured) return session.print(answer);

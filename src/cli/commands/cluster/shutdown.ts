@@ -18,7 +18,10 @@ export function addPowerCommands(cluster: RoostCommand, io: Io): void {
     .command("shutdown")
     .summary("Shut down all VMs and agents")
     .description("Shut down all VMs, then stop all agents. The same VMs start automatically when the hosts are powered on again.")
-    .option("--limit <duration>", "Shutdown timeout for each group of VMs with the same HA priority; VMs still running after it are force stopped (default: 2m)")
+    .option(
+      "--limit <duration>",
+      "Shutdown timeout for each group of VMs with the same HA priority; VMs still running after it are force stopped (default: 2m)",
+    )
     .option(...YES)
     .option("--no-wait", "Return immediately while the shutdown continues")
     .addHelpText(

@@ -74,7 +74,10 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     .usage("[options]")
     .option("--token-file <file>", "Read the token from this file, or - for standard input")
     .option("--witness", "Join as a witness, which votes but runs no VMs (a tiebreaker for two nodes)")
-    .option("--abandon", "First delete a cluster that `roost up` created on this host by mistake (only if it has no VMs, disks or other nodes)")
+    .option(
+      "--abandon",
+      "First delete a cluster that `roost up` created on this host by mistake (only if it has no VMs, disks or other nodes)",
+    )
     .option(...YES)
     .addHelpText("after", TOKEN_HELP)
     .action(async (argument: string | undefined, options: Record<string, unknown> & { tokenFile?: string }) => {
@@ -105,7 +108,10 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     .description("Stop this node's agent. Its VMs keep running, and their failover is suspended for a limited time (the node is parked).")
     .option("--data <dir>", "Data directory of the node")
     .option("--park <duration>", "How long the agent can stay down before HA VMs fail over (default: 10m)")
-    .option("--no-park", "Stop without suspending failover, for example if the node has no quorum or was removed; its HA VMs stop when their claims expire")
+    .option(
+      "--no-park",
+      "Stop without suspending failover, for example if the node has no quorum or was removed; its HA VMs stop when their claims expire",
+    )
     .option("--all", "Also stop the keeper, the process that guards HA VMs (not allowed while any are running on this node)")
     .action((options: { data?: string; park?: string | boolean; all?: boolean }, command: RoostCommand) => {
       const park = typeof options.park === "string" ? parseDuration(options.park) : null;

@@ -50,7 +50,9 @@ async function fetchUnmanaged({ call, consistency }: Session, only: string): Pro
 
 export function addAdopt(vm: RoostCommand, io: Io): void {
   vm.command("adopt <domain>")
-    .description("Adopt an existing libvirt VM, so that the cluster manages it. The VM must be stopped. Find candidates with `roost vm list --foreign`.")
+    .description(
+      "Adopt an existing libvirt VM, so that the cluster manages it. The VM must be stopped. Find candidates with `roost vm list --foreign`.",
+    )
     .option("--node <node>", "Node that the VM is on, if several nodes have a VM with this name")
     .option("--name <name>", "Name for the VM in the cluster (default: its libvirt name)")
     .option("--dry-run", "Show what would change without changing it")

@@ -52,7 +52,10 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--remove-nic <address...>", "Remove NICs by IP address, MAC address or network")
     .option("--label <key=value...>", "Add or change labels")
     .option("--remove-label <key...>", "Remove labels")
-    .option("--ha <on|off|auto>", "Restart the VM on another node if its node fails; `auto` enables this if all its disks are in shared pools")
+    .option(
+      "--ha <on|off|auto>",
+      "Restart the VM on another node if its node fails; `auto` enables this if all its disks are in shared pools",
+    )
     .option("--priority <n>", "HA restart priority; higher numbers restart first")
     .option("--restart <when>", "Restart policy: never, on-failure or always")
     .option("--description <text>", "Free-form description")

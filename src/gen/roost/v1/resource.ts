@@ -23,7 +23,7 @@ export interface ResourceService {
   ListPools: Rpc<ListPoolsRequest__Output, ListPoolsResponse__Output>;
   /** Returns one pool. */
   GetPool: Rpc<GetPoolRequest__Output, GetPoolResponse__Output>;
-  /** Creates a pool. Storage pools hold volumes. VMs in a shared pool can restart on another node when theirs fails. */
+  /** Creates a pool. Storage pools hold volumes. VMs with their disks in a shared pool can fail over to another node. */
   CreatePool: Rpc<CreatePoolRequest__Output, CreatePoolResponse__Output>;
   /** Updates the given fields of a pool. */
   UpdatePool: Rpc<UpdatePoolRequest__Output, UpdatePoolResponse__Output>;

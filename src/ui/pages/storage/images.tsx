@@ -108,7 +108,8 @@ function Import(): JSX.Element {
       <div>
         <h2>Import an image</h2>
         <p class="soft">
-          Upload a cloud image (raw or qcow2) or an installer ISO, or import one from a URL. In a local pool, the image is stored on two nodes.
+          Upload a cloud image (raw or qcow2) or an installer ISO, or import one from a URL. In a local pool, the image is stored on two
+          nodes.
         </p>
       </div>
       <form
