@@ -478,7 +478,7 @@ export class Replica implements Store {
       this.#unavailableError("the change was not confirmed in time; it may still take effect"),
     );
     const nowMs = inVain ? Infinity : this.#effects.clock.monotonicMs();
-    this.#reads.sweep(nowMs, () => this.#unavailableError("a quorum did not confirm that this node's state is current"));
+    this.#reads.sweep(nowMs, () => this.#unavailableError("this node could not reach a quorum to confirm that its state is up to date"));
   }
 
   #unavailableError(what: string): RoostError {

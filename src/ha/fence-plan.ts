@@ -87,7 +87,7 @@ function planAttempt(node: Node, fencing: Fencing, attempt: FenceAttempt, input:
   const { nowMs } = input;
   const about = { nodeId: node.id, attempt: attempt.id };
   if (attempt.auto && listVmsAwaitingFence(node, input).length === 0)
-    return { kind: "end", ...about, state: "cancelled", why: "no VMs are waiting for it any longer" };
+    return { kind: "end", ...about, state: "cancelled", why: "no VMs are waiting for the node to be fenced" };
   const able = listExecutors(node, fencing, input);
   const waitedMs = nowMs - input.sinceMs(attempt);
   const { current } = attempt;

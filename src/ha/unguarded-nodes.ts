@@ -18,7 +18,7 @@ export function checkGuarded(view: View, node: Node): UnguardedReason | null {
   if (devices > 0 && getSettings(view)["ha.fence"] !== "never") return { why, todo: "" };
   const { name, info, leftOut } = node;
   if (info?.keeperCannotKill === true && leftOut === undefined)
-    return { why, todo: `add a fence device that can stop its VMs with \`roost node fencing set ${name}\`` };
+    return { why, todo: `run \`roost node fencing set ${name}\` to add a fence device that can stop its VMs` };
   const todo =
     info === null || leftOut !== undefined
       ? `check the node with \`roost node show ${name}\``

@@ -12,7 +12,7 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
     ...(migration ?? { migrateOut: refuse("live migration"), migrateIn: refuse("live migration") }),
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
-    ...(adoption ?? { listUnmanaged: () => Promise.resolve([]), describeUnmanaged: refuse("importing a VM") }),
+    ...(adoption ?? { listUnmanaged: () => Promise.resolve([]), describeUnmanaged: refuse("adopting a VM") }),
   };
 }
 

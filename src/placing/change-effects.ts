@@ -29,7 +29,7 @@ export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => b
     const { name } = vm.definition;
     const row = after.vms.get(vm.id);
     if (row === undefined || (row.desired.deleted && !vm.desired.deleted))
-      return [{ name, would: vm.claim === null ? "be deleted" : "be powered off immediately and deleted" }];
+      return [{ name, would: vm.claim === null ? "be deleted" : "be force stopped and deleted" }];
     const [was, is] = [
       { state: before, vm },
       { state: after, vm: row },

@@ -77,7 +77,7 @@ function explainMigration(present: State, vm: Vm, { viewIndex, nodeId }: VmDecis
 function noDecisionReason(present: State): string {
   const unknown = listExcludedNodes(present).map((node) => node.name);
   return unknown.length > 0
-    ? `no VMs are placed until these nodes have rejoined or been confirmed off with \`roost node fence\`: ${unknown.join(", ")}`
+    ? `no VMs are placed until these nodes have rejoined, or you confirm with \`roost node fence\` that they are powered off: ${unknown.join(", ")}`
     : "the scheduler has not considered this VM yet";
 }
 

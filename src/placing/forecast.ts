@@ -164,7 +164,7 @@ export function failoverObstacles(
 }
 
 function checkProvable(vm: Vm, whyNoExpiry: string | null): string | null {
-  if (!needsDeadline(vm)) return "on-quorum-loss is set to keep, so failover requires power fencing or an operator's confirmation";
+  if (!needsDeadline(vm)) return "on-quorum-loss is set to keep, so failover requires a fence device or an operator's confirmation";
   if (whyNoExpiry !== null) return whyNoExpiry.replace(/^it /, "its node ");
   return vm.claim?.deadline === true ? null : "its node has not activated HA for it yet";
 }

@@ -41,10 +41,10 @@ export function listUnmetPreferences(view: View, vm: Vm, nodeId: string): string
   for (const policy of policies) {
     if (isHardPolicy(policy)) continue;
     const others = otherMemberNodes(view, policy, free);
-    keep(`${describePolicy(view, policy)}, and capacity is available on`, (node) => satisfiesPolicy(view, policy, node, others));
+    keep(`${describePolicy(view, policy)}, which can be satisfied on`, (node) => satisfiesPolicy(view, policy, node, others));
   }
   if (!policies.some((policy) => policy.target.kind === "zones"))
-    keep("the primary zone has capacity on", (node) => !isSecondary(view, node));
+    keep("the primary zone is preferred and has capacity on", (node) => !isSecondary(view, node));
   return reasons;
 }
 

@@ -151,7 +151,10 @@ function findWeaknesses(view: View, policy: Policy): Finding[] {
     if (secondary.length > 0 && target.kind !== "vms") {
       const names = secondary.map((node) => node.name).slice(0, MAX_LISTED_VMS);
       found.push(
-        finding("prefer-secondary", `it prefers ${names.join(", ")} in a secondary zone, which pulls its VMs out of the primary zone`),
+        finding(
+          "prefer-secondary",
+          `it prefers ${names.join(", ")} in a secondary zone, so its VMs will be placed outside the primary zone`,
+        ),
       );
     }
   }

@@ -239,7 +239,13 @@ function failureEvent(tx: Transaction, type: CommandType): Event {
   const { state, envelope, index, term } = tx;
   const eventTx = new Transaction(state, envelope, { index, term });
   const name = state.nodes.get(envelope.origin)?.name ?? envelope.origin;
-  eventTx.emit("command.failed", envelope.origin, name, `${type} from ${name} could not be applied and was rejected`, envelope.origin);
+  eventTx.emit(
+    "command.failed",
+    envelope.origin,
+    name,
+    `the ${type} change sent by ${name} could not be applied and was rejected`,
+    envelope.origin,
+  );
   return eventTx.events[0] as Event;
 }
 

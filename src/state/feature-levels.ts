@@ -57,7 +57,7 @@ export function checkProgramLevel(programLevel: number, level: number): { reason
     };
   if (programLevel > level + 1)
     return {
-      reason: `it has feature level ${programLevel} and the cluster is at level ${level}, and upgrades cannot skip a level`,
+      reason: `it has feature level ${programLevel}, but the cluster is at level ${level}; upgrades cannot skip a level`,
       hint: `first upgrade all nodes to a version with feature level ${level + 1}`,
     };
   return null;

@@ -26,7 +26,12 @@ export function validatePoolSettings(kind: string, settings: Settings, secrets: 
   for (const [name, { isOptional, isSecret = false, validate }] of Object.entries(driver.settings)) {
     const [own, other] = isSecret ? [secrets[name], settings[name]] : [settings[name], secrets[name]];
     if (other !== undefined)
-      violations.push({ field: name, message: isSecret ? "is a secret; pass it with `--secrets-file`" : "is not a secret" });
+      violations.push({
+        field: name,
+        message: isSecret
+          ? "is a secret, so it must be passed with `--secrets-file`"
+          : "is not a secret, so it must be passed with `--set`",
+      });
     else if (own === undefined ? isOptional !== true : own !== stored[name]) {
       const message = validate(own ?? "");
       if (message !== null) violations.push({ field: name, message });

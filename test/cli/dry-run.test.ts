@@ -73,7 +73,7 @@ const EXAMPLES: Readonly<Record<string, [string, RegExp]>> = {
   "vm set": ["web --cpus 2", /^web: would be updated\n {2}cpus: 1 → 2/],
   "vm rename": ["web www", /www/],
   "vm stop": ["web --wait", /^web would stop$/m],
-  "vm delete": ["web --wait", /^web would be powered off immediately and deleted$/m],
+  "vm delete": ["web --wait", /^web would be force stopped and deleted$/m],
   "settings set": ["scheduler.enabled off", /scheduler\.enabled/],
   "user delete": ["ann", /ann/],
   "user token create": ["ci --user ann", /ann/],

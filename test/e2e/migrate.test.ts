@@ -32,7 +32,7 @@ t.test("live migration", { skip: await labSkipReason() }, async (t) => {
     t.notMatch(exported, /machine-type|sockets/);
     await cluster.must(["vm", "set", "wander", "--remove-disk", "vda", "--yes"]);
     await cluster.must(["vm", "apply", "-f", "-"], { input: exported });
-    t.match(await cluster.must(["vm", "show", "wander"]), /Machine type:? +pc-i440fx-\d[\s\S]*unplug of vda is pending/);
+    t.match(await cluster.must(["vm", "show", "wander"]), /Machine type:? +pc-i440fx-\d[\s\S]*the guest has not released vda yet/);
     for (const to of [other(before), ""]) {
       before = await cluster.vm("wander");
       const fromMs = Date.now();
@@ -65,7 +65,7 @@ t.test("live migration", { skip: await labSkipReason() }, async (t) => {
     await cluster.lab.node((await cluster.vm("wander")).node).exec(`virsh reset ${before.id}`);
     const isSettled = async (): Promise<boolean> => {
       const shown = await cluster.json<{ restartPendingFields: string[]; definition: { disks: unknown[] } }>(["vm", "show", "wander"]);
-      return shown.definition.disks.length === 3 && !/is pending|is detached/.test(JSON.stringify(shown));
+      return shown.definition.disks.length === 3 && !/has not released|is pending|is detached/.test(JSON.stringify(shown));
     };
     await waitFor("vda to be reattached", isSettled, SOON_MS);
     await cluster.must(["vm", "migrate", "wander", "--wait"]);

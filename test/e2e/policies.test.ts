@@ -187,7 +187,7 @@ t.test("placement, live", async (t) => {
     const refused = await run(["vm", "deploy", "soft", "--node", "n1"]);
     t.match(refused, {
       code: 4,
-      err: /n1 is not a preferred node for VM soft: policy rather-n3: should be on n3, and capacity is available on n3/,
+      err: /n1 is not a preferred node for VM soft: policy rather-n3: should be on n3, which can be satisfied on n3/,
     });
     await must(["vm", "deploy", "soft", "--node", "n1", "--force", "--wait"]);
     t.equal((await vm("soft")).node, "n1");

@@ -208,7 +208,7 @@ export class MemoryPool implements StoragePool {
 
   #refuseIfStale(owner: string, generation: number): void {
     const above = this.#shelf.marks.get(owner)?.find((mark) => mark.generation > generation);
-    if (above !== undefined) throw stale(owner, generation, `: generation ${above.generation} of ${owner} is marked`);
+    if (above !== undefined) throw stale(owner, generation, `: the pool has a marker file for generation ${above.generation} of ${owner}`);
   }
 }
 

@@ -114,7 +114,7 @@ t.test("if the keeper cannot kill a driver's VMs, failover waits for a fence, an
   t.match(world.vm(V), { state: "running", underHa: true, claim: { deadline: false } });
   const { nodeId } = world.vm(V)!.claim!;
   const node = () => world.state.nodes.get(nodeId)!;
-  const why = /simulated driver, whose VMs the keeper cannot kill, so failover requires power fencing or an operator/;
+  const why = /simulated driver, whose VMs the keeper cannot kill, so failover requires a fence device or an operator/;
   t.match(createHaEvaluator(world.state)(world.vm(V)!), { code: "no-proof", reason: why });
   t.same(listVmsAwaitingFence(node(), { view: world.state, settings: getSettings(world.state) }), [V], "a power device would be used");
 

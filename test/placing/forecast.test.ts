@@ -67,7 +67,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
   t.same(why(), [
     "a waits: not enough capacity",
     "b stays-down: HA is disabled for it",
-    "c waits: on-quorum-loss is set to keep, so failover requires power fencing or an operator's confirmation",
+    "c waits: on-quorum-loss is set to keep, so failover requires a fence device or an operator's confirmation",
   ]);
   t.match(forecastFailure(state, ["n1"], about), {
     leader: true,

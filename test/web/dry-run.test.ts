@@ -45,7 +45,7 @@ t.test("a dry run has the call's answer and events, or its refusal", async (t) =
 t.test("a dry run says what follows for which VMs", async (t) => {
   const { name: node } = nodeOf("web1");
   t.equal(await effects("POST", "/vdcs", { name: "lab" }), "", "a VM that waits anyway is not named");
-  t.equal(await effects("DELETE", "/vms/web1"), "web1 would be powered off immediately and deleted");
+  t.equal(await effects("DELETE", "/vms/web1"), "web1 would be force stopped and deleted");
   t.equal(await effects("POST", "/vms/web1/shutdown", {}), "web1 would stop");
   t.match(await effects("POST", "/vms/web1/migrate", {}), /^web1 would be live-migrated to n\d$/);
   const sized = (name: string, memoryMib: number) => effects("PUT", `/vms/${name}`, { definition: { name, cpus: 1, memoryMib } });
@@ -121,5 +121,5 @@ t.test("a dry run needs the rights of its call, and tells nothing of other vdcs"
   ];
   await store.propose({ type: "vm.create", vms }, { actor: "test" });
   t.match(await effects("DELETE", "/vms/shop1"), "other would start");
-  t.equal(await effects("DELETE", "/vms/shop1", undefined, sam), "shop1 would be powered off immediately and deleted");
+  t.equal(await effects("DELETE", "/vms/shop1", undefined, sam), "shop1 would be force stopped and deleted");
 });

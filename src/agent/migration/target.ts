@@ -50,7 +50,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
       migration?.phase === "incoming" &&
       migration.claim.nodeId === deps.nodeId &&
       migration.claim.generation === generation;
-    if (!wanted) throw new RoostError({ kind: "conflict", reason: "the cluster state has no such migration to this node" });
+    if (!wanted) throw new RoostError({ kind: "conflict", reason: "no migration of this VM to this node is in progress" });
     const ref = { vmId, generation };
     const log = deps.log.child("migration", { vmId, from: caller });
     const timeoutMs = getSettings(view)["vm.migrateTimeoutMs"];

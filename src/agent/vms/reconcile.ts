@@ -91,7 +91,7 @@ function findJobFailure(job: DispatchedJob, memory: VmCacheEntry | null, nowMs: 
 export function jobTimeoutError(job: DispatchedJob, lastProblem: string): TaskError {
   const limit = `${formatDurationExact(job.limitMs)} (setting ${job.setting})`;
   if (job.name === "wait-for-power-off") {
-    const hint = "force it off with `roost vm stop --force`, or raise the setting and try again if the guest needs longer";
+    const hint = "force stop it with `roost vm stop --force`, or raise the setting and try again if the guest needs longer";
     return { code: "timeout", message: `the guest did not shut down within ${limit}`, hint };
   }
   const last = lastProblem === "" ? "" : `; last error: ${lastProblem}`;
@@ -331,7 +331,7 @@ function planWithDomain(
     if (domain === "unseen" && input.givenUp?.has(vm.id) === true)
       return plan("end", [
         ...TEARDOWN,
-        { op: "report", observed: { kind: "gone", cause: "fenced", detail: "its node was ordered to stop it" } },
+        { op: "report", observed: { kind: "gone", cause: "fenced", detail: "an operator fenced its node" } },
       ]);
     const before = lastKnownState(vm);
     // QEMU reopens and locks its disks only on resume. Without that, the next migration or disk resize would crash it.
@@ -425,7 +425,7 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
     default:
   }
   if (failed === null) return null;
-  const hint = "use `roost vm stop --force` or `roost vm delete`, which work without it";
+  const hint = "use `roost vm stop --force` or `roost vm delete`, which work even when the hypervisor is not responding";
   return plan([reportAction(failed.code === "timeout" ? { code: "unavailable", message: reason, hint } : failed)]);
 }
 

@@ -106,7 +106,7 @@ function parseCertificateUnit(unit: string): { revision: number; nodeId: string 
 function remoteRootIdentity(view: View, nodeId: string, endsMs: number): UserIdentity {
   const node = view.nodes.get(nodeId);
   if (node === undefined || node.state === "removed" || node.role !== "voter")
-    throw denied(`this certificate or session belongs to root on ${node?.name ?? nodeId}, which is no longer a voter`);
+    throw denied(`this certificate or session was issued to root on ${node?.name ?? nodeId}, and that node is no longer a voter`);
   return { ...localRootIdentity(view, nodeId), endsMs };
 }
 

@@ -116,7 +116,7 @@ function permissionError(identity: Identity, view: View, { right, scope, what }:
   if (token !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
     return denied(
       `${what} requires the ${right} role in ${place}; token ${token} of ${name} grants ${formatGrants(grants)}`,
-      `${name} has that role: create a token that includes it, or one without \`--role\` and \`--vdc\``,
+      `${name} has that role, so create a token that includes it, or omit \`--role\` and \`--vdc\` to include all their roles`,
     );
   }
   const who = formatList(listAdmins(view.users.values(), scope));

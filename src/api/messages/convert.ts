@@ -82,7 +82,7 @@ function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnp
     ),
     ...pendingUnplugs.map(
       (device) =>
-        `unplug of ${device} is pending: the guest can still release it at any time, and the request cannot be withdrawn. To clear it, run \`roost vm stop ${name}\`, then \`roost vm start ${name}\``,
+        `the guest has not released ${device} yet and may do so at any time, because an unplug request cannot be withdrawn. To clear the request, run \`roost vm stop ${name}\`, then \`roost vm start ${name}\``,
     ),
   ];
 }

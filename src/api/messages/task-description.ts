@@ -190,7 +190,7 @@ function getPoolViews(view: View, atMs: number): PoolView[] {
 
 function unreachableWaits(node: Node, job: Job, wait: WaitFactory, nowMs: number): Wait[] {
   const since = formatDuration(Math.max(0, nowMs - node.stateSinceMs));
-  const what = job.state === "undo-waiting" ? "the job can only be rolled back there" : "the outcome of the job is unknown";
+  const what = job.state === "undo-waiting" ? "the job can only be rolled back on that node" : "the outcome of the job is unknown";
   return wait("node", `${node.name} has been ${node.state} for ${since}; ${what}`);
 }
 
@@ -262,7 +262,7 @@ function describeLeftovers(view: View, task: Task): string {
   const job = findMigrationJob(task);
   if (job === undefined) return "Nothing had to be rolled back.";
   const to = nodeName(view, task.targetNodeId);
-  if (job.steps.some(({ name }) => name === STEPS.handedOver)) return `The VM had already been handed over to ${to}.`;
+  if (job.steps.some(({ name }) => name === STEPS.handedOver)) return `The VM had already migrated to ${to}.`;
   return `The VM stayed on ${nodeName(view, job.nodeId)}; the partial copy on ${to} is discarded.`;
 }
 

@@ -11,13 +11,13 @@ import { nodeName } from "./convert.ts";
 export function describeNodeWait(view: View, node: Node, nowMs: number): string {
   if (node.state === "removed") return "";
   if (node.leftOut !== undefined) return checkExpirable(node) ?? "";
-  if (node.removing !== undefined) return "the node to leave Raft and its claims to expire, before it is removed";
+  if (node.removing !== undefined) return "its removal, which completes once it has left the Raft group and its claims have expired";
   if (node.state === "unreachable") return describeUnreachable(view, node, nowMs);
   if (node.parkedMs > 0)
     return `a planned agent restart (parked for up to ${formatDuration(node.parkedMs)}); its VMs stay in place until then`;
   if (node.state === "not-ready") {
     const notReady = node.info?.notReady;
-    const goOn = notReady?.blind === true ? "; its VMs keep running, and force-shutdown and delete still work" : "";
+    const goOn = notReady?.blind === true ? "; its VMs keep running, and you can still force stop or delete them" : "";
     return `its hypervisor to recover (${notReady?.why ?? node.stateWhy}); the node then becomes ready automatically${goOn}`;
   }
   if (node.state === "fenced") return "its agent to clean up and reconnect; no VMs are placed on it until then";
@@ -37,7 +37,7 @@ function describeUnreachable(view: View, node: Node, nowMs: number): string {
   const endMs = hasNoDeadlines ? null : (node.silence?.claimsEndMs ?? null);
   if (endMs === null) return `${silent}; ${checkExpirable(node) ?? "the leader has not yet determined when its claims expire"}${fence}`;
   if (endMs > nowMs) return `${silent}; its claims expire in ${formatSeconds(endMs - nowMs)}${fence}`;
-  return `${silent}; its claims expired ${formatSeconds(nowMs - endMs)} ago, and the leader will record this shortly, unless a leader change restarts the wait${fence}`;
+  return `${silent}; its claims expired ${formatSeconds(nowMs - endMs)} ago, and it will be marked as fenced shortly, unless the leader changes first${fence}`;
 }
 
 export function describeVmWait(view: View, vm: Vm, nowMs: number): string {

@@ -199,5 +199,5 @@ export function certificateFindings(view: View, nowMs: number): Finding[] {
 function overdueAdvice(name: string, answers: boolean): string {
   return answers
     ? `check the clock and the agent's log on ${name}; its VMs are not affected`
-    : `start ${name} before then, or it will need a new token from \`roost token create\` to rejoin`;
+    : `start ${name} before the certificate expires, or it will need a new token from \`roost token create\` to rejoin`;
 }

@@ -106,7 +106,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
     add(
       "guardian",
       "warning",
-      "no watchdog resets this host if roost hangs, so its VMs cannot fail over automatically when it becomes unreachable",
+      "this host has no watchdog to reset it if roost hangs, so its VMs cannot fail over automatically when it becomes unreachable",
       "run `modprobe softdog soft_margin=3` (make it permanent in /etc/modules-load.d and /etc/modprobe.d), then `roost down --all` and `roost up`",
     );
   const missing = facts.missingForNetworks.join(" ");

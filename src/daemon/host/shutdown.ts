@@ -57,7 +57,7 @@ export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostS
     if ((await end("shutdown")) === 0) return void (await emptied(REPORT_TIMEOUT_MS));
     if (await emptied(Math.min(SHUTDOWN_RETRY_MS, endMs - clock.monotonicMs()))) return;
   }
-  log.warn("host is shutting down; forcing off VMs that did not shut down in time", { vms: held() });
+  log.warn("host is shutting down; force stopping VMs that did not shut down in time", { vms: held() });
   await end("destroy");
   await emptied(REPORT_TIMEOUT_MS);
 }

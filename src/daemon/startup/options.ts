@@ -21,8 +21,8 @@ import {
 /** `runs`: the agent is running, so it can be readdressed online. */
 function changeHint(key: IdentityKey, given: string, { name, apiAddress }: Identity, runs: boolean): string {
   if (key === "name") return `keep the name ${name}; a node cannot be renamed`;
-  if (key === "zone") return `change the zone with \`roost node zone ${name} ${given}\``;
-  if (key === "labels") return `change labels with \`roost node label ${name} ${given.replaceAll(",", " ")}\``;
+  if (key === "zone") return `change the zone with \`roost node set ${name} --zone ${given}\``;
+  if (key === "labels") return `change labels with \`roost node set ${name} --label ${given.replaceAll(",", " ")}\``;
   const { host, port } = splitListen(given);
   const address = joinHostPort(isWildcard(host) ? splitListen(apiAddress).host : host, port);
   const command = runs ? `roost node set ${name} --address ${address}` : `roost node readdress ${name}=${address}`;

@@ -36,12 +36,12 @@ export async function describeUnmanaged(client: LibvirtClient, name: string): Pr
   const refuse = (reason: string, hint: string): never => {
     throw new RoostError({ kind: "precondition", reason: `domain ${dom.name} ${reason}` }, hint);
   };
-  if (dom.id >= 0) refuse("is running and must be shut down before it can be imported", `shut it down with \`virsh shutdown ${dom.name}\``);
+  if (dom.id >= 0) refuse("is running and must be shut down before it can be adopted", `shut it down with \`virsh shutdown ${dom.name}\``);
   if ((await client.call("DOMAIN_HAS_MANAGED_SAVE_IMAGE", { dom, flags: 0 })).result === 1)
     refuse("has a saved state, which would be lost", `resume it with \`virsh start ${dom.name}\`, then run \`virsh shutdown ${dom.name}\``);
   if ((await client.call("DOMAIN_SNAPSHOT_NUM", { dom, flags: 0 })).num > 0)
     refuse(
-      "has libvirt snapshots, which roost cannot import",
+      "has libvirt snapshots, so roost cannot adopt it",
       `list them with \`virsh snapshot-list ${dom.name}\` and delete them with \`virsh snapshot-delete\``,
     );
   return await parseUnmanagedXml(await getXml(client, dom), async (network) => {

@@ -135,7 +135,8 @@ export function validateFenceDevice(device: FenceDevice): Violation[] {
     else if (/[\0\r\n]/.test(value) && agent !== REDFISH) violations.push({ field, message: "expected a single line" });
   }
   for (const key of Object.keys(options)) {
-    if (Object.hasOwn(secrets, key)) violations.push({ field: `options.${key}`, message: "also specified as a secret" });
+    if (Object.hasOwn(secrets, key))
+      violations.push({ field: `options.${key}`, message: "is set both as an option and as a secret; remove one of them" });
     else if (isSecretOption(key) && !key.endsWith("_script"))
       violations.push({
         field: `options.${key}`,

@@ -29,7 +29,7 @@ export function checkExpirable(node: Node): string | null {
   if (node.leftOut !== undefined) return "it was left out of a recovery or restore, so it must rejoin or be fenced first";
   if (node.info === null) return "it has never reported in, so its guardian is unknown";
   if (node.info.keeperCannotKill === true)
-    return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill, so failover requires power fencing or an operator's confirmation`;
-  if (node.info.guardian === null) return "it has no guardian, so failover requires power fencing or an operator's confirmation";
+    return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill, so failover requires a fence device or an operator's confirmation`;
+  if (node.info.guardian === null) return "it has no guardian, so failover requires a fence device or an operator's confirmation";
   return null;
 }

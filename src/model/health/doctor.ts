@@ -128,7 +128,7 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
     const disks = detached.filter(({ vmId }) => vmId === vm.id);
     if (disks.length > 0) add("detached-disk", describeDetached(disks), describeRescue(name, disks));
     if (isStoppedBySignal(vm)) {
-      const powerOff = disks.length > 0 ? "" : `; or power it off with \`roost vm stop ${name} --force\``;
+      const powerOff = disks.length > 0 ? "" : `; or force stop it with \`roost vm stop ${name} --force\``;
       add(
         "vm-sigstop",
         "its QEMU process was stopped by SIGSTOP",
@@ -146,7 +146,7 @@ function describeTrashUsage(view: View, { name, shared }: Pool, nodeId: string):
     return trashed !== undefined && (shared || trashed.vm.homeNodeId === nodeId);
   };
   const sizeBytes = [...view.volumes.values()].filter(isHere).reduce((sum, volume) => sum + (volume.sizeBytes ?? 0), 0);
-  return sizeBytes === 0 ? "" : `free up to ${formatBytes(sizeBytes)} with \`roost trash empty\`; or `;
+  return sizeBytes === 0 ? "" : `run \`roost trash empty\` to reclaim up to ${formatBytes(sizeBytes)}; or `;
 }
 
 /** Pools that are filling up, and VMs paused by an I/O error. */
@@ -220,7 +220,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   };
   const notReady = view.nodes.get(nodeId)?.info?.notReady;
   if (notReady !== undefined) {
-    const meanwhile = notReady.blind ? "; its VMs keep running in the meantime, and can still be powered off or deleted" : "";
+    const meanwhile = notReady.blind ? "; its VMs keep running in the meantime, and you can still force stop or delete them" : "";
     add(
       "hypervisor",
       "error",

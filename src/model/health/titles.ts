@@ -17,7 +17,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   backup: () => "The cluster state backup is overdue",
   certificate: ({ where }) => (where === "cluster" ? "The cluster CA needs to be rotated" : `The certificate of ${where} needs attention`),
   clock: ({ where }) => `The clock on ${where} is wrong`,
-  command: ({ where }) => `A state change from ${where} could not be applied`,
+  command: ({ where }) => `The cluster could not apply a change sent by ${where}`,
   "detached-disk": ({ name }) => `VM ${name} is at risk of losing data`,
   "disk-trouble": ({ name }) => `VM ${name} was paused by a disk error`,
   "fence-options": ({ subject, where }) => `The ${subject} of ${where} has unsupported options`,

@@ -198,8 +198,13 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     about: "the VM's mandatory node and zone policies are satisfied",
     check: (context, vm, node) => checkPolicies(context, vm, node, (policy) => !isInterVmPolicy(policy), "policy"),
   },
-  { code: "memory", kind: "capacity", about: "used + in flight + requested ≤ (physical − reserve) × ratio", check: checkMemory },
-  { code: "cpus", kind: "capacity", about: "placed + requested vCPUs ≤ logical CPUs × ratio, if a ratio is set", check: checkCpus },
+  {
+    code: "memory",
+    kind: "capacity",
+    about: "the node has enough free memory, after its reserve and the overcommit ratio are applied",
+    check: checkMemory,
+  },
+  { code: "cpus", kind: "capacity", about: "the node has enough free vCPUs, if scheduler.cpuRatio is set", check: checkCpus },
   {
     code: "pinning",
     kind: "others",
@@ -353,7 +358,7 @@ function checkSharedCpus(context: PlacementContext, vm: Vm, node: Node, held: re
   return rejection(
     "pinning",
     node,
-    `dedicating ${formatCount(exclusiveCpus, "CPU")} would leave capacity for only ${numbers.limitCpus} of its ${formatCount(sharedCpus, "shared vCPU")}`,
+    `dedicating ${formatCount(exclusiveCpus, "CPU")} would leave capacity for only ${numbers.limitCpus} of the ${formatCount(sharedCpus, "shared vCPU")} on the node`,
     numbers,
   );
 }

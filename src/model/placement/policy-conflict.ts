@@ -98,7 +98,8 @@ export function findContradiction(view: ConflictView, policies: readonly Policy[
     const seen = new Map<string, string>();
     for (const id of ids) {
       const other = seen.get(groups.find(id));
-      if (other !== undefined) return `${vmName(view, other)} and ${vmName(view, id)} must be both on the same node and on different nodes`;
+      if (other !== undefined)
+        return `${vmName(view, other)} and ${vmName(view, id)} are required to be on the same node, and also on different nodes`;
       seen.set(groups.find(id), id);
     }
     const left = findUnmatchedVm(ids, allowedOf);

@@ -47,7 +47,7 @@ export function ignoredLimits(cluster: Cluster | null, nodes: Iterable<Node>): {
     if (base.startsWith("device.") && compute?.devices === true)
       found.push({
         key,
-        why: `${kind} is a cloud that also manages devices, so ${kind}.openSession applies to both and this setting is ignored`,
+        why: `${kind} manages both VMs and devices, so ${kind}.openSession applies to both and this setting is ignored`,
       });
     else if (base === "openSession.byvdc" && cluster?.limits?.[key] === "true" && compute !== undefined && compute.vdcs !== true)
       found.push({ key, why: `the ${kind} driver does not support vdcs, so the limit applies per connection` });

@@ -52,7 +52,7 @@ export function recertify(tx: Transaction, command: Command<"node.recertify">): 
       "create a token with `roost token create --voter`",
     );
   tx.putNode(node);
-  tx.emit("node.certificate", node.id, node.name, "received a certificate from the current CA using a join token", node.id);
+  tx.emit("node.certificate", node.id, node.name, "used a join token to get a certificate from the current CA", node.id);
   return { ids: [node.id] };
 }
 

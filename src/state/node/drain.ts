@@ -20,7 +20,7 @@ export function drain(tx: Transaction, command: Command<"node.drain">): CommandR
   if (!isResponsive(node) || node.removing !== undefined)
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} is ${node.removing === undefined ? node.state : "being removed"}` },
-      node.removing === undefined ? "only a reachable node can be drained; check on its VMs with `roost ha show`" : undefined,
+      node.removing === undefined ? "only a reachable node can be drained; see the state of its VMs with `roost ha show`" : undefined,
     );
   const others = tx.rows("nodes", (other) => other.id !== node.id && other.state === "ready" && other.witness !== true);
   if (others.length === 0 && tx.listNodeVms(node.id).length > 0)

@@ -133,7 +133,7 @@ export function report(tx: Transaction, command: Command<"fence.report">): Comma
   const { node, fencing, attempt } = requireOpenAttempt(tx, command);
   const { current } = attempt;
   if (current === null || current.number !== command.try || current.executorId !== command.executorId) {
-    throw new RoostError({ kind: "conflict", reason: `fencing attempt ${command.try} for ${node.name} has been superseded` });
+    throw new RoostError({ kind: "conflict", reason: `attempt ${command.try} to fence ${node.name} was replaced by a newer attempt` });
   }
   checkTerm(tx, current.term);
   const executor = tx.requireNode(command.executorId);

@@ -194,9 +194,15 @@ const MAX_PREVIOUS_RUNS = 8;
 export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; afterRun?: AfterRun }): Node {
   if (run === undefined || node.run === run) return node;
   if (node.formerRuns?.includes(run) === true)
-    throw new RoostError({ kind: "precondition", reason: `run ${run} of the agent on node ${node.name} has already exited` });
+    throw new RoostError({
+      kind: "precondition",
+      reason: `this report is from an agent process on node ${node.name} that has already exited (run ${run})`,
+    });
   if (afterRun !== undefined && afterRun !== (node.run ?? null))
-    throw new RoostError({ kind: "conflict", reason: `another run of the agent on node ${node.name} reported before run ${run}` });
+    throw new RoostError({
+      kind: "conflict",
+      reason: `this report from run ${run} of the agent on node ${node.name} is outdated, because another agent process has reported since`,
+    });
   const former = node.run === undefined ? [] : [node.run];
   return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-MAX_PREVIOUS_RUNS) };
 }
@@ -257,14 +263,14 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
   if (tx.envelope.term !== tx.term || command.proof.term !== tx.term) {
     throw new RoostError({
       kind: "conflict",
-      reason: `the leader changed (the expiry of ${node.name} was decided in term ${command.proof.term}, now term ${tx.term})`,
+      reason: `the leader changed before the claims of ${node.name} could be marked as expired (decided in term ${command.proof.term}, now term ${tx.term})`,
     });
   }
   if (node.leftOut !== undefined) {
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `node ${node.name} was left out of generation ${node.leftOut} and the old voters may still renew its claims, so its VMs may still be running`,
+        reason: `node ${node.name} was left out of a cluster recovery (generation ${node.leftOut}) and may still be running its VMs with the old voters`,
       },
       "confirm that it is powered off with `roost node fence`",
     );
@@ -285,7 +291,10 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
     );
   }
   if (node.parkedMs > 0 && command.parkRevision !== undefined && command.parkRevision !== node.parkRevision)
-    throw new RoostError({ kind: "conflict", reason: `node ${node.name} was parked before its expiry was applied` });
+    throw new RoostError({
+      kind: "conflict",
+      reason: `node ${node.name} was parked for a planned restart before its claims could be marked as expired`,
+    });
   const { lastHeartbeatMs, leaderChanged, suspectMs } = command;
   endClaims(tx, node, command.proof, { lastHeartbeatMs, leaderChanged, suspectMs }, (vm) => vm.deadline);
   return { ids: [node.id] };

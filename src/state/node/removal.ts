@@ -119,7 +119,7 @@ function requireAccountedFor(node: Node): void {
   throw new RoostError(
     {
       kind: "precondition",
-      reason: `node ${node.name} was left out of generation ${node.leftOut} and may be running VMs that the cluster does not know about`,
+      reason: `node ${node.name} was left out of a cluster recovery (generation ${node.leftOut}) and may be running VMs that the cluster does not know about`,
     },
     "bring it back with `roost cluster rejoin`, or make sure that the host is powered off and pass `--dead --confirmed`",
   );
@@ -144,7 +144,8 @@ export function finishRemoval(tx: Transaction, command: Command<"node.removed">)
   if (node.removing === undefined) throw new RoostError({ kind: "precondition", reason: `node ${node.name} is not being removed` });
   if (node.role === "voter" || node.role === "learner")
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} is still a Raft peer` });
-  if (tx.listNodeVms(node.id).length > 0) throw new RoostError({ kind: "precondition", reason: `node ${node.name} still holds claims` });
+  if (tx.listNodeVms(node.id).length > 0)
+    throw new RoostError({ kind: "precondition", reason: `node ${node.name} still holds claims on VMs` });
   // A recovery may have happened since the removal was requested.
   requireAccountedFor(node);
   const why = `removed by ${node.removing.actor}`;

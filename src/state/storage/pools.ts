@@ -25,7 +25,7 @@ export function forgetPoolVolumes(tx: Transaction, { name }: Pool): void {
     if (trashed !== undefined)
       throw new RoostError(
         { kind: "precondition", reason: `the pool holds the disks of VM ${trashed}, which is in the trash` },
-        `delete them permanently with \`roost trash empty ${trashed}\``,
+        `delete them permanently with \`roost trash delete ${trashed}\``,
       );
     const [task] = tx.listOpenTasks(volumeTaskObject(volume));
     if (task !== undefined)

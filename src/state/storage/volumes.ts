@@ -60,7 +60,7 @@ function requireUnreferenced(tx: Transaction, reference: string, vdc: string): v
   const names = ({ boot, disks }: VmDefinition): boolean =>
     [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)].includes(reference);
   if (listVmsWithTrashed(tx.state).some((vm) => getVdcName(vm.definition) !== vdc && listDefinitions(vm).some(names)))
-    throw new RoostError({ kind: "precondition", reason: `VMs in another vdc use ${reference} as a source` }, "choose another name");
+    throw new RoostError({ kind: "precondition", reason: `VMs in another vdc use ${reference} as a disk source` }, "choose another name");
 }
 
 /**
@@ -162,7 +162,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
     if (trashed !== undefined)
       throw new RoostError(
         { kind: "precondition", reason: `${what} is in the trash with VM ${trashed}` },
-        `delete it permanently with \`roost trash empty ${trashed}\``,
+        `delete it permanently with \`roost trash delete ${trashed}\``,
       );
     const name = tx.get("vms", volume.vmId)?.definition.name ?? volume.vmId;
     const hint =
@@ -177,7 +177,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
     const [task] = tx.listOpenTasks(volumeTaskObject(volume));
     throw new RoostError(
       { kind: "precondition", reason: `${what} is still being created` },
-      `cancel that and discard the partial data with \`roost task cancel ${task?.id ?? ""}\``,
+      `to cancel its creation and discard the partial data, run \`roost task cancel ${task?.id ?? ""}\``,
     );
   }
   // roost does not own a file that is used in place. It only drops the row, along with the last VM that uses it.

@@ -109,7 +109,7 @@ function onSent(task: Task, event: TaskEvent & { kind: "sent" }, at: EventTime):
   const job = findJob(task, path);
   if (job === undefined || job.name === "place") return reject(`task ${task.id} has no job ${path} that can be sent`);
   if (!(undo ? canUndoJob(task, job) : canStartJob(task, job)))
-    return reject(`${jobLabel(task, job)} is ${job.state} and cannot be ${undo ? "undone" : "sent"} now`);
+    return reject(`${jobLabel(task, job)} is ${job.state} and cannot be ${undo ? "rolled back" : "sent"} now`);
   if (attempt !== job.attempt + 1) return reject(`expected attempt ${job.attempt + 1} of ${jobLabel(task, job)}, not ${attempt}`);
   const row: Job = {
     ...job,
@@ -133,10 +133,10 @@ function onSent(task: Task, event: TaskEvent & { kind: "sent" }, at: EventTime):
 function onBegun(task: Task, { path, attempt, run }: TaskEvent & { kind: "begun" }, at: EventTime): ReduceResult {
   const job = findDispatchedJob(task, path, attempt);
   if (typeof job === "string") return reject(job);
-  if (job.state !== "sent") return reject(`${jobLabel(task, job)} is being undone`);
+  if (job.state !== "sent") return reject(`${jobLabel(task, job)} is being rolled back`);
   if (task.cancel !== null) return reject(`${jobLabel(task, job)} was cancelled by ${task.cancel.by}`);
   if (job.begunBy === run) return { ok: true, task };
-  if (job.begunBy !== null) return reject(`${jobLabel(task, job)} was already started by run ${job.begunBy}`);
+  if (job.begunBy !== null) return reject(`${jobLabel(task, job)} was already started by another agent process (run ${job.begunBy})`);
   return { ok: true, task: replaceJob(task, { ...job, begunBy: run, begunAtMs: at.atMs }) };
 }
 

@@ -77,7 +77,7 @@ function checkDispatch(tx: Transaction, send: Command<"task.dispatch">["sends"][
   const target = getJobTarget(vm, task, job);
   if (target?.nodeId !== send.nodeId || target.generation !== send.generation) return "the VM's claim has changed";
   if (canRunGuest(job, send.undo) && listExcludedNodes(tx.state).length > 0)
-    return "VMs cannot start until the nodes left out of the recovery are accounted for";
+    return "VMs cannot start until the nodes left out of the cluster recovery have rejoined or been fenced";
   const admitted = admitJob(tx.cluster() ?? null, task, job, node, used);
   if (!admitted.ok) return admitted.why;
   if ((admitted.slot?.key ?? null) !== send.slot) return "the limits have changed";
@@ -130,7 +130,7 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   const task = requireWorkerTask(tx, command);
   const job = findJob(task, path);
   if (job?.generation !== command.generation)
-    throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${task.id} was sent for another generation` });
+    throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${task.id} belongs to a different generation of the VM` });
   const outcome = checkOutcome(tx, job, command);
   if (outcome.ok && task.action === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
   const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps: truncateSteps(command.steps) });

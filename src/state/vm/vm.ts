@@ -341,7 +341,7 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
         reason: `VM ${name} is ${formatVmState(vm.state)}; cold migration requires a stopped VM`,
         legal: [...allowedActions(vm.state)],
       },
-      "shut it down first",
+      `stop it first with \`roost vm stop ${name}\``,
     );
   }
   if (vm.homeNodeId === node.id) return { ids: [vm.id] };
@@ -363,7 +363,7 @@ function requireImportNode(tx: Transaction, { definedOn, definition }: Vm, nodeI
   if (definedOn === undefined || definedOn === nodeId) return;
   const name = tx.get("nodes", definedOn)?.name ?? definedOn;
   throw new RoostError(
-    { kind: "precondition", reason: `VM ${definition.name} was imported on ${name} and must run there once before it can run elsewhere` },
+    { kind: "precondition", reason: `VM ${definition.name} was adopted on ${name} and must run there once before it can run elsewhere` },
     `start it there with \`roost vm start ${definition.name}\``,
   );
 }

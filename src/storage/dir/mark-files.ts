@@ -57,9 +57,11 @@ async function addMark(at: MarkDir, owner: string, generation: number, abandoned
   const all = await listGenerations(at, owner);
   requireCurrent(at, owner, generation, all);
   const own = await readMark(at, owner, generation);
-  if (own === null) throw staleError(`the mark for generation ${generation} of ${owner} was removed`);
+  if (own === null) throw staleError(`the marker file for generation ${generation} of ${owner} was removed`);
   if (own.nodeId !== at.nodeId)
-    throw staleError(`generation ${generation} of ${owner} is marked by node ${own.nodeId} in pool ${JSON.stringify(at.poolName)}`);
+    throw staleError(
+      `node ${own.nodeId} already owns generation ${generation} of ${owner}, according to the marker file in pool ${JSON.stringify(at.poolName)}`,
+    );
   for (const old of all) {
     if (below !== undefined && old < below) await unlinkIfExists(join(at.folder, markName(owner, old)));
   }
@@ -78,7 +80,7 @@ async function checkMark(at: MarkDir, owner: string, generation: number, need: "
   const all = await listGenerations(at, owner);
   requireCurrent(at, owner, generation, all);
   if (need === "own" && !all.includes(generation))
-    throw staleError(`generation ${generation} of ${owner} is no longer marked in pool ${JSON.stringify(at.poolName)}`);
+    throw staleError(`pool ${JSON.stringify(at.poolName)} no longer has a marker file for generation ${generation} of ${owner}`);
 }
 
 /** The mark as it is; null if there is none. */
@@ -169,7 +171,7 @@ function requireCurrent(at: MarkDir, owner: string, generation: number, all: rea
   const highest = all.at(-1);
   if (highest === undefined || highest <= generation) return;
   throw staleError(
-    `generation ${highest} of ${owner} is marked in pool ${JSON.stringify(at.poolName)}, but this node is still on generation ${generation}`,
+    `pool ${JSON.stringify(at.poolName)} has a marker file for generation ${highest} of ${owner}, but this node is still on generation ${generation}`,
   );
 }
 

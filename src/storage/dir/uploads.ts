@@ -68,7 +68,7 @@ export class DirUploads implements Uploads {
         "upload it again; the upload resumes where it stopped",
       );
     if (checksum !== null)
-      await verifyChecksum(path, { name: NAME, checksum, hint: "upload it again; it changed during the upload" }, options);
+      await verifyChecksum(path, { name: NAME, checksum, hint: "the file changed during the upload; upload it again" }, options);
     return await verifyImage(await this.#dir.withPool(work, () => inspectImage(path, NAME)), NAME, options);
   }
 

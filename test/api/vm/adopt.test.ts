@@ -68,7 +68,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
 
   t.match(await adopt({ dryRun: true }), {
     vm: { name: "old" },
-    notes: ["the empty drive sda is not imported", /stays on host bridge br0/],
+    notes: ["the empty drive sda is left out of the adopted VM", /stays on host bridge br0/],
   });
   t.equal(store.view().vms.size, 0);
   await adopt();
@@ -81,7 +81,7 @@ t.test("an adopted VM has its disks where they are, and is off on its node", asy
   t.match(await messageOf(adopt()), /VM "old" already exists/);
   const definition = asReceived({ ...store.view().vms.get(ID)!.definition, firmware: "uefi" });
   const change = vmService.UpdateVm({ vm: "old", definition, revision: 0, dryRun: false, force: false, requestId: "" }, cluster.as());
-  t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be set on an imported VM/);
+  t.match(await messageOf(Promise.resolve(change)), /firmware: cannot be set on an adopted VM/);
 });
 
 t.test("what only its host has keeps a VM there", async (t) => {
@@ -89,7 +89,7 @@ t.test("what only its host has keeps a VM there", async (t) => {
   cluster.server.hooks.describeUnmanaged = () => Promise.resolve({ ...FOUND, disks: [], bound: ["its TPM"] });
   const request = { node: "n1", domain: ID, name: "old", dryRun: false, requestId: "" };
   t.match(await vmService.AdoptVm(request, cluster.as()), {
-    notes: [/is tied to n1 and cannot be recovered by HA, because only that host has its TPM/, /./],
+    notes: [/is tied to n1 and cannot fail over, because only that host has its TPM/, /./],
   });
   const { definition } = cluster.store.view().vms.get(ID)!;
   t.match(definition, { requirements: 'name = "n1"', ha: { enabled: false } });

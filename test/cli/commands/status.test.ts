@@ -111,7 +111,10 @@ t.test("--components reports what each node reports", async (t) => {
   const keeper = { name: "keeper", ...healthy("pid 7") };
   t.same(await check(keeper), { code: 0, rows: ["keeper|n1|healthy|pid 7", "keeper|n2|healthy|pid 7"] });
   t.same(await check({ name: "dhcp-dns", ...down("exited") }), { code: 1, rows: ["dhcp-dns|n1|down|exited", "dhcp-dns|n2|down|exited"] });
-  t.same(await check({ name: "scheduler", ...STANDBY }), { code: 1, rows: ["scheduler|-|down|no leader is running it"] });
+  t.same(await check({ name: "scheduler", ...STANDBY }), {
+    code: 1,
+    rows: ["scheduler|-|down|not running, because it only runs on the leader and no leader responded"],
+  });
   hooks.nodeClient = () => createClient({ endpoints: ["/nowhere.sock"] });
   t.match(await check(keeper), { code: 1, rows: ["keeper|n1|healthy", /^agent\|n2\|down\|./] });
 });

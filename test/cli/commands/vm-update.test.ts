@@ -128,7 +128,7 @@ t.test("a file takes no disk away by accident", async (t) => {
   await apply("{pool: p, size: 1GiB}, {pool: p, size: 2GiB}, {pool: p, size: 3GiB}");
   t.match(await apply("{pool: p, size: 1GiB}, {pool: p, size: 3GiB}", "--yes"), {
     code: 2,
-    err: /disks\[1\].target: is required here: treating this disk as vdb would remove vdc/,
+    err: /disks\[1\].target: is required, because this disk would otherwise become vdb and vdc would be removed/,
   });
   const older = "{pool: p, size: 1GiB, target: vda}, {pool: p, size: 2GiB, target: vdb}";
   t.match(await apply(older), { code: 2, err: /VM web will lose disk vdc[^]*--yes/ });

@@ -20,8 +20,8 @@ t.test("a node that exists says which flags it does not take, and is silent abou
     { field: "--name n2", message: "keep the name n1; a node cannot be renamed" },
     { field: "--listen 0.0.0.0:7711", message: /`roost node set n1 --address 10\.0\.0\.1:7711`/ },
     { field: "--advertise 10.0.0.2", message: /`roost node set n1 --address 10\.0\.0\.2:7710`/ },
-    { field: "--zone west", message: /`roost node zone n1 west`/ },
-    { field: "--labels disk=ssd", message: /`roost node label n1 disk=ssd`/ },
+    { field: "--zone west", message: /`roost node set n1 --zone west`/ },
+    { field: "--labels disk=ssd", message: /`roost node set n1 --label disk=ssd`/ },
   ]);
   t.match(listIgnoredFlags(IDENTITY, { listen: "10.0.0.2" }, false), [{ message: /`roost node readdress n1=10\.0\.0\.2:7710`/ }]);
   t.end();

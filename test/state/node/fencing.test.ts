@@ -64,7 +64,11 @@ t.test("intent, try, seen off: every claim of the node ends, with the proof in e
 t.test("what was seen counts only for the try that is on, by whose turn it is, in its term", (t) => {
   const log = silent();
   const attempt = begin(log);
-  t.match(log.refused(seenOff(attempt)), { kind: "conflict", reason: /attempt 1 .* has been superseded/ }, "nobody was told to");
+  t.match(
+    log.refused(seenOff(attempt)),
+    { kind: "conflict", reason: /attempt 1 .* was replaced by a newer attempt/ },
+    "nobody was told to",
+  );
   t.match(log.refused(trying(attempt), { term: 0 }), { kind: "conflict", reason: /decided in term 0/ });
   t.match(log.refused(trying(attempt, "n3"), { term: 1 }), { kind: "conflict", reason: /cannot fence itself/ });
   log.ok(trying(attempt), { term: 1 });

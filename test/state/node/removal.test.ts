@@ -91,8 +91,11 @@ t.test("left out by a recover: what it runs is not known, so only a word lets it
   log.term = rebuild(log.state, command, { lastTerm: 7, nowMs: log.nowMs, actor: "user:root" }).position.term;
   const dead = { type: "node.remove", nodeId: "n2", dead: true, proof: null } as const;
   t.match(log.refused({ ...dead, dead: false }), { kind: "precondition", reason: /is not responding/ });
-  t.match(log.refused(dead), { kind: "precondition", reason: /left out of generation 2 and may be running/ });
-  t.match(log.refused({ type: "node.removed", nodeId: "n3" }), { kind: "precondition", reason: /left out of generation 2/ });
+  t.match(log.refused(dead), { kind: "precondition", reason: /left out of a cluster recovery \(generation 2\) and may be running/ });
+  t.match(log.refused({ type: "node.removed", nodeId: "n3" }), {
+    kind: "precondition",
+    reason: /left out of a cluster recovery \(generation 2\)/,
+  });
   t.same(
     listExcludedNodes(log.state).map(({ id }) => id),
     ["n2", "n3"],

@@ -113,7 +113,7 @@ t.test("a start whose disks are there goes on with power-on, and goes back as an
 t.test("a failure is undone in reverse, the failed job first", (t) => {
   let row = after(task("deploy"), PLACED, sent("1"), ok("1"), sent("2"), fails("2"));
   t.equal(states(row), "rolling-back: undo-waiting, undo-waiting, undo-waiting");
-  t.match(refusalOf(row, sent("1", 2, true)), /cannot be undone now/, "configure is undone after power-on");
+  t.match(refusalOf(row, sent("1", 2, true)), /cannot be rolled back now/, "configure is undone after power-on");
   t.match(refusalOf(row, { kind: "released" }), /no claim to release now/);
   row = after(row, sent("2", 2, true), fails("2", 2));
   t.match(findJob(row, "2"), { state: "undo-waiting", error: BROKEN, retryAtMs: nowMs + 2_000 }, "an undo that fails is tried again");
@@ -159,7 +159,7 @@ t.test("cancel", (t) => {
 
 t.test("what cannot be repeated", (t) => {
   const begun = after(task("restart"), sent("0"), { kind: "begun", path: "0", attempt: 1, run: "r1" });
-  t.match(refusalOf(begun, { kind: "begun", path: "0", attempt: 1, run: "r2" }), /already started by run r1/);
+  t.match(refusalOf(begun, { kind: "begun", path: "0", attempt: 1, run: "r2" }), /already started by another agent process \(run r1\)/);
   t.equal(states(after(begun, fails("0", 1, { ...BROKEN, code: "unknown" }))), "unknown: unknown");
   t.equal(states(after(begun, { kind: "claim-ended", again: true, error: BROKEN })), "unknown: unknown");
   t.equal(

@@ -7,7 +7,7 @@ t.test("once there, then anywhere", (t) => {
   const vm = { id: "old", definition: definition("old"), hold: false, nodeId: "n1", power: "off" as const, hardware: "<domain/>" };
   log.ok({ type: "vm.create", vms: [vm] });
   t.match(log.vm("old"), { state: "stopped", homeNodeId: "n1", definedOn: "n1" });
-  const elsewhere = { reason: /was imported on n1 and must run there once/ };
+  const elsewhere = { reason: /was adopted on n1 and must run there once/ };
   t.match(log.refused({ type: "vm.desire", vmId: "old", action: "start", nodeId: "n2" }), elsewhere);
   t.match(log.refused({ type: "vm.rehome", vmId: "old", nodeId: "n2" }), elsewhere);
   log.ok({ type: "vm.desire", vmId: "old", action: "start", nodeId: null });

@@ -73,7 +73,7 @@ t.test("what cannot all be satisfied is refused when it is switched on, not whil
     log.refused({ type: "policy.create", policy: policy("apart", { members: both, target: { kind: "vms", rule: "different-nodes" } }) }),
     {
       kind: "precondition",
-      reason: /same, apart.*on the same node and on different nodes/,
+      reason: /same, apart.*on the same node, and also on different nodes/,
     },
   );
 });

@@ -116,7 +116,7 @@ t.test("a full pool says what the trash would give back", async (t) => {
   const pools = [{ poolId: "p-shared", available: true, problem: "", totalBytes: 100, freeBytes: 1 }];
   log.hello("n1", { level: PROGRAM_LEVEL, pools });
   const full = diagnose(log.state, []).find(({ code }) => code === "pool-room");
-  t.match(full, { subject: "pool shared", do: /^free up to 1 B with `roost trash empty`/ });
+  t.match(full, { subject: "pool shared", do: /^run `roost trash empty` to reclaim up to 1 B/ });
 });
 
 t.test("a file that it uses in place is not deleted meanwhile", async (t) => {

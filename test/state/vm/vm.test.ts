@@ -202,7 +202,10 @@ t.test("what an earlier run of the agent saw end is not what the present one sta
   t.equal(log.sent("v"), "power-on");
   // The second run begins the start; what the first one still has on its way may be as late as it likes.
   log.ok(beginBy("second"), said);
-  t.match(log.refused(gone("first"), said), { kind: "precondition", reason: /run first of the agent on node n2 has already exited/ });
+  t.match(log.refused(gone("first"), said), {
+    kind: "precondition",
+    reason: /agent process on node n2 that has already exited \(run first\)/,
+  });
   t.match(log.refused(hello("first"), said), { kind: "precondition" });
   t.match(log.refused(beginBy("first"), said), { kind: "precondition" });
   t.equal(log.state.nodes.get("n2")?.run, "second");

@@ -303,7 +303,7 @@ async function planDisk(
     if (disk.sizeBytes !== null && disk.sizeBytes !== info?.sizeBytes) {
       throw invalid(
         "sizeBytes",
-        `a disk with clone: false keeps the size of its source (${info ? formatBytesExact(info.sizeBytes) : "unknown"})`,
+        `a disk with \`clone: false\` keeps the size of its source (${info ? formatBytesExact(info.sizeBytes) : "unknown"})`,
         "omit the size, or clone the source",
       );
     }

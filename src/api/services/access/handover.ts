@@ -50,7 +50,8 @@ export const handoverMethods: Pick<ServiceMethods<"UserService", CallContext>, "
   async CreateHandoverLinks(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     const { sessionId } = requireUserCaller(context);
-    if (sessionId === undefined) throw precondition("this call used a certificate, so it has no session to hand over");
+    if (sessionId === undefined)
+      throw precondition("this request was authenticated with a certificate, so there is no login session to transfer to another node");
     // Other nodes are not trusted with sessions.
     const others = [...view.nodes.values()].filter((node) => node.role === "voter" && isResponsive(node) && node.id !== context.nodeId);
     const issuedAtMs = context.nowMs();

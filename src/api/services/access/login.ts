@@ -97,7 +97,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     const { sessionId: id, endsMs } = requireUserCaller(context);
     if (id === undefined)
       throw precondition(
-        "this call used a certificate or an API token, so it has no session to end",
+        "this request was authenticated with a certificate or an API token, so there is no session to log out of",
         "to revoke a token, run `roost user token delete NAME`",
       );
     await propose(context, { type: "session.end", id, endsMs }, "");

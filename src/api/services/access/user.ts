@@ -209,7 +209,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     if (user.subject !== undefined && listAffectedScopes(changes).length > 0) {
       throw precondition(
         `the roles of ${user.name} are managed by the identity provider`,
-        "change the user's claims at the provider, or change the rules shown by `roost user provider show`",
+        "change the user's claims at the provider, or change the role mappings shown by `roost user provider show`",
       );
     }
     if (description !== undefined) requireSelfOrAdmin(context, view, user, `changing the description of user ${user.name}`);

@@ -162,5 +162,7 @@ function judgeHealth({ hasQuorum, nodes, vms, pools, alerts }: HealthInput): { h
 /** Keeps only the active instance of a leader service. If every instance is on standby, the service is down. */
 function dropStandbys(name: string, instances: readonly Component__Output[]): Component__Output[] {
   const active = instances.filter(({ health }) => health !== "standby");
-  return active.length > 0 ? active : [{ name, node: "", health: "down", detail: "no leader is running it" }];
+  return active.length > 0
+    ? active
+    : [{ name, node: "", health: "down", detail: "not running, because it only runs on the leader and no leader responded" }];
 }

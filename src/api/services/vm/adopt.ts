@@ -105,10 +105,8 @@ function pathToReference(view: View, node: Node, path: string): { pool: string; 
 
 function listImportNotes({ bound, leftOut, nics }: UnmanagedDefinition, node: Node): string[] {
   return [
-    ...(bound.length === 0
-      ? []
-      : [`the VM is tied to ${node.name} and cannot be recovered by HA, because only that host has ${bound.join(", ")}`]),
-    ...leftOut.map((what) => `${what} is not imported`),
+    ...(bound.length === 0 ? [] : [`the VM is tied to ${node.name} and cannot fail over, because only that host has ${bound.join(", ")}`]),
+    ...leftOut.map((what) => `${what} is left out of the adopted VM`),
     ...nics.map(
       ({ mac, bridge }) =>
         `NIC ${mac} stays on host bridge ${bridge}: roost does not assign it an IP address, and the VM can only run on nodes that have this bridge`,

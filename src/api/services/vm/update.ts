@@ -123,9 +123,9 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
   if (vm.hardware !== undefined)
     for (const field of ["firmware", "tpm"] as const)
       if (received[field] !== "" && received[field] !== false)
-        own.push({ field, message: "cannot be set on an imported VM, which keeps its original machine configuration" });
+        own.push({ field, message: "cannot be set on an adopted VM, which keeps its original machine configuration" });
   if (vm.hardware !== undefined && received.bootOrder.length > 0)
-    own.push({ field: "boot-order", message: "cannot be set on an imported VM, which keeps its original boot order" });
+    own.push({ field: "boot-order", message: "cannot be set on an adopted VM, which keeps its original boot order" });
   const fields = new Set(own.map(({ field }) => field));
   const validate = createViewValidator(view, null);
   const others = validate(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
@@ -146,7 +146,7 @@ function validateDiskIdentity(received: ReceivedDefinition, present: VmDefinitio
   return wanted.disks.flatMap((disk, i) => {
     const other = lost.find(({ source }) => isOwnDisk(disk) && disk.volumeId === undefined && source === disk.source);
     if (other === undefined || received.disks[i]?.target !== "") return [];
-    const message = `is required here: treating this disk as ${disk.target} would remove ${other.target} from the VM (see the targets with \`roost vm export\`)`;
+    const message = `is required, because this disk would otherwise become ${disk.target} and ${other.target} would be removed from the VM (list the targets with \`roost vm export\`)`;
     return [{ field: `disks[${i}].target`, message }];
   });
 }

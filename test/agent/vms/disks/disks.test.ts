@@ -263,13 +263,16 @@ await t.test("another node finds the disks as they were left", async (t) => {
     "one generation back is kept for messages",
   );
 
-  const stale = { kind: "conflict", reason: /generation 2 of vm-.* is marked in pool "p", but this node is still on generation 1/ };
+  const stale = {
+    kind: "conflict",
+    reason: /pool "p" has a marker file for generation 2 of vm-.*, but this node is still on generation 1/,
+  };
   t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), a)), stale, "the node before is stale");
   t.match(await faultOf(cleanDisks(NO_ROWS, vm(1, [disk()]), a)), stale, "and deletes nothing");
   t.equal(await readFile(join(folder, `vm-${ID}-vda.raw`), "utf8"), "w".repeat(4 * KIB));
   t.match(
     await faultOf(prepareDisks(NO_ROWS, vm(2, [disk()]), a)),
-    { kind: "conflict", reason: /generation 2 .* is marked by node b/ },
+    { kind: "conflict", reason: /node b already owns generation 2 / },
     "one generation, one node",
   );
   await cleanDisks(NO_ROWS, vm(2, [disk()]), b);
@@ -433,7 +436,7 @@ await t.test("a node that became stale in the middle of a copy does not publish 
   );
   t.match(await faultOf(prepareDisks(NO_ROWS, vm(1, [disk()]), between)), {
     kind: "conflict",
-    reason: /generation 1 .* is no longer marked/,
+    reason: /no longer has a marker file for generation 1 /,
   });
   t.same(await ours(folder), []);
 });
@@ -464,7 +467,7 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
     `disks[4].size: is required for an empty disk`,
     `disks[5].source: disk.vmdk is in vmdk format, which cannot be used as a disk`,
     `disks[6].source: base.raw is raw, not qcow2`,
-    `disks[7].size: a disk with clone: false keeps the size of its source (4KiB)`,
+    `disks[7].size: a disk with \`clone: false\` keeps the size of its source (4KiB)`,
     `disks[8].source: pool "nopool" (the disk's pool) not found`,
   ]);
   t.match(error.hint, new RegExp(`copy it to ${join(folder, "none")}; .*available pools: p, q`));
