@@ -46,7 +46,7 @@ t.test("alerts, and who is told of them", async (t) => {
     ]),
   );
   t.strictSame(tried, [
-    ["webhook", "https://chat.example.org/hooks/s3cret", "[roost lab] test"],
-    ["mail", null, "[roost lab] test"],
+    ["webhook", "https://chat.example.org/hooks/s3cret", "[roost lab] Test notification"],
+    ["mail", null, "[roost lab] Test notification"],
   ]);
 });
