@@ -75,7 +75,7 @@ const SHARED = [
   "policies",
   "policyIdByName",
   "zoneRoles",
-  // The HA verdict depends on whether a node has a power device. Its secrets are encrypted.
+  // The HA verdict depends on whether a node has a fence device. Its secrets are encrypted.
   "fencing",
   // Capacity, addresses and task slots are shared between tenants.
   "usage",

@@ -1,4 +1,4 @@
-/** Controls other nodes' power devices through this host's fence agents, for the leader's fencing and operators' status queries. */
+/** Controls other nodes' fence devices through this host's fence agents, for the leader's fencing and operators' status queries. */
 import { join } from "node:path";
 import type { FencingHook } from "../../api/context.ts";
 import type { Store } from "../../cluster/store.ts";

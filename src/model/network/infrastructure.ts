@@ -31,7 +31,7 @@ export function listInfrastructureHosts(view: View): Record<InfrastructureGroup,
   const listReported = ({ role }: Node, endpoints: readonly string[]): string[] => {
     const hosts = extractHosts(endpoints);
     if (role === "voter") return hosts;
-    // Every node would look up a name. A power device that is listed in another group would get that group's exceptions.
+    // Every node would look up a name. A fence device that is listed in another group would get that group's exceptions.
     return hosts.filter((host) => parseIp(host) !== null && !powerDevices.includes(host)).slice(0, MAX_FOLLOWER_HOSTS);
   };
   return {

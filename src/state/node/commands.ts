@@ -85,7 +85,7 @@ export const NODE_COMMANDS = {
   /** The leader's progress report for a drain. */
   "node.drain-report": command({ nodeId: text, done: flag, blocked: list(drainBlockSchema), restarting: list(text) }, { byLeader: true }),
   "node.enable": command({ nodeId: text, enabled: flag }),
-  /** An operator has made sure that the node is off. The proof of a power device comes with `fence.report`. */
+  /** An operator has made sure that the node is off. The proof of a fence device comes with `fence.report`. */
   "node.fence": command({ nodeId: text, proof: operatorProofSchema }),
   /** Requests the node's permanent removal. Rejected while it holds anything that is still needed. */
   "node.remove": command({

@@ -8,7 +8,7 @@ export interface SubscriptionService {
 
 export interface Subscription__Output {
   name: string;
-  /** A user name, or `root@` for root on any node. */
+  /** A username, or `root@` for root on any node. */
   owner: string;
   /** Events up to and including this revision are not sent again. */
   acknowledged: number;

@@ -89,7 +89,7 @@ export type GetCallerRequest__Output = Record<never, never>;
 export type GetCallerRequest = Sent<GetCallerRequest__Output>;
 
 export interface GetCallerResponse__Output {
-  /** A user name, or `root@NODE` for calls through a node's local socket. */
+  /** A username, or `root@NODE` for calls through a node's local socket. */
   name: string;
   grants: Grants__Output | null;
   /** The name of the API token used, if any. */
@@ -282,7 +282,7 @@ export interface Provider__Output {
   clientId: string;
   /** Defaults to `openid profile email`. */
   scope: string;
-  /** The claim that holds the user name. Defaults to preferred_username. */
+  /** The claim that holds the username. Defaults to preferred_username. */
   nameClaim: string;
   rules: RoleRule__Output[];
   hasSecret: boolean;
