@@ -28,6 +28,10 @@ t.test("a state change has its own title, and its reason is not a log line", asy
 t.test("every event of a busy cluster has a complete title", async (t) => {
   const titles = readEvents().map(({ title }) => title ?? "");
   t.ok(titles.includes("VM shop1 was created") && titles.includes("VM shop1 is running"));
+  t.match(
+    titles.find((title) => title.startsWith("VM shop1 was placed")),
+    /placed on n\d/,
+  );
   t.same(
     titles.filter((title) => !/^[A-Z]/.test(title) || /undefined|[%#]|\s$/.test(title)),
     [],

@@ -106,7 +106,7 @@ t.test("three replicas", async (t) => {
       .propose(token("never"), { actor, timeoutMs: 3_600_000 })
       .catch((error: unknown) => error)) as RoostError;
     t.equal(refusal.fault.kind, "unavailable");
-    t.match(refusal.hint, /up: n1 \(this node\); not reached: n2, n3/);
+    t.match(refusal.hint, /up: n1 \(this node\); unreachable: n2, n3/);
     const unread = (await alone.replica.read({ timeoutMs: 3_600_000 }).catch((error: unknown) => error)) as RoostError;
     t.equal(unread.fault.kind, "unavailable");
     t.ok(alone.replica.view().tokens.has("after"));

@@ -16,7 +16,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "cluster.backup": "Cluster state backup",
   "cluster.ca": "CA rotation",
   "cluster.diverged": ["The cluster state on % differs from the other nodes", "error"],
-  "cluster.level": "Cluster feature level raised",
+  "cluster.level": "The feature level was raised",
   "cluster.power": "Cluster power state changed",
   "cluster.recovered": ["The cluster was recovered", "warning"],
   "cluster.secrets": "Encryption keys changed",
@@ -125,10 +125,15 @@ export function toEvent(view: View, event: Event): EventMessage {
     actor: resolveNodeNames(view, event.actor),
     objectId: event.objectId ?? "",
     message,
-    title,
-    // Such as "deleted" under "VM web was deleted".
-    reason: title.endsWith(` ${reason}`) ? "" : reason,
+    ...dropRepeatedVerb(title, reason),
     severity,
     state: transition?.to ?? "",
   };
+}
+
+/** A stored message stands alone, so it may repeat the title's verb: "VM web was placed", "placed on n1". */
+function dropRepeatedVerb(title: string, reason: string): { title: string; reason: string } {
+  const [, verb = "", mark, rest = ""] = /^(\w+)(; | |$)(.*)/s.exec(reason) ?? [];
+  if (!title.endsWith(` was ${verb}`)) return { title, reason };
+  return mark === " " ? { title: `${title} ${rest}`, reason: "" } : { title, reason: rest };
 }

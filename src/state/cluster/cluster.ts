@@ -48,7 +48,7 @@ export function init(tx: Transaction, command: Command<"cluster.init">): Command
     level,
   });
   tx.putNode({ ...newNode(tx, command.node, 1, null), role: "voter" });
-  tx.emit("cluster.created", command.clusterId, command.name, `cluster ${command.name} created by node ${command.node.name}`);
+  tx.emit("cluster.created", command.clusterId, command.name, `created by node ${command.node.name}`);
   // The 1 is part of the event in existing logs.
   emitLevel(tx, 1, level);
   if (command.network !== undefined) createResource(tx, { kind: "network", spec: command.network });
@@ -169,7 +169,7 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
 
 function emitLevel(tx: Transaction, from: number, to: number): void {
   const { id, name } = tx.requireCluster();
-  tx.emit("cluster.level", id, name, `feature level raised from ${from} to ${to}, now that all nodes support it`);
+  tx.emit("cluster.level", id, name, `raised from ${from} to ${to}, now that all nodes support it`);
 }
 
 /** The leader confirms that all claims granted under an earlier, longer `ha.claimMs` have expired. */

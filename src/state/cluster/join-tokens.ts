@@ -41,7 +41,7 @@ export function create(tx: Transaction, command: Command<"token.create">): Comma
     "token.created",
     command.id,
     command.id,
-    `join token for ${formatCount(command.uses, "node")}, valid for ${formatDuration(command.ttlMs)}`,
+    `created for ${formatCount(command.uses, "node")}, valid for ${formatDuration(command.ttlMs)}`,
   );
   return { ids: [command.id] };
 }

@@ -66,7 +66,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     tx.putVm(row);
     // A local volume gives the VM a home node before its other disks exist.
     addVolumes(tx, { ...row, homeNodeId: created.homeNodeId });
-    tx.emit("vm.created", id, definition.name, `created (${row.state})`);
+    tx.emit("vm.created", id, definition.name, "created");
     if (power === "on") taskIds.push(enqueue(tx, { action: "deploy", vm: row, cause: "asked" }).id);
   }
   tx.put("cluster", "self", { ...tx.requireCluster(), nextVmNumber: number });

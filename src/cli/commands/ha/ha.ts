@@ -6,12 +6,15 @@ import { formatCount } from "../../../base/text/plural.ts";
 import type { Failover__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { GetHaResponse__Output, HaForecast__Output } from "../../../gen/roost/v1/ha.ts";
 import type { RoostCommand } from "../../command.ts";
+import { FieldOption } from "../../flag-names.ts";
 import { type Color, colorize, type Io } from "../../io.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 import { formatTimeline } from "../../output/failover-timeline.ts";
 
 const COLORS: Record<string, Color> = { protected: "green", idle: "green", partial: "yellow", unproven: "yellow" };
 const MAX_LISTED = 10;
+
+const OUTCOME_NAMES = { recovers: "fails over", waits: "pending", "stays-down": "stays down" } as const;
 
 export function addHaCommands(program: RoostCommand, io: Io): void {
   const ha = program.command("ha").description("Check high availability and past failovers");
@@ -23,7 +26,9 @@ function addShow(ha: RoostCommand, io: Io): void {
   ha.command("show [vm...]")
     .summary("Show HA protection and failover history")
     .description("Show which failures the cluster can survive, why any VMs or nodes are waiting, and the timelines of past failovers.")
-    .option("--tolerate <n>", "Check whether the cluster can survive N node failures (default: ha.tolerate, or 1)")
+    .addOption(
+      new FieldOption("nodes", "--tolerate <n>", "Check whether the cluster can survive N node failures (default: ha.tolerate, or 1)"),
+    )
     .option("--zones", "Also check the failure of any one zone")
     .option("--disable <nodes>", "Check as if these comma-separated nodes were disabled")
     .addHelpText(
@@ -195,7 +200,7 @@ function formatForecast(io: Io, one: HaForecast__Output): string {
     fate.vm,
     fate.from,
     fate.outcome === "recovers" ? fate.to : "",
-    fate.outcome,
+    OUTCOME_NAMES[fate.outcome],
     fate.reasons.length === 0 ? fate.reason : `${fate.reason}: ${fate.reasons.map(({ detail }) => detail).join("; ")}`,
   ]);
   return head + quorum + (rows.length === 0 ? "" : formatTable(["VM", "FROM", "TO", "OUTCOME", "REASON"], rows));

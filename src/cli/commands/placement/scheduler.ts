@@ -10,6 +10,7 @@ import type {
 } from "../../../gen/roost/v1/scheduler.ts";
 import type { PendingReason__Output } from "../../../gen/roost/v1/vm.ts";
 import type { RoostCommand } from "../../command.ts";
+import { FieldOption } from "../../flag-names.ts";
 import type { Handlers, OfflineResult } from "../../handlers.ts";
 import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
@@ -95,7 +96,7 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
     .description("Replay recorded decisions and show differences")
     .option("--from <revision>", "First revision (default: the oldest retained)")
     .option("--to <revision>", "Last revision (default: the latest)")
-    .option("--set <key=value...>", "Override a setting for the replay")
+    .addOption(new FieldOption("settings", "--set <key=value...>", "Override a setting for the replay"))
     .option("--cluster <file>", "Replay from a plan file; requires --request unless the file was exported with --history")
     .option("--request <file>", "With --cluster, replay this request file instead of the history")
     .option("--answer <file>", "With --request, compare against this output of `roost scheduler plan -o json`")
