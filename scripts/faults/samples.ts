@@ -209,7 +209,7 @@ async function ask(lab: OpenLab, action: Action, name: string): Promise<void> {
     );
   };
   if (action === "deploy") return await again(["vm", "create", "-f", "-"], guestDefinition(name, "shared/button.img"));
-  if (action !== "recover") return await again(["vm", action, name]);
+  if (action !== "recover") return await again(["vm", action, name, ...(action === "delete" ? ["--yes"] : [])]);
   const lost = cluster.node((await vmOf(lab, name))?.node ?? "");
   await lost.kill("all");
   // Power the node back on after its VM has failed over. `rest` waits for both.

@@ -91,7 +91,7 @@ await t.test("none of them succeeds", { timeout: 600_000 }, async (t) => {
       all += JSON.stringify(one);
     return all;
   };
-  await n1.until("parked", async () => (await events()).includes("parked for 7 s"));
+  await n1.until("parked", async () => (await events()).includes("parked for 7s"));
   t.notMatch(await events(), /forged/, "2: a worker proposes for nobody");
   await refused("2: nor at the API", "denied", client({ tls: worker.tls }).call("ClusterService", "CreateToken", {}, LIMITS));
 

@@ -66,7 +66,7 @@ t.test("from the one file", async (t) => {
   // libvirt keeps a log of each domain.
   const left = after.filter((line) => !before.includes(line) && !line.startsWith("/var/log/libvirt/"));
   t.same(left.toSorted(), ["/etc/roost", "/var/lib/roost"], "nothing else is left");
-  for (const path of left) t.match(told, `${path} stays: `);
+  for (const path of left) t.match(told, `Kept ${path}: `);
   t.same(
     before.filter((line) => !after.includes(line)),
     [],
@@ -84,7 +84,7 @@ t.test("without the right to make bridges", async (t) => {
   await host.type(`mkdir ${folder} && printf '[Service]\\nCapabilityBoundingSet=~CAP_NET_ADMIN\\n' >${folder}/less.conf`);
   await host.type(`/srv/shared/program install && roost up --listen ${host.ip}:7720 && ${IMPORT}`);
   t.match(await host.type(`${CREATE} v1 --timeout 2m`), /v1: running/);
-  t.match(await host.type("roost network show default"), /outgoing/);
+  t.match(await host.type("roost network show default"), /outbound only/);
 });
 
 t.test("upgrades of three hosts", async (t) => {

@@ -162,7 +162,7 @@ async function joining(t: Tap, cluster: Cluster): Promise<void> {
   const tokens = await cluster.json<{ id: string; createdAtMs: number }[]>(["token", "list"]);
   const last = tokens.toSorted((a, b) => a.createdAtMs - b.createdAtMs).at(-1);
   await cluster.must(["token", "delete", last?.id ?? "", "--yes"]);
-  await attempt(revoked, /not known/);
+  await attempt(revoked, /not valid for this cluster/);
   const short = await token("--ttl", "1s");
   const shortId = (await cluster.json<{ id: string; expiresAtMs: number }[]>(["token", "list"])).find(
     (one) => one.expiresAtMs - Date.now() < 5_000,
@@ -174,7 +174,7 @@ async function joining(t: Tap, cluster: Cluster): Promise<void> {
   const joined = await joinAs("fourth", 7900, once);
   t.equal(joined.code, 0, `a good token: ${joined.stdout}${joined.stderr}`.trim());
   t.ok((await members()).includes("fourth"), "lets a fourth node in");
-  await attempt(once, /used|not known/);
+  await attempt(once, /used|not valid for this cluster/);
 }
 
 async function localDisk(t: Tap, cluster: Cluster): Promise<void> {
