@@ -123,7 +123,7 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     const stop = AbortSignal.abort();
     t.match(await faultOf(a.clone(source, "late.raw", { format: "raw", sizeBytes: null }, { signal: stop })), {
       kind: "unavailable",
-      reason: /stopped/,
+      reason: /was aborted/,
     });
     t.same(
       (await a.list()).map((volume) => volume.name),

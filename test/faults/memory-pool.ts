@@ -100,7 +100,7 @@ export class MemoryPool implements StoragePool {
     options: CreateVolumeOptions | undefined,
   ): Promise<VolumeInfo> {
     checkVolumeName(name);
-    if (options?.signal?.aborted === true) throw new RoostError({ kind: "unavailable", reason: `making ${name} was stopped` });
+    if (options?.signal?.aborted === true) throw new RoostError({ kind: "unavailable", reason: `creating ${name} was aborted` });
     if (this.#shelf.volumes.has(name)) throw new RoostError({ kind: "exists", what: "volume", name });
     const stamp = String(++this.#shelf.made);
     await options?.confirm?.(stamp);

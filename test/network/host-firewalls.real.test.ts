@@ -11,13 +11,13 @@ t.test("the firewall of a host", { skip: await labSkipReason() }, async (t) => {
 
   for (const [name, close] of [
     ["iptables", "iptables -w -P INPUT DROP"],
-    ["the table inet own", "nft 'add table inet own; add chain inet own in { type filter hook input priority 0; policy drop; }'"],
+    ["the nftables table inet own", "nft 'add table inet own; add chain inet own in { type filter hook input priority 0; policy drop; }'"],
   ] as const) {
     await site.sh("h1", close);
     t.equal(await site.dhcp("web", 1), "");
     const [problem = ""] = await site.apply();
     t.match(problem, `h1 inner: ${name}`);
-    await site.sh("h1", problem.split("type: ")[1] ?? "");
+    await site.sh("h1", problem.split("to fix this, run: ")[1] ?? "");
     t.same(await site.apply(), []);
     t.match(await site.dhcp("web"), "10.200.0.1", `what roost has said opens ${name}`);
   }

@@ -192,7 +192,10 @@ t.test(
       await other.up();
       await other.until("serving", async () => (await other.roost("token", "create", "--timeout", "3s")).code === 0);
       t.same(await names(other), ["a"]);
-      t.match(JSON.parse(await other.must("cluster", "show", "-o", "json")), { generation: 7, alarms: [/not known what runs on n3/] });
+      t.match(JSON.parse(await other.must("cluster", "show", "-o", "json")), {
+        generation: 7,
+        alarms: [/unknown which VMs are running on n3/],
+      });
       t.match((await other.roost("state", "restore", backup, ...other.place, "--yes")).err, /already contains a node/);
     });
   },

@@ -73,5 +73,5 @@ t.test("nodes upgrade one by one, no VM restarts, and the old program is refused
   n3.log = "";
   t.equal(await n3.runUntilExit(), 1);
   t.match(n3.log, /was written by a newer roost/);
-  t.match(n3.log, /the data is intact/);
+  t.match(n3.log, /nothing is damaged/, "in the old version's wording");
 });

@@ -285,7 +285,7 @@ await t.test(
     await sees(/DeleteVm.*rejected.*Login/);
     const cookie = (await page.context().cookies()).map(({ name, value }) => `${name}=${value}`).join("; ");
     const foreign = ["-H", "origin: https://example.org", "-b", cookie, "-X", "DELETE", `${origin}/v1/vms/web1`];
-    t.match(await run(["curl", "-ks", "--noproxy", "*", ...foreign]), /"status":403.*pages of https:..example.org/);
+    t.match(await run(["curl", "-ks", "--noproxy", "*", ...foreign]), /"status":403.*cross-origin requests from https:..example.org/);
     await running("web1");
   },
 );

@@ -59,7 +59,7 @@ t.test(
         `metrics of ${name}`,
       );
 
-    const shown = /```yaml\n(scrape_configs:.*?)```/s.exec(readFileSync(join(DOCS, "monitoring.md"), "utf8"))![1]!;
+    const shown = /```yaml\n(scrape_configs:.*?)```/s.exec(readFileSync(join(DOCS, "how-to/monitoring.md"), "utf8"))![1]!;
     const scraping = shown.replaceAll("/etc/prometheus", base).replaceAll(/10\.0\.0\.(\d)/g, (_, n: string) => cluster.node(`n${n}`).ip);
     const config = join(base, "prometheus.yml");
     writeFileSync(

@@ -136,7 +136,7 @@ t.test("certificates of twenty seconds", async (t) => {
     );
     const found = await n1.roost("doctor");
     t.match(found.out, /certificate of n2 .*\n.*it expired .* ago and has not been renewed/);
-    t.match(await n1.must("cluster", "show"), /n3: its certificate ended/);
+    t.match(await n1.must("cluster", "show"), /certificate of n3 needs attention: it expired/);
     // All connections to and from it are new.
     await n1.kill();
     await n1.up();
@@ -162,10 +162,10 @@ t.test("certificates of twenty seconds", async (t) => {
     await n3.up();
     await n1.until("back, but not in", async () => (await nodeOf(n1, "n3"))?.state === "disabled");
     t.match(await nodeOf(n1, "n3"), { id, stateReason: /certificate expired while it was offline/ });
-    t.match(await n1.must("cluster", "show"), /n3: its certificate ended .*roost join, with a token/);
+    t.match(await n1.must("cluster", "show"), /certificate of n3 needs attention: it expired .*create a token .*`roost join` on n3/);
     t.match((await n3.roost("join", ...(await n3.tokenFlags("roost1.x")), ...n3.place)).err, /token/);
     const token = (await n1.must("token", "create")).trim();
-    t.match(await n3.must("join", ...(await n3.tokenFlags(token)), ...n3.place), /n3 is back/);
+    t.match(await n3.must("join", ...(await n3.tokenFlags(token)), ...n3.place), /Node n3 has rejoined the cluster/);
     await n1.until("in", async () => (await nodeOf(n1, "n3"))?.state === "ready");
     await n1.until("renewed", async () => ((await nodeOf(n1, "n3"))?.certificateExpiresAtMs ?? 0) > Date.now());
     t.equal((await nodeOf(n1, "n3"))?.id, id);

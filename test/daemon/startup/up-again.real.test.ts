@@ -31,7 +31,7 @@ t.test("an agent that detached itself", async (t) => {
   });
 
   await host.must("down", "--data", host.data);
-  t.match(await host.must(...start), /node n1 is up/, "the one that ends is no reason to start none");
+  t.match(await host.must(...start), /Node n1 is up/, "the one that ends is no reason to start none");
   await host.must("down", "--all");
   await host.until("ended", async () => (await processesOf(host.data)).length === 0);
   t.pass("nothing to keep: the keeper has ended, too");

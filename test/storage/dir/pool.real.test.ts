@@ -84,7 +84,7 @@ await t.test("identity: the folder must be this pool's", async (t) => {
   await writeFile(join(root, "two/.roost-pool"), "{");
   t.match(
     await problem(openPool(two, { nodeId: "a", mayInitialise: true })),
-    /\.roost-pool is damaged: .*: roost pool take-over p --node a$/,
+    /\.roost-pool is damaged; .* run `roost pool take-over p --node a`$/,
   );
 });
 
@@ -177,9 +177,9 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
     ["backed.qcow2", /has a backing file/],
     ["split.qcow2", /external data file/],
     ["disk.vmdk", /is in vmdk format, which cannot be used as a disk/],
-    ["disk.vdi", /is vdi/],
-    ["disk.vhdx", /is vhdx/],
-    ["disk.vhd", /is vhd/],
+    ["disk.vdi", /is in vdi format/],
+    ["disk.vhdx", /is in vhdx format/],
+    ["disk.vhd", /is in vhd format/],
     ["short.qcow2", /truncated/],
   ];
   for (const [name, message] of wrong) {
@@ -369,13 +369,13 @@ await t.test("full and read-only folders say so", { skip: process.getuid?.() ===
   const rule = "the last 5% is reserved so that running VMs can keep writing";
   for (const what of ["full raw", "full qcow2", "nearly full"]) t.match(told[what], { kind: "exhausted", hint: /free some space/ });
   /** But for the free space, which is a few pages more or less. */
-  const text = (what: string): string => told[what]?.message.replace(/[0-9.]+[KM]iB free/, "SOME free") ?? "";
-  t.equal(text("full raw"), `${copying("raw")} 0% full, SOME free of 2MiB, and the copy requires 4 MiB; ${rule}`);
+  const text = (what: string): string => told[what]?.message.replace(/[0-9.]+ [KM]iB free/, "SOME free") ?? "";
+  t.equal(text("full raw"), `${copying("raw")} 0% full, SOME free of 2 MiB, and the copy requires 4 MiB; ${rule}`);
   t.equal(told["full qcow2"]?.message, `${copying("qcow2")} full`, "what nobody could foresee");
-  t.equal(text("nearly full"), `making empty.raw: pool "p" (${small}) is 95% full, SOME free of 2MiB; ${rule}`);
+  t.equal(text("nearly full"), `creating empty.raw: pool "p" (${small}) is 95% full, SOME free of 2 MiB; ${rule}`);
   t.match(told["after full"], { kind: "ok", message: "[]" }, "a failed copy gives its space back");
   t.match(told["read-only status"], { kind: "unavailable", message: /\(.*small\) is mounted read-only: remount it read-write/ });
-  t.match(told["read-only create"], { kind: "unavailable", message: /^making x\.raw: pool "p" \(.*small\) is mounted read-only$/ });
+  t.match(told["read-only create"], { kind: "unavailable", message: /^creating x\.raw: pool "p" \(.*small\) is mounted read-only$/ });
   t.match(told["read-only delete"], { kind: "unavailable", message: /^deleting keep\.raw: pool "p" \(.*small\) is mounted read-only$/ });
 });
 

@@ -70,7 +70,7 @@ t.test("a signed list", async (t) => {
   files.set("/SHA256SUMS.gpg", ofStranger);
   t.match(await errorOf(ubuntu()), { message: /no valid signature from Ubuntu/ }, "the signature of another key");
   files.set("/SHA256SUMS.gpg", ofMakers);
-  t.match(await ubuntu(), { source: `${folder}ubuntu-24.04-server-cloudimg-arm64.img`, checksum: SHA256, trust: "has Ubuntu's signature" });
+  t.match(await ubuntu(), { source: `${folder}ubuntu-24.04-server-cloudimg-arm64.img`, checksum: SHA256, trust: "signed by Ubuntu" });
   files.set("/SHA256SUMS", UBUNTU_LIST.replace("ab", "ba"));
   t.match(await errorOf(ubuntu()), { message: /no valid signature from Ubuntu.*BAD/ }, "a list that was changed");
 });

@@ -94,7 +94,7 @@ void t.test("libvirt's own test driver: list, define, start, events, errors", as
   await heard.until(`new ${constants.VIR_DOMAIN_EVENT_SUSPENDED}/0`);
   await libvirt.call("DOMAIN_DESTROY", { dom });
   await heard.until(`new ${constants.VIR_DOMAIN_EVENT_STOPPED}/${constants.VIR_DOMAIN_EVENT_STOPPED_DESTROYED}`);
-  await t.rejects(libvirt.call("DOMAIN_LOOKUP_BY_NAME", { name: "new" }), /no domain/);
+  await t.rejects(libvirt.call("DOMAIN_LOOKUP_BY_NAME", { name: "new" }), /domain ".*" not found/);
   await t.rejects(libvirt.call("DOMAIN_CREATE_XML", { xml_desc: "<nonsense", flags: 0 }), /libvirt call \w+ failed/);
   // 200 calls side by side through five places in flight.
   const names = await Promise.all(Array.from({ length: 200 }, () => libvirt.call("CONNECT_GET_HOSTNAME", null)));
