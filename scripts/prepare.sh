@@ -1,4 +1,4 @@
-# Sourced by the starters (verify, quickstart) with the repository as working folder: gets what npm provides, and puts Node 24 first in PATH.
+# Sourced by the starters (verify, quickstart) from the repository root. Installs the npm packages and puts Node 24 first in PATH.
 # The machine's own Node may be older; it only has to run npm.
 
 if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then
@@ -12,7 +12,7 @@ if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modu
   if ! npm ci --ignore-scripts --no-audit --no-fund >"$npm_log" 2>&1; then
     cat "$npm_log" >&2
     rm -f "$npm_log"
-    echo "npm ci failed (its words are above)" >&2
+    echo "npm ci failed (see its output above)" >&2
     exit 1
   fi
   rm -f "$npm_log"

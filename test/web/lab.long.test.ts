@@ -321,7 +321,15 @@ await t.test("kill -9 of a node: the open page draws the steps in order, with th
 await t.test("with a dead node no page has a flaw, an error in the console or a request to another server, in any look", async (t) => {
   const places = await page.locator(".side li a").evaluateAll((links) => links.map((link) => link.getAttribute("href") ?? ""));
   const others = [
-    ...["/volumes", "/images", "/trash", "/proof", "/what-if", "/events", "/audit", "/vdcs", "/resources"],
+    "/volumes",
+    "/images",
+    "/trash",
+    "/proof",
+    "/what-if",
+    "/events",
+    "/audit",
+    "/vdcs",
+    "/resources",
     "/create",
     "/nodes/n1",
     "/nodes/n3",

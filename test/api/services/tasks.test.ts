@@ -104,7 +104,11 @@ t.test("what it waits for, and cancelling it", async (t) => {
     { connection: "n2", holders: [{ task: "t1", job: "configure" }], reason: "openSession" },
   ]);
   const explained = await limitService.ExplainLimits({ task: "t1", consistency: "CONSISTENCY_STALE" }, context());
-  t.match(explained.jobs, [{ reason: /no slot/ }, { reason: "it holds a slot", pool: { connection: "n2" } }, { queuePosition: 0 }]);
+  t.match(explained.jobs, [
+    { reason: /does not need a slot/ },
+    { reason: "it holds a slot", pool: { connection: "n2" } },
+    { queuePosition: 0 },
+  ]);
 
   const cancelled = await taskService.CancelTask({ task: "t1", requestId: "" }, cluster.as());
   t.match(cancelled.task, { state: "rolling-back", cancelledBy: "user:root@n1" });
@@ -194,5 +198,5 @@ t.test("the doctor names a VM that is not tried again", async (t) => {
   state.write({ table: "vms", key: vm!.id, row: { ...vm!, state: "failed", reason: "no file is named x.qcow2" } });
   const { findings } = await doctorService.Diagnose({}, cluster.as());
   const [found] = (findings ?? []).filter(({ code }) => code === "vm-failed");
-  t.match(found, { subject: "vm a", message: "is off: no file is named x.qcow2", hint: /roost vm start a$/ });
+  t.match(found, { subject: "vm a", message: "no file is named x.qcow2", hint: /`roost vm start a`$/ });
 });
