@@ -1,4 +1,4 @@
-/** The README's way from three bare Debian hosts to a login, and what an operator does next. systemd and libvirt are as their packages set them up. */
+/** From three fresh Debian hosts to an SSH login, and what an operator does next. systemd and libvirt keep their packaged configuration. */
 import { copyFile, mkdtemp, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -45,7 +45,7 @@ t.test("the first hour", async (t) => {
     h1.type("roost vm ssh web2 -- 'ping -c1 web1 >/dev/null && cat /proc/sys/kernel/random/boot_id'");
   const boot = await bootOfWeb2();
   await h1.type("roost vm set web2 --add-disk 1GiB");
-  await h1.type(`${CREATE} uefi --secure-boot --tpm && roost vm migrate uefi --wait && roost vm force-shutdown uefi --wait`);
+  await h1.type(`${CREATE} uefi --secure-boot --tpm && roost vm migrate uefi --wait && roost vm stop uefi --force --yes --wait`);
 
   await writeBootSectorDisk(h1.path("/tmp/rescue.raw"), "rescue");
   const disks = "[{image: tiny}, {image: rescue}]";
@@ -58,9 +58,9 @@ t.test("the first hour", async (t) => {
 
   await h1.type("roost node disable h1");
   await h2.shutDown(LIMIT_MS);
-  t.equal(await bootOfWeb2(), boot, "a VM leaves a host that shuts down, and does not boot again");
+  t.equal(await bootOfWeb2(), boot, "a VM migrates off a host that shuts down, without rebooting");
   const owners = await h1.type("stat -c %U /srv/shared/vol-*.qcow2 /srv/shared/vm-*nvram* | sort -u");
-  t.equal(owners, "libvirt-qemu", "the former host has left the disks to QEMU");
+  t.equal(owners, "libvirt-qemu", "QEMU still owns the disks after the source host has shut down");
   await h2.boot();
   await h1.until("roost node list | grep 'h2 *ready'");
   await h1.type("roost node enable h1");
@@ -68,16 +68,16 @@ t.test("the first hour", async (t) => {
   await h3.cutPower();
   // These hosts have no watchdog.
   await h1.until("roost node fence h3 --confirmed");
-  t.not(await bootOfWeb2(), boot, "the VM of a dead host starts elsewhere, and reaches its neighbour by name");
+  t.not(await bootOfWeb2(), boot, "a failed host's VM restarts elsewhere, and reaches its neighbor by name");
   await h3.boot();
   await h1.until("roost node list | grep 'h3 *ready'");
 
   await h1.type("roost cluster shutdown --yes");
   for (const host of all.hosts) await host.shutDown(LIMIT_MS);
   for (const host of all.hosts) await host.boot();
-  await t.resolves(h1.until("roost vm ssh web2 -- ping -c1 web1"), "on the morning after, all is back");
+  await t.resolves(h1.until("roost vm ssh web2 -- ping -c1 web1"), "the VMs restart after a cluster shutdown");
 
   await h1.type("roost node drain h3 --wait");
   await h3.type("apt-get -y purge roost");
-  t.equal(await h3.type(NETWORK), bare, "the host's network is as it was");
+  t.equal(await h3.type(NETWORK), bare, "purging the package restores the host's network");
 });
