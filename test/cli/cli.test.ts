@@ -132,6 +132,23 @@ t.test("events --follow and vm watch print one object a line until they are inte
   }
 });
 
+t.test("vm watch prints a line only when the status changes", async (t) => {
+  const cli = await host(t);
+  cli.files.set("a.yaml", A);
+  await cli.run(["vm", "create", "-f", "a.yaml", "--stopped"]);
+  const lines: string[] = [];
+  const started = Promise.withResolvers<void>();
+  const out = (text: string): void => {
+    lines.push(text.trim().split("  ").at(-1) ?? "");
+    started.resolve();
+  };
+  const watching = cli.run(["vm", "watch", "a"], { out });
+  await started.promise;
+  for (const words of ["protect a", "unprotect a", "delete a --yes"]) await cli.run(["vm", ...words.split(" ")]);
+  await watching;
+  t.same(lines, ["stopped", "deleted"]);
+});
+
 t.test("a context file is found by flag, environment and name", async (t) => {
   const cli = await host(t);
   const issued = await cli.run(["context", "issue", "--endpoint", "127.0.0.1:1"]);
@@ -493,6 +510,7 @@ t.test("the whole cluster is shut down after a question, and taken back", async 
   const { store } = cli.cluster;
   store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
   t.match(await cli.run(["cluster", "start"]), { code: 4, err: /is already running/ });
+  t.match(await cli.run(["cluster", "start", "--wait"]), { code: 0, out: /is already running/ });
   t.match(await cli.run(["cluster", "shutdown"]), { code: 2, err: /--yes: required/ });
   t.match(await cli.run(["cluster", "shutdown", "--no-wait"], { ask: async () => "y" }), {
     code: 0,

@@ -88,7 +88,7 @@ t.test("nodes are selected by name, by label or with --all", async (t) => {
   t.teardown(() => host.close());
   const run = (line: string) => host.run(line.split(" "));
   const listLines = async (line: string): Promise<string[]> => (await run(line)).out.trimEnd().split("\n").toSorted();
-  await run("node set n1 n2 --label rack=r1");
+  t.same(await listLines("node set n1 n2 --label rack=r1"), ["n1: updated", "n2: updated"]);
   await run("node set -l rack=r1 --label disk=ssd");
   await run("node label n2 disk=hdd");
   t.match((await run("node list -l rack=r1 disk=ssd")).out, /^NAME.*\nn1 .*\n$/);

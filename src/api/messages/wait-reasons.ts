@@ -10,7 +10,7 @@ import { nodeName } from "./convert.ts";
 /** Returns a phrase that follows "waiting for", or "" if the node is not waiting. `nowMs` is wall-clock time. */
 export function describeNodeWait(view: View, node: Node, nowMs: number): string {
   if (node.state === "removed") return "";
-  if (node.leftOut !== undefined) return checkExpirable(node) ?? "";
+  if (node.leftOut !== undefined) return "it to rejoin or be fenced, because it was left out of a recovery or restore";
   if (node.removing !== undefined) return "its removal, which completes once it has left the Raft group and its claims have expired";
   if (node.state === "unreachable") return describeUnreachable(view, node, nowMs);
   if (node.parkedMs > 0)

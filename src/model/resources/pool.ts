@@ -49,7 +49,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     { label: "Nodes", cell: ({ nodes }) => `${nodes.filter(({ available }) => available).length}/${nodes.length}`, numeric: true },
     { label: "Free", cell: formatLeastFree, numeric: true },
     { label: "Used", cell: (pool) => formatHighestShare(pool, (node) => node.totalBytes - node.freeBytes), numeric: true },
-    { label: "Promised", cell: (pool) => formatHighestShare(pool, (node) => node.promisedBytes), numeric: true },
+    { label: "Provisioned", cell: (pool) => formatHighestShare(pool, (node) => node.promisedBytes), numeric: true },
     { label: "Problem", cell: (pool) => [...listPoolProblems(pool), ...pool.findings.map(({ message }) => message)].join("; ") },
   ],
   details: ({ secretNames }) => [["Secrets", secretNames.join(", ")]],
@@ -145,5 +145,5 @@ function formatLeastFree({ nodes }: Pool__Output): string {
 
 function formatHighestShare({ nodes }: Pool__Output, bytes: (node: PoolOnNode__Output) => number): string {
   const shares = nodes.filter((node) => node.available && node.totalBytes > 0).map((node) => bytes(node) / node.totalBytes);
-  return shares.length === 0 ? "" : `${Math.round(100 * Math.max(...shares))} %`;
+  return shares.length === 0 ? "" : `${Math.round(100 * Math.max(...shares))}%`;
 }

@@ -35,6 +35,7 @@ t.test("a full pool: only the trash that is in it", async (t) => {
 t.test("fencing is suggested while VMs wait for an unreachable node, and removing it never is", async (t) => {
   await store.propose({ type: "node.suspect", nodeId: node.id, silentMs: 2_000 }, { actor: "test", term: store.term });
   t.same(found("node"), [`node ${node.name}: node fence ${node.name}`]);
+  t.match(listProblems(state, Date.now(), null).find(({ code }) => code === "node")?.what, /^the cluster is waiting for a heartbeat/);
   await store.propose(
     { type: "node.fence", nodeId: node.id, proof: { kind: "operator", nodeId: node.id, user: "ann" } },
     { actor: "test" },

@@ -53,6 +53,9 @@ hosts before it starts the VMs. Run \`roost cluster start\` to skip the wait.
     )
     .option(...WAIT)
     .sessionAction(async (session, { wait = false }: { wait?: boolean }) => {
+      // The cluster also starts automatically, so a boot script that waits for it may find it already running.
+      if (wait && (await session.call("ClusterService", "GetCluster", {})).shutdown === null)
+        return io.out("The cluster is already running.\n");
       const { shutdown } = await session.call("ClusterService", "StartCluster", { requestId: io.newId() });
       if (shutdown !== null) io.out(`Starting ${formatCount(shutdown.vms, "VM")}, highest priority first.\n`);
       if (shutdown !== null && !wait) return;

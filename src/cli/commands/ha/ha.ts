@@ -116,7 +116,7 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
           .map((row) => `  ${line(row)}\n`)
           .join("")}${many(rows.length)}`;
   const names = stuck.map(({ node }) => node).join(", ");
-  const warning = `NOT SAFE: if ${names} ${stuck.length === 1 ? "fails, its" : "fail, their"} VMs will not fail over automatically`;
+  const warning = `NOT SAFE: if ${stuck.length === 1 ? "" : "any of "}${names} fails, its VMs will not fail over automatically`;
   return (
     voters +
     list(colorize(io, "red", warning), stuck, ({ node, reason, hint }) => `${node}: ${reason}\n    ${hint}`) +
@@ -142,7 +142,7 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
       [...Map.groupBy(answer.killedOnQuorumLoss, ({ reason }) => reason)],
       ([reason, vms]) => `${formatList(vms.map(({ vm }) => vm))}: ${reason}`,
     ) +
-    list("Waiting:", answer.waits, ({ name, text }) => `${name}: ${text}`)
+    list("Waiting for:", answer.waits, ({ name, text }) => `${name}: ${text}`)
   );
 }
 

@@ -227,8 +227,11 @@ type SetOptions = Selection & { label?: string[]; zone?: string; partition?: str
 
 async function editNodes(session: Session, names: string[], edit: NodeEdit, selection: Selection = {}): Promise<void> {
   const nodes = await selectNodes(session, names, selection);
-  await changeNodes(session, nodes, (id) =>
-    session.call("NodeService", "UpdateNode", { node: id, ...edit, requestId: session.io.newId() }),
+  await changeNodes(
+    session,
+    nodes,
+    (id) => session.call("NodeService", "UpdateNode", { node: id, ...edit, requestId: session.io.newId() }),
+    () => "updated",
   );
 }
 

@@ -60,13 +60,14 @@ export async function changeNodes(
   session: Session,
   nodes: readonly Node__Output[],
   change: (id: string) => Promise<{ node: Node__Output | null }>,
+  describe: (node: Node__Output) => string = ({ state }) => formatNodeState(state),
 ): Promise<void> {
   const changed: Node__Output[] = [];
   await forEachRow(session.io, nodes, async ({ id }) => {
     const { node } = await change(id);
     if (node === null) return;
     changed.push(node);
-    if (!session.isStructured) session.io.out(`${node.name}: ${formatNodeState(node.state)}\n`);
+    if (!session.isStructured) session.io.out(`${node.name}: ${describe(node)}\n`);
   });
   if (session.isStructured) await session.print(changed.map(session.json("Node")));
   else if (nodes.length === 0) session.io.out("No nodes need to change.\n");

@@ -50,7 +50,7 @@ export function addCreateCommand(vm: RoostCommand): void {
     .option("--user-data <file>", "File with cloud-init user data; - reads standard input")
     .optionsGroup("Options:")
     .option("-f, --file <file>", "YAML or JSON definitions; - reads standard input")
-    .option("--node <node>", "Run only on this node")
+    .option("--node <node>", "Start on this node; the VM can still migrate or fail over later")
     .option("--force", "With --node, override `prefer` policies")
     .option("--stopped", "Create the VM without starting it")
     .option("--hold", "Keep the VM pending until you run `roost vm start`")

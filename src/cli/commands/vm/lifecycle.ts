@@ -64,7 +64,7 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
   addBatchCommand(vm, "start")
     .alias("deploy")
     .description("Start VMs that are stopped or on hold")
-    .option("--node <node>", "Run only on this node")
+    .option("--node <node>", "Start on this node; the VM can still migrate or fail over later")
     .option("--force", "With --node, override `prefer` policies; `must` policies still apply")
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions) => {

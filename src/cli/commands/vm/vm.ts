@@ -285,10 +285,14 @@ async function withUsage(session: Session, vms: FetchedVm[], nodes: string[]): P
 async function watchVms(session: Session, names: string[]): Promise<void> {
   const { io } = session;
   const watchOne = async (name: string): Promise<void> => {
+    let lastStatus = "";
     try {
       for await (const { vm, deleted } of session.client.watch("VmService", "WatchVm", { vm: name }, { signal: io.signal })) {
+        const status = `${vm?.name ?? name}  ${deleted || vm === null ? "deleted" : formatVmStatus(vm)}`;
         if (session.format === "json") printLine(io, vm === null ? { name, state: "deleted" } : session.json("Vm")(vm));
-        else io.out(`${formatTime(io.nowMs())}  ${vm?.name ?? name}  ${deleted || vm === null ? "deleted" : formatVmStatus(vm)}\n`);
+        // The stream also reports changes to fields that this line does not show.
+        else if (status !== lastStatus) io.out(`${formatTime(io.nowMs())}  ${status}\n`);
+        lastStatus = status;
       }
     } catch (error) {
       if (!io.signal.aborted) throw asRoostError(error);
