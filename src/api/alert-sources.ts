@@ -83,7 +83,8 @@ function quorumProblems(view: View): Problem[] {
 function unreachableProblems(view: View, nowMs: number): Problem[] {
   return [...view.nodes.values()].flatMap((node): Problem[] => {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
-    const what = node.state === "fenced" ? describeFailover(view, node) : `the cluster is waiting for ${describeNodeWait(view, node, nowMs)}`;
+    const what =
+      node.state === "fenced" ? describeFailover(view, node) : `the cluster is waiting for ${describeNodeWait(view, node, nowMs)}`;
     const todo = `check the power and network of the host; it rejoins automatically when it is back; \`roost ha show\` lists what happened to its VMs`;
     return [{ code: "node", severity: "error", where: node.name, ...findingSubject("node", node.name), what, do: todo }];
   });

@@ -133,6 +133,7 @@ export function toEvent(view: View, event: Event): EventMessage {
 
 /** A stored message stands alone, so it may repeat the title's verb: "VM web was placed", "placed on n1". */
 function dropRepeatedVerb(title: string, reason: string): { title: string; reason: string } {
+  if (title.endsWith(` ${reason}`)) return { title, reason: "" };
   const [, verb = "", mark, rest = ""] = /^(\w+)(; | |$)(.*)/s.exec(reason) ?? [];
   if (!title.endsWith(` was ${verb}`)) return { title, reason };
   return mark === " " ? { title: `${title} ${rest}`, reason: "" } : { title, reason: rest };
