@@ -159,7 +159,9 @@ export function downFindings(view: View): Finding[] {
     if (names.length === 0) return [];
     const subject = names.length === 1 ? "vm" : "VMs";
     const what = `node ${node.name} is ${node.state}`;
-    const todo = `bring ${node.name} back online; \`roost vm list\` shows which VMs are waiting for it`;
+    const orFence =
+      node.state === "unreachable" ? `, or fence it so that its HA-enabled VMs can fail over (see \`roost docs fencing\`)` : "";
+    const todo = `bring ${node.name} back online${orFence}; \`roost vm list\` shows which VMs are waiting for it`;
     return [
       {
         code: "node-down",
