@@ -99,7 +99,8 @@ function describeDisks(was: VmInState, { state, vm }: VmInState): string | null 
 function describeNextStart(was: VmInState, is: VmInState): string | null {
   const refusalOf = ({ state, vm }: VmInState): string | null => {
     const node = state.nodes.get(vm.claim?.nodeId ?? "");
-    if (node === undefined) return null;
+    // A drain migrates the VM, and reports that itself.
+    if (node === undefined || node.state === "draining") return null;
     return checkPlacement(state, { ...vm, definition: vm.nextDefinition ?? vm.definition }, node, { usage: state.usage })?.detail ?? null;
   };
   const reason = is.vm.claim?.generation === was.vm.claim?.generation ? refusalOf(is) : null;

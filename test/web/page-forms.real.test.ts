@@ -146,7 +146,7 @@ const CASES: Record<string, Case> = {
     shows: "UEFI, TPM",
   },
   resizeDisk: { at: HARDWARE, press: ["Resize Disk vda"], wrong: ["size", "1"], fill: { size: "10" }, would: /→ 10GiB/, shows: "10 GiB" },
-  addDisk: { at: HARDWARE, press: [ADD, "Add disk"], wrong: ["size", "big"], fill: { size: "1" }, would: /vdb]: added/, shows: "Disk vdb" },
+  addDisk: { at: HARDWARE, press: [ADD, "Add disk"], wrong: ["size", "big"], fill: { size: "1" }, would: /Disk vdb: added/, shows: "Disk vdb" },
   changeBootOrder: { at: HARDWARE, press: ["Edit Boot order"], fill: { boot1: "vdb", boot2: "cdrom" }, would: /vdb/, shows: "vdb, cdrom" },
   "insertCd first": { at: HARDWARE, press: [ADD, "Add CD drive"], fill: { image: "alpine-3.23" }, would: /added/, shows: "alpine-3.23" },
   "insertCd second": { at: HARDWARE, press: [ADD, "Add CD drive"], fill: { image: "debian-13" }, would: /added/, shows: "debian-13" },
@@ -277,9 +277,9 @@ const CASES: Record<string, Case> = {
     },
     at: "/vms/guest?tab=hardware",
     press: [ADD, "Attach existing volume"],
-    would: /vdb]: added/,
+    would: /Disk vdb: added/,
   },
-  removeDisk: { at: "/vms/guest?tab=hardware", press: ["Detach Disk vdb"], would: /vdb]: removed/ },
+  removeDisk: { at: "/vms/guest?tab=hardware", press: ["Detach Disk vdb"], would: /Disk vdb: removed/ },
   deleteVolume: {
     at: "/volumes",
     press: ["Delete default/data.raw"],
@@ -484,7 +484,7 @@ const CASES: Record<string, Case> = {
     before: () => must(`roost vm create --file - <<END\n{name: second, cpus: 1, memory: 1GiB, requirements: 'name = "n2"'}\nEND`),
     at: "/vms/second?tab=where",
     press: ["Return n2 to service"],
-    would: /n2/,
+    would: /n2 would accept VMs again/,
   },
   remedyForm: {
     before: () =>

@@ -28,6 +28,8 @@ import { validateNetwork } from "../network/validate.ts";
 import { listResources, type ResourceKind } from "../resource.ts";
 import type { View } from "../view.ts";
 
+const NOT_CREATED = "not created yet";
+
 export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   name: "network",
   plural: "networks",
@@ -134,7 +136,8 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     };
   },
   warnings: (network) => [
-    ...(summarizeProblems(network) === "" ? [] : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
+    // No node has created a new network yet, so that is not worth a warning.
+    ...(network.nodes.every(({ problem }) => problem === "" || problem === NOT_CREATED) ? [] : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
     ...(network.gateway === "" ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
     ...(network.hostBridge !== "" && network.leased > 0
       ? ["its VMs keep their DNS servers until they reboot; those with cloud-init also need `roost vm set VM --rerun`"]
@@ -229,7 +232,7 @@ function listNetworkNodes(view: View, network: Network): NetworkNode__Output[] {
     .map((node) => {
       const status = node.info?.networks?.find(({ networkId }) => networkId === network.id);
       const address = status?.mode === "bridged" ? (addresses.get(node.id) ?? "") : "";
-      return { node: node.name, mode: status?.mode ?? "", problem: status?.problem ?? "the node has not created it yet", address };
+      return { node: node.name, mode: status?.mode ?? "", problem: status?.problem ?? NOT_CREATED, address };
     });
 }
 

@@ -26,7 +26,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
   scope: "cluster",
   permissions: { write: "admin" },
   fields: {
-    port: { type: "integer", label: "Node port", help: "port on the nodes", required: true, example: "2222" },
+    port: { type: "integer", label: "Node port", help: "port to open on every node", required: true, example: "2222" },
     protocol: { type: "text", label: "Protocol", help: "transport protocol", choices: ["tcp", "udp"], default: "tcp" },
     vm: { type: "text", picks: "vms", label: "VM", help: "VM to forward to", required: true, refersToVms: true, example: "web1" },
     vmPort: { type: "integer", label: "VM port", help: "port on the VM; defaults to the node port", example: "22" },

@@ -1,6 +1,7 @@
 /** A task on one line: the action, its object and its progress. */
 import type { JSX } from "preact";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
+import { parseImageName } from "../../model/storage/image-catalog.ts";
 import type { TaskAction } from "../../model/task/task.ts";
 import { vms } from "../client/store.ts";
 import { formatTime } from "../format/text.ts";
@@ -37,7 +38,9 @@ export function isOpen(task: Task__Output): boolean {
 }
 
 export function describeTask(task: Task__Output): string {
-  const { action, state, objectName, targetNode } = task;
+  const { action, state, targetNode } = task;
+  const image = parseImageName(task.objectName);
+  const objectName = image === null ? task.objectName : `image ${image}`;
   const [infinitive, inProgress, done] = ACTION_LABELS[action as TaskAction] ?? [
     `run ${action} on`,
     `Running ${action} on`,

@@ -42,7 +42,12 @@ export function updateForm(
       if ("replace" in change || change.name !== undefined || change.removeDisk !== undefined) return null;
       return { command: APPLY_COMMAND, text: definitionYaml(apply(change)) };
     },
-    plan: (response: UpdateVmResponse__Output) => describeChanges(vm, response.vm ?? vm),
+    plan: (response: UpdateVmResponse__Output) => describeChanges(vm, response.vm ?? vm).map(labelDevice),
     warnings: ({ warnings }: UpdateVmResponse__Output) => warnings,
   };
+}
+
+/** Names a device as the Hardware tab does: `disks[vda].size: …` becomes `Disk vda size: …`. */
+function labelDevice(change: string): string {
+  return change.replace(/^(disks|nics)\[([^\]]*)\](\.)?/, (_, list: string, key: string, dot?: string) => `${list === "disks" ? "Disk" : "NIC"} ${key}${dot === undefined ? "" : " "}`);
 }

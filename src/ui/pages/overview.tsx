@@ -12,7 +12,7 @@ import { ClusterUsage } from "../components/charts/cluster-usage.tsx";
 import { FormButton } from "../components/form/button.tsx";
 import { Skeleton, NodeName, Prose, StatusBadge } from "../components/basics.tsx";
 import { findingKey, FindingLine, mergeProblems, useDoctor } from "../components/finding.tsx";
-import { FINISHED_QUERY, TaskLine } from "../components/tasks.tsx";
+import { FINISHED_QUERY, isOpen, TaskLine } from "../components/tasks.tsx";
 import {
   cluster,
   hasQuorum,
@@ -89,7 +89,9 @@ function describeNodes(): string {
   const voters = all.filter(isVoter);
   const online = voters.filter((node) => !isNodeDown(node)).length;
   const ready = `${formatNumber(all.length - others.length)} of ${formatCount(all.length, "node")} ready`;
-  const rest = others.length === 0 ? "" : ` ${formatNames(others.map((node) => `${node.name} is ${nodeBadge(node).word}`))}.`;
+  // The heading already reports the nodes that are down.
+  const unlisted = others.filter((node) => !isNodeDown(node));
+  const rest = unlisted.length === 0 ? "" : ` ${formatNames(unlisted.map((node) => `${node.name} is ${nodeBadge(node).word}`))}.`;
   return `${ready}, ${online} of ${formatCount(voters.length, "voter")} online.${rest}`;
 }
 
@@ -238,7 +240,7 @@ function UnhealthyVms({ group }: { group: readonly VmRow[] }): JSX.Element | nul
   );
 }
 
-/** Open tasks first, then finished ones, then the latest node failure. */
+/** Open tasks first, then finished ones and the latest node failure, newest first. */
 function RecentActivity(): JSX.Element {
   const open = useQuery<ListTasksResponse__Output>(`/tasks?states=open&pageSize=${MAX_OPEN_TASKS}`, [PERIODIC, "task", "vm"]).value.value
     ?.tasks;
@@ -249,6 +251,9 @@ function RecentActivity(): JSX.Element {
   // Pending VMs are already listed under "Needs attention".
   const going = open?.filter(({ waits }) => waits[0]?.kind !== "scheduler") ?? [];
   const tasks = open && ended && [...going, ...ended.filter(({ id }) => !open.some((task) => task.id === id))];
+  const shown = tasks?.slice(0, MAX_TASKS - (loss === undefined ? 0 : 1)) ?? [];
+  const older = shown.filter((task) => !isOpen(task) && (task.endedAtMs || task.createdAtMs) < (loss?.atMs ?? 0));
+  const newer = shown.filter((task) => !older.includes(task));
   return (
     <section>
       <h2>Recent activity</h2>
@@ -259,7 +264,7 @@ function RecentActivity(): JSX.Element {
           </li>
         )}
         {tasks?.length === 0 && <li class="soft">No activity yet.</li>}
-        {tasks?.slice(0, MAX_TASKS - (loss === undefined ? 0 : 1)).map((task) => (
+        {newer.map((task) => (
           <TaskLine key={task.id} task={task} />
         ))}
         {loss !== undefined && (
@@ -270,6 +275,9 @@ function RecentActivity(): JSX.Element {
             </span>
           </li>
         )}
+        {older.map((task) => (
+          <TaskLine key={task.id} task={task} />
+        ))}
       </ul>
     </section>
   );

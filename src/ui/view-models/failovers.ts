@@ -105,7 +105,7 @@ export function listSteps({ node, vms }: NodeFailure): Step[] {
       ? [
           {
             afterMs: after(Math.max(...ordered)),
-            text: `Start requested for ${formatCount(ordered.length, "VM")}`,
+            text: ordered.length === 1 ? "Start requested" : `Start requested for the last of ${ordered.length} VMs`,
           },
         ]
       : []),

@@ -34,7 +34,7 @@ export function needsAttention(vm: VmRow): boolean {
   return isPending(vm) || vmBadge(vm).shape === "bad";
 }
 
-/** A one-line summary. The Where tab has the reason for each node. */
+/** A one-line summary. The Placement tab has the reason for each node. */
 export function pendingReason(vm: VmRow): string {
   const [first, ...others] = vm.pendingReasons;
   if (first === undefined) return vm.reason || "Waiting for the scheduler.";

@@ -77,6 +77,20 @@ export function Lanes({ atMs, unreachableMs, proofMs, isProven, budgetMs, lanes 
           </li>
         ))}
       </ul>
+      <ul class="key small">
+        <li>
+          <i class="missed" />
+          Missed heartbeats
+        </li>
+        <li>
+          <i />
+          Waiting for proof that the VMs stopped
+        </li>
+        <li>
+          <i class="starting" />
+          Restarting
+        </li>
+      </ul>
       {lanes.length > MAX_LANES && (
         <p class="soft">
           Showing the last {MAX_LANES} of {lanes.length} VMs.

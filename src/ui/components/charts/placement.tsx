@@ -1,4 +1,4 @@
-/** The Where tab: how a VM fits on each node, why it was placed where it is, and the smallest change that would make it fit. */
+/** The Placement tab: how a VM fits on each node, why it was placed where it is, and the smallest change that would make it fit. */
 import { formatCount } from "../../../base/text/plural.ts";
 import { Table } from "../table.tsx";
 import type { JSX } from "preact";

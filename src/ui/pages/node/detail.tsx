@@ -14,7 +14,9 @@ import { Table } from "../../components/table.tsx";
 import { UsageCharts } from "../../components/charts/usage.tsx";
 import { capacityMib, vmMemoryMib } from "../../view-models/sizes.ts";
 import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, vmsByName, vmsByNode } from "../../client/store.ts";
-import { formatAge, compareNames, formatSeconds, formatTime } from "../../format/text.ts";
+import { compareNames, formatSeconds, formatTime } from "../../format/text.ts";
+
+const DAY_MS = 86_400_000;
 
 export function NodePage({ name }: { name: string }): JSX.Element {
   const node = nodes.value.find((one) => one.name === name || one.id === name);
@@ -344,7 +346,7 @@ function HostDetails({ node }: { node: Node }): JSX.Element {
     ),
     ...(node.certificateExpiresAtMs === 0
       ? []
-      : [["Certificate", `expires in ${formatAge(node.certificateExpiresAtMs - Date.now())}, renews automatically`] as const]),
+      : [["Certificate", `expires in ${formatCount(Math.ceil((node.certificateExpiresAtMs - Date.now()) / DAY_MS), "day")}, renews automatically`] as const]),
   ];
   return (
     <section class="stack">

@@ -37,7 +37,7 @@ import { isCd, RESTART_POLICIES } from "../../view-models/vm-hardware.ts";
 import { isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
-const TABS = { summary: "Summary", hardware: "Hardware", network: "Network", where: "Where", definition: "Definition", history: "History" };
+const TABS = { summary: "Summary", hardware: "Hardware", network: "Network", where: "Placement", definition: "Definition", history: "History" };
 
 export function VmPage({ name }: { name: string }): JSX.Element {
   const shownId = useRef("");
@@ -62,7 +62,7 @@ export function VmPage({ name }: { name: string }): JSX.Element {
 function VmDetails({ row }: { row: VmRow }): JSX.Element {
   const { value: vm, error } = useLoader(row.id, ["policy", (event) => eventVmId(event) === row.id], () => fetchVm(row)).value;
   if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`Could not load ${row.name}.`} error={error} />;
-  // The Where tab reveals nodes, which tenants may not see.
+  // The Placement tab reveals nodes, which tenants may not see.
   const { where: _, ...others } = TABS;
   const tabs = canViewCluster() ? TABS : others;
   const tab = activeTab(tabs);
