@@ -119,7 +119,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
         ? rejection("node-not-ready", node, "witness nodes do not run VMs")
         : node.state === "ready"
           ? null
-          : rejection("node-not-ready", node, `node is ${formatNodeState(node)}${node.stateWhy === "" || node.state === "draining" ? "" : ` (${node.stateWhy})`}`),
+          : rejection("node-not-ready", node, `node is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`),
   },
   {
     code: "witness",
