@@ -137,7 +137,9 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   },
   warnings: (network) => [
     // No node has created a new network yet, so that is not worth a warning.
-    ...(network.nodes.every(({ problem }) => problem === "" || problem === NOT_CREATED) ? [] : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
+    ...(network.nodes.every(({ problem }) => problem === "" || problem === NOT_CREATED)
+      ? []
+      : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
     ...(network.gateway === "" ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
     ...(network.hostBridge !== "" && network.leased > 0
       ? ["its VMs keep their DNS servers until they reboot; those with cloud-init also need `roost vm set VM --rerun`"]

@@ -98,7 +98,10 @@ export function drainNode(name: string, allowRestart: boolean): Form {
 export function undrainNode(name: string): Form {
   const call = { method: "POST", path: `/nodes/${name}/undrain`, body: {} };
   const about = "The node accepts VMs again. VMs that were migrated away do not move back.";
-  return { ...confirmForm(`Return ${name} to service`, about, call, ["node", "undrain", name]), plan: () => [`${name} would accept VMs again.`] };
+  return {
+    ...confirmForm(`Return ${name} to service`, about, call, ["node", "undrain", name]),
+    plan: () => [`${name} would accept VMs again.`],
+  };
 }
 
 export async function fenceNode({ id, name }: Node): Promise<Form> {

@@ -49,5 +49,8 @@ export function updateForm(
 
 /** Names a device as the Hardware tab does: `disks[vda].size: …` becomes `Disk vda size: …`. */
 function labelDevice(change: string): string {
-  return change.replace(/^(disks|nics)\[([^\]]*)\](\.)?/, (_, list: string, key: string, dot?: string) => `${list === "disks" ? "Disk" : "NIC"} ${key}${dot === undefined ? "" : " "}`);
+  return change.replace(
+    /^(disks|nics)\[([^\]]*)\](\.)?/,
+    (_, list: string, key: string, dot?: string) => `${list === "disks" ? "Disk" : "NIC"} ${key}${dot === undefined ? "" : " "}`,
+  );
 }

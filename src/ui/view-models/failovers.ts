@@ -59,7 +59,8 @@ export function describeRecovery({ node, vms }: NodeFailure): string {
   const open = vms.filter((vm) => vm.runningMs === 0).map((vm) => vm.vmName);
   if (first?.proofKind === "release")
     return `${first.vmName} stopped unexpectedly on ${node} and ${open.length === 0 ? `restarted on ${first.toNode}` : "is restarting"}.`;
-  if (open.length === 0) return `${node} failed. ${vms.length === 1 ? first?.vmName : `All ${vms.length} of its VMs`} restarted.`;
+  if (open.length === 0)
+    return `${node} failed. ${vms.length === 1 ? first?.vmName : vms.length === 2 ? "Both of its VMs" : `All ${vms.length} of its VMs`} restarted.`;
   const rest = `${formatNames(open, 2)} ${open.length === 1 ? "is" : "are"} ${vms.some((vm) => vm.toNode === "") ? "pending" : "starting"}.`;
   if (open.length === vms.length) return `${node} failed. ${rest}`;
   return `${node} failed. ${vms.length - open.length} of its ${formatCount(vms.length, "VM")} restarted; ${rest}`;

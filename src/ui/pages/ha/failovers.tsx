@@ -129,7 +129,7 @@ function FailureDetails({ loss }: { loss: NodeFailure }): JSX.Element {
         <h1 aria-live="polite">{describeRecovery(loss)}</h1>
         <p class="soft">
           Started at {formatTime(loss.atMs)}.{done !== null && ` Failover finished ${formatSeconds(done)} after the last heartbeat.`}
-          {loss.budgetMs > 0 && ` The target is to request all restarts within ${formatSeconds(loss.budgetMs)}.`}{" "}
+          {loss.budgetMs > 0 && ` The time budget for requesting all restarts is ${formatSeconds(loss.budgetMs)}.`}{" "}
           <a href={`/failovers/${encodeURIComponent(loss.key)}`}>Permalink</a>
         </p>
       </div>

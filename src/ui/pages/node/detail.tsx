@@ -346,7 +346,12 @@ function HostDetails({ node }: { node: Node }): JSX.Element {
     ),
     ...(node.certificateExpiresAtMs === 0
       ? []
-      : [["Certificate", `expires in ${formatCount(Math.ceil((node.certificateExpiresAtMs - Date.now()) / DAY_MS), "day")}, renews automatically`] as const]),
+      : [
+          [
+            "Certificate",
+            `expires in ${formatCount(Math.ceil((node.certificateExpiresAtMs - Date.now()) / DAY_MS), "day")}, renews automatically`,
+          ] as const,
+        ]),
   ];
   return (
     <section class="stack">

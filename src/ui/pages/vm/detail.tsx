@@ -37,7 +37,14 @@ import { isCd, RESTART_POLICIES } from "../../view-models/vm-hardware.ts";
 import { isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 
-const TABS = { summary: "Summary", hardware: "Hardware", network: "Network", where: "Placement", definition: "Definition", history: "History" };
+const TABS = {
+  summary: "Summary",
+  hardware: "Hardware",
+  network: "Network",
+  where: "Placement",
+  definition: "Definition",
+  history: "History",
+};
 
 export function VmPage({ name }: { name: string }): JSX.Element {
   const shownId = useRef("");
