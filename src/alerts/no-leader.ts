@@ -65,7 +65,7 @@ function noLeaderAlert(view: View, { nodeId, term, beganAtMs }: { nodeId: string
     severity: "error",
     where: "cluster",
     subject: "quorum",
-    what: `${name} has not heard from a leader for a minute, so the cluster is read-only and HA-protected VMs stop`,
+    what: `${name} has not heard from a leader for a minute, so the cluster is read-only and HA-protected VMs will stop`,
     do: "start the other voters; `roost cluster show --stale` lists the unreachable ones",
     beganAtMs,
     told: {},

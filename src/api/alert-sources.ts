@@ -75,7 +75,7 @@ function quorumProblems(view: View): Problem[] {
       where: "cluster",
       subject: "quorum",
       what,
-      do: "start the unreachable nodes; `roost node list` shows which they are",
+      do: "start the unreachable nodes; `roost node list` shows which ones they are",
     },
   ];
 }
@@ -85,7 +85,7 @@ function unreachableProblems(view: View, nowMs: number): Problem[] {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
     const what =
       node.state === "fenced" ? describeFailover(view, node) : `the cluster is waiting for ${describeNodeWait(view, node, nowMs)}`;
-    const todo = `check the power and network of the host; it rejoins automatically when it is back; \`roost ha show\` lists what happened to its VMs`;
+    const todo = `check the host's power and network connection; the node rejoins automatically once it is back online; \`roost ha show\` shows what happened to its VMs`;
     return [{ code: "node", severity: "error", where: node.name, ...findingSubject("node", node.name), what, do: todo }];
   });
 }

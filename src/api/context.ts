@@ -255,7 +255,7 @@ function checkRequestId(requestId: string, nowMs: number): void {
     throw invalid(
       "request_id",
       `expected an ID that contains its creation time (a UUIDv7 or TEXT@UNIX_MS), not ${JSON.stringify(requestId)}`,
-      "use such an ID, or leave it empty to have one generated; the time is needed to tell a late retry from a new request",
+      "use an ID in one of these formats, or leave the field empty to have one generated; the timestamp is needed to distinguish a late retry from a new request",
     );
   }
   const aheadMs = time.madeMs - nowMs;
@@ -263,6 +263,6 @@ function checkRequestId(requestId: string, nowMs: number): void {
   throw invalid(
     "request_id",
     `is dated ${formatDuration(Math.round(aheadMs / 1_000) * 1_000)} in the future according to this node's clock (${new Date(nowMs).toISOString()})`,
-    "check with `timedatectl` that the clocks of the client and this node are synchronized",
+    "use `timedatectl` to check that the clocks on the client and this node are synchronized",
   );
 }

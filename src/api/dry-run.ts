@@ -170,6 +170,6 @@ function decodeRequest(decode: (bytes: Buffer) => unknown, bytes: Uint8Array): u
   try {
     return decode(Buffer.from(bytes));
   } catch (error) {
-    throw error instanceof RoostError ? error : invalid("request", "expected the serialized request of the method");
+    throw error instanceof RoostError ? error : invalid("request", "expected a serialized request message for this method");
   }
 }

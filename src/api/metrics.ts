@@ -148,7 +148,7 @@ function usageCounters(of: string, whose: string, counted: readonly CounterSourc
   return [
     gauge(
       `roost_${of}_cpus${labelList}`,
-      `Number of CPUs of ${whose}.`,
+      `Number of CPUs in ${whose}.`,
       samples(({ cpus }) => cpus),
     ),
     counter(

@@ -169,7 +169,7 @@ function respond(kind: ResourceKind, key: string | undefined, warnings: string[]
   const view = store.view();
   const row = listResources(kind, view).find((one) => resourceKey(one) === key);
   if (row === undefined)
-    throw new RoostError({ kind: "conflict", reason: `the ${kindNoun(kind)} was saved, but someone has deleted it since` });
+    throw new RoostError({ kind: "conflict", reason: `the ${kindNoun(kind)} was saved, but someone has since deleted it` });
   const message = toMessage(kind, row, view);
   return { [apiNames(kind).field]: message, warnings: [...warnings, ...(kind.warnings?.(message) ?? [])] };
 }

@@ -200,7 +200,7 @@ function createAdapter(context: ServerContext, identify: (info: CallInfo) => Ide
     authorize(identity, info.path, context.store.view());
     if (identity.kind !== "user" || before.kind !== "user") return;
     if (formatGrants(identity.grants) === formatGrants(before.grants)) return;
-    throw denied(`the roles of ${identity.name} have changed`, "retry the request");
+    throw denied(`${identity.name}'s roles have changed`, "retry the request");
   };
   return {
     measure: measureCall,

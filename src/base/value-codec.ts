@@ -95,7 +95,7 @@ export function decodeValue(bytes: Uint8Array): unknown {
     attach(root, place as AttachmentPath, copyBytes(bytes, at, end));
     at = end;
   }
-  if (at !== bytes.length) throw new Error(`${bytes.length - at} trailing bytes belong to no attachment`);
+  if (at !== bytes.length) throw new Error(`${bytes.length - at} trailing bytes do not belong to any attachment`);
   return root[0] as unknown;
 }
 

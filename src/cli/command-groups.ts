@@ -19,7 +19,7 @@ const ROOT: Overview = {
     {
       heading: "Everyday commands",
       common: {
-        status: "Show the health of the cluster on one screen",
+        status: "Show an overview of the cluster's health",
         vm: "Create, run and manage virtual machines",
         image: "Import and manage VM images and ISOs",
         ui: "Print a login link for the web UI",
@@ -137,7 +137,7 @@ const VM: Overview = {
       common: {
         ssh: "Log in to a VM over SSH, or run a command in it",
         console: "Attach to the serial console of a VM",
-        vnc: "Open the screen of a VM in a VNC viewer",
+        vnc: "Open a VM's display in a VNC viewer",
       },
       rare: { tunnel: "Connect standard input and output to a VM's port" },
     },

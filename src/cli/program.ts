@@ -77,7 +77,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
     .version(versionLine(), "-V, --version", "Show the version")
     .option("-o, --output <format>", "Output format: table, wide, json or yaml", "table")
     .option("--timeout <duration>", "Request timeout (default: 15s; 5m with --wait)")
-    .option("--context <name|file>", "Cluster and user to connect as")
+    .option("--context <name|file>", "Context that selects the cluster and the user")
     .option("--socket <path>", "Socket of the local agent")
     .option("--stale", "Read the node's local state, even without quorum")
     .configureHelp({

@@ -19,7 +19,7 @@ export interface RowLookup<T> {
 /** @throws RoostError unless exactly one row matches */
 export function findRow<T>({ what, listCommand, rows, matches }: RowLookup<T>, text: string): T {
   const [row, another] = rows.filter((one) => matches(one, text));
-  if (row === undefined) throw notFound(what, text, `run \`${listCommand}\` to see what exists`);
+  if (row === undefined) throw notFound(what, text, `run \`${listCommand}\` to see what is available`);
   if (another !== undefined)
     throw invalid("", `${JSON.stringify(text)} matches more than one ${what}`, `run \`${listCommand}\` to find a unique identifier`);
   return row;

@@ -80,7 +80,7 @@ export class Availability {
     if (this.leftOut !== null) {
       return new RoostError(
         { kind: "unavailable", reason: `the cluster was recovered without this node (generation ${this.leftOut}): ${what}` },
-        "use another node; to bring this one back, run `roost cluster rejoin ADDRESS` or join again with a token",
+        "use another node; to add this node back, run `roost cluster rejoin ADDRESS`, or run `roost join` with a token",
       );
     }
     const reason = this.#leaderlessSinceMs === null ? what : `no leader: ${what}`;

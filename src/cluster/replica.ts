@@ -340,7 +340,7 @@ export class Replica implements Store {
         return this.#inspections.resolve(message.id, message);
       case "left-out":
         if (this.#availability.leftOut !== null) return;
-        this.#effects.log.error("this node was left out of a recovered cluster", { generation: message.generation });
+        this.#effects.log.error("the cluster was recovered without this node", { generation: message.generation });
         this.#availability.leftOut = message.generation;
         return this.#checkExclusion(message.generation);
       case "acking-stopped":

@@ -27,5 +27,5 @@ export async function* readImage(
       client.close();
     }
   }
-  throw unavailable(`no node that has image ${image} is reachable`);
+  throw unavailable(`cannot reach any node that has image ${image}`);
 }

@@ -54,7 +54,10 @@ export async function powerOff(
     for (const { fence, timeoutMs } of steps) {
       const state = await withAbortTimeout(clock, Math.min(timeoutMs, STATUS_MAX_MS), fence.name, signal, (inner) => fence.status(inner));
       if (state !== "off")
-        throw new RoostError({ kind: "unavailable", reason: `${fence.name} reported power off, but then power on again` });
+        throw new RoostError({
+          kind: "unavailable",
+          reason: `${fence.name} reported that the power was off, but then that it was on again`,
+        });
     }
   }
   return { off: true, devices: steps.map(({ fence }) => fence.name) };
@@ -78,7 +81,7 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
     const askMs = Math.max(STATUS_MIN_MS, Math.min(leftMs, STATUS_MAX_MS));
     try {
       if ((await withAbortTimeout(clock, askMs, fence.name, signal, (inner) => fence.status(inner))) === "off") return;
-      last = "it still reports power on";
+      last = "it still reports that the power is on";
     } catch (error) {
       if (signal.aborted) throw error;
       last = asRoostError(error).message;
@@ -90,7 +93,7 @@ async function waitForOff({ fence, timeoutMs }: PowerOffStep, clock: Clock, sign
   const detail = complaint === "" || complaint === last ? "" : `; the power-off command failed: ${complaint}`;
   throw new RoostError({
     kind: "unavailable",
-    reason: `${fence.name} did not report power off within ${formatDurationExact(timeoutMs)}: ${last}${detail}`,
+    reason: `${fence.name} did not confirm within ${formatDurationExact(timeoutMs)} that the power is off: ${last}${detail}`,
   });
 }
 

@@ -96,7 +96,7 @@ export function parseMetadata(xml: string): AgentMetadata {
   });
   const actions = list(fields(root["actions"])["action"]).map((one) => text(one["@_name"]));
   if (parameters.length === 0 || !actions.includes("off"))
-    throw new RoostError({ kind: "unsupported", what: "a fence agent without an off action" });
+    throw new RoostError({ kind: "unsupported", what: "a fence agent without an `off` action" });
   return { parameters, actions };
 }
 
@@ -109,7 +109,7 @@ export function validateAgentOptions(metadata: AgentMetadata, options: readonly 
     const near = suggest(option, known);
     violations.push({
       field: `options.${option}`,
-      message: `not an option of this fence agent${near === null ? "" : `; did you mean ${near}?`}`,
+      message: `not supported by this fence agent${near === null ? "" : `; did you mean ${near}?`}`,
     });
   }
   for (const { name, required, hasDefault } of metadata.parameters) {

@@ -35,7 +35,7 @@ export function validateRedfishOptions(options: Readonly<Record<string, string>>
       errors.push({ field: field(name), message: `unknown option; valid options: ${[...Object.keys(OPTIONS), ...SECRETS].join(", ")}` });
   }
   for (const name of secrets)
-    if (!SECRETS.has(name)) errors.push({ field: field(name), message: "unknown secret; only password is supported" });
+    if (!SECRETS.has(name)) errors.push({ field: field(name), message: "unknown secret; only `password` is supported" });
   for (const [name, { required }] of Object.entries(OPTIONS)) {
     if (required && (options[name] ?? "") === "") errors.push({ field: field(name), message: "required" });
   }
@@ -43,7 +43,7 @@ export function validateRedfishOptions(options: Readonly<Record<string, string>>
   const { ip, ca, fingerprint } = options;
   if (ip !== undefined && parseHost(ip) === null) errors.push({ field: field("ip"), message: "expected HOST or HOST:PORT" });
   if (ca !== undefined && fingerprint !== undefined)
-    errors.push({ field: field("ca"), message: "cannot be combined with fingerprint; use only one of them to verify the certificate" });
+    errors.push({ field: field("ca"), message: "cannot be combined with `fingerprint`; use only one of them to verify the certificate" });
   if (ca !== undefined && !ca.includes("-----BEGIN CERTIFICATE-----"))
     errors.push({ field: field("ca"), message: "expected a PEM certificate" });
   if (fingerprint !== undefined && !/^[0-9a-f]{64}$/.test(normalizeHex(fingerprint)))
@@ -230,7 +230,7 @@ function dial(session: Session, signal: AbortSignal): Promise<TLSSocket> {
         new RoostError(
           {
             kind: "denied",
-            reason: `the certificate of ${session.name} does not match the pinned fingerprint; its fingerprint is ${seen}`,
+            reason: `the certificate of ${session.name} does not match the pinned fingerprint; the certificate's fingerprint is ${seen}`,
           },
           "if the certificate was renewed, set the new fingerprint",
         ),
@@ -245,7 +245,7 @@ function certificateError(session: Session, error: NodeJS.ErrnoException, certif
   const seen = certificate?.fingerprint256 === undefined ? "" : `; its fingerprint is ${normalizeHex(certificate.fingerprint256)}`;
   return new RoostError(
     { kind: "denied", reason: `the certificate of ${session.name} is not trusted: ${error.message}${seen}` },
-    "compare the fingerprint with the one that the device shows and pin it with `--option fingerprint=…`, or pass the issuer's certificate with `--option ca=@FILE`",
+    "check that the fingerprint matches the one shown on the device, then pin it with `--option fingerprint=…`; or pass the issuer's certificate with `--option ca=@FILE`",
   );
 }
 

@@ -79,7 +79,7 @@ function planBegin(node: Node, input: FencePlanInput): FenceDecision | null {
   return {
     kind: "begin",
     nodeId: node.id,
-    why: `no heartbeat for ${formatDurationExact(Math.round(silentMs))}, and it must be powered off before ${formatList(waiting)} can fail over`,
+    why: `no heartbeat for ${formatDurationExact(Math.round(silentMs))}, and the node must be powered off before ${formatList(waiting)} can fail over`,
   };
 }
 

@@ -287,7 +287,7 @@ export class Supervisor {
         // These errors come from applying the command, so it will never take effect. After any other error it still may.
         const { kind } = asRoostError(error).fault;
         if (kind === "conflict" || kind === "precondition" || kind === "not-found") throw error;
-        this.#log.warn("the expiry is not committed yet; retrying", { requestId, reason: asRoostError(error).message });
+        this.#log.warn("the claim expiry has not been committed yet; retrying", { requestId, reason: asRoostError(error).message });
         await new Promise<void>((resolve) => this.#deps.clock.after(POLL_MS, resolve));
       }
     }

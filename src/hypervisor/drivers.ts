@@ -59,7 +59,7 @@ export function checkDriverSwitch({ driver, data }: Pick<NodeConfig, "driver" | 
   if (previous === undefined || previous === DRIVERS["simulated"] || previous === findDriver(driver)) return;
   throw new RoostError(
     { kind: "precondition", reason: `the node in ${data} uses the ${before} driver, and the ${driver} driver would not see its VMs` },
-    `start it with \`--driver ${before}\`; to try the ${driver} driver, create another node with its own \`--data\` directory`,
+    `start the node with \`--driver ${before}\`; to try the ${driver} driver, create another node with its own \`--data\` directory`,
   );
 }
 

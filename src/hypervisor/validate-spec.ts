@@ -61,7 +61,7 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
       report(`${field}.target`, `${JSON.stringify(disk.target)} is not a valid target on bus ${disk.bus}`);
     if (targets.has(disk.target)) report(`${field}.target`, `${disk.target} is already used by another disk`);
     targets.add(disk.target);
-    if (disk.device === "cdrom" && disk.bus === "virtio") report(`${field}.bus`, "a CD-ROM requires bus sata, scsi or ide");
+    if (disk.device === "cdrom" && disk.bus === "virtio") report(`${field}.bus`, "a CD-ROM drive requires the sata, scsi or ide bus");
   }
   const macs = new Set<string>();
   for (const [index, nic] of spec.nics.entries()) {

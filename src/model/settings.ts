@@ -110,7 +110,7 @@ export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
 };
 
 function defineAllowSetting(destination: string, example: string): SettingRule {
-  const about = `Connections that VMs may open to ${destination}, as firewall rules such as ${example}. Empty allows none.`;
+  const about = `Connections that VMs may open to ${destination}, written as firewall rules such as ${example}. If empty, no connections are allowed.`;
   return { kind: "rules", initial: "", level: LEVEL_5, about };
 }
 
@@ -139,7 +139,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 50,
     max: 60_000,
     about:
-      "How long before its claim expires a node that has lost contact with the leader starts killing its own HA-protected VMs (self-fencing).",
+      "How far ahead of claim expiry a node starts killing its own HA-protected VMs after losing contact with the leader (self-fencing).",
   },
   "ha.onQuorumLoss": {
     kind: "choice",
@@ -250,7 +250,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 1,
     min: 0.1,
     max: 16,
-    about: "Memory overcommit ratio: how much memory VMs may be allocated, as a multiple of physical memory minus the node's reserve.",
+    about:
+      "Memory overcommit ratio: how much memory can be allocated to VMs, as a multiple of the physical memory left after the node's reserve.",
   },
   "scheduler.cpuRatio": {
     kind: "number",
@@ -302,7 +303,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 2_592_000_000,
     storedOnlyIfSet: true,
     about:
-      "How often nodes with `--backup-to` back up the cluster state. 0 disables backups. An alert is raised when the latest backup is twice this old.",
+      "How often nodes with `--backup-to` back up the cluster state. 0 disables backups. An alert is raised when the latest backup is older than twice this interval.",
   },
   "usage.everyMs": {
     kind: "number",
@@ -351,7 +352,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 10,
     max: 60_000,
     about:
-      "Maximum time that a guest is paused at the end of a live migration. If it writes to memory too fast to meet this limit, it is throttled.",
+      "Maximum time that a guest is paused at the end of a live migration. A guest that writes to memory too fast to meet this limit is throttled.",
   },
   "vm.migrateMibps": {
     kind: "number",
@@ -501,7 +502,7 @@ export function isUnsettable(key: SettingKey): boolean {
 /** Related settings that `roost settings profile` changes atomically, because the intermediate combinations would conflict. */
 export const SETTING_PROFILES: Readonly<Record<string, { about: string; values: Partial<Settings> }>> = {
   default: {
-    about: "A failed node's VMs restart on other nodes within 4.75s, or 6.75s if it was the leader.",
+    about: "A failed node's VMs restart on other nodes within 4.75s, or 6.75s if the node was the leader.",
     values: pickDefaults(["ha.heartbeatMs", "ha.claimMs", "ha.marginMs", "ha.killLeadMs", "ha.suspectMs"]),
   },
   aggressive: {
@@ -564,8 +565,8 @@ export function describeAllowedValues(key: SettingKey): string {
   if (rule.kind !== "number") return `public keys, one per line and at most 16 KiB, such as "$(cat ~/.ssh/id_ed25519.pub)"`;
   if (rule.among !== undefined) return `one of ${rule.among.join(", ")}`;
   const range = `from ${formatSetting(key, String(rule.min))} to ${formatSetting(key, String(rule.max))}`;
-  if (/Mib(?:ps)?$/.test(key)) return `a size ${range} (a bare number is MiB)`;
-  return key.endsWith("Ms") ? `a duration ${range} (a bare number is ms)` : `a number ${range}`;
+  if (/Mib(?:ps)?$/.test(key)) return `a size ${range} (in MiB if no unit is given)`;
+  return key.endsWith("Ms") ? `a duration ${range} (in ms if no unit is given)` : `a number ${range}`;
 }
 
 /** Keys that a vdc can set for itself. */

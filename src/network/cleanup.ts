@@ -17,7 +17,7 @@ export async function removeStaleNetworks(): Promise<string[]> {
   if (nodes.length === 0) return [];
   const interfaces = await readdir("/sys/class/net").catch(() => []);
   if (interfaces.some((name) => GUEST_PORT.test(name)))
-    return ["Kept the virtual networks for running VMs; they disappear at the next boot"];
+    return ["Kept the virtual networks for running VMs; the networks will be removed at the next reboot"];
   for (const node of nodes) {
     const fabric = new LinuxFabric(join(RUN_DIR, node, "networks"), { clock: systemClock, log: silentLogger });
     await fabric.apply({ networks: [], nics: [], underlay: { own: "", others: [] } }, true);

@@ -127,7 +127,7 @@ export const outboundOnlyFabric: Fabric = {
             : [
                 [
                   id,
-                  `this node cannot create bridges, so it cannot attach VMs to ${lan.bridge}; run it as root, as the only node on its host, and on a non-loopback address`,
+                  `this node cannot create bridges, so it cannot attach VMs to ${lan.bridge}; the agent must run as root, be the only agent on its host, and use a non-loopback address`,
                 ],
               ],
         ),

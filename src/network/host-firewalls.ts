@@ -28,7 +28,7 @@ export async function findBlockingFirewalls(nft: (...words: string[]) => Promise
     if (rules.replaceAll(/chain (?:FORWARD|DOCKER-USER) \{.*?^\t\}/gms, "").includes('"roost')) continue;
     const [name, commands] = openPortsHint(table, dropping, rules);
     found.push({
-      what: `${name} has no rules for roost, so it may block traffic from other nodes, and DHCP and DNS for VMs`,
+      what: `${name} has no rules for roost, so it may block traffic from other nodes as well as DHCP and DNS requests from VMs`,
       do: commands,
     });
   }

@@ -109,7 +109,7 @@ export function lanSteps(network: LocalNetwork, lan: Lan, links: readonly Link[]
     return `${lan.bridge} is not a bridge, and roost does not reconfigure host interfaces; create a bridge on top of it (see \`roost docs networks\`)`;
   const { mtu = network.mtu } = host;
   if (mtu < network.mtu)
-    return `${lan.bridge} has MTU ${mtu}, but the network requires ${network.mtu}; raise its MTU, or create the network with \`--mtu ${mtu}\``;
+    return `${lan.bridge} has MTU ${mtu}, but the network requires ${network.mtu}; raise the bridge's MTU, or create the network with \`--mtu ${mtu}\``;
   const { bridge, hostPort, uplink, vlan } = interfaceNames(network);
   const inner = lan.vlan === undefined ? uplink : vlan;
   const ip = [
@@ -132,7 +132,7 @@ export function checkMtu({ lan, mtu }: LocalNetwork, { own, others }: NodeNetwor
   const nic = links.find(({ addr_info = [] }) => addr_info.some(({ local }) => local === own));
   const needed = mtu + VXLAN_OVERHEAD_BYTES;
   if (lan !== undefined || others.length === 0 || nic?.mtu === undefined || nic.mtu >= needed) return null;
-  return `${nic.ifname} has MTU ${nic.mtu}, but VXLAN requires ${needed}, so large packets from other nodes are dropped; raise its MTU, or use a network with \`--mtu ${nic.mtu - VXLAN_OVERHEAD_BYTES}\``;
+  return `${nic.ifname} has MTU ${nic.mtu}, but VXLAN requires ${needed}, so large packets from other nodes are dropped; raise the interface's MTU, or use a network with \`--mtu ${nic.mtu - VXLAN_OVERHEAD_BYTES}\``;
 }
 
 function bridgeSteps(network: LocalNetwork, there: ReadonlyMap<string, Link>): string[] {

@@ -39,8 +39,8 @@ const TIMEOUT_MS = 10_000;
 const MAX_OUTPUT_BYTES = 64 * 2 ** 20;
 
 const UNGUARDED_WARNING =
-  "VMs would be unfiltered after `nft flush ruleset` while the agent is stopped, because the guard table could not be created; " +
-  "it requires Linux 5.12 and nftables 0.9.9 or later";
+  "running `nft flush ruleset` while the agent is stopped would leave VM traffic unfiltered, because the guard table could not be created; " +
+  "the table requires at least Linux 5.12 and nftables 0.9.9";
 
 interface AppliedNetworks {
   /** Ids of the networks whose bridges are there. */

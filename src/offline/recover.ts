@@ -93,7 +93,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
 function missingCaKeyError(name: string): RoostError {
   const reason = `${name} cannot decrypt the cluster's secrets, so it cannot prove to the old voters that the cluster was recovered; if they regain quorum, they could start VMs that are already running here`;
   const hint =
-    "pass the cluster's recovery key with `--recovery-key-file FILE`; if it is lost, make sure that no old voter can start again with its data directory, then pass `--accept-loss` to continue without the secrets";
+    "pass the cluster's recovery key with `--recovery-key-file FILE`; if the key is lost, make sure that no old voter can restart with its existing data directory, then pass `--accept-loss` to continue without the secrets";
   return precondition(reason, hint);
 }
 
@@ -145,7 +145,7 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
     if ((await identifyNode(node.apiAddress, tls.ca, SHOW_TIMEOUT_MS)) !== node.id) return null;
     throw precondition(
       `${node.name} is reachable but did not report the state of its log: ${asRoostError(thrown).message}`,
-      "check its agent's log (its certificate may have expired), or stop its agent and run `roost cluster recover` there to see how far its log goes",
+      "check its agent's log (its certificate may have expired), or stop its agent and run `roost cluster recover` there to see how recent its Raft log is",
     );
   } finally {
     client.close();

@@ -40,7 +40,7 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
     }
     if (there.generation <= from) {
       throw precondition(
-        `this node was not left out of a recovery (it is at generation ${from}, and ${address} is at ${there.generation})`,
+        `this node was not excluded from a recovery (it is at generation ${from}, and ${address} is at ${there.generation})`,
         identity.leftOut === undefined
           ? "start it with `roost up`"
           : "specify a node that has a leader; if none has one, run `roost cluster recover` on one of them",
@@ -52,7 +52,10 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
     );
     const me = nodes.find((node) => node.id === identity.nodeId);
     if (me === undefined || me.state === "removed")
-      throw precondition(`node ${identity.name} was removed`, "join again with a new token and an empty data directory");
+      throw precondition(
+        `node ${identity.name} was removed`,
+        "add it back with `roost join`, using a new token and an empty data directory",
+      );
     const unknown = await listUnknownVms(client, vms);
     if (yes && unknown.length > 0 && !acceptLoss) {
       throw precondition(

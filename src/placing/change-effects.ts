@@ -85,7 +85,7 @@ function withDisksMoved(was: VmInState, is: VmInState): { would: string; after: 
   const local = findLocalPool(state, definition);
   const { underHa } = computeHaStatus(definition, local === null ? [] : [local]);
   const node = state.nodes.get(task.targetNodeId ?? "")?.name ?? "";
-  const would = `stay stopped while ${node} copies the disks to pool ${task.targetPool}; the old files then move to the trash`;
+  const would = `stay stopped while ${node} copies the disks to pool ${task.targetPool}; the old files would then be moved to the trash`;
   return { would, after: { state, vm: { ...vm, definition, underHa } } };
 }
 
@@ -104,7 +104,7 @@ function describeNextStart(was: VmInState, is: VmInState): string | null {
     return checkPlacement(state, { ...vm, definition: vm.nextDefinition ?? vm.definition }, node, { usage: state.usage })?.detail ?? null;
   };
   const reason = is.vm.claim?.generation === was.vm.claim?.generation ? refusalOf(is) : null;
-  return reason === null || reason === refusalOf(was) ? null : `keep running, but need another node at the next start: ${reason}`;
+  return reason === null || reason === refusalOf(was) ? null : `keep running, but have to use another node at the next start: ${reason}`;
 }
 
 function describePolicies(was: VmInState, is: VmInState): string[] {

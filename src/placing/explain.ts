@@ -50,7 +50,7 @@ export function explainVm(present: State, vm: Vm, revision: number | null): VmEx
   const { view, request } = inputs;
   const again = toCertificate(planPlacements(view, request, certificate.seed, view.usage), request);
   answer.same = JSON.stringify(again) === JSON.stringify(certificate);
-  if (!answer.same) answer.problem = "the replayed plan differs from the recorded one, which was made by another version of roost";
+  if (!answer.same) answer.problem = "the replayed plan differs from the recorded plan, which was created by a different version of roost";
   answer.regenerated = explainPlacement(view, request, certificate.seed, vm.id, view.usage);
   return answer;
 }
@@ -77,7 +77,7 @@ function explainMigration(present: State, vm: Vm, { viewIndex, nodeId }: VmDecis
 function noDecisionReason(present: State): string {
   const unknown = listExcludedNodes(present).map((node) => node.name);
   return unknown.length > 0
-    ? `no VMs are placed until these nodes have rejoined, or you confirm with \`roost node fence\` that they are powered off: ${unknown.join(", ")}`
+    ? `no VMs can be placed until these nodes rejoin or you confirm with \`roost node fence\` that they are powered off: ${unknown.join(", ")}`
     : "the scheduler has not considered this VM yet";
 }
 

@@ -110,7 +110,7 @@ export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
 /** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
 export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
   const definitions = listDefinitions(vm);
-  if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is disabled for it" };
+  if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is disabled for this VM" };
   for (const definition of definitions) {
     const pool = findLocalPool(view, definition);
     if (pool !== null) return { code: "local-disk", fate: "stays-down", why: `it uses pool ${pool}, which is local to its node` };
@@ -146,7 +146,7 @@ export function failoverObstacles(
       const obstacle = definitionObstacle(view, vm);
       if (obstacle !== null) return obstacle;
       if (!isAtRisk(view, vm)) return { code: "not-running", fate: "stays-down", why: "it is being stopped" };
-      if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum and could not restart any VMs" };
+      if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum and be unable to restart any VMs" };
       const { nodeId } = vm.claim!;
       const node = view.nodes.get(nodeId);
       const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node));
@@ -166,7 +166,7 @@ export function failoverObstacles(
 function checkProvable(vm: Vm, whyNoExpiry: string | null): string | null {
   if (!needsDeadline(vm)) return "on-quorum-loss is set to keep, so failover requires a fence device or an operator's confirmation";
   if (whyNoExpiry !== null) return whyNoExpiry.replace(/^it /, "its node ");
-  return vm.claim?.deadline === true ? null : "its node has not activated HA for it yet";
+  return vm.claim?.deadline === true ? null : "its node has not yet activated HA for this VM";
 }
 
 interface PlannedRecovery {

@@ -44,7 +44,10 @@ const CAPACITY_BUDGET = 20_000_000;
 
 const PROTECTED: VmVerdict = { code: "protected", reason: "" };
 const NOT_RUNNING: VmVerdict = { code: "not-running", reason: "it is not running" };
-const UNPROVEN: VmVerdict = { code: "unproven", reason: "the cluster is too large and too full to verify every possible node failure" };
+const UNPROVEN: VmVerdict = {
+  code: "unproven",
+  reason: "the cluster is too large and too heavily loaded for roost to check every possible node failure",
+};
 
 /** Returns a function that judges VMs of `view`. It caches its work per node, so discard it when the view changes. */
 export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {

@@ -44,7 +44,7 @@ export function planMigrations(
     // Leave out the reason why the VM cannot stay on its present node.
     const source = view.nodes.get(view.vms.get(vmId)?.claim?.nodeId ?? "")?.name ?? "";
     const details = reasons.map(({ detail }) => detail).filter((detail) => !detail.startsWith(`${source}: `));
-    blocked.push({ vmId, reasons: details.length === 0 ? ["the cluster has no other node"] : details });
+    blocked.push({ vmId, reasons: details.length === 0 ? ["the cluster has no other nodes"] : details });
   }
   const moves = made.placements.flatMap(({ vmId, nodeId, cpus }): PlannedMigration[] => {
     const generation = view.vms.get(vmId)?.claim?.generation;

@@ -312,10 +312,10 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
         defined(`change the VM's requirements (${reason})`, { requirements: null }),
       ];
     case "cpu":
-      return [defined(`choose another CPU model (${reason})`, { cpu: null })];
+      return [defined(`choose a different CPU model (${reason})`, { cpu: null })];
     case "pinning":
       return [
-        defined(`turn off CPU pinning: ${reason}`, { cpuPinning: null }),
+        defined(`turn off CPU pinning (${reason})`, { cpuPinning: null }),
         ...migrationChanges(state, vm, node, { memoryMib: 0, cpus: 1 }, partial),
       ];
     case "policy":
@@ -340,7 +340,7 @@ function readinessChange(node: Node): Pick<SuggestedChange, "text" | "remedy"> {
         remedy: remedy("node undrain", [node.name]),
       };
     default:
-      return { text: `bring ${node.name} back; it is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
+      return { text: `bring ${node.name} back online; it is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
   }
 }
 

@@ -115,7 +115,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
 
 function readNonZero(input: ByteReader): number {
   const value = input.varint();
-  if (value === 0) throw input.corruptionError("a present field is 0");
+  if (value === 0) throw input.corruptionError("a field is present but set to 0");
   return value;
 }
 

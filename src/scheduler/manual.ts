@@ -44,7 +44,7 @@ export function listUnmetPreferences(view: View, vm: Vm, nodeId: string): string
     keep(`${describePolicy(view, policy)}, which can be satisfied on`, (node) => satisfiesPolicy(view, policy, node, others));
   }
   if (!policies.some((policy) => policy.target.kind === "zones"))
-    keep("the primary zone is preferred and has capacity on", (node) => !isSecondary(view, node));
+    keep("the primary zone is preferred, and there is capacity on", (node) => !isSecondary(view, node));
   return reasons;
 }
 

@@ -79,7 +79,7 @@ function pinnedPlacement({ pinning, vm }: Item, i: number): Pick<PlannedPlacemen
   if (pinning === null) return {};
   const own = pinning(i);
   return own === null
-    ? { unpinned: `no remaining node had ${formatCount(vm.definition.cpus, "CPU")} to dedicate, so the VM failed over without pinning` }
+    ? { unpinned: `no remaining node had ${formatCount(vm.definition.cpus, "CPU")} available for pinning, so the VM failed over unpinned` }
     : { cpus: [...own.cpus] };
 }
 

@@ -142,7 +142,7 @@ function findWeaknesses(view: View, policy: Policy): Finding[] {
       found.push(
         finding(
           "one-zone",
-          `all its nodes are in ${only === "" ? "the unnamed zone" : `zone ${only}`}, so its VMs cannot fail over if that zone fails`,
+          `all its nodes are in ${only === "" ? "the unnamed zone" : `zone ${only}`}, so its VMs cannot fail over if that zone goes down`,
         ),
       );
   }

@@ -75,7 +75,7 @@ export function voterRequiredError(view: View, nodeId: string, why: string): Roo
   const names = formatList(listVoters(view).map(({ name, apiAddress }) => `${name} (${apiAddress})`));
   return new RoostError(
     { kind: "precondition", reason: `node ${view.nodes.get(nodeId)?.name ?? nodeId} is not a voter: ${why}`, elsewhere: true },
-    `log in with \`roost login\` to send requests to ${names}; or run \`roost context create --out FILE\` there and pass \`--context FILE\` here`,
+    `log in with \`roost login\` to send requests to ${names}, or run \`roost context create --out FILE\` on a voter and pass \`--context FILE\` on this node`,
   );
 }
 

@@ -135,7 +135,7 @@ export function decodeRows(bytes: Uint8Array): RowChange[] {
     const name = at + ROW_HEADER_BYTES;
     const begin = name + view.getUint32(at);
     const end = begin + view.getUint32(at + 4);
-    if (end > bytes.length) throw new Error(`a row ends at ${end} of ${bytes.length} bytes`);
+    if (end > bytes.length) throw new Error(`a row ends at byte ${end}, but there are only ${bytes.length} bytes`);
     const [table, key] = parseRowName(decoder.decode(bytes.subarray(name, begin)));
     rows.push(...readRows(table, key, decodeValue(bytes.subarray(begin, end))));
     at = end;

@@ -57,7 +57,7 @@ export function checkProgramLevel(programLevel: number, level: number): { reason
     };
   if (programLevel > level + 1)
     return {
-      reason: `it has feature level ${programLevel}, but the cluster is at level ${level}; upgrades cannot skip a level`,
+      reason: `it supports feature level ${programLevel}, but the cluster is at level ${level}; upgrades cannot skip a level`,
       hint: `first upgrade all nodes to a version with feature level ${level + 1}`,
     };
   return null;
@@ -81,8 +81,8 @@ export function requireSupportedLevel(cluster: { level?: number } | null, what: 
 /** Must not be reported as damage, because the advice for damaged data is to delete it. */
 export function newerVersionError(what: string): RoostError {
   return new RoostError(
-    { kind: "unsupported", what: `${what} (it was written by a newer roost; this version supports level ${PROGRAM_LEVEL})` },
-    "the data is intact; install the version of roost that wrote it, as on the other nodes",
+    { kind: "unsupported", what: `${what} (it was written by a newer version of roost; this version supports level ${PROGRAM_LEVEL})` },
+    "the data is intact; install the version of roost that wrote it (the version running on the other nodes)",
   );
 }
 
@@ -91,8 +91,8 @@ export function unknownCommandError(type: string, index: number): RoostError {
   return new RoostError(
     {
       kind: "unsupported",
-      what: `command ${JSON.stringify(type)} at log index ${index} (this roost has feature level ${PROGRAM_LEVEL} and is too old for the cluster)`,
+      what: `command ${JSON.stringify(type)} at log index ${index} (this version of roost supports feature level ${PROGRAM_LEVEL} and is too old for the cluster)`,
     },
-    "install the same version of roost as on the other nodes and restart this node; it will resume where it stopped",
+    "install the version of roost that the other nodes are running, then restart this node; it will resume where it left off",
   );
 }

@@ -112,14 +112,14 @@ const UPLOAD_PATHS = {
   "/image-uploads": {
     post: tusOperation(
       "BeginUpload",
-      "Starts an upload and returns its URL in the Location header. Metadata: image or filename; checksum, pool, node.",
+      "Starts an upload and returns its URL in the Location header. The metadata must include image or filename, and can also include checksum, pool and node.",
       201,
       ["Upload-Length", "Upload-Metadata"],
     ),
   },
   "/image-uploads/{upload}": {
     parameters: [{ name: "upload", in: "path", required: true, schema: { type: "string" } }],
-    head: tusOperation("GetUpload", "Returns the number of bytes received so far in the Upload-Offset header.", 200, []),
+    head: tusOperation("GetUpload", "Returns an Upload-Offset header with the number of bytes received so far.", 200, []),
     patch: {
       ...tusOperation(
         "ContinueUpload",
@@ -155,7 +155,8 @@ const FIELDS_PARAMETER = {
   name: FIELDS_PARAM,
   in: "query",
   schema: { type: "string" },
-  description: "Limits the response to these fields, omitting even required ones: `vms.name,vms.definition.cpus,nextPageToken`.",
+  description:
+    "Limits the response to these fields. All others are omitted, even required ones. Example: `vms.name,vms.definition.cpus,nextPageToken`.",
 };
 
 function operation({ name: operationId, verb, segments, path }: Route, schemas: Schemas): object {
@@ -218,8 +219,8 @@ function successResponse(path: string, response: protobuf.Type, schemas: Schemas
 function describePermission({ right, inVdc, open }: MethodRule): string {
   if (open === true) return "Requires no authentication.";
   if (right === "user") return "Available to all users.";
-  if (right === "self") return "Available to all users, but not with an API token.";
-  return `Requires the ${right ?? "admin"} role${inVdc === true ? ", in the cluster or in a vdc" : ""}.`;
+  if (right === "self") return "Available to all users, but cannot be called with an API token.";
+  return `Requires the ${right ?? "admin"} role${inVdc === true ? ", either cluster-wide or in a vdc" : ""}.`;
 }
 
 function queryParameter(field: protobuf.Field, schemas: Schemas): object {

@@ -56,9 +56,9 @@ export async function handleUpload(calls: ApiDispatcher, exchange: Exchange): Pr
 /** Validates up front what would otherwise fail after the last byte, and chooses the pool and node. */
 async function createUpload(calls: ApiDispatcher, exchange: Exchange): Promise<Upload> {
   const bytes = readLengthHeader(exchange, "Upload-Length");
-  if (bytes === 0) throw invalid("Upload-Length", "expected an image, not an empty file");
+  if (bytes === 0) throw invalid("Upload-Length", "the image file must not be empty");
   const { filename = "", image = deriveImageName(filename), checksum = "", pool = "", node = "" } = parseMetadata(exchange);
-  if (image === "") throw invalid("Upload-Metadata", "expected an image or filename key to name the image");
+  if (image === "") throw invalid("Upload-Metadata", 'expected an "image" or "filename" key that names the image');
   const violations = validateChecksum(checksum);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   const request = { upload: newId(), image, bytes, checksum, pool, node };
@@ -133,7 +133,7 @@ function parseMetadata({ request }: Exchange): Partial<Record<string, string>> {
   return Object.fromEntries(
     pairs.map((pair) => {
       const [, key, value = ""] = /^(\S+)(?: ([A-Za-z0-9+/]+={0,2}))?$/.exec(pair.trim()) ?? [];
-      if (key === undefined) throw invalid("Upload-Metadata", "expected KEY BASE64,KEY BASE64");
+      if (key === undefined) throw invalid("Upload-Metadata", "expected comma-separated pairs of a key and a Base64 value");
       return [key, Buffer.from(value, "base64").toString("utf8")];
     }),
   );

@@ -82,7 +82,7 @@ export function readDocPages(): Map<string, string> {
 export function readLicenses(): string {
   const file = typeof __ROOST_VERSION__ === "undefined" ? undefined : loadAssets().get(LICENSES_PATH);
   if (file !== undefined) return gunzipSync(file.body).toString("utf8");
-  throw notFound("file", LICENSES_PATH, "build it with `npm run build`; it is only included in the binary");
+  throw notFound("file", LICENSES_PATH, "this file is only included in the binary; build the binary with `npm run build`");
 }
 
 /** Sends a web UI file. The browser caches it and revalidates on each use. */

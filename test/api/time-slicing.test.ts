@@ -36,5 +36,5 @@ t.test("a cancelled call does no work", async (t) => {
 t.test("guest passwords are hashed in a slice", async (t) => {
   const context = { ...(await testCluster()).as(), signal: AbortSignal.abort() };
   const request = { definitions: [], password: "hunter2", node: "", requestId: "" } as unknown as CreateVmRequest__Output;
-  await t.rejects(async () => await vmService.CreateVm(request, context), /waited for CPU time/);
+  await t.rejects(async () => await vmService.CreateVm(request, context), /waiting for CPU time/);
 });

@@ -464,7 +464,7 @@ t.test("a VM that waits for the node it was asked for says how to take that back
   const reasons = [{ code: "node-not-ready", nodes: 1, detail: "n1: is disabled" }];
   const rejections = [{ vmId: vm?.id ?? "", generation: vm?.generation ?? 0, reasons }];
   await store.propose({ type: "vm.place", placements: [], rejections }, { actor: "test" });
-  t.match((await cli.run(["vm", "list"])).out, /n1: is disabled; run `roost vm start a` to allow any node/);
+  t.match((await cli.run(["vm", "list"])).out, /n1: is disabled; run `roost vm start a` to let the VM start on any node/);
   t.match((await cli.run(["vm", "show", "a"])).out, /only on n1/);
   t.equal((await cli.run(["vm", "start", "a"])).code, 0);
   t.notMatch((await cli.run(["vm", "show", "a"])).out, /only on/);

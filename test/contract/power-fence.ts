@@ -40,7 +40,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     device.set("off", null);
     const error = asRoostError(await powerOff([{ fence, timeoutMs: 1_500 }], anyway).catch((thrown: unknown) => thrown));
     t.equal(error.fault.kind, "unavailable");
-    t.match(error.message, /did not report power off/);
+    t.match(error.message, /did not confirm .* that the power is off/);
     t.notMatch(error.message, /wrong-password/);
   });
 
@@ -49,7 +49,10 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     device.set("on", "lies");
     const fence = await device.open(PASSWORD);
     await fence.off(never);
-    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /did not report power off within 1\.5s: it still reports power on/);
+    await t.rejects(
+      powerOff([{ fence, timeoutMs: 1_500 }], anyway),
+      /did not confirm within 1\.5s that the power is off: it still reports that the power is on/,
+    );
   });
 
   t.test("it breaks off in the middle: what it says afterwards counts", async (t) => {
@@ -57,7 +60,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const fence = await device.open(PASSWORD);
     device.set("on", "dies-early");
     await t.rejects(fence.off(never), RoostError);
-    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /still reports power on; the power-off command failed:/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_500 }], anyway), /still reports that the power is on; the power-off command failed:/);
     device.set("on", "dies-late");
     t.ok((await powerOff([{ fence, timeoutMs: 5_000 }], anyway)).off);
   });
@@ -70,7 +73,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const off = fence.off(controller.signal);
     controller.abort(new Error("told to stop"));
     await t.rejects(off, /told to stop/);
-    await t.rejects(powerOff([{ fence, timeoutMs: 1_000 }], anyway), /did not report power off/);
+    await t.rejects(powerOff([{ fence, timeoutMs: 1_000 }], anyway), /did not confirm .* that the power is off/);
     t.equal(device.power(), "on");
   });
 
@@ -93,7 +96,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
     const steps = [one, two].map(async (device) => ({ fence: await device.open(PASSWORD), timeoutMs: 1_500 }));
     const both = await Promise.all(steps);
     two.set("on", "lies");
-    await t.rejects(powerOff(both, anyway), /still reports power on/);
+    await t.rejects(powerOff(both, anyway), /still reports that the power is on/);
     // The first comes on again while the second is being switched off.
     one.set("on", null);
     two.set("on", null);
@@ -103,7 +106,7 @@ export function powerFenceContract(t: Test, setUp: (t: Test) => Promise<FakeDevi
       if (orders === 2) one.set("on", null);
       return Promise.resolve();
     };
-    await t.rejects(powerOff(both, { ...anyway, confirm }), /reported power off, but then power on again/);
+    await t.rejects(powerOff(both, { ...anyway, confirm }), /reported that the power was off, but then that it was on again/);
     t.same((await powerOff(both, anyway)).devices.length, 2);
   });
 }

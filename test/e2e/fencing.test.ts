@@ -43,7 +43,7 @@ t.test("what ends a node's VMs", { skip: await labSkipReason() }, async (t) => {
       home.name,
     ]);
     t.match(row?.attempt, { state: "done", auto: true });
-    t.match(row?.attempt.steps[0]?.text, /did not report power off within 3s: it still reports power on/);
+    t.match(row?.attempt.steps[0]?.text, /did not confirm within 3s that the power is off: it still reports that the power is on/);
 
     await home.heal();
     bmc.on();

@@ -164,7 +164,7 @@ t.test("placement, live", async (t) => {
     t.match(created, { code: 0, err: /ranked is running on n3, but must be on n1, n2/ });
     t.equal((await vm("ranked")).node, "n3");
     const refused = await run(["policy", "create", "not", "--rule", "must-not", "--vms", "ranked", "--nodes", "n1,n2"]);
-    t.match(refused, { code: 4, err: /policies east, not cannot all be satisfied: no node is left for ranked/ });
+    t.match(refused, { code: 4, err: /policies east, not cannot all be satisfied: no eligible node remains for ranked/ });
   });
 
   await t.test("scoring changes the next placement, of the cluster and of one vdc", async (t) => {

@@ -63,7 +63,7 @@ t.test("two nodes and a witness: one dies, then the quorum is lost and recovered
   await victim.powerOn();
   await waitFor(
     `${victim.name} to be told that it was left out`,
-    async () => /left out of a recovered cluster/.test(await log(victim)),
+    async () => /was recovered without this node/.test(await log(victim)),
     SOON_MS,
   );
   const createToken = async (): Promise<string> => (await cluster.roostOn(victim, ["token", "create", "--timeout", "3s"])).stderr;

@@ -38,13 +38,13 @@ t.test("the agent's own description refuses what it does not know", async (t) =>
   t.ok(metadata.actions.includes("off"));
   t.strictSame(validateAgentOptions(metadata, ["plug", "username", "password"]), []);
   t.strictSame(validateAgentOptions(metadata, ["plugg", "username"]), [
-    { field: "options.plugg", message: "not an option of this fence agent; did you mean plug?" },
+    { field: "options.plugg", message: "not supported by this fence agent; did you mean plug?" },
     { field: "options.plug", message: "required by this fence agent" },
   ]);
   const program = join(agent.folder, "fence_odd");
   writeFileSync(program, "#!/bin/sh\necho '<resource-agent/>'\n");
   chmodSync(program, 0o755);
-  await t.rejects(readMetadata({ name: "fence_odd", path: program }, new AbortController().signal), /without an off action/);
+  await t.rejects(readMetadata({ name: "fence_odd", path: program }, new AbortController().signal), /without an `off` action/);
 });
 
 t.test("a program that others may write is not run, one that is not there is named", async (t) => {

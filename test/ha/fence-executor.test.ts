@@ -107,7 +107,7 @@ t.test("the leader cannot reach the device: another node does it", async (t) => 
   await until("done", () => attempt()?.state === "done");
   t.strictSame(world.asked, ["n1 d1", "n2 d1"]);
   t.match(log.vm("kept").failover?.proof, { observerId: "n2" });
-  t.match(attempt()?.steps[0], { nodeId: "n1", text: /d1 did not report power off/ });
+  t.match(attempt()?.steps[0], { nodeId: "n1", text: /d1 did not confirm .* that the power is off/ });
 });
 
 t.test("levels: the next device where the first is broken", async (t) => {

@@ -88,7 +88,7 @@ t.test("a node that stays out because of a lie comes back: its own generation ha
 
   const { leads } = cluster.store;
   cluster.store.leads = { ...leads, leading: false, leaderNodeId: null, silentMs: Infinity };
-  await t.rejects(rejoin(how), /was not left out/, "the one that answers may be left out itself");
+  await t.rejects(rejoin(how), /was not excluded/, "the one that answers may be left out itself");
   cluster.store.leads = leads;
   t.match(await rejoin({ ...how, yes: false }), { done: false, from: 1, generation: 1 });
   t.equal((await loadIdentity(dataDir))?.leftOut, 99);

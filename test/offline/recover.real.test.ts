@@ -133,11 +133,11 @@ t.test(
     await n3.until("able to change things", async () => (await n3.roost("token", "create", "--timeout", "3s")).code === 0);
     t.same(await names(n3), ["a"]);
     const shown = JSON.parse(await n3.must("cluster", "show", "-o", "json")) as { generation: number; voters: number; alarms: string[] };
-    t.match(shown, { generation, voters: 1, alarms: [/VM placement is suspended: it is unknown which VMs are running on n2/] });
+    t.match(shown, { generation, voters: 1, alarms: [/VM placement is suspended: the cluster does not know which VMs are running on n2/] });
 
     await t.test("the dead come back as they were: refused, and they know", async (t) => {
       await n2.up();
-      await n2.until("told that it was left out", async () => n2.log.includes("left out of a recovered cluster"));
+      await n2.until("told that it was left out", async () => n2.log.includes("was recovered without this node"));
       const refused = await n2.roost("token", "create", "--timeout", "3s");
       t.match(refused.err, `recovered without this node (generation ${generation})`);
       t.match(refused.err, /roost cluster rejoin/);
@@ -194,7 +194,7 @@ t.test(
       t.same(await names(other), ["a"]);
       t.match(JSON.parse(await other.must("cluster", "show", "-o", "json")), {
         generation: 7,
-        alarms: [/unknown which VMs are running on n3/],
+        alarms: [/does not know which VMs are running on n3/],
       });
       t.match((await other.roost("state", "restore", backup, ...other.place, "--yes")).err, /already contains a node/);
     });

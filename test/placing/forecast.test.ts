@@ -66,7 +66,7 @@ t.test("why not: no room with numbers, no guardian, keep, not under HA, no quoru
   state.write({ table: "nodes", key: "n2", row: { ...state.nodes.get("n2")!, role: "voter" } });
   t.same(why(), [
     "a waits: not enough capacity",
-    "b stays-down: HA is disabled for it",
+    "b stays-down: HA is disabled for this VM",
     "c waits: on-quorum-loss is set to keep, so failover requires a fence device or an operator's confirmation",
   ]);
   t.match(forecastFailure(state, ["n1"], about), {

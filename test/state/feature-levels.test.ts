@@ -75,7 +75,10 @@ t.test("an unknown command stops the replica with what to do, and leaves the sta
   for (const type of ["vm.fly", "constructor"]) {
     t.match(
       faultOf(() => apply(log.state, { ...envelope, command: { type } as unknown as Command }, { index: log.state.index + 1, term: 1 })),
-      { kind: "unsupported", what: new RegExp(`${type}.*this roost has feature level ${PROGRAM_LEVEL} and is too old for the cluster`) },
+      {
+        kind: "unsupported",
+        what: new RegExp(`${type}.*this version of roost supports feature level ${PROGRAM_LEVEL} and is too old for the cluster`),
+      },
     );
   }
   t.notOk(log.state.requests.has(envelope.requestId));

@@ -356,7 +356,7 @@ const CASES: Record<string, Case> = {
     at: "/policies",
     press: ["Edit policy away"],
     fill: { nodes: "n1" },
-    would: /guest would keep running, but need another node/,
+    would: /guest would keep running, but have to use another node/,
   },
   "setPolicyEnabled false": { at: "/policies", press: ["Disable"], would: /guest would no longer be subject to policy away/ },
   "setPolicyEnabled true": { at: "/policies", press: ["Enable"], would: /guest would be subject to policy away/ },
@@ -394,7 +394,7 @@ const CASES: Record<string, Case> = {
       });
     },
     at: "/users",
-    press: ["Actions for bob", "Reset two-factor"],
+    press: ["Actions for bob", "Reset two-factor authentication"],
     row: "bob",
     would: /two-factor authentication disabled/,
   },

@@ -59,7 +59,7 @@ t.test("an upload that broke after its last byte becomes an image when the clien
 
 t.test("what is wrong is refused with the status that the protocol says, and adds nothing", async (t) => {
   const wrong = (detail: RegExp) => ({ status: 400, body: { detail } });
-  t.match(await create({}), wrong(/expected an image or filename/));
+  t.match(await create({}), wrong(/expected an "image" or "filename"/));
   t.match(await create({ image: "../a b" }), wrong(/image: expected/));
   t.match(await create({ image: "a", checksum: "abc" }), wrong(/SHA-256/));
   t.match(await create({ image: "a" }, -1), wrong(/Upload-Length/));

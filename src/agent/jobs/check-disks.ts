@@ -15,7 +15,11 @@ export const checkDisksJob: JobHandler<"check-disks"> = {
     const vm = requireVm(context);
     const disks = vm.definition.disks.filter((disk) => target === undefined || disk.target === target);
     if (target !== undefined && disks.length === 0)
-      throw invalid("disk", `the VM has no disk ${JSON.stringify(target)}`, `list its disks with \`roost vm show ${vm.definition.name}\``);
+      throw invalid(
+        "disk",
+        `the VM has no disk named ${JSON.stringify(target)}`,
+        `list its disks with \`roost vm show ${vm.definition.name}\``,
+      );
     const replaced = await findReplacedDisks(context, vm);
     return { disks: await Promise.all(disks.map((disk) => checkDisk(context, vm, disk, replaced.includes(disk.target)))) };
   },

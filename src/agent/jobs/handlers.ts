@@ -33,6 +33,6 @@ export async function runHandler(context: JobContext): Promise<object | undefine
   }
   throw new RoostError(
     { kind: "unsupported", what: `job ${name} (${state}) on this node` },
-    "nothing was changed; check with `roost node list` that all nodes run the same version",
+    "nothing was changed; use `roost node list` to check that all nodes are running the same version",
   );
 }

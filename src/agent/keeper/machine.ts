@@ -458,7 +458,7 @@ function park(state: KeeperState, { seq, durationMs }: { seq: number; durationMs
 function unpark(state: KeeperState, nowMs: number): HandleResult {
   const needed = [...state.vms.values()].some((vm) => vm.deadline && mayBeRunning(vm)) || state.inheritedMs > 0;
   if (needed && state.ackedMs - state.killLeadMs < nowMs + UNPARK_SLACK_MS) {
-    return reject(state, "expired", "no valid heartbeat acknowledgement to fall back on yet; retry after the next one");
+    return reject(state, "expired", "no valid heartbeat acknowledgement to fall back on yet; retry after the next heartbeat");
   }
   return acceptWithDeadline({ ...state, parkedMs: 0, unparkedSeq: state.seq });
 }

@@ -95,7 +95,7 @@ export class KeeperSupervisor {
       (domain) => domain.clusterId === cluster?.id && vms.get(domain.vmId)?.claim?.deadline !== false,
     );
     if (domains.length === 0) return;
-    log.error("deadline passed without a keeper; killing its VMs", { vms: domains.length });
+    log.error("the deadline passed with no keeper running; killing the VMs it was tracking", { vms: domains.length });
     const ends = await hypervisor.withSession((call) =>
       Promise.allSettled(domains.map((domain) => call("destroying a domain", (session) => session.destroy(domain)))),
     );

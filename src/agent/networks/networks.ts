@@ -169,7 +169,7 @@ export class NetworkReconciler {
     const unresolved =
       names.length === 0
         ? ""
-        : `cannot block VMs from reaching ${formatList(names)}, because this node cannot resolve the name to an IPv4 address; add it to DNS or /etc/hosts`;
+        : `cannot block VMs from reaching ${formatList(names)}, because this node cannot resolve the name to an IPv4 address; add the name to DNS or /etc/hosts`;
     const ignored = describeIgnoredForwards(store.view(), nodeId);
     const text = JSON.stringify([wanted, [...ignored], unresolved]);
     const fullResync = this.#fullResync || this.#applied === null;

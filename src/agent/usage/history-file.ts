@@ -30,7 +30,7 @@ export class UsageHistoryFile {
       reader.finish();
       return new Map(frames.map((frame) => [Buffer.from(frame.subarray(SERIES_BYTES)).toString(), UsageSeries.decode(frame)]));
     } catch (thrown) {
-      this.#log.warn("cannot read the usage history; charts start empty", { reason: asRoostError(thrown).message });
+      this.#log.warn("cannot read the usage history; charts will start empty", { reason: asRoostError(thrown).message });
       return new Map();
     }
   }

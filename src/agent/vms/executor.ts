@@ -305,7 +305,7 @@ function isTransient(action: Action, error: unknown, acted: boolean): boolean {
 function toTaskError(job: DispatchedJob, thrown: unknown, acted: boolean): TaskError {
   const error = asRoostError(thrown);
   if (acted && (error instanceof JobTimeoutError || isRetryable(error.fault)))
-    return { ...OUTCOME_UNKNOWN, message: `${error.message}; the operation may or may not have taken effect, so it is not retried` };
+    return { ...OUTCOME_UNKNOWN, message: `${error.message}; the operation may or may not have taken effect, so it will not be retried` };
   if (error instanceof JobTimeoutError) return jobTimeoutError(job, error.fault.kind === "timeout" ? error.fault.what : error.message);
   if (error instanceof DiskLostError) return { code: "disk-lost", message: error.message, hint: error.hint ?? "" };
   if (error instanceof DiskLockedError) return { code: "disk-held", message: error.message, hint: error.hint ?? "" };

@@ -264,7 +264,7 @@ export class Operations {
     const changes = await this.#deviceChanges(session);
     const { removedDisks, removedNics, grownDisks, addedNics, left } = changes;
     const { endangered, blocked, pending } = planUnplugs(this.#requireVm(), await session.devices(ref), changes);
-    const reason = `cannot hot plug now: the guest would also release ${endangered.join(", ")}, because an earlier unplug request is still pending`;
+    const reason = `cannot hot-plug right now: the guest would also release ${endangered.join(", ")}, because an earlier unplug request is still pending`;
     const change = (name: string, step: string, work: () => Promise<void>): Promise<void> =>
       this.#tryOrSkip(name, async () => {
         if (blocked.includes(name)) throw new RoostError({ kind: "precondition", reason });

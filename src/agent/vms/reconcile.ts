@@ -91,7 +91,7 @@ function findJobFailure(job: DispatchedJob, memory: VmCacheEntry | null, nowMs: 
 export function jobTimeoutError(job: DispatchedJob, lastProblem: string): TaskError {
   const limit = `${formatDurationExact(job.limitMs)} (setting ${job.setting})`;
   if (job.name === "wait-for-power-off") {
-    const hint = "force stop it with `roost vm stop --force`, or raise the setting and try again if the guest needs longer";
+    const hint = "force stop the VM with `roost vm stop --force`, or, if the guest needs more time, increase the setting and try again";
     return { code: "timeout", message: `the guest did not shut down within ${limit}`, hint };
   }
   const last = lastProblem === "" ? "" : `; last error: ${lastProblem}`;
@@ -466,7 +466,7 @@ const SHUTTING_DOWN_ERROR: TaskError = { code: "precondition", message: "the gue
 
 export const OUTCOME_UNKNOWN: TaskError = {
   code: "unknown",
-  message: "the agent stopped during the operation; it may or may not have taken effect, so it is not retried",
+  message: "the agent stopped during the operation, which may or may not have taken effect and will not be retried",
   hint: "check the guest (for example, its uptime), then try again if necessary",
 };
 

@@ -78,7 +78,7 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
   if (subject === null) throw denied("the certificate does not belong to a user or node of this cluster");
   if (subject.kind === "node") return subject;
   // TLS checks expiry only during the handshake, and a connection can stay open indefinitely.
-  if (endsMs <= nowMs) throw denied(`the certificate of ${subject.name} has expired`, "issue a new one with `roost context create`");
+  if (endsMs <= nowMs) throw denied(`the certificate for ${subject.name} has expired`, "issue a new one with `roost context create`");
   const made = parseCertificateUnit(unit);
   if (made.nodeId !== null) return remoteRootIdentity(view, made.nodeId, endsMs);
   if (!hasUsers(view)) return { kind: "user", name: subject.name, grants: { role: "admin" }, endsMs };
@@ -89,7 +89,7 @@ function authenticateCertificate({ name, unit, endsMs, serial = "" }: ClientCert
       `ask an admin to run \`roost user create ${subject.name} --role ROLE\``,
     );
   if (made.revision < user.credentialsSince || user.revokedSerials?.includes(serial) === true)
-    throw denied(`the certificate of ${user.name} was revoked`, `ask an admin to run \`roost context create --user ${user.name}\``);
+    throw denied(`the certificate for ${user.name} has been revoked`, `ask an admin to run \`roost context create --user ${user.name}\``);
   return { kind: "user", name: user.name, grants: user.grants, endsMs };
 }
 

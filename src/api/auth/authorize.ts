@@ -35,7 +35,7 @@ const STRONG_AUTH_HINT = "run the command as root on a node, or use a context fr
 
 function authorizeNode(nodeId: string, path: string, view: View): void {
   const node = view.nodes.get(nodeId);
-  if (node?.state === "removed") throw denied(`node ${nodeId} was removed from the cluster`, "rejoin it with a new join token");
+  if (node?.state === "removed") throw denied(`node ${nodeId} was removed from the cluster`, "add it back with a new join token");
   const who = NODE_PATHS.has(path) ? "all" : findMethodRule(path)?.nodes;
   if (who === "all" || (who === "voters" && node?.role === "voter")) return;
   if (who === "voters") throw denied(`node ${node?.name ?? nodeId} is not a voter and is not allowed to call ${path}`, STRONG_AUTH_HINT);
@@ -61,7 +61,7 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   const { only, grants, token } = identity;
   if (right === "self" && token !== undefined) {
     throw denied(
-      `${method} cannot be called with an API token (token ${token} of ${identity.name})`,
+      `${method} cannot be called with an API token (${identity.name}'s token ${token})`,
       "use a context with a certificate, or run the command as root on a node",
     );
   }
@@ -69,8 +69,8 @@ function authorizeUser(identity: UserIdentity, path: string, view: View): void {
   if (right === "user" || right === "self") return;
   if (only !== undefined && right !== "viewer" && !only.includes(method) && !only.includes(FORMER_NAMES[method] ?? method)) {
     throw denied(
-      `token ${token} of ${identity.name} is not allowed to call ${method}, only ${only.join(", ")}`,
-      "create a token that allows it with `roost user token create --only`",
+      `${identity.name}'s token ${token} is not allowed to call ${method}; it can only call ${only.join(", ")}`,
+      "use `roost user token create --only` to create a token that allows this call",
     );
   }
   if (hasRole(grants, right, null)) return;
@@ -116,7 +116,7 @@ function permissionError(identity: Identity, view: View, { right, scope, what }:
   if (token !== undefined && user !== undefined && hasRole(user.grants, right, scope)) {
     return denied(
       `${what} requires the ${right} role in ${place}; token ${token} of ${name} grants ${formatGrants(grants)}`,
-      `${name} has that role, so create a token that includes it, or omit \`--role\` and \`--vdc\` to include all their roles`,
+      `${name} has that role, so create a token that includes it, or omit \`--role\` and \`--vdc\` to include all of the user's roles`,
     );
   }
   const who = formatList(listAdmins(view.users.values(), scope));

@@ -105,7 +105,7 @@ async function callProvider<T>(provider: Provider, ask: () => Promise<T>): Promi
     const reason = [message, description, cause instanceof Error ? cause.message : undefined].filter(
       (text) => text !== undefined && text !== "",
     );
-    throw new RoostError({ kind: "denied", reason: `login at ${provider.issuer} failed: ${reason.join(": ")}` }, undefined, {
+    throw new RoostError({ kind: "denied", reason: `login with ${provider.issuer} failed: ${reason.join(": ")}` }, undefined, {
       cause: thrown,
     });
   } finally {

@@ -33,7 +33,7 @@ export async function requireSecondFactor(context: CallContext, { id: userId, na
   if (step === null) {
     throttle.recordFailure(userId, context.nowMs());
     context.log.warn("incorrect one-time code after a correct password", { user: name, from: context.from });
-    throw denied("the code is incorrect", "check the clock of the device that shows it, or use a recovery code");
+    throw denied("the code is incorrect", "check the clock on the device that generates your codes, or use a recovery code");
   }
   await propose(asUser, { type: "user.use-totp", userId, step }, "");
   throttle.clear(userId);

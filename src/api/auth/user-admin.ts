@@ -52,7 +52,7 @@ export function computeExpiryMs(context: CallContext, requestedMs: number, usual
   if (requestedMs === 0) return Math.min(nowMs + usualMs, endsMs);
   if (nowMs + requestedMs <= endsMs) return nowMs + requestedMs;
   throw denied(
-    `the credential of ${name} expires in ${formatDuration(endsMs - nowMs)}, so it cannot be used to create one that lasts longer`,
+    `${name}'s credential expires in ${formatDuration(endsMs - nowMs)}, so it cannot be used to create one that lasts longer`,
     "request a shorter lifetime, or ask an admin whose credential is valid for longer",
   );
 }
@@ -69,7 +69,7 @@ export function isShortLived(context: CallContext): boolean {
 export function requireLongLived(context: CallContext, what: string): void {
   if (!isShortLived(context)) return;
   throw denied(
-    `${what} grants access indefinitely, but the credential of ${requireUserCaller(context).name} expires within a day`,
+    `${what} grants access indefinitely, but ${requireUserCaller(context).name}'s credential expires within a day`,
     "ask an admin whose credential is valid for longer, or run the command as root on a node",
   );
 }

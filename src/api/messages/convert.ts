@@ -271,7 +271,7 @@ export function describeProof(view: View, proof: Proof): string {
     case "release":
       return `${node} confirmed that the VM has stopped (generation ${proof.generation})`;
     case "expiry":
-      return `the claims of ${node} expired: no heartbeat was acknowledged for ${formatDurationExact(Math.round(proof.sinceAckMs))} (limit ${formatDurationExact(proof.grantedMs)} plus ${formatDurationExact(proof.marginMs)} margin, term ${proof.term})`;
+      return `the claims held by ${node} expired: no heartbeat was acknowledged for ${formatDurationExact(Math.round(proof.sinceAckMs))} (limit ${formatDurationExact(proof.grantedMs)} plus ${formatDurationExact(proof.marginMs)} margin, term ${proof.term})`;
     case "fence":
       return proof.by === "power"
         ? `${proof.device} reported that ${node} is powered off (checked by ${nodeName(view, proof.observerId)}, attempt ${proof.attempt})`

@@ -23,6 +23,7 @@ export function describeHaRegressions({ identity }: CallContext, before: View, a
   const vdcs = visibleVdcs(identity);
   const losses = findHaRegressions(before, after).filter(({ vm }) => vdcs?.has(getVdcName(vm.definition)) ?? true);
   return [...Map.groupBy(losses, ({ reason }) => reason)].map(
-    ([reason, group]) => `${formatList(group.map(({ vm }) => vm.definition.name))}: no longer HA-protected after this change: ${reason}`,
+    ([reason, group]) =>
+      `${formatList(group.map(({ vm }) => vm.definition.name))} will no longer be HA-protected after this change: ${reason}`,
   );
 }

@@ -214,7 +214,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
     case "running": {
       const sent = task.jobs.filter((job) => job.state === "sent");
       if (task.cancel !== null) lines.push(`Cancellation requested by ${resolveNodeNames(view, task.cancel.by)}.`);
-      if (failure !== "") lines.push(`${capitalize(failure)}. It cannot be rolled back, so it is retried until it succeeds.`);
+      if (failure !== "") lines.push(`${capitalize(failure)}. It cannot be rolled back, so it will be retried until it succeeds.`);
       for (const job of sent)
         lines.push(
           `${capitalize(jobLabel(view, job))} has been running for ${formatDuration(Math.max(0, nowMs - (job.sentAtMs ?? nowMs)))}.`,
@@ -250,7 +250,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
     }
     case "unknown":
       lines.push(
-        `${capitalize(culprit === undefined ? "the job" : jobLabel(view, culprit))} was interrupted. It may or may not have taken effect, so it is not retried automatically.`,
+        `${capitalize(culprit === undefined ? "the job" : jobLabel(view, culprit))} was interrupted. It may or may not have taken effect, so it will not be retried automatically.`,
       );
       return lines.map(sanitize).join("\n");
   }
@@ -258,7 +258,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
 
 /** Describes what remains after jobs that have no rollback. */
 function describeLeftovers(view: View, task: Task): string {
-  if (task.action === "move-disks") return "The VM still uses its original disks. Separate tasks delete any copies.";
+  if (task.action === "move-disks") return "The VM is still using its original disks. Any copies are deleted by separate tasks.";
   const job = findMigrationJob(task);
   if (job === undefined) return "Nothing had to be rolled back.";
   const to = nodeName(view, task.targetNodeId);
@@ -312,12 +312,14 @@ function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: 
     const job = task.jobs.find(({ path }) => path === wait.path);
     const node = job === undefined ? "" : nodeName(view, job.nodeId ?? targetNodeId(view, task, job));
     if (wait.kind === "node")
-      add(`bring ${node} back up; or, if you are sure that it is powered off, run \`roost node fence ${node} --confirmed\``);
+      add(`bring ${node} back online, or, if you are sure that it is powered off, run \`roost node fence ${node} --confirmed\``);
     if (wait.kind === "node" && task.action === "move-disks")
       add(`to stop waiting, run \`roost task cancel ${task.id}\`; ${name} keeps its original disks`);
     if (wait.kind === "slot")
-      add(`see which jobs are ahead with \`roost limits explain ${task.id}\`; the openSession setting controls the number of slots`);
-    if (wait.kind === "scheduler") add(`see what would have to change with \`roost explain ${name} --why-not all\``);
+      add(
+        `run \`roost limits explain ${task.id}\` to see which jobs are ahead in the queue; the openSession setting controls the number of slots`,
+      );
+    if (wait.kind === "scheduler") add(`run \`roost explain ${name} --why-not all\` to see what would have to change`);
     if (wait.kind === "turn") add(`to stop waiting, cancel the earlier task with \`roost task cancel ${wait.text.split(" ")[0] ?? ""}\``);
     if (wait.kind === "back-off" && job !== undefined && isUndoing(job))
       add(`fix the error on ${node}; the rollback then continues automatically, and other tasks for ${name} wait until it finishes`);

@@ -57,7 +57,7 @@ export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[
   return candidates.flatMap(({ definition: { name, nics } }) =>
     [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))]
       .filter((bridge) => !known.has(bridge))
-      .map((bridge) => `${name}: no node has bridge ${bridge}, so the VM stays pending until one does; ${there}`),
+      .map((bridge) => `${name}: no node has a bridge named ${bridge}, so the VM will stay pending until one does; ${there}`),
   );
 }
 

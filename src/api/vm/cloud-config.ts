@@ -26,7 +26,7 @@ export function validateCloudConfig(userData: string | undefined): Violation[] {
     Value: (_key, node) => void anchors.add(node.anchor),
     Alias(_key, { source, range }) {
       if (violations.length === 0 && !anchors.has(source))
-        violations = refuse(range?.[0] ?? 0, "this alias has no anchor; put a value that starts with * in quotes");
+        violations = refuse(range?.[0] ?? 0, "this alias has no matching anchor; if a value starts with *, put it in quotes");
     },
   });
   return violations;

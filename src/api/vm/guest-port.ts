@@ -67,7 +67,7 @@ function dial({ definition: { name } }: Vm, host: string, port: number): Promise
       reject(
         precondition(
           `cannot connect to ${name} at ${host}, port ${port}: ${reason}`,
-          `check with \`roost vm console ${name}\` that the guest has booted and is listening on that port`,
+          `use \`roost vm console ${name}\` to check that the guest has booted and is listening on that port`,
         ),
       );
     };

@@ -117,7 +117,7 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
     throw invalid(
       "",
       "an API token requires a context with the cluster's address",
-      "run `roost user token create --out FILE` to write both to one file, then pass it with `--context` or ROOST_CONTEXT",
+      "run `roost user token create --out FILE` to write a token and the address to one file, then pass that file with `--context` or ROOST_CONTEXT",
     );
   }
   return { endpoints: [socketPath(CONFIG_RULES.data.initial)], from: "the default" };
@@ -167,7 +167,7 @@ async function warnIfExpiring(io: Io, context: ContextFile, path: string): Promi
   if (leftMs <= 0) {
     throw denied(
       `the certificate in ${path} expired ${formatDuration(-leftMs)} ago, according to this machine's clock`,
-      `get a new one with \`${issue}\`, as root on a node or from a valid context`,
+      `get a new one by running \`${issue}\` as root on a node or with a valid context`,
     );
   }
   if (leftMs > EXPIRY_WARNING_MS) return;

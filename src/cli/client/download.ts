@@ -32,7 +32,7 @@ export async function downloadImage(
         heardMs = io.nowMs();
         text.report(received, total);
       }
-      if (received < total) throw unavailable("the download was cut short");
+      if (received < total) throw unavailable("the download ended before the whole image was received");
     } catch (thrown) {
       if (io.signal.aborted) throw new Exit(EXIT.interrupted);
       if (received === 0 || !isRetryable(asRoostError(thrown).fault) || io.nowMs() - heardMs > TRANSFER_TIMEOUT_MS) throw thrown;

@@ -16,7 +16,7 @@ export async function readToken(io: Io, { file, argument }: { file: string | und
     throw invalid(
       "",
       "`roost join` does not take an address or a name",
-      "run `roost token create` on a cluster node, then run `roost join` here and paste the token; it contains the addresses",
+      "run `roost token create` on a cluster node, then run `roost join` here and paste the token, which contains the cluster's addresses",
     );
   if (argument !== undefined) {
     throw invalid(

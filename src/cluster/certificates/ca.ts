@@ -129,7 +129,7 @@ async function readRequest(pem: string): Promise<x509.PublicKey> {
   if (algorithm.name !== ALGORITHM.name || algorithm.namedCurve !== ALGORITHM.namedCurve) {
     throw invalid(field, "expected a request for an ECDSA P-256 key");
   }
-  if (!(await request.verify())) throw invalid(field, "the request is not signed by its own key");
+  if (!(await request.verify())) throw invalid(field, "the request's signature does not match its public key");
   return request.publicKey;
 }
 

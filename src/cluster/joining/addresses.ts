@@ -28,7 +28,7 @@ export function withNewAddress(now: Addresses, text: string): Addresses {
   const to = isIPv6(text) ? { host: text, port: was.port } : (parseAddress(text) ?? parseAddress(`${text}:${was.port}`));
   // The next port must exist, too: other nodes use it.
   if (to === null || to.port === 65_535 || isWildcard(to.host))
-    throw invalid("address", `expected an address that other nodes can reach, with or without a port, not ${JSON.stringify(text)}`);
+    throw invalid("address", `expected an address that other nodes can reach, with an optional port, not ${JSON.stringify(text)}`);
   const host = listened.host === was.host ? to.host : listened.host;
   const port = listened.port === was.port ? to.port : listened.port;
   return resolveAddresses({ host, port }, to);

@@ -27,7 +27,7 @@ export async function requireNotCloned(identity: Identity, dataDir: string): Pro
       kind: "precondition",
       reason: `node ${name} is already running on another host (${apiAddress}), and ${dataDir} is a copy of its data directory`,
     },
-    `to add this host as a new node, stop everything that runs from this copy, move ${dataDir} aside, and run \`roost join\``,
+    `to add this host as a new node, stop all processes that use this copy, move ${dataDir} aside, and run \`roost join\``,
   );
 }
 

@@ -96,7 +96,7 @@ let updateQueue: Promise<unknown> = Promise.resolve();
 export function updateIdentity(dataDir: string, changes: Partial<Identity>): Promise<void> {
   const changed = updateQueue.then(async () => {
     const known = await loadIdentity(dataDir);
-    if (known === null) throw precondition(`${dataDir} no longer contains a node`);
+    if (known === null) throw precondition(`${dataDir} no longer contains a node identity`);
     await writeIdentity(dataDir, { ...known, ...changes });
   });
   updateQueue = changed.catch(() => {});

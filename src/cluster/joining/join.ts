@@ -117,7 +117,7 @@ export async function findJoinTarget(addresses: string[], wanted: string, deadli
     );
   }
   throw new RoostError(
-    { kind: "unavailable", reason: `cannot reach any node of the cluster: ${failures.join("; ") || "timed out"}` },
+    { kind: "unavailable", reason: `cannot reach any cluster node: ${failures.join("; ") || "timed out"}` },
     "check that the agent is running at these addresses and that no firewall blocks them",
   );
 }

@@ -98,7 +98,7 @@ async function requireMount(dir: string, data: string): Promise<void> {
   });
   if (here.some(({ dev }) => dev === place?.dev))
     throw new RoostError(
-      { kind: "precondition", reason: `${dir} is on a local disk: nothing is mounted there` },
+      { kind: "precondition", reason: `${dir} is on a local disk because nothing is mounted there` },
       "mount the share, or configure a backup command, which can write anywhere",
     );
 }

@@ -118,7 +118,7 @@ export class StateDb {
       // LevelDB silently skips what it cannot read in its journal, and does not check the checksums of its tables.
       if (digest === null) throw new Error("its position is missing");
       if (digest.rows !== rows || digest.sum !== sum) {
-        throw new Error(`found ${rows} rows, expected ${digest.rows} at index ${position.index}, or a row is from another index`);
+        throw new Error(`the row count or checksum does not match at index ${position.index}: found ${rows} rows, expected ${digest.rows}`);
       }
       requireSupportedLevel(state.cluster, `the state in ${this.#path}`);
       this.#clear(otherHalf(half));

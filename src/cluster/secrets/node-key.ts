@@ -35,7 +35,7 @@ export async function loadNodeKey(nodeId: string, env: Environment, tpm: Tpm = H
   try {
     return deriveKeyPair(text);
   } catch (thrown) {
-    const hint = "restore the file; or, if you have other voters or the recovery key, delete it to generate a new key";
+    const hint = "restore the file; or, if you have other voters or the recovery key, delete the file to generate a new node key";
     throw new RoostError({ kind: "damaged", what: `the node key ${path}` }, hint, { cause: thrown });
   }
 }
@@ -46,7 +46,7 @@ async function unsealKey(nodeId: string, path: string, sealed: string, tpm: Tpm)
   } catch (thrown) {
     const reason = `the host's TPM cannot unseal the node key ${path}: ${asRoostError(thrown).message}`;
     const hint =
-      "if the TPM was replaced or cleared, move the file aside and restart the agent: the node generates a new key and gets the secrets from other voters. If it is the only voter, then run `roost cluster recovery-key use`";
+      "if the TPM was replaced or cleared, move the file aside and restart the agent; the node will generate a new key and get the secrets from other voters. If this node is the only voter, also run `roost cluster recovery-key use` afterward";
     throw precondition(reason, hint, { cause: thrown });
   }
 }

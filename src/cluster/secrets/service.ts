@@ -26,7 +26,7 @@ export function secretsFindings(view: View): Finding[] {
       severity: "error",
       where: "cluster",
       subject: "secrets",
-      what: "no reachable voter has the decryption key, so nodes cannot join and fence devices with a password do not work",
+      what: "no reachable voter has the decryption key, so nodes cannot join, and fence devices that need a password do not work",
       do: "start a voter that still has its key in /etc/roost/keys, or run `roost cluster recovery-key use`",
     },
   ];

@@ -80,12 +80,12 @@ export class Vault {
       .toSorted((a, b) => a.peerId - b.peerId);
     const why =
       own?.role === "voter"
-        ? "does not have the key to the cluster's secrets"
+        ? "does not have the decryption key for the cluster's secrets"
         : "is not a voter, and only voters can read the cluster's secrets";
     const hint =
       voters.length > 0
         ? `use a voter: ${formatList(voters.map(({ name, apiAddress }) => `${name} (${apiAddress})`))}`
-        : "restore it with `roost cluster recovery-key use`";
+        : "restore the decryption key with `roost cluster recovery-key use`";
     return new RoostError({ kind: "precondition", reason: `node ${own?.name ?? this.#nodeId} ${why}`, elsewhere: true }, hint);
   }
 }

@@ -35,7 +35,7 @@ export async function markHost(data: string, { name, clusterId }: Identity, env:
   } catch (thrown) {
     const reason = asRoostError(thrown).message;
     log.warn(
-      "failed to record this host's node identity; if the data directory's disk is ever missing, the host will look like a new one",
+      "failed to record this host's node identity; if the disk that holds the data directory is ever missing, this host will be treated as new",
       {
         path,
         reason,

@@ -72,7 +72,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
     add(
       "clock",
       "warning",
-      "the system clock is not synchronized; certificates and logs depend on it",
+      "the system clock is not synchronized; certificates and logs depend on accurate time",
       "run `apt install chrony` or `timedatectl set-ntp true`",
     );
   if (nameProblem !== null) add("name", "error", nameProblem, "run `hostnamectl set-hostname NAME`, or use `roost up --name NAME`");
@@ -84,7 +84,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
     add(
       "address",
       "warning",
-      `other nodes expect ${name} at ${host}, which is not an address of this host (it has ${addresses.join(", ") || "none"})`,
+      `other nodes expect ${name} at ${host}, but this host does not have that address (its addresses: ${addresses.join(", ") || "none"})`,
       `run \`roost node set ${name} --address ${at}\`, or \`roost node readdress ${name}=${at}\` if the agent is stopped; ignore this if NAT forwards that address to this host`,
     );
   }
@@ -92,7 +92,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
     add(
       "space",
       freeBytes < SPACE_ERROR_BYTES ? "error" : "warning",
-      `only ${formatBytes(freeBytes)} is free for the data directory; the node stops if the disk fills up`,
+      `the data directory has only ${formatBytes(freeBytes)} of free space; the node will stop if the disk fills up`,
       "free some space, or choose a directory on another disk with `--data`",
     );
   if (!facts.hasVirtlogd)
@@ -106,7 +106,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
     add(
       "guardian",
       "warning",
-      "this host has no watchdog to reset it if roost hangs, so its VMs cannot fail over automatically when it becomes unreachable",
+      "this host has no watchdog to reset it if roost hangs, so its VMs cannot fail over automatically if the host becomes unreachable",
       "run `modprobe softdog soft_margin=3` (make it permanent in /etc/modules-load.d and /etc/modprobe.d), then `roost down --all` and `roost up`",
     );
   const missing = facts.missingForNetworks.join(" ");

@@ -23,7 +23,10 @@ export async function install(): Promise<string[]> {
   requireRoot();
   requireSystemd();
   if (!IS_BINARY)
-    throw precondition("cannot install roost when it is run from source", "build dist/roost with `npm run build` and run that");
+    throw precondition(
+      "cannot install roost while it is running from source",
+      "build dist/roost with `npm run build` and run that binary instead",
+    );
   if (existsSync(PACKAGE_PATH))
     throw precondition(
       `roost is already installed as a package (${PACKAGE_PATH})`,
@@ -97,7 +100,7 @@ async function listLeftovers(): Promise<string[]> {
     [existsSync("/sys/module/softdog"), "The softdog module stays loaded until the next boot; it is inactive unless a process opens it"],
     [
       keeper.trim() === "active",
-      `${KEEPER_UNIT} is still running for this node's HA VMs: unless an agent returns within 10 minutes, it stops them and they restart on other nodes`,
+      `${KEEPER_UNIT} is still running for this node's HA VMs. Unless the agent starts again within 10 minutes, those VMs will be stopped and restarted on other nodes`,
     ],
     [
       known !== null && known.removed !== true,

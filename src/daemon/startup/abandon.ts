@@ -21,7 +21,7 @@ export type ConfirmAbandon = (losses: readonly string[]) => Promise<void>;
 export function otherClusterError({ name, clusterName }: Identity): RoostError {
   return precondition(
     `this host is already node ${name} of cluster ${clusterName}, but the token is for a different cluster`,
-    "if you ran `roost up` here by mistake, run `roost join --abandon` with the same token; it deletes this host's cluster if that has no VMs, disks or other nodes",
+    "if you ran `roost up` here by mistake, run `roost join --abandon` with the same token; this deletes the host's current cluster, provided that it has no VMs, disks or other nodes",
   );
 }
 
@@ -39,7 +39,7 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
       throw precondition(`cluster ${clusterName} still has ${what}: ${formatList(names)}`, `nothing was changed; ${hint}`);
     };
     const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
-    refuse("other nodes", others, "remove this host from it first with `roost node drain` and `roost node delete`");
+    refuse("other nodes", others, "first remove this host from that cluster with `roost node drain` and `roost node delete`");
     const present = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
     const { vms } = await client.call("VmService", "ListVms", present, LIMITS);
     refuse(
@@ -54,7 +54,7 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
       "delete them with `roost image delete`, `roost trash empty` and `roost volume delete`",
     );
     const contents = listContents(await fetchState(client, config.data));
-    await confirm([`Cluster ${clusterName} will be deleted, with its CA, recovery key, events, tasks and audit log.`, ...contents]);
+    await confirm([`Cluster ${clusterName} will be deleted, along with its CA, recovery key, events, tasks and audit log.`, ...contents]);
     await client.call("NodeService", "StopAgent", { withoutParking: true, all: true }, LIMITS);
   } finally {
     client.close();

@@ -12,7 +12,9 @@ export async function buildDefaultNetwork(peerAddress: string, log: Logger): Pro
   const routes = parseRoutes(await readFile(ROUTES_PATH, "utf8").catch(() => ""));
   const range = defaultRange(routes);
   if (range === null) {
-    log.warn("skipped the default network because this host already routes all private subnets; create one with `roost network create`");
+    log.warn(
+      "did not create the default network because this host already has routes to all private subnets; create a network with `roost network create`",
+    );
     return null;
   }
   return { id: newId(), name: DEFAULT_NETWORK, ...range, mtu: await overlayMtu(splitListen(peerAddress).host) };

@@ -59,7 +59,7 @@ const FILE_THREADS = "16";
 const STOP_TIMEOUT_MS = 15_000;
 
 const CERT_EXPIRED_MESSAGE =
-  "this node's certificate has expired. If the node was offline at the time, run `roost join` here with a token from `roost token create`. Otherwise it is renewed automatically";
+  "this node's certificate has expired. If the node was offline at the time, run `roost join` here with a token from `roost token create`. Otherwise, the certificate will be renewed automatically";
 
 export async function up(options: StartOptions & { clusterName: string | null }): Promise<number> {
   const { values: config, kept } = await loadConfig(options);
@@ -121,7 +121,7 @@ async function isAlreadyRunning(config: NodeConfig, known: Identity, { flags, fo
   if (runs) violations.push(...listRestartFlags(running?.options ?? null, flags));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was started or changed");
   if (!runs) return false;
-  const who = `the agent of node ${known.name}${running === null ? "" : ` (process ${running.pid})`}`;
+  const who = `the agent on node ${known.name}${running === null ? "" : ` (process ${running.pid})`}`;
   if (!answers) {
     const reason = `${who} is already running but is not responding`;
     throw precondition(reason, `see the log: ${logLocation(config)}`);
@@ -212,7 +212,7 @@ async function readmitWithNewCa(
 ): Promise<number> {
   if ((await waitForStableAgent(config)).answers) {
     throw precondition(
-      `the agent of node ${known.name} is running with a certificate that the cluster no longer accepts`,
+      `the agent on node ${known.name} is running with a certificate that the cluster no longer accepts`,
       "stop it with `roost down --no-park` (its VMs keep running), then repeat this command",
     );
   }
@@ -337,7 +337,7 @@ function rejectNonServiceFlags(config: NodeConfig, { flags, configFile, foregrou
     ),
     ...(configFile === null || configFile === path
       ? []
-      : [{ field: "--config", message: `the system service only reads ${path}; copy your file there` }]),
+      : [{ field: "--config", message: `the system service only reads ${path}; copy your file to that path` }]),
   ];
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "or run the agent in this shell with `--foreground`");
 }
@@ -384,7 +384,7 @@ function formatRecoveryKey(key: string): string {
     "",
     "Cluster recovery key (shown only once). Store it on paper or in a password manager, not on these hosts:",
     `  ${key}`,
-    "You need it to decrypt the secrets in a backup if all voters are lost. Replace it with `roost cluster recovery-key create`.",
+    "If all voters are lost, you need this key to decrypt the secrets in a backup. To replace the key, run `roost cluster recovery-key create`.",
     "",
   ].join("\n");
 }

@@ -114,7 +114,7 @@ export async function startOrRollBack(
     await start();
   } catch (thrown) {
     const { message, hint } = asRoostError(thrown);
-    const failed = `${node} did not become ready with roost ${to}: ${message}`;
+    const failed = `${node} did not become ready after the upgrade to roost ${to}: ${message}`;
     await killAgent(config);
     await replaceBinary(previousBinaryPath(config.data), program);
     await restartAgent(program, config)
@@ -126,7 +126,9 @@ export async function startOrRollBack(
         );
       });
     const listed =
-      program === PACKAGE_PATH ? [`dpkg on ${node} may list the new version until you install the previous package or a newer one`] : [];
+      program === PACKAGE_PATH
+        ? [`dpkg on ${node} may still show the new version as installed until you install the previous package or a newer one`]
+        : [];
     throw unavailable(`${failed}; rolled back to the previous version (${from})`, [hint ?? [], listed].flat().join("; ") || undefined);
   }
 }
@@ -191,7 +193,7 @@ async function checkUpgradable(client: RpcClient, next: ProgramFile, isSame: boo
   const unfit = checkProgramLevel(next.level, level);
   if (unfit !== null) throw precondition(`roost ${next.text} is not compatible: ${unfit.reason}`, unfit.hint);
   const needed = checkSafeToStop(nodes, own.id);
-  if (needed !== null) throw precondition(needed, "nothing was changed; bring the unreachable nodes back first");
+  if (needed !== null) throw precondition(needed, "nothing was changed; bring the unreachable nodes back online first");
   return own.name;
 }
 

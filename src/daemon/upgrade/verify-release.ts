@@ -23,13 +23,16 @@ export async function verifyRelease(sha256: string, { checksums, signature }: Re
       `as root on each host, copy the public key that signs your releases to ${join(keyDirectory, "NAME.pem")}; or ${LOCAL_UPGRADE_HINT}`,
     );
   const refuse = (reason: string): RoostError =>
-    denied(reason, `put the release's ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} in the same directory as the file; or ${LOCAL_UPGRADE_HINT}`);
+    denied(
+      reason,
+      `put the release's ${CHECKSUMS_FILE} and ${SIGNATURE_FILE} in the same directory as the binary or package; or ${LOCAL_UPGRADE_HINT}`,
+    );
   if (signature.length === 0) throw refuse("the release is not signed");
   if (!keys.some((key) => verify(null, checksums, key, signature)))
     throw refuse(`the release's signature matches no key in ${keyDirectory}`);
   const programs = [...Buffer.from(checksums).toString().matchAll(PROGRAM_LINE)];
   if (!programs.some(([, listed]) => listed === sha256))
-    throw refuse(`the signed ${CHECKSUMS_FILE} does not list this file as roost or its package`);
+    throw refuse(`the signed ${CHECKSUMS_FILE} does not list this file as a roost binary or package`);
 }
 
 /** Signatures never expire, so an attacker could otherwise reinstall a vulnerable release. Versions look like `0.1.0 (abcdef0)`. */
@@ -43,7 +46,7 @@ export function rejectDowngrade({ from, to }: { from: string; to: string }): voi
     compare(offered.prerelease, running.prerelease);
   if (order >= 0) return;
   throw denied(
-    `roost ${to} is older than the running ${from}, and downgrades are not accepted through the API`,
+    `roost ${to} is older than the running version (${from}), and downgrades are not accepted through the API`,
     `to downgrade, ${LOCAL_UPGRADE_HINT}`,
   );
 }
@@ -71,7 +74,7 @@ async function readKey(directory: string, path: string): Promise<KeyObject> {
   } catch (thrown) {
     throw precondition(
       `cannot use the release key ${path}: ${asRoostError(thrown).message}`,
-      "it must be an Ed25519 public key in PEM format, and only root may write to it and its directory",
+      "it must be an Ed25519 public key in PEM format, and both the file and its directory must be writable only by root",
     );
   }
 }

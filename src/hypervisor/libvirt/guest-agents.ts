@@ -54,7 +54,7 @@ export class LibvirtGuestAgents implements GuestAgents {
     await this.#callAgent(ref, async (by, dom) => {
       // The guest removes whole lines only. It may have the same key with another comment, or with options.
       const lines = remove ? filterKeyLines(keys, (await by.call("DOMAIN_AUTHORIZED_SSH_KEYS_GET", { dom, user, flags: 0 })).keys) : keys;
-      if (lines.length === 0) throw new GuestAgentError("refused", `${user} has no such key`);
+      if (lines.length === 0) throw new GuestAgentError("refused", `${user} has no such SSH key`);
       await by.call("DOMAIN_AUTHORIZED_SSH_KEYS_SET", { dom, user, keys: lines, flags });
     });
   }

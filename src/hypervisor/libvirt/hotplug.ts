@@ -28,7 +28,7 @@ export async function plug({ client }: Calls, dom: NonnullDomain, device: Device
   const { target, bus, device: kind } = device.disk;
   const { devices, hasScsi } = await fetchDevices(client, dom);
   if (kind === "cdrom") {
-    if (!devices.some(({ name }) => name === target)) throw notNowError(`the VM has no drive ${target} yet`);
+    if (!devices.some(({ name }) => name === target)) throw notNowError(`the VM has no drive named ${target} yet`);
     return void (await client.call("DOMAIN_UPDATE_DEVICE_FLAGS", { dom, xml, flags: LIVE }));
   }
   // libvirt would add a controller for which many guests have no driver.

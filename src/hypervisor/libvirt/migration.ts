@@ -131,7 +131,7 @@ export async function rollbackMigration(context: LibvirtDriverContext, ref: Doma
 export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
   const { client, inventory, arriving, startTimeoutMs, migrationDir } = context;
   const other = await inventory.lookup(spec.vmId);
-  if (other !== null) throw precondition(`domain ${other.name} of this VM is already running`);
+  if (other !== null) throw precondition(`this VM is already running as domain ${other.name}`);
   const { xml, cookie } = decodeHandshake(offer);
   const host = await prepareHost(context, spec);
   const dom_xml = buildMigratedXml(xml, spec, host);

@@ -82,7 +82,7 @@ export class LibvirtSession implements Session {
     const spec = defined.get(refKey(ref));
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await inventory.lookup(ref.vmId);
-    if (other !== null) throw precondition(`domain ${other.name} of this VM is already running`);
+    if (other !== null) throw precondition(`this VM is already running as domain ${other.name}`);
     const host = await prepareHost(this.context, spec);
     const xml = applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : buildAdoptedXml(spec.hardware, spec, host), spec);
     const giveBack = spec.hardware === undefined ? null : await undefineOriginal(client, ref);
@@ -167,7 +167,7 @@ export class LibvirtSession implements Session {
   async resume(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
     // libvirt would let the call wait, and then start the guest as soon as it has arrived.
-    if (this.context.arriving.has(refKey(ref))) throw precondition(`domain ${refKey(ref)} is still migrating in`);
+    if (this.context.arriving.has(refKey(ref))) throw precondition(`domain ${refKey(ref)} is still migrating to this node`);
     if (await rollbackMigration(this.context, ref)) {
       if ((await this.context.inventory.status(dom))?.state === "running") return;
     }

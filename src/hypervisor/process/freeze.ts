@@ -41,9 +41,9 @@ export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): P
       await domain.qemu("stop");
       await domain.releaseDisks();
       // QEMU accepts a release request for a running domain, but releases nothing.
-      if ((await domain.status()) !== "paused") throw freezeError("something else resumed it");
+      if ((await domain.status()) !== "paused") throw freezeError("it was resumed unexpectedly");
       signalProcess(process, "SIGSTOP");
-      if (!(await domain.isPaused())) throw freezeError("something else resumed it at the last moment");
+      if (!(await domain.isPaused())) throw freezeError("it was resumed unexpectedly just before the freeze completed");
       reached = { ...reached, outcome: "frozen" };
     });
   } catch (error) {

@@ -35,7 +35,7 @@ export function withDevice<T extends DeviceSet>(domain: T, device: Device): T {
   const disk = simulatedDisk(device.disk);
   const at = disks.findIndex(({ target }) => target === disk.target);
   if (disk.device !== "cdrom") return { ...domain, disks: [...disks, disk] };
-  if (at < 0) throw new RoostError({ kind: "precondition", reason: `the VM has no drive ${disk.target} yet` });
+  if (at < 0) throw new RoostError({ kind: "precondition", reason: `the VM has no drive named ${disk.target} yet` });
   return { ...domain, disks: disks.with(at, disk) };
 }
 

@@ -319,7 +319,7 @@ export class SimulatedDriver implements Driver {
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await this.store.get(ref.vmId);
     if (other !== null) {
-      throw precondition(`domain ${refKey(other)} of this VM is already running`);
+      throw precondition(`this VM is already running as domain ${refKey(other)}`);
     }
     const { vmId, generation } = spec;
     const domain = storedDomain(spec, paused ? "paused" : "running", this.clock.wallMs());
@@ -357,7 +357,7 @@ export class SimulatedDriver implements Driver {
     const words = decodeHandshake(offer);
     if (words.vmId !== vmId) throw invalid("vmId", `the source sent VM ${words.vmId}`);
     const other = await this.store.get(vmId);
-    if (other !== null) throw precondition(`domain ${refKey(other)} of this VM is already running`);
+    if (other !== null) throw precondition(`this VM is already running as domain ${refKey(other)}`);
     const domain = storedDomain(spec, "paused", this.clock.wallMs());
     await this.store.create({ ...domain, incoming: true });
     this.reported.set(vmId, domain);
@@ -423,7 +423,7 @@ export class SimulatedDriver implements Driver {
   /** Returns false if it is already in that state. */
   private async change(ref: DomainRef, state: StoredDomain["state"], by?: DomainStatus["stoppedBy"]): Promise<boolean> {
     const domain = await this.require(ref);
-    if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still migrating in`);
+    if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still migrating to this node`);
     if (domain.state === state || (domain.state === "shutting-down" && state === "running")) return false;
     const { stoppedBy: _, ...rest } = domain;
     const changed: StoredDomain = { ...rest, state, ...(by === undefined ? {} : { stoppedBy: by }) };

@@ -144,7 +144,7 @@ function parse(path: string, text: string): StoredDomain {
   try {
     return JSON.parse(text) as StoredDomain;
   } catch (error) {
-    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file to destroy the domain", {
+    throw new RoostError({ kind: "damaged", what: `simulated domain file ${path}` }, "delete the file, which also destroys the domain", {
       cause: error,
     });
   }

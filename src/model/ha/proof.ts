@@ -26,8 +26,8 @@ export const operatorProofSchema = objectSchema<Proof & { kind: "operator" }>({ 
 
 /** Why the node's claims cannot expire, or null if they can. */
 export function checkExpirable(node: Node): string | null {
-  if (node.leftOut !== undefined) return "it was left out of a recovery or restore, so it must rejoin or be fenced first";
-  if (node.info === null) return "it has never reported in, so its guardian is unknown";
+  if (node.leftOut !== undefined) return "it was excluded from a recovery or restore, so it must rejoin or be fenced first";
+  if (node.info === null) return "it has never reported its status, so it is not known whether it has a guardian";
   if (node.info.keeperCannotKill === true)
     return `it uses the ${node.info.driver} driver, whose VMs the keeper cannot kill, so failover requires a fence device or an operator's confirmation`;
   if (node.info.guardian === null) return "it has no guardian, so failover requires a fence device or an operator's confirmation";

@@ -30,7 +30,7 @@ export function deadlineRules(view: View, nodeId: string): DeadlineRules | null 
 /** Why the VM would be killed at its deadline instead of frozen, or null if it would be frozen. */
 export function checkFreezable(view: View, vm: Vm, nodeId: string): string | null {
   const { onQuorumLoss } = vm.definition.ha;
-  if (onQuorumLoss === "kill") return "its on-quorum-loss is set to kill";
+  if (onQuorumLoss === "kill") return "its on-quorum-loss setting is kill";
   if (onQuorumLoss !== "freeze" && getSettings(view)["ha.onQuorumLoss"] !== "freeze") return "ha.onQuorumLoss is set to kill";
   const node = view.nodes.get(nodeId);
   const name = node?.name ?? nodeId;

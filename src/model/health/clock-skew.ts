@@ -35,7 +35,7 @@ export function clockFindings(clocks: readonly NodeClock[]): Finding[] {
         where: node,
         subject: "clock",
         about: { kind: "node", name: node },
-        what: `it is ${formatDuration(Math.round(size / unit) * unit)} ${offMs > 0 ? "ahead of" : "behind"} ${others}, and certificates and tokens depend on it`,
+        what: `it is ${formatDuration(Math.round(size / unit) * unit)} ${offMs > 0 ? "ahead of" : "behind"} ${others}; certificates and tokens require accurate time`,
         do: `enable NTP on ${node} (chrony or systemd-timesyncd); check it with \`timedatectl\``,
       },
     ];

@@ -198,7 +198,7 @@ function macFindings(view: View): Finding[] {
         severity: bridges.length < nicRefs.length ? "error" : "warning",
         where: `bridge ${bridges.join(", ")}`,
         ...findingSubject("vm", first.vm),
-        what: `${mac} is also used by ${others.map(({ vm }) => vm).join(", ")}; on the same network, these VMs cannot be reached reliably`,
+        what: `${mac} is also used by ${others.map(({ vm }) => vm).join(", ")}; if these VMs are on the same network, they cannot be reached reliably`,
         do: "recreate all but one of them from the output of `roost vm export`, without the `mac` field",
       },
     ];
@@ -234,7 +234,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       "error",
       "hypervisor",
       inspection.hypervisorProblem,
-      `check \`journalctl -u libvirtd\` on ${where}; until it is fixed, jobs on this node wait or fail`,
+      `check \`journalctl -u libvirtd\` on ${where}; until this is fixed, jobs on this node will wait or fail`,
     );
   if (inspection.keeperProblem !== "")
     add(
@@ -270,7 +270,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       "error",
       `domain ${name}`,
       `it is ${state}, but ${whose}`,
-      `the agent destroys it within seconds; if this persists, check \`roost log\` on ${where}`,
+      `the agent should destroy it within seconds; if this persists, check \`roost log\` on ${where}`,
     );
   }
   if (inspection.hypervisorProblem === "") {
@@ -282,7 +282,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
         "error",
         findingSubject("vm", vm.definition.name),
         `it should be ${vm.state}, but the hypervisor has no domain for it`,
-        `the agent detects this within seconds; if it persists, check \`roost log\` on ${where}`,
+        `the agent should detect this within seconds; if it persists, check \`roost log\` on ${where}`,
       );
     }
   }
@@ -327,7 +327,7 @@ function poolPathFindings(view: View): Finding[] {
     [...view.nodes.values()].flatMap((node): Finding[] => {
       const outside = node.state === "removed" ? undefined : node.info?.pools.find(({ poolId }) => poolId === id)?.outside;
       if (outside === undefined) return [];
-      const what = `${outside.why}; the pool still works because it was created before this restriction`;
+      const what = `${outside.why}; the pool still works because it was created before this restriction was introduced`;
       return [{ code: "pool-folder", severity: "warning", where: node.name, ...findingSubject("pool", name), what, do: outside.todo }];
     }),
   );
@@ -342,7 +342,7 @@ function fencingFindings(view: View): Finding[] {
       if (refused.length === 0) return [];
       const node = view.nodes.get(nodeId)?.name ?? nodeId;
       const what = `${refused.join(", ")} ${refused.length === 1 ? "is" : "are"} not passed to ${device.agent}, because only options known to be safe are allowed`;
-      const todo = `set the device again without these options: \`roost node fencing set ${node} --device ${device.name} …\`; then run \`roost node fencing test ${node}\``;
+      const todo = `reconfigure the device without these options: \`roost node fencing set ${node} --device ${device.name} …\`; then run \`roost node fencing test ${node}\``;
       return [
         {
           code: "fence-options",
@@ -364,7 +364,7 @@ function webFindings(view: View): Finding[] {
     const problem = isResponsive(node) ? node.info?.problems?.find(isWebDownProblem) : undefined;
     if (problem === undefined) return [];
     const [what = "", ...todo] = problem.replace(/^it /, "").split("; ");
-    const then = "the agent starts listening as soon as the port is free";
+    const then = "the agent will start listening as soon as the port is free";
     return [
       { code: "web", severity: "warning", where: node.name, ...findingSubject("node", node.name), what, do: [...todo, then].join("; ") },
     ];

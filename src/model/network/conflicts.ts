@@ -55,6 +55,6 @@ function checkLeases(network: NewNetwork, view: View): void {
   const vms = lost.map(({ vmId, ip }) => `${view.vms.get(vmId)?.definition.name ?? vmId} (${ip})`);
   throw precondition(
     `${formatList(vms)} would lose an address in network ${network.name}`,
-    "keep these IP and MAC addresses, or remove the NICs first",
+    "keep these IP and MAC addresses in the network, or remove the NICs first",
   );
 }

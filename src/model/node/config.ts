@@ -84,7 +84,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "",
     expected: "an address, with or without a port",
     about:
-      "Address that other nodes use to reach this one. Defaults to the listen address, or to the host's primary address if that is 0.0.0.0.",
+      "Address that other nodes use to reach this one. Defaults to the listen address, or to the host's primary address if the listen address is 0.0.0.0.",
     valid: isHost,
   },
   zone: {
@@ -100,7 +100,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_LABELS",
     initial: "",
     expected: "comma-separated key=value pairs",
-    about: "Labels that the node gets when it joins.",
+    about: "Labels to assign to the node when it joins.",
     valid: (text) => text === "" || text.split(",").every((pair) => /^[a-z0-9][a-z0-9._/-]*=[^,=]*$/.test(pair)),
   },
   driver: {
@@ -136,7 +136,8 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     env: "ROOST_MEMORY",
     initial: "",
     expected: "a size such as 16GiB, or a number of MiB",
-    about: "Memory available to VMs on this node, such as 16GiB. Defaults to all of the host's memory. A number without a unit is MiB.",
+    about:
+      "Memory available to VMs on this node, such as 16GiB. Defaults to all of the host's memory. A number without a unit is interpreted as MiB.",
     valid: (text) => text === "" || parseMemoryOption(text) !== null,
   },
   poolFolders: {
@@ -145,7 +146,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     initial: "/var/lib/roost,/srv,/mnt",
     expected: "comma-separated absolute paths",
     about:
-      "Directories on this host that may contain pools and images to import. API users cannot access files anywhere else. " +
+      "Directories on this host that may contain pools or importable images. API users cannot access files anywhere else. " +
       "Inside the data directory, only `volumes` may contain pools.",
     valid: (text) => text.split(",").every((path) => isCanonicalPath(path)),
   },
@@ -258,7 +259,7 @@ export function configTemplate(): string {
     return `# ${text}\n#${fileKey(key)}: ${initial}\n`;
   });
   return [
-    "# Configuration of this host's node. Flags of `roost up` and environment variables such as ROOST_MEMORY take precedence.\n",
+    "# Configuration for the node on this host. `roost up` flags and environment variables such as ROOST_MEMORY take precedence.\n",
     ...options,
   ].join("\n");
 }

@@ -125,7 +125,7 @@ export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; stat
   if (own === undefined || voters.length === 1) return null;
   const away = voters.filter((node) => node !== own && !isResponsive(node)).map(({ name }) => name);
   if (voters.length - 1 - away.length > voters.length / 2) return null;
-  return `${away.length} of ${voters.length} voters ${away.length === 1 ? "is" : "are"} unreachable (${formatList(away)}); stopping ${own.name} too would lose quorum and stop the HA-protected VMs on all nodes`;
+  return `${away.length} of ${voters.length} voters ${away.length === 1 ? "is" : "are"} unreachable (${formatList(away)}); stopping ${own.name} as well would break quorum and stop the HA-protected VMs on all nodes`;
 }
 
 /** Why a responsive node cannot start VMs. */

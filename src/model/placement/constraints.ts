@@ -142,13 +142,13 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
       const [mine, its] = [vm.definition.partition ?? "", node.partition ?? ""];
       if (mine === its) return null;
       const nodePartition = its === "" ? "no partition" : `partition ${its}`;
-      return rejection("partition", node, `node is in ${nodePartition}, but the VM is in ${mine === "" ? "none" : mine}`);
+      return rejection("partition", node, `node is in ${nodePartition}, but the VM is in ${mine === "" ? "no partition" : mine}`);
     },
   },
   {
     code: "architecture",
     kind: "fixed",
-    about: "the node has the VM's architecture",
+    about: "the node's architecture matches the VM's",
     check: (_context, vm, node) => {
       const info = requireNodeInfo(node);
       return info.arch === vm.definition.arch
@@ -172,7 +172,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
     code: "bridge",
     kind: "fixed",
-    about: "every network the VM needs is on the node",
+    about: "every network the VM needs is available on the node",
     check: (context, vm, node) => {
       const missing = vm.definition.nics.find((nic) => !requireNodeInfo(node).bridges.includes(nic.bridge));
       return missing === undefined ? null : rejection("bridge", node, describeMissingNetwork(context.view, missing, requireNodeInfo(node)));
@@ -182,7 +182,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
   {
     code: "home-node",
     kind: "fixed",
-    about: "a VM with local volumes stays on their node",
+    about: "a VM with local volumes stays on the node that stores them",
     check: (context, vm, node) => {
       if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
       const pool = findLocalPool(context.view, vm.definition);

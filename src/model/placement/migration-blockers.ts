@@ -36,7 +36,7 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `VM ${name} is ${formatVmState(vm.state)}; live migration requires a running VM` };
   if (vm.detachedDevices !== undefined) {
-    const detail = `the guest of VM ${name} has released ${vm.detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
+    const detail = `the guest OS of VM ${name} has detached ${vm.detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
     return { code: "under-way", detail };
   }
   const local = findLocalPool(view, vm.definition);

@@ -91,7 +91,7 @@ export function findContradiction(view: ConflictView, policies: readonly Policy[
     if (policy.target.kind === "vms") continue;
     for (const node of nodes) if (!satisfiesPolicy(view, policy, node, NO_NODES)) for (const id of ids) allowedOf(id).delete(node.id);
     const stuck = ids.find((id) => allowedOf(id).size === 0);
-    if (stuck !== undefined) return `no node is left for ${vmName(view, stuck)}`;
+    if (stuck !== undefined) return `no eligible node remains for ${vmName(view, stuck)}`;
   }
   for (const [policy, ids] of members) {
     if (policy.target.kind !== "vms" || policy.target.rule !== "different-nodes") continue;
@@ -99,7 +99,7 @@ export function findContradiction(view: ConflictView, policies: readonly Policy[
     for (const id of ids) {
       const other = seen.get(groups.find(id));
       if (other !== undefined)
-        return `${vmName(view, other)} and ${vmName(view, id)} are required to be on the same node, and also on different nodes`;
+        return `${vmName(view, other)} and ${vmName(view, id)} are required to be both on the same node and on different nodes`;
       seen.set(groups.find(id), id);
     }
     const left = findUnmatchedVm(ids, allowedOf);

@@ -66,7 +66,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     gateway: {
       type: "text",
       label: "Gateway",
-      help: "gateway address: the router on a LAN, or the nodes' gateway IP on a virtual network",
+      help: "gateway address: the router's IP on a LAN, or the IP that the nodes share on a virtual network",
       immutable: true,
     },
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
@@ -142,7 +142,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
     ...(network.gateway === "" ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
     ...(network.hostBridge !== "" && network.leased > 0
-      ? ["its VMs keep their DNS servers until they reboot; those with cloud-init also need `roost vm set VM --rerun`"]
+      ? ["its VMs keep using the old DNS servers until they reboot; for VMs with cloud-init, also run `roost vm set VM --rerun`"]
       : []),
   ],
   validate: validateNetwork,
@@ -179,7 +179,7 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
     throw invalid(list === null ? "first" : "fixed", `expected an address in ${subnet}`);
   if (list !== null) return { ...list, prefix };
   if (hostBridge !== "") {
-    const message = "required on a LAN, so that VMs only get addresses that nothing else uses";
+    const message = "required on a LAN, to avoid assigning VMs addresses that are already in use";
     const violations: Violation[] = [
       ...(first === "" ? [{ field: "first", message }] : []),
       ...(size === 0 ? [{ field: "size", message }] : []),
@@ -216,7 +216,7 @@ function resize({ size, fixed }: Network__Output, before: Network, updated: Read
     return { size: size || before.size };
   }
   if (updated.has("size") && size !== 0 && size !== fixed.length)
-    throw invalid("size", `network ${before.name} has fixed addresses`, "set the complete new list instead");
+    throw invalid("size", `network ${before.name} has fixed addresses`, "specify the full list of addresses instead");
   return fixed.length === 0 ? {} : fixedRange(fixed.map(parseFixedAddress));
 }
 
@@ -241,7 +241,7 @@ function listNetworkNodes(view: View, network: Network): NetworkNode__Output[] {
 function describeNode({ mode, address, problem }: NetworkNode__Output): string {
   if (problem !== "") return problem;
   if (mode !== "outgoing") return `${mode} ${address}`.trim();
-  return "outbound only; for inbound connections, run the agent as root, as the only node on its host, and on a non-loopback address";
+  return "outbound only; to allow inbound connections, the agent must run as root, be the only agent on its host, and use a non-loopback address";
 }
 
 function summarizeProblems({ nodes }: Network__Output): string {

@@ -43,7 +43,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     rule: {
       type: "text",
       label: "Rule",
-      help: "how strict the policy is; use must-not and prefer-not only with nodes",
+      help: "how strict the policy is; must-not and prefer-not only apply to nodes",
       choices: RULES,
       required: true,
     },

@@ -16,7 +16,7 @@ export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "createdAtMs" | "revis
 export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   name: "pool",
   plural: "pools",
-  description: "Storage pools hold volumes. VMs with their disks in a shared pool can fail over to another node.",
+  description: "Storage pools hold volumes. VMs whose disks are in a shared pool can fail over to another node.",
   table: { prefix: "13", readByScheduler: true },
   limit: 1_000,
   scope: "shared",
@@ -34,7 +34,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       type: "text",
       picks: "pool-drivers",
       label: "Driver",
-      help: "storage driver; `roost pool drivers` lists them",
+      help: "storage driver; list the available drivers with `roost pool drivers`",
       default: "dir",
       immutable: true,
     },

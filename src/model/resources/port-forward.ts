@@ -19,7 +19,7 @@ type Spec = Omit<PortForward, "revision">;
 export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> = {
   name: "port-forward",
   plural: "port-forwards",
-  description: "Port forwards send traffic from a port on every node to a port of a VM, wherever the VM is running.",
+  description: "Port forwards send traffic from a port on every node to a port on a VM, wherever the VM is running.",
   table: { prefix: "37", level: 5 },
   // Each one is a rule on every node.
   limit: 1_000,
@@ -34,7 +34,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
       type: "text",
       picks: "networks",
       label: "Network",
-      help: "network to forward to; required if the VM is in more than one routed network",
+      help: "network to forward to; required if the VM is attached to more than one routed network",
     },
   },
   columns: [
@@ -72,7 +72,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     if (other !== undefined) throw precondition(`port forward ${other.name} already uses ${formatPort(forward)}`, "choose another port");
   },
   summarize: (forward, { vms }) =>
-    `${formatPort(forward)} is forwarded to port ${forward.vmPort} of VM ${vms.get(forward.vmId)?.definition.name}`,
+    `${formatPort(forward)} is forwarded to port ${forward.vmPort} on VM ${vms.get(forward.vmId)?.definition.name}`,
   // Level 4 stored port forwards in the leases, without names. The raise to level 5 moves them into the table.
   builtIn: ({ leases }) =>
     [...leases.values()].flatMap(({ ip, vmId, forwards = [] }) =>
@@ -88,7 +88,7 @@ function findLease({ vm, network }: PortForward__Output, { view, updated, findVm
   const routed = leases.filter((lease) => view.networks.get(lease.networkId)?.lan === undefined);
   const [first] = routed;
   if (routed.some((lease) => lease.networkId !== first?.networkId))
-    throw invalid("network", `required, because VM ${vm} is in several networks`);
+    throw invalid("network", `required because VM ${vm} is attached to more than one network`);
   if (first !== undefined) return first;
   if (leases[0] === undefined)
     throw invalid(

@@ -33,14 +33,14 @@ export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
     minSeverity: {
       type: "text",
       label: "Minimum severity",
-      help: "only send alerts of at least this severity",
+      help: "only send alerts of this severity or higher",
       choices: ["warning", "error"],
       default: "warning",
     },
     repeatMs: {
       type: "duration",
       label: "Repeat interval",
-      help: "how often to resend alerts that are still active; 0s never resends them",
+      help: "how often to resend alerts that are still active; 0s disables reminders",
       default: "1d",
     },
   },

@@ -33,7 +33,7 @@ const limit = optional(wholeNumber);
 export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   name: "vdc",
   plural: "vdcs",
-  description: "Virtual datacenters group VMs under their own users and quotas. Lowering a quota does not affect existing VMs.",
+  description: "Virtual datacenters are groups of VMs with their own users and quotas. Lowering a quota does not affect existing VMs.",
   table: { prefix: "27" },
   limit: 1_000,
   scope: { vdc: ({ name }) => name },

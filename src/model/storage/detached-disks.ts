@@ -19,7 +19,7 @@ export function describeRescue(vmName: string, disks: readonly DetachedDisk[]): 
     ({ openAs, path }) => `cp --sparse=always ${openAs} ${path}.saved && mv --backup=numbered ${path}.saved ${path}`,
   );
   const lookup = disks.some(({ openAs }) => openAs.endsWith("/N")) ? " (find N with `ls -l` in that directory)" : "";
-  return `do not stop or migrate the VM yet. To save its data, run \`roost vm pause ${vmName} --wait\`, then on its node \`${copies.join(" && ")}\`${lookup}. Only if that succeeds, run \`roost vm stop ${vmName} --force --wait\` and \`roost vm start ${vmName}\``;
+  return `do not stop or migrate the VM yet. To save its data, run \`roost vm pause ${vmName} --wait\`, then on its node run \`${copies.join(" && ")}\`${lookup}. Once the copy has succeeded, and not before, run \`roost vm stop ${vmName} --force --wait\` and \`roost vm start ${vmName}\``;
 }
 
 /** @throws RoostError `precondition` if there are any such disks */

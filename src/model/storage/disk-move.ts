@@ -30,7 +30,7 @@ export function formatDiskMoveCommand(name: string, pool: string, runs: boolean)
 export function localPoolHint({ pools }: Pick<View, "pools">, { name, disks }: VmDefinition, runs: boolean): string {
   const shared = [...pools.values()].filter((pool) => pool.shared).map((pool) => pool.name);
   if (disks.every((disk) => !isOwnDisk(disk) || shared.includes(disk.pool)))
-    return `${name} uses a file directly from that pool, such as an ISO or a kernel; run \`roost vm edit ${name}\` to remove it or to use a copy in a shared pool`;
+    return `${name} uses a file directly from that pool, such as an ISO or a kernel; run \`roost vm edit ${name}\` to detach the file or switch to a copy in a shared pool`;
   const [only = "POOL"] = shared.length === 1 ? shared : [];
   const first = shared.length === 0 ? "create a shared pool with `roost pool create --shared`, then " : "";
   return `${first}move its disks ${shared.length === 0 ? "there" : "to a shared pool"} with \`${formatDiskMoveCommand(name, only, runs)}\``;

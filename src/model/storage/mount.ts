@@ -88,7 +88,7 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
       {
         severity: "warning",
         what: `is on ${name}, whose locking and write-back behavior after a node failure has not been tested`,
-        do: "test a failover before you rely on HA with this pool, or use NFSv4, which is tested",
+        do: "test a failover before you rely on HA with this pool, or use NFSv4, which has been tested",
       },
     ];
   }
@@ -96,13 +96,13 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
   const found: MountFinding[] = [];
   if (isNfs3(mount)) {
     const what = hasNoLocks(mount)
-      ? "is mounted without locking between nodes (NFSv3 with nolock), so the storage cannot prevent a second writer"
-      : "uses NFSv3, which holds a failed node's locks until the node returns, so its VMs cannot fail over";
+      ? "is mounted without locking between nodes (NFSv3 with nolock), so the storage cannot stop two nodes from writing to the same disk"
+      : "uses NFSv3, which holds a failed node's locks until the node returns, so that node's VMs cannot fail over";
     found.push({ severity: "error", what, do: formatMountCommand(mount) });
   } else if (mount.leaseMs !== undefined && mount.leaseMs > SHORT_LEASE_MS) {
     found.push({
       severity: "warning",
-      what: `holds a failed node's locks for ${formatDuration(mount.leaseMs)} (the NFS lease time), which delays failover by that long`,
+      what: `holds a failed node's locks for ${formatDuration(mount.leaseMs)} (the NFS lease time), which delays failover by the same amount`,
       do: `on ${mountServer(mount)}, set \`lease-time=10\` and \`grace-time=10\` under [nfsd] in /etc/nfs.conf, then run \`systemctl restart nfs-server\``,
     });
   }

@@ -44,7 +44,11 @@ export function applySetOptions(definition: DefinitionInput, options: SetOptions
     const [target, size] = parseKeyValue("--disk-size", text);
     const disk = ((plain["disks"] ?? []) as Record<string, unknown>[]).find((one) => one["target"] === target);
     if (disk === undefined)
-      throw invalid("--disk-size", `the VM has no disk ${target}`, "list its disks with `roost vm show`, or add one with `roost vm edit`");
+      throw invalid(
+        "--disk-size",
+        `the VM has no disk named ${target}`,
+        "list its disks with `roost vm show`, or add one with `roost vm edit`",
+      );
     disk["size"] = size.startsWith("+") ? growSize(disk["size"], size.slice(1)) : parseDiskSize("--disk-size", size);
   }
   if (options.rerun === true) {
@@ -79,7 +83,7 @@ function growSize(size: unknown, more: string): string {
   if (!was.ok)
     throw invalid(
       "--disk-size",
-      "expected an absolute size, because the disk takes its size from its source",
+      "expected an absolute size, because the disk inherits its size from its source",
       "look up the current size with `roost volume list`",
     );
   return formatBytesExact(was.value + added.value);
@@ -96,7 +100,7 @@ function changeDevices(plain: Plain, options: SetOptions): void {
       if (length !== 1)
         throw invalid(
           option,
-          length === 0 ? `the VM has no ${name}` : `the VM has ${length} NICs on ${name}; specify one by its address`,
+          length === 0 ? `the VM has no device matching ${name}` : `the VM has ${length} NICs on ${name}; specify one by its address`,
           "list its disks and NICs with `roost vm show`",
         );
     }

@@ -66,6 +66,6 @@ function describeUnprotected({ name, disks }: VmDefinition, localPools: readonly
   const pools = localPools.join(", ");
   const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
     ? `move its disks to a shared pool with \`roost vm move-disks ${name} --pool POOL\``
-    : "it uses a file directly from that pool, so switch to a copy in a shared pool";
-  return `not HA-protected: pool ${pools} is local to one node, so the VM is down whenever that node is; ${help} (see \`roost docs pools\`)`;
+    : "the VM uses a file directly from that pool, so switch to a copy in a shared pool";
+  return `not HA-protected: pool ${pools} is local to one node, so the VM is unavailable whenever that node is down; ${help} (see \`roost docs pools\`)`;
 }

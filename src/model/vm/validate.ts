@@ -307,7 +307,7 @@ function validateBoot(boot: ReceivedDefinition["boot"], key: string, errors: Val
 /** Checks that the boot order, firmware and TPM are compatible with the rest of the definition. */
 function validateMachine(definition: VmDefinition, errors: Validator): void {
   const { arch, boot, bootOrder, disks, firmware, cpus, sockets = 1, machineType = LATEST_MACHINE_TYPE } = definition;
-  if (cpus % sockets !== 0) errors.add("sockets", `expected a number that divides cpus (${cpus}), not ${sockets}`);
+  if (cpus % sockets !== 0) errors.add("sockets", `expected a number that divides evenly into cpus (${cpus}), not ${sockets}`);
   if (machineType !== LATEST_MACHINE_TYPE) {
     if (!isPcMachineType(machineType) || arch !== "x86_64")
       errors.add("machine-type", `expected latest or, for x86_64, a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
@@ -324,7 +324,7 @@ function validateMachine(definition: VmDefinition, errors: Validator): void {
     if (definition[field] === undefined) continue;
     if (arch !== "x86_64") errors.add(field, `only supported on x86_64, not on ${arch}`);
     if (listNvramDisks(definition).length === 0)
-      errors.add(field, "requires a disk owned by the VM, because its state is stored in the same pool");
+      errors.add(field, "requires a disk owned by the VM, because firmware and TPM state is stored in that disk's pool");
   }
   if (firmware === undefined) return;
   if (boot !== null) errors.add("firmware", "cannot be combined with `boot`, which boots a kernel without firmware");
@@ -344,7 +344,7 @@ function validateDisks(disks: ReceivedDefinition["disks"], key: string, errors: 
       if (other === undefined) taken.set(name, i);
       else if (disks[other]?.target === disk.target)
         errors.add(`${key}[${i}].target`, `${quote(disk.target)} is already used by ${key}[${other}]`);
-      else errors.add(`${key}[${i}].target`, `${key}[${other}] already has this position on the ${bus} bus; choose another letter`);
+      else errors.add(`${key}[${i}].target`, `${key}[${other}] already uses this position on the ${bus} bus; choose another letter`);
     }
   });
   for (const target of context.existingTargets ?? []) if (!taken.has(target)) taken.set(target, -1);
@@ -378,7 +378,7 @@ function resolveDiskVolume(disk: DiskInput, field: string, errors: Validator, { 
 /** An image is another name for the source. */
 function resolveDiskSource(disk: DiskInput, field: string, errors: Validator, { images = new Map() }: DefinitionContext): DiskInput {
   if (disk.image === "") return disk;
-  if (disk.source !== "") errors.add(`${field}.image`, "expected either an image or a source");
+  if (disk.source !== "") errors.add(`${field}.image`, "expected either an image or a source, not both");
   const source = images.get(disk.image);
   if (source !== undefined) return { ...disk, source };
   const known =
@@ -458,7 +458,7 @@ function validateTarget(target: string, bus: DiskDefinition["bus"], field: strin
     taken.set(free, -1);
     return free;
   }
-  errors.add(field, `expected at most 26 disks on bus ${bus}`);
+  errors.add(field, `expected at most 26 disks on the ${bus} bus`);
   return `${prefix}a`;
 }
 

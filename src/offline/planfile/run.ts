@@ -124,7 +124,7 @@ export function runSchedulerExplain(
       : json.whyNot.map((one) => [
           one.node,
           one.fits ? "yes" : "no",
-          one.fits ? "" : one.possible ? formatChanges(one) : "nothing would help",
+          one.fits ? "" : one.possible ? formatChanges(one) : "no change would help",
         ]);
   return { json, table: { head, rows } };
 }

@@ -194,7 +194,7 @@ export function parsePlanCluster(value: unknown): PlanCluster {
       validateReference(node, nodes, "node", `policies[${k}].nodes[${j}]`, violations);
     const targets = [policy.nodes ?? policy.nodeLabels, policy.zones, policy.place].filter((target) => target !== undefined).length;
     if (targets !== 1)
-      violations.push({ field: `policies[${k}]`, message: "must have exactly one of nodes (or nodeLabels), zones and place" });
+      violations.push({ field: `policies[${k}]`, message: "must have exactly one of nodes (or nodeLabels), zones or place" });
     if (policy.nodes === undefined && policy.nodeLabels === undefined && (policy.rule === "must-not" || policy.rule === "prefer-not")) {
       violations.push({
         field: `policies[${k}].rule`,

@@ -440,7 +440,7 @@ function openError(path: string, error: unknown): RoostError {
 function writeError(path: string, error: unknown): RoostError {
   return new RoostError(
     { kind: "unavailable", reason: `cannot write the Raft log in ${path}: ${levelErrorMessage(error)}` },
-    "free some space or replace the disk, then restart the agent; it stops because it cannot tell what reached the disk",
+    "free up space or replace the disk, then restart the agent; the agent is stopping because it cannot tell which writes reached the disk",
     { cause: error },
   );
 }

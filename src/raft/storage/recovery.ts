@@ -26,7 +26,7 @@ export interface RecoveredLog {
 export function corruptLogError(path: string, detail: string, cause?: unknown): RoostError {
   return new RoostError(
     { kind: "damaged", what: `the Raft log in ${path} (${detail})` },
-    "remove the node from the cluster and join again with an empty data directory, or restore a backup with `roost state restore`; this copy cannot be trusted",
+    "this copy of the log cannot be trusted; remove the node from the cluster and add it back with `roost join` and an empty data directory, or restore a backup with `roost state restore`",
     { cause },
   );
 }

@@ -53,11 +53,11 @@ function describeGenerationMismatch(theirs: number, ours: number): string {
 
 /** Both nodes log this, because neither can know which of them was offline. */
 const CA_MISMATCH_MESSAGE =
-  "this node and a peer do not trust each other's certificates, because the cluster CA was rotated while one of them was offline. On that node, run `roost join` with a new token (for a voter, run `roost token create --voter` on a node that has quorum)";
+  "this node and a peer do not trust each other's certificates, because the cluster CA was rotated while one of them was offline. On the node that was offline, run `roost join` with a new token (for a voter, create the token with `roost token create --voter` on a node that has quorum)";
 
 /** The operator must decide, because this could come from a compromised node or from a cluster recovered without the recovery key. */
 const UNPROVEN_MESSAGE =
-  "ignoring an unproven report that the cluster was recovered or restored without this node. If it is true, stop this agent now and see `roost cluster rejoin --help`";
+  "ignoring an unverified report that the cluster was recovered or restored without this node. If the report is correct, stop this agent now and see `roost cluster rejoin --help`";
 
 export interface GrpcLinksOptions {
   /** Cluster generation of this node. Nodes of any other are refused. */

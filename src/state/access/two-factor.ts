@@ -10,7 +10,7 @@ import { requireUser, withSessionsEnded } from "./users.ts";
 export function enable(tx: Transaction, { userId, ifRevision, totp, keepSession }: Command<"user.enable-totp">): CommandResult {
   const user = requireUser(tx, userId);
   if (user.revision !== ifRevision)
-    throw new RoostError({ kind: "conflict", reason: `user ${user.name} was changed at the same time` }, "try again");
+    throw new RoostError({ kind: "conflict", reason: `user ${user.name} was changed by another request at the same time` }, "try again");
   requireSealedText(tx, totp.secret);
   // This also invalidates the sessions that a partitioned voter, which has not seen this command, issues for the password alone.
   tx.put("users", userId, { ...withSessionsEnded(tx, user), totp, ...(keepSession === null ? {} : { keptSession: keepSession }) });

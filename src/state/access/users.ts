@@ -53,7 +53,7 @@ export function create(tx: Transaction, command: Command<"user.create">): Comman
     throw new RoostError({ kind: "exhausted", reason: `user limit reached (${USER_LIMITS.users}, including deleted users)` });
   if (tx.rows("users", isActive).length === 0 && !hasRole(grants, "admin", null)) {
     throw new RoostError(
-      { kind: "precondition", reason: "the first user must be an admin, because access requires a role once any user exists" },
+      { kind: "precondition", reason: "the first user must be an admin, because all access requires a role once a user exists" },
       `run \`roost user create ${name} --role admin\``,
     );
   }
@@ -106,7 +106,10 @@ export function endSession(tx: Transaction, { id, endsMs }: Command<"session.end
   }
   if (own >= USER_LIMITS.endedSessionsPerUser)
     throw new RoostError(
-      { kind: "exhausted", reason: `logout limit reached (${USER_LIMITS.endedSessionsPerUser} unexpired sessions)` },
+      {
+        kind: "exhausted",
+        reason: `logout limit reached (${USER_LIMITS.endedSessionsPerUser} logged-out sessions that have not expired yet)`,
+      },
       "log out of all your sessions with `roost logout`",
     );
   tx.put("endedSessions", id, { by: actor, endsMs });

@@ -193,6 +193,6 @@ function requireWireguard(tx: Transaction): void {
   if (without.length > 0)
     throw new RoostError(
       { kind: "precondition", reason: `WireGuard is not installed on ${formatList(without)}` },
-      "run `apt install wireguard-tools` there; nodes detect it within 30s",
+      "run `apt install wireguard-tools` on each affected node; it is detected within 30s",
     );
 }

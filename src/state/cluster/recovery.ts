@@ -45,7 +45,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
       });
       continue;
     }
-    const reason = `left out of generation ${generation} by the ${why}`;
+    const reason = `left out of generation ${generation} during the ${why}`;
     if (node.state !== "unreachable") tx.emitTransition("node.state", node, "unreachable", reason, node.id);
     // Its keeper may know a claim set of the earlier generation. The first acknowledgement here replaces it (never-twice.md, rule 8).
     const ours = { claimRevision: tx.index, leftOut: generation, parkedMs: 0 };

@@ -45,7 +45,7 @@ export function markOff(tx: Transaction, _command: Command<"cluster.off">): Comm
 export function recordOutage(tx: Transaction, { boots }: Command<"cluster.outage">): CommandResult {
   const cluster = tx.requireCluster();
   tx.put("cluster", "self", { ...cluster, outage: { sinceMs: tx.atMs, boots } });
-  tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were powered off; each VM is waiting for its previous node");
+  tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were powered off; each VM is waiting for its previous node to come back");
   return { ids: [cluster.id] };
 }
 
@@ -55,7 +55,7 @@ export function start(tx: Transaction, _command: Command<"cluster.start">): Comm
   if (before !== undefined) {
     tx.put("cluster", "self", cluster);
     const away = listMissingNodes(tx.state, before).map(({ name }) => name);
-    const message = away.length === 0 ? "all nodes are back" : `VMs are no longer waiting for ${formatList(away)}`;
+    const message = away.length === 0 ? "all nodes are back online" : `VMs are no longer waiting for ${formatList(away)}`;
     tx.emit("cluster.power", cluster.id, cluster.name, message);
     if (shutdown === undefined) return { ids: [cluster.id] };
   }

@@ -56,7 +56,7 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
       throwPrecondition(`VM ${name} has no address in network ${network.name}`, "list its addresses with `roost lease list`");
     if (network.lan !== undefined)
       throwPrecondition(
-        `network ${network.name} is on a LAN, which the nodes do not route`,
+        `network ${network.name} is on a LAN, so the nodes do not route its traffic`,
         `connect to ${lease.ip} directly, or forward the port on the LAN's router`,
       );
     const port = formatPort(forward);
@@ -148,7 +148,13 @@ export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Tran
     if (receiver.secret !== undefined) requireSealedText(tx, receiver.secret);
     if (!tx.state.receivers.has(receiver.name) && tx.state.receivers.size >= 20) throwExhausted("receiver limit reached (20)");
     tx.put("receivers", receiver.name, { ...receiver, revision: tx.index });
-    return done(tx, "receiver.changed", receiver.name, receiver.name, `notified by ${receiver.by.kind === "mail" ? "email" : "webhook"}`);
+    return done(
+      tx,
+      "receiver.changed",
+      receiver.name,
+      receiver.name,
+      `receives notifications by ${receiver.by.kind === "mail" ? "email" : "webhook"}`,
+    );
   },
   "receiver.delete"(tx, { name }) {
     forgetReceiver(tx, take(tx, "receivers", "receiver", name, "list receivers with `roost receiver list`"));

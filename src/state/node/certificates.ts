@@ -45,7 +45,7 @@ export function readmit(tx: Transaction, command: Command<"node.readmit">): Comm
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `node ${node.name} does not need a token, because its certificate did not expire while it was offline`,
+        reason: `node ${node.name} does not need a join token; one is only required if its certificate expires while it is offline`,
       },
       "wait for it to renew its certificate automatically",
     );

@@ -75,7 +75,7 @@ export function begin(tx: Transaction, command: Command<"fence.begin">): Command
   if (node.state !== "unreachable" && node.state !== "fenced") {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} is still responding` },
-      "only unreachable nodes can be fenced; use `roost node disable` to keep new VMs off it",
+      "only unreachable nodes can be fenced; use `roost node disable` to keep new VMs off this node",
     );
   }
   if (fencing === undefined) {
@@ -122,7 +122,7 @@ export function startAttempt(tx: Transaction, command: Command<"fence.try">): Co
     },
   });
   const after = command.gaveUp === null ? "" : ` (${command.gaveUp})`;
-  tx.emit("fence.try", node.id, node.name, `${executor.name} is trying to power it off, attempt ${number}${after}`, executor.id);
+  tx.emit("fence.try", node.id, node.name, `${executor.name} is trying to power off the node, attempt ${number}${after}`, executor.id);
   return { ids: [String(number)] };
 }
 
@@ -143,9 +143,15 @@ export function report(tx: Transaction, command: Command<"fence.report">): Comma
     tx.emit("fence.failed", node.id, node.name, `${executor.name}: ${outcome.reason.slice(0, FENCING_LIMITS.stepLength)}`, executor.id);
     return { ids: [node.id] };
   }
-  const steps = appendStep(tx, attempt, executor.id, `${outcome.device} reported power off`);
+  const steps = appendStep(tx, attempt, executor.id, `${outcome.device} reported that the power is off`);
   put(tx, { ...fencing, attempt: { ...attempt, state: "done", current: null, steps } });
-  tx.emit("fence.off", node.id, node.name, `${executor.name} confirmed the power-off through ${outcome.device}`, executor.id);
+  tx.emit(
+    "fence.off",
+    node.id,
+    node.name,
+    `${executor.name} confirmed through ${outcome.device} that the node is powered off`,
+    executor.id,
+  );
   endClaims(
     tx,
     node,

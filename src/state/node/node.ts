@@ -66,7 +66,7 @@ export function join(tx: Transaction, command: Command<"node.join">): CommandRes
         kind: "precondition",
         reason: `the cluster is at feature level ${level}, but this version of roost only supports level ${command.node.level ?? 1}`,
       },
-      "install the same version as on the cluster's nodes, then join again",
+      "install the version that the cluster's nodes are running, then run `roost join` again",
     );
   }
   if (tx.state.nodes.has(command.node.id)) throw new RoostError({ kind: "exists", what: "node", name: command.node.id });
@@ -154,7 +154,7 @@ export function hello(tx: Transaction, command: Command<"node.hello">): CommandR
         kind: "precondition",
         reason: `the cluster is at feature level ${level}, but roost ${command.info.version} on node ${node.name} only supports level ${command.info.level ?? 1}`,
       },
-      "install the same version as on the other nodes",
+      "install the version that the other nodes are running",
     );
   }
   // The node has destroyed everything without a claim, so it is known again what runs there.
@@ -201,7 +201,7 @@ export function recordAgentRun(node: Node, { run, afterRun }: { run?: string; af
   if (afterRun !== undefined && afterRun !== (node.run ?? null))
     throw new RoostError({
       kind: "conflict",
-      reason: `this report from run ${run} of the agent on node ${node.name} is outdated, because another agent process has reported since`,
+      reason: `this report from the agent on node ${node.name} (run ${run}) is outdated, because another agent process has reported since then`,
     });
   const former = node.run === undefined ? [] : [node.run];
   return { ...node, run, formerRuns: [...(node.formerRuns ?? []), ...former].slice(-MAX_PREVIOUS_RUNS) };
@@ -270,15 +270,15 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
     throw new RoostError(
       {
         kind: "precondition",
-        reason: `node ${node.name} was left out of a cluster recovery (generation ${node.leftOut}) and may still be running its VMs with the old voters`,
+        reason: `node ${node.name} was left out of a cluster recovery (generation ${node.leftOut}) and may still be running its VMs as part of the old cluster`,
       },
-      "confirm that it is powered off with `roost node fence`",
+      "run `roost node fence` to confirm that the node is powered off",
     );
   }
   if (node.info !== null && node.info.guardian === null) {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} has no guardian, so its VMs may still be running after their claims expire` },
-      "confirm that it is powered off with `roost node fence`",
+      "run `roost node fence` to confirm that the node is powered off",
     );
   }
   if (!canKeeperKill(tx.state, node.id)) {
@@ -287,7 +287,7 @@ export function expire(tx: Transaction, command: Command<"node.expire">): Comman
         kind: "precondition",
         reason: `the keeper on node ${node.name} cannot kill its VMs, so they may still be running after their claims expire`,
       },
-      "confirm that its VMs are stopped with `roost node fence`",
+      "run `roost node fence` to confirm that its VMs are stopped",
     );
   }
   if (node.parkedMs > 0 && command.parkRevision !== undefined && command.parkRevision !== node.parkRevision)
@@ -312,7 +312,7 @@ export function fence(tx: Transaction, command: Command<"node.fence">): CommandR
   if (node.state !== "unreachable" && node.state !== "fenced") {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} is still responding` },
-      "only unreachable nodes can be fenced; use `roost node disable` to keep new VMs off it",
+      "only unreachable nodes can be fenced; use `roost node disable` to keep new VMs off this node",
     );
   }
   endClaims(
@@ -331,7 +331,7 @@ export function park(tx: Transaction, command: Command<"node.park">): CommandRes
     throw invalid("park_ms", `expected a positive duration of at most ${formatDuration(MAX_PARK_MS)}`);
   }
   tx.putNode({ ...node, parkedMs: command.durationMs, parkedUntilMs: tx.atMs + command.durationMs, parkRevision: tx.index });
-  tx.emit("node.state", node.id, node.name, `parked for ${formatDuration(command.durationMs)} for a planned restart`);
+  tx.emit("node.state", node.id, node.name, `parked for ${formatDuration(command.durationMs)} to allow a planned restart`);
   return { ids: [node.id] };
 }
 

@@ -75,7 +75,7 @@ function checkLiveRemoval(tx: Transaction, node: Node): void {
   }
   const parts = [
     ...(running.length > 0 ? [`is running ${formatVmNames(running)}`] : []),
-    ...(bound.length > 0 ? [`stores the local disks of ${formatVmNames(bound)}`] : []),
+    ...(bound.length > 0 ? [`holds the local disks of ${formatVmNames(bound)}`] : []),
   ];
   throw new RoostError(
     { kind: "precondition", reason: `node ${node.name} ${parts.join(" and ")}` },
@@ -100,8 +100,8 @@ function checkFailedRemoval(tx: Transaction, node: Node, command: Command<"node.
   const lost = listNodeBoundVms(tx, node);
   if (lost.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} stores the local disks of ${formatVmNames(lost)}` },
-      "pass `--confirmed` to accept the loss of these disks; the VMs can then only be deleted",
+      { kind: "precondition", reason: `node ${node.name} holds the local disks of ${formatVmNames(lost)}` },
+      "pass `--confirmed` to accept the loss of these disks; afterwards, you can only delete the affected VMs",
     );
   }
   requireNoOnlyCopies(tx, node, "pass `--confirmed` to accept the loss of this data");

@@ -41,7 +41,7 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
       throw invalid(field, `volume ${disk.volumeId} not found in vdc ${getVdcName(wanted)}`, "list volumes with `roost volume list`");
     const current = present.find(({ target }) => target === disk.target);
     if (current !== undefined && current.volumeId !== volume.id)
-      throw invalid(field, `${disk.target} already has another volume`, "choose another target, or remove that disk first");
+      throw invalid(field, `a different volume is already attached as ${disk.target}`, "choose another target, or remove that disk first");
     if (current === undefined) vm = attach(tx, vm, disk, volume);
     if (volume.state !== "planned") requireMatch(disk, current, volume, `disks[${i}]`);
     return disk;

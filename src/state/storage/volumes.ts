@@ -79,7 +79,7 @@ function prepareCapture(tx: Transaction, reference: string, nodeId: string): { s
         reason: `volume ${reference} is ${source.state === "ready" ? "in the trash" : `not ready (${source.state})`}`,
       },
       source.state === "planned"
-        ? "start the VM once; its disks are created at the first start"
+        ? "start the VM once; its disks are created the first time it starts"
         : "check its state with `roost volume list`",
     );
   const writers = listVolumeUsers(tx.state, source).filter((vm) => writesTo(vm, source));
@@ -168,7 +168,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
     const hint =
       volume.standalone === true
         ? `first detach it with \`roost vm set ${name} --remove-disk DISK\``
-        : `delete it together with the VM using \`roost vm delete ${name}\``;
+        : `delete it together with the VM by running \`roost vm delete ${name}\``;
     throw new RoostError({ kind: "precondition", reason: `${what} is a disk of VM ${name}` }, hint);
   }
   // The deletion is under way already. This is no error, because scripts repeat requests.
@@ -185,7 +185,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   if (users.length > 0)
     throw new RoostError(
       { kind: "precondition", reason: `${what} is in use by ${formatList(users)}` },
-      "first delete these VMs, or eject it with `roost vm set VM --cdrom none`",
+      "first delete these VMs, or eject it from them with `roost vm set VM --cdrom none`",
     );
   const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0];
   if (targetNodeId === undefined)

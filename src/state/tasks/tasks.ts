@@ -101,7 +101,7 @@ export function begin(tx: Transaction, command: Command<"task.begin">): CommandR
         kind: "precondition",
         reason: `VMs cannot start until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}`,
       },
-      "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
+      "bring each node back with `roost cluster rejoin`, or run `roost node fence` to confirm that it is powered off",
     );
   }
   updateTask(tx, task, { kind: "begun", path, attempt, run });

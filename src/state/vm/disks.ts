@@ -41,7 +41,7 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
     if (!own.includes(target))
       throw invalid(
         "disks",
-        `VM ${name} does not own a disk ${target}`,
+        `VM ${name} does not own a disk named ${target}`,
         own.length === 0 ? "it has no disks of its own" : `choose from ${own.join(", ")}`,
       );
   }

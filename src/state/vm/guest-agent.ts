@@ -25,7 +25,7 @@ export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce
   if (vm.guest?.quiesced !== undefined)
     throw new RoostError(
       { kind: "precondition", reason: `VM ${name} is already quiesced by ${vm.guest.quiesced.owner}` },
-      `check when it will be thawed with \`roost vm show ${name}\``,
+      `run \`roost vm show ${name}\` to see when it will be thawed`,
     );
   const quiesced = { owner: tx.envelope.actor, sinceMs: tx.atMs, forMs, index: tx.index };
   return put(tx, { ...vm, guest: { ...vm.guest, quiesced } }, `freezing its file systems for up to ${formatDuration(forMs)}`);

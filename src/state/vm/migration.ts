@@ -38,7 +38,7 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
         kind: "precondition",
         reason: `VMs cannot migrate until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}`,
       },
-      "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
+      "bring each node back with `roost cluster rejoin`, or run `roost node fence` to confirm that it is powered off",
     );
   }
   const blocker = findSourceBlocker(tx.state, vm);

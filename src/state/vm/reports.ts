@@ -73,7 +73,7 @@ function onSeenRunning(tx: Transaction, vm: Vm): Vm {
   const sent = tx.listOpenTasks(vm.id)[0]?.jobs.find((job) => isDispatched(job) || (job.state === "waiting" && job.attempt > 0))?.name;
   if (sent === "power-on") return vm;
   const ending = sent === "shutdown" || sent === "wait-for-power-off" || sent === "power-off";
-  return tx.transitionVm(vm, ending ? "shutdown" : "running", "its node is reporting its state again");
+  return tx.transitionVm(vm, ending ? "shutdown" : "running", "its node has resumed reporting the VM's state");
 }
 
 function onMigrationArrived(tx: Transaction, vm: Vm): Vm {
@@ -94,7 +94,7 @@ export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
   const moved = tx.transitionVm(
     markVmStarted(tx, row),
     "running",
-    vm.state === "unknown" ? "its node is reporting its state again" : "started",
+    vm.state === "unknown" ? "its node has resumed reporting the VM's state" : "started",
   );
   const { failover } = moved;
   if (failover === null || failover.toNodeId !== claim.nodeId || failover.runningMs !== null) return moved;
@@ -102,7 +102,7 @@ export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
     "failover.running",
     vm.id,
     vm.definition.name,
-    `running again ${formatDurationExact(Math.round(tx.atMs - failover.lastHeartbeatMs))} after the last heartbeat`,
+    `running again, ${formatDurationExact(Math.round(tx.atMs - failover.lastHeartbeatMs))} after the failed node's last heartbeat`,
     claim.nodeId,
   );
   return { ...moved, failover: { ...failover, runningMs: tx.atMs } };

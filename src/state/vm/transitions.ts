@@ -61,7 +61,7 @@ export function releaseVm(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): 
   const max = tx.settings["ha.maxFailures"];
   if (afterwards.to === "recover") {
     const cause = describeClaimEnd(tx, afterwards.proof);
-    onClaimEnded(tx, after, afterwards.why ?? "its node was lost", cause);
+    onClaimEnded(tx, after, afterwards.why ?? "its node failed", cause);
   } else {
     const attempt = after.failures > 0 ? `attempt ${after.failures + 1} of ${max}; last error: ` : "";
     onClaimEnded(tx, after, afterwards.why, `${attempt}${afterwards.why}`);
@@ -98,7 +98,7 @@ function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
       : redefineVm(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
   if (vm.desired.deleted) return tx.transitionVm(released, "epilog", "being deleted");
   if (vm.desired.power === "off") {
-    const reason = afterwards.to === "recover" ? "its node was lost" : "shut down";
+    const reason = afterwards.to === "recover" ? "its node failed" : "shut down";
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "stopped", reason);
   }
   if (renews === true && afterwards.to !== "recover")

@@ -116,7 +116,7 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
       ];
     }
     if (data(after) !== data(before))
-      return [{ field, message: `${target} already exists, so its pool, source, format and clone cannot be changed` }];
+      return [{ field, message: `${target} already exists, so its pool, source, format and clone settings cannot be changed` }];
     if (after.sizeBytes === before.sizeBytes) return [];
     const minBytes = before.sizeBytes ?? volume?.sizeBytes ?? 0;
     if (after.sizeBytes !== null && after.sizeBytes >= minBytes) return [];
@@ -167,6 +167,6 @@ function requirePlaceable(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
   if (reasons.length < nodes.length || refusals(vm.definition).length === nodes.length) return;
   throw new RoostError(
     { kind: "precondition", reason: `no node could start VM ${vm.definition.name} after this change: ${formatList(reasons)}` },
-    "nothing was changed; free up capacity first, or request less",
+    "nothing was changed; free up capacity first, or request fewer resources",
   );
 }

@@ -221,7 +221,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
         kind: "precondition",
         reason: `VMs cannot be placed until the cluster knows what is running on ${formatList(unknown.map(({ name }) => name))}`,
       },
-      "bring each node back with `roost cluster rejoin`, or confirm that it is powered off with `roost node fence`",
+      "bring each node back with `roost cluster rejoin`, or run `roost node fence` to confirm that it is powered off",
     );
   }
   const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;

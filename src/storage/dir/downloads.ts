@@ -41,7 +41,8 @@ const MAX_EMPTY_ATTEMPTS = { atFirst: 3, later: 30 };
 /** How often a download may start over because the server cannot resume it. */
 const MAX_RESTARTS = 3;
 
-const CHECKSUM_HINT = "nothing was imported; check the checksum list published with the image, which changes with each release";
+const CHECKSUM_HINT =
+  "nothing was imported; compare the checksum with the list published with the image (checksums change with each release)";
 
 const CORRUPT_COPY_HINT = "delete the image and import it again; the copy on the other node may be corrupt";
 
@@ -216,7 +217,7 @@ export class DirDownloads implements Downloads {
     // qcow2 files may have any length, and qemu-img checks them.
     if ((await this.#dir.withPool(work, () => inspectImage(path, url))).format === "raw")
       throw precondition(
-        `${work}: the file is truncated or not a disk image: the server sent no length and stopped mid-sector after ${formatCount(size, "byte")}`,
+        `${work}: the file is truncated or is not a disk image (the server did not report a file size, and the download ended after ${formatCount(size, "byte")}, which is not a whole number of sectors)`,
         "try again, or pass the image's checksum with `--checksum`",
       );
   }

@@ -13,7 +13,7 @@ export function toPoolError(thrown: unknown, pool: Pool, work: string): RoostErr
 
   switch (classifyError(thrown)) {
     case "full":
-      return say("exhausted", "is full", "free some space (for example with `roost trash empty`), or use another pool");
+      return say("exhausted", "is full", "free up space (for example with `roost trash empty`), or use another pool");
     case "read-only":
       return say(
         "unavailable",
@@ -27,12 +27,12 @@ export function toPoolError(thrown: unknown, pool: Pool, work: string): RoostErr
         "run the agent as root, or give its user write access to the directory (on NFS, use no_root_squash)",
       );
     case "stale":
-      return say("unavailable", "has lost its mount or its disk", "remount it, and check `dmesg`");
+      return say("unavailable", "is no longer mounted, or its disk is unavailable", "remount it, and check `dmesg`");
     case "locked":
       return say(
         "conflict",
-        "has the file locked: another process is writing to it",
-        "stop the process that is using it; the lock is released when it exits",
+        "reports that the file is locked because another process is writing to it",
+        "stop the process that is using the file; the lock is released when that process exits",
       );
     case "other":
       break;

@@ -38,9 +38,9 @@ export async function requireUnlocked(
       throw new RoostError(
         {
           kind: "conflict",
-          reason: `${options.work}: ${path} is locked: another process ${users === "writers" ? "is writing to it" : "has it open"}`,
+          reason: `${options.work}: ${path} is locked because another process ${users === "writers" ? "is writing to it" : "has it open"}`,
         },
-        "stop the process that is using it; the lock is released when it exits, and roost never breaks it",
+        "stop the process that is using the file; the lock is released when that process exits, and roost never breaks locks",
         { cause: error },
       );
     }

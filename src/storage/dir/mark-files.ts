@@ -26,7 +26,7 @@ interface MarkFile {
 export function createFileMarks(at: MarkDir, guard: <T>(what: string, act: () => Promise<T>) => Promise<T>): GenerationMarks {
   const run = async <T>(verb: string, owner: string, act: () => Promise<T>): Promise<T> => {
     checkVolumeName(owner);
-    return await guard(`${verb} the generation mark of ${owner}`, act);
+    return await guard(`${verb} the generation marker file for ${owner}`, act);
   };
   return {
     add: (owner, generation, abandonedUpTo) => run("adding", owner, () => addMark(at, owner, generation, abandonedUpTo)),
@@ -144,7 +144,7 @@ async function readMark(at: MarkDir, owner: string, generation: number): Promise
   const parsed = parseMark(text);
   if (parsed === null)
     throw new RoostError(
-      { kind: "damaged", what: `the generation mark ${path}` },
+      { kind: "damaged", what: `the generation marker file ${path}` },
       "check which node is running the VM, then delete the file manually",
     );
   return parsed;

@@ -47,7 +47,7 @@ export async function checkMarker(pool: PoolWithPath, viewer: MarkerContext): Pr
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
     const question = pool.shared
-      ? "check that it is mounted here and is the same directory on every node"
+      ? "check that it is mounted on this node and that all nodes see the same directory"
       : `check that its disk is mounted; if the disk is new, run \`${takeOver}\``;
     return free(`${pool.path} has no marker file for pool ${JSON.stringify(pool.name)}; ${question}`);
   }

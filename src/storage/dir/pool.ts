@@ -46,7 +46,7 @@ import { DirUploads } from "./uploads.ts";
 import { type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
 
 const FULL_RULE = "the last 5% is reserved so that running VMs can keep writing";
-const FULL_HINT = "free some space (see `roost trash list` and `roost trash empty`), or use another pool";
+const FULL_HINT = "free up space (see `roost trash list` and `roost trash empty`), or use another pool";
 
 /** How often the progress of a copy is checked. */
 const COPY_POLL_MS = 500;
@@ -56,7 +56,7 @@ export const DIR_DRIVER: PoolDriver = {
   settings: {
     path: {
       about: "directory path, the same on every node, such as /srv/roost",
-      validate: (path) => (isCanonicalPath(path) ? null : "expected an absolute path on one line without `.` or `..`, such as /srv/roost"),
+      validate: (path) => (isCanonicalPath(path) ? null : "expected a single-line absolute path without `.` or `..`, such as /srv/roost"),
     },
   },
   open(pool, options) {
@@ -314,7 +314,7 @@ export class DirPool implements StoragePool {
       throw invalid(
         "sizeBytes",
         `${formatBytesExact(want.sizeBytes)} is smaller than the source ${source.path} (${formatBytesExact(usable.sizeBytes)})`,
-        "use at least the size of the source, or omit the size",
+        "specify a size at least as large as the source, or omit the size",
       );
     }
     await this.#requireUnused(source.path, "writers", work, options);

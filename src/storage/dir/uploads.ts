@@ -65,7 +65,7 @@ export class DirUploads implements Uploads {
     if (size !== bytes)
       throw new RoostError(
         { kind: "precondition", reason: `the upload is incomplete: received ${formatBytes(size)} of ${formatBytes(bytes)}` },
-        "upload it again; the upload resumes where it stopped",
+        "retry the upload; it will resume where it left off",
       );
     if (checksum !== null)
       await verifyChecksum(path, { name: NAME, checksum, hint: "the file changed during the upload; upload it again" }, options);

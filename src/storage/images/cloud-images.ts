@@ -59,7 +59,7 @@ async function verifyListSignature(
   if (signed === undefined) return `${from}, fetched over HTTPS; ${maker} does not sign it`;
   const { keyring, signature, package: keys } = signed;
   if (!existsSync(keyring))
-    return `${from}, fetched over HTTPS; signature not verified, because the node lacks ${keyring} (package ${keys})`;
+    return `${from}, fetched over HTTPS; signature not verified, because ${keyring} (package ${keys}) is not installed on the node`;
   const words = ["--keyring", keyring, await get(signature), listPath];
   const { code, stderr } = await runProgram("gpgv", words, {
     ...limit,

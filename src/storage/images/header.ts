@@ -148,10 +148,10 @@ export function requireUsableImage(
   if (format !== null && format !== header.format)
     throw invalid(
       "format",
-      `${name} is ${actual}, not ${format}`,
+      `${name} is in ${actual} format, not ${format}`,
       actual === "raw"
         ? "set format: raw"
-        : "set format: qcow2; or, if it is a raw disk whose guest wrote that header, rename it to end in .raw",
+        : "set format: qcow2; or, if it is a raw disk and the guest wrote the qcow2 header, rename the file to end in .raw",
     );
   if (header.trouble !== null) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
   return { format: header.format, sizeBytes: header.sizeBytes };

@@ -30,7 +30,7 @@ const ARCHIVES: [magic: string, type: string][] = [
   ["\xed\xab\xee\xdb", "RPM"],
 ];
 
-const CHECK_URL_HINT = "use the URL of the image itself, and check that it needs no login and has not expired";
+const CHECK_URL_HINT = "use the URL of the image itself, and check that the URL does not require a login and has not expired";
 
 function detectFileType(sample: Buffer): { what: string; hint: string } | null {
   const start = sample.toString("latin1");
@@ -80,7 +80,7 @@ export function rejectTruncated(name: string, sample: Buffer, fileBytes: number)
   if (declared === null || declared.bytes <= fileBytes) return;
   throw invalid(
     "file",
-    `${name} is truncated: it has ${formatCount(fileBytes, "byte")}, but its ${declared.by} requires ${formatCount(declared.bytes, "byte")}`,
+    `${name} is truncated: it is ${formatCount(fileBytes, "byte")} long, but its ${declared.by} requires ${formatCount(declared.bytes, "byte")}`,
     `download it again; if it was trimmed on purpose, extend it first with \`truncate -s ${declared.bytes} FILE\``,
   );
 }

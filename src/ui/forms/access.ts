@@ -22,7 +22,7 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
       vdcs.map((vdc) => [vdc, values[`vdc-${vdc}`] ?? "none"] as const).filter(([vdc, role]) => role !== (before[vdc] ?? "none")),
     );
   return {
-    title: `Edit roles of ${name}`,
+    title: `Edit roles for ${name}`,
     about: "Changes take effect immediately. Roles in a vdc apply in addition to the cluster role.",
     verb: "Save roles",
     edits: true,
@@ -55,12 +55,12 @@ export function setPassword({ id, name, hasPassword }: User__Output): Form {
 export function resetTwoFactor({ id, name }: User__Output): Form {
   return {
     ...confirmForm(
-      `Reset two-factor for ${name}`,
-      `${name} will be able to log in with only a password until they set it up again. Make sure that the request really came from them.`,
+      `Reset two-factor authentication for ${name}`,
+      `${name} will be able to log in with only a password until they set up two-factor authentication again. Make sure that the request really came from them.`,
       { method: "POST", path: `/users/${id}/totp/disable`, body: {} },
       ["user", "totp", "disable", name],
     ),
-    verb: "Reset two-factor",
+    verb: "Reset two-factor authentication",
     isFinal: true,
   };
 }
@@ -82,7 +82,7 @@ export function createToken(user: User__Output): Form {
     call: ({ name, days }) => ({ method: "POST", path: `/users/${user.id}/tokens`, body: { name, ttlMs: Number(days) * DAY_MS } }),
     command: ({ name, days }) => formatCommand(["user", "token", "create", name], { user: user.name, ttl: days !== "" && `${days}d` }),
     oneTimeSecret: ({ token, info }: CreateUserTokenResponse__Output) => ({
-      about: `Copy the token now; it is not shown again. It expires on ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
+      about: `Copy the token now; it will not be shown again. It expires on ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
       text: token,
     }),
   });
@@ -92,7 +92,7 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
   // Not a valid token name, so it cannot collide with one.
   const all = "*";
   return form({
-    title: `Revoke credentials of ${name}`,
+    title: `Revoke credentials for ${name}`,
     about: "Revoked credentials stop working immediately. The account and its roles remain.",
     verb: "Revoke",
     isFinal: true,
@@ -101,7 +101,7 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
         label: "Credentials",
         options: {
           ...Object.fromEntries(tokens.map((token) => [token.name, `API token ${token.name}`])),
-          [all]: "All: password, two-factor, sessions, tokens and certificates",
+          [all]: "All: password, two-factor authentication, sessions, tokens and certificates",
         },
         isWide: true,
       },

@@ -126,10 +126,10 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
 
 export function removeNode(node: Node): Form {
   const dead = isNodeDown(node);
-  const options = { kept: "Remove only if no VM loses data", lost: "The host is powered off: discard its local disks" };
+  const options = { kept: "Remove the node only if no VM would lose data", lost: "The host is powered off: discard its local disks" };
   return {
     title: `Remove ${node.name}`,
-    about: "This cannot be undone. The host can only rejoin as a new node.",
+    about: "This cannot be undone. The host can rejoin only as a new node.",
     verb: `Remove ${node.name} permanently`,
     isFinal: true,
     confirms: node.name,
@@ -144,7 +144,7 @@ export function removeNode(node: Node): Form {
 export function adoptVm(node: Node, domain: string): Form {
   return form({
     title: `Adopt ${domain}`,
-    about: "The cluster manages this libvirt VM from now on. Its disks stay where they are. The VM must be stopped.",
+    about: "The cluster will manage this libvirt VM from now on. Its disks stay where they are. The VM must be stopped.",
     verb: `Adopt ${domain}`,
     fields: { name: { label: "Name", value: domain.toLowerCase(), isNeeded: true } },
     call: ({ name }) => ({ method: "POST", path: `/nodes/${node.id}/adopt`, body: { domain, name } }),

@@ -20,13 +20,13 @@ export function changeCpus(vm: Vm): Form {
     cpus: { label: "vCPUs", value: String(cpus), isNeeded: true, help: "Total across all sockets" },
     sockets: { label: "Sockets", value: String(sockets || 1), isNeeded: true },
   };
-  return updateForm(vm, { title: `Edit CPUs of ${vm.name}`, about: AFTER_RESTART, ...SAVE, fields }, (_values, changed) => changed);
+  return updateForm(vm, { title: `Edit CPUs for ${vm.name}`, about: AFTER_RESTART, ...SAVE, fields }, (_values, changed) => changed);
 }
 
 export function changeMemory(vm: Vm): Form {
   const value = formatBytesExact(getNextDefinition(vm).memoryMib * 2 ** 20);
   const fields = { memory: { label: "Memory", value, isNeeded: true, help: "For example, 512MiB or 4GiB", faults: /memory/ } } as const;
-  return updateForm(vm, { title: `Edit memory of ${vm.name}`, about: AFTER_RESTART, ...SAVE, fields }, (_values, changed) => changed);
+  return updateForm(vm, { title: `Edit memory for ${vm.name}`, about: AFTER_RESTART, ...SAVE, fields }, (_values, changed) => changed);
 }
 
 export function changeFirmware(vm: Vm): Form {
@@ -36,7 +36,7 @@ export function changeFirmware(vm: Vm): Form {
     tpm: { label: "TPM 2.0", value: String(tpm), isCheckbox: true },
   };
   const about = `An installed guest may no longer boot after you switch between BIOS and UEFI. ${AFTER_RESTART}`;
-  return updateForm(vm, { title: `Edit firmware of ${vm.name}`, about, ...SAVE, fields }, (values) => ({
+  return updateForm(vm, { title: `Edit firmware for ${vm.name}`, about, ...SAVE, fields }, (values) => ({
     replace: { firmware: values["firmware"] ?? "", tpm: values["tpm"] === "true" },
   }));
 }
@@ -56,7 +56,7 @@ export function changeBootOrder(vm: Vm): Form {
     ]),
   );
   const about = `The firmware tries these devices first, then the remaining disks, then the remaining CDs. ${AFTER_RESTART}`;
-  return updateForm(vm, { title: `Edit boot order of ${vm.name}`, about, ...SAVE, fields }, (values) => ({
+  return updateForm(vm, { title: `Edit boot order for ${vm.name}`, about, ...SAVE, fields }, (values) => ({
     bootOrder: Object.values(values).filter(Boolean).join(",") || "default",
   }));
 }
@@ -112,9 +112,15 @@ export function resizeDisk(vm: Vm, { target }: Disk__Output, sizeBytes: number):
 export function removeDisk(vm: Vm, disk: Disk__Output, volume: Volume__Output | undefined): Form {
   const [action, about] = isTrashedOnRemoval(disk, volume)
     ? ["Remove", "The disk moves to the trash, and its data is deleted when the retention period expires."]
-    : ["Detach", "The data is not deleted, and you can attach it again later."];
+    : ["Detach", "The data is not deleted, and you can reattach the disk later."];
   const title = `${action} disk ${disk.target} from ${vm.name}`;
-  const parts = { title, about: `${about} Unmount it in the guest first.`, verb: `${action} disk`, isFinal: true, fields: {} } as const;
+  const parts = {
+    title,
+    about: `${about} Unmount the disk in the guest first.`,
+    verb: `${action} disk`,
+    isFinal: true,
+    fields: {},
+  } as const;
   return updateForm(vm, parts, () => ({ removeDisk: [disk.target] }));
 }
 
@@ -160,7 +166,7 @@ async function loadNicFields(nic?: Nic__Output): Promise<Record<string, FormFiel
 }
 
 export async function addNic(vm: Vm): Promise<Form> {
-  const about = "Leave the IP address empty to get a free one from the network.";
+  const about = "Leave the IP address blank to have one assigned automatically.";
   const parts = { title: `Add a NIC to ${vm.name}`, about, verb: "Add NIC", fields: await loadNicFields() };
   return updateForm(vm, parts, ({ network = "", ip = "", model = "" }) =>
     ip === "" && model === "virtio"
@@ -171,7 +177,7 @@ export async function addNic(vm: Vm): Promise<Form> {
 
 export async function changeNic(vm: Vm, nic: Nic__Output): Promise<Form> {
   const about = "Changing the network or IP address also changes the MAC address, and deletes the port forwards to the old address.";
-  const parts = { title: `Edit NIC of ${vm.name}`, about, ...SAVE, fields: await loadNicFields(nic) };
+  const parts = { title: `Edit NIC on ${vm.name}`, about, ...SAVE, fields: await loadNicFields(nic) };
   return updateForm(vm, parts, (_values, changed) => {
     // The bridge and both addresses derive from the network, and the MAC address from the IP address.
     const derived = "network" in changed ? { bridge: "", ip: "", mac: "" } : "ip" in changed ? { mac: "" } : {};

@@ -51,7 +51,9 @@ export function migrateVm(vm: Vm): Form {
   };
   return form({
     title: `Migrate ${vm.name}`,
-    about: isOff ? "The VM is stopped. It will start on the target node next time." : "The VM keeps running during a live migration.",
+    about: isOff
+      ? "The VM is stopped. The next time it starts, it will run on the target node."
+      : "The VM keeps running during a live migration.",
     verb: `Migrate ${vm.name}`,
     fields: {
       node: { label: "Target node", options, ...(isOff ? {} : { value: "" }), isWide: true },

@@ -19,7 +19,11 @@ export function changeVm(vm: Vm): Form {
       options: { auto: "On if all disks are in shared pools", on: "On", off: "Off" },
       help: "Restarts the VM on another node if its node fails",
     },
-    priority: { label: "Restart priority", value: String(ha?.priority ?? 0), help: "After a node failure, higher numbers restart first" },
+    priority: {
+      label: "Restart priority",
+      value: String(ha?.priority ?? 0),
+      help: "After a node failure, VMs with a higher number restart first",
+    },
     labels: {
       label: "Labels",
       value: formatPairs(labels).join(", "),
@@ -52,8 +56,9 @@ export function captureImage(vm: Vm): Form {
 export function replaceDisk(vm: Vm): Form {
   const disks = (vm.definition?.disks ?? []).filter((disk) => !isCd(disk) && isOwnDisk(disk));
   return form({
-    title: `Replace a lost disk of ${vm.name}`,
-    about: "Use this only if the disk's file is lost and you have no backup. The disk is recreated without its data at the next start.",
+    title: `Replace a lost disk on ${vm.name}`,
+    about:
+      "Use this only if the disk's file is lost and you have no backup. The disk is recreated without its data the next time the VM starts.",
     verb: "Replace disk",
     isFinal: true,
     confirms: vm.name,

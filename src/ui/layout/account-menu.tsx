@@ -42,7 +42,9 @@ export function AccountMenu(): JSX.Element {
 
 async function logOut(): Promise<void> {
   await send("DELETE", "/session").catch((thrown: unknown) =>
-    alert(`You are logged out of this browser, but the session stays valid until it expires: ${(thrown as Error).message}`),
+    alert(
+      `You are logged out of this browser, but the session could not be ended and stays valid until it expires: ${(thrown as Error).message}`,
+    ),
   );
   location.reload();
 }

@@ -158,7 +158,7 @@ function OfflineBanner(): JSX.Element | null {
       <b class="st wait">
         {location.hostname} is {connected ? "cut off from the cluster" : "not responding"}.
       </b>{" "}
-      The data on this page is <Since ms={knownMs} /> old. It updates automatically when the node is back.
+      The data on this page is <Since ms={knownMs} /> old. It will update automatically when the node is back online.
       <OtherNodes />
     </p>
   );

@@ -27,7 +27,7 @@ const SEVERITY_CLASSES: Readonly<Record<string, string>> = { error: "st bad", wa
 function findAction({ kind, state, subjectId, subjectName }: Event): { label: string; href: string } | null {
   if (canViewCluster() && (kind.startsWith("failover.") || state === "fenced")) return { label: "Show failover", href: "/failovers" };
   if (canViewCluster() && kind.startsWith("alert.")) return { label: "Show alerts", href: "/alerts" };
-  if (vms.value.has(subjectId) && kind === "vm.pending") return { label: "Show why", href: `/vms/${subjectId}?tab=where` };
+  if (vms.value.has(subjectId) && kind === "vm.pending") return { label: "Show reason", href: `/vms/${subjectId}?tab=where` };
   if (vms.value.has(subjectId)) return { label: `Open ${subjectName}`, href: `/vms/${subjectId}` };
   if (nodeIds.value.has(subjectId)) return { label: `Open ${subjectName}`, href: `/nodes/${subjectId}` };
   return /^(task|job)\./.test(kind) ? { label: `Open ${subjectId}`, href: `/tasks/${subjectId}` } : null;

@@ -49,7 +49,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "ha.fenceAfterMs": { ...ha, advanced, label: "Fencing delay" },
   "ha.freezeMs": { ...ha, advanced, label: "Maximum freeze time" },
   "ha.heartbeatMs": { ...ha, advanced, label: "Heartbeat interval" },
-  "ha.suspectMs": { ...ha, advanced, label: "Time until a node is unreachable" },
+  "ha.suspectMs": { ...ha, advanced, label: "Time until a node is marked unreachable" },
   "ha.claimMs": { ...ha, advanced, label: "Claim duration" },
   "ha.marginMs": { ...ha, advanced, label: "Clock drift margin" },
   "ha.killLeadMs": { ...ha, advanced, label: "Self-fencing lead time" },
@@ -80,7 +80,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "host.onShutdown": {
     ...migration,
     label: "On host shutdown",
-    choices: { migrate: "Migrate VMs", shutdown: "Shut down VMs", leave: "Let the host stop them" },
+    choices: { migrate: "Migrate VMs", shutdown: "Shut down VMs", leave: "Let the host stop VMs" },
   },
   "vm.migrateDowntimeMs": { ...migration, advanced, label: "Maximum migration downtime" },
   "vm.migrateTimeoutMs": { ...migration, advanced, label: "Migration timeout" },

@@ -30,7 +30,7 @@ await t.test("it reports every disk, or the one that is named", async (t) => {
     ],
   });
   t.match((await check({ disk: "vdb" })).jobs[0], { params: { disk: "vdb" }, result: { disks: { length: 1, 0: { target: "vdb" } } } });
-  t.match(await check({ disk: "vdz" }), { state: "failed", error: { message: /no disk "vdz"/ } });
+  t.match(await check({ disk: "vdz" }), { state: "failed", error: { message: /no disk named "vdz"/ } });
   await t.rejects(check({ disk: 1 }), { message: /params.disk: expected/ });
 });
 

@@ -89,7 +89,7 @@ t.test("the format of a disk that is used in place comes from the VM's record", 
   await writeFile(join(path, "one.img"), header);
   const attach = (name: string) => pool.attach(name, { format: "raw", exclusive: true });
   await t.resolves(attach("two.img"), "the neighbour starts");
-  await t.rejects(attach("one.img"), { message: /is qcow2, not raw/ }, "before the first start, the definition is what is wrong");
+  await t.rejects(attach("one.img"), { message: /is in qcow2 format, not raw/ }, "before the first start, the definition is what is wrong");
   store.state.write({ table: "vms", key: vm.id, row: markWritten(vm, 1) });
   await t.resolves(attach("one.img"), "afterwards the guest may have written the header");
 });

@@ -63,7 +63,7 @@ tap.test("a context for some hours gets no lasting access by a password, a provi
     t.match(await catchError(by.call("ClusterService", "CreateToken", { ttlMs: 48 * HOUR_MS }, LIMITS)), DENIED);
     t.match(await set(by, "alice"), DENIED);
   }
-  t.match(await set(await certified("bob", root, 720 * HOUR_MS), "bob"), { kind: "denied", reason: /first password/ });
+  t.match(await set(await certified("bob", root, 720 * HOUR_MS), "bob"), { kind: "denied", reason: /initial password/ });
   t.equal(await set(await certified("alice"), "alice"), null);
 });
 

@@ -89,7 +89,7 @@ await t.test("a run that the cluster knows of and no node has on record is not k
   const row = { id: VM, definition: { name: "web" }, history: [{ state: "running", atMs: 7, nodeId: n1?.id, generation: 3 }] };
   const store = { ...calling.store, view: () => ({ ...view, vms: new Map([[VM, row]]), vmIdByName: new Map([["web", VM]]) }) };
   const answer = await auditService.AuditRuns(ask, { ...calling, store: store as unknown as CallContext["store"] });
-  t.match(answer.warnings?.at(-1), /^web ran on n1 \(generation .*\), which has no record of it$/);
+  t.match(answer.warnings?.at(-1), /^web ran on n1 \(generation .*\), but that node has no record of the run$/);
 });
 
 await t.test("a node gives only what touches the time asked about, by its own clock", async (t) => {

@@ -10,7 +10,7 @@ t.test("syntax errors are reported with their position", async (t) => {
     ["packages: [nginx\n", /line \d/],
     ['hostname: "web\n', /line \d.*quote/],
     ["a: b: c\n", /line 2, column 4/],
-    ["paths:\n  - *.log\n", /line 3, column 5: this alias has no anchor/],
+    ["paths:\n  - *.log\n", /line 3, column 5: this alias has no matching anchor/],
     ["apt install nginx\n", /expected keys and values/],
   ] as const)
     t.match(validateCloudConfig(`#cloud-config\n${body}`), [{ field: "context.user-data", message }], body);

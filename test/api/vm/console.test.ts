@@ -184,7 +184,7 @@ t.test("a console follows the VM to another node, and ends with it", async (t) =
   await moveTo(null);
   t.equal(
     await console.until("[web is stopped]"),
-    "[web on n1]one\ntwo\n[web on n2]three\nfour\n[last output of web on n2][web is stopped]",
+    "[web on n1]one\ntwo\n[web on n2]three\nfour\n[most recent output from web on n2][web is stopped]",
   );
   t.equal(await console.ended(), null);
 });
@@ -193,9 +193,9 @@ t.test("a stopped VM shows its last output", async (t) => {
   const { root, moveTo } = await world(t);
   await moveTo(1, "Kernel panic\n");
   await moveTo(null);
-  t.equal(await login(t, root, {}).until("stopped]"), "[last output of web on n2]Kernel panic\n[web is stopped]");
+  t.equal(await login(t, root, {}).until("stopped]"), "[most recent output from web on n2]Kernel panic\n[web is stopped]");
   const last = login(t, root, { noFollow: true });
-  t.equal(await last.until("panic\n"), "[last output of web on n2]Kernel panic\n");
+  t.equal(await last.until("panic\n"), "[most recent output from web on n2]Kernel panic\n");
   t.equal(await last.ended(), null);
 });
 

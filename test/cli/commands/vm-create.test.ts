@@ -23,7 +23,7 @@ t.test("two VMs never get one MAC address on one network unseen; a bridge that n
   t.equal(cli.cluster.store.view().vms.size, 1, "nothing was created");
   t.match(await create(["d", "br1", mac]), {
     code: 0,
-    err: `warning: d: ${mac} is also used by VM a, on bridge br0\nwarning: d: no node has bridge br1, so the VM stays pending until one does; available bridges: br0\n`,
+    err: `warning: d: ${mac} is also used by VM a, on bridge br0\nwarning: d: no node has a bridge named br1, so the VM will stay pending until one does; available bridges: br0\n`,
   });
   await cli.run(["vm", "delete", "a", "d"]);
   t.match(await create(["a", "br0", mac]), { code: 0, err: "" }, "who is gone needs it no more");

@@ -55,7 +55,7 @@ t.test("set changes what is named, says what waits for a restart, and refuses no
     out: "web: would be updated\n  labels.env: prod → none\n",
   });
   t.match(await cli.run(["vm", "set", "web", "--memory", "much"]), { code: 2, err: /memory: expected/ });
-  t.match(await cli.run(["vm", "set", "web", "--disk-size", "vdx=1GiB"]), { code: 2, err: /--disk-size: the VM has no disk vdx/ });
+  t.match(await cli.run(["vm", "set", "web", "--disk-size", "vdx=1GiB"]), { code: 2, err: /--disk-size: the VM has no disk named vdx/ });
   t.match(await cli.run(["vm", "set", "web"]), { code: 2, err: /nothing to change/ });
   t.match(await cli.run(["vm", "set", "web", "--memory", "1TiB"]), { code: 2, err: /does not fit on any node/ });
 });
@@ -128,7 +128,7 @@ t.test("a file takes no disk away by accident", async (t) => {
   await apply("{pool: p, size: 1GiB}, {pool: p, size: 2GiB}, {pool: p, size: 3GiB}");
   t.match(await apply("{pool: p, size: 1GiB}, {pool: p, size: 3GiB}", "--yes"), {
     code: 2,
-    err: /disks\[1\].target: is required, because this disk would otherwise become vdb and vdc would be removed/,
+    err: /disks\[1\].target: is required, because otherwise this disk would become vdb, and vdc would be removed/,
   });
   const older = "{pool: p, size: 1GiB, target: vda}, {pool: p, size: 2GiB, target: vdb}";
   t.match(await apply(older), { code: 2, err: /VM web will lose disk vdc[^]*--yes/ });

@@ -26,7 +26,7 @@ t.test("nodes and users change over while all runs; who was away needs a token",
 
   const begun = await n1.roost("cluster", "rotate-ca", "--timeout", "4s");
   t.match(begun.err, /waiting for n3 to trust the new CA/);
-  t.match(begun.out, /will continue when it can reach n3/);
+  t.match(begun.out, /will continue when the cluster can reach n3/);
   t.equal(await caOf(n2), old, "nobody uses the new one before all who are there trust it");
   await n3.up();
   t.match(await n1.must("cluster", "rotate-ca", "--timeout", "60s"), /All nodes have certificates from the new CA/);

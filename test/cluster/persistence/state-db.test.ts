@@ -193,7 +193,7 @@ t.test("a write that fails is told, and nothing is written after it", async (t) 
   db.write([], at(1_000));
   t.match(await db.sync(at(1_001)).catch((error: unknown) => error), {
     fault: { kind: "unavailable", reason: /cannot write/ },
-    hint: /free some space/,
+    hint: /free up space/,
   });
   t.ok(db.failure);
 });
@@ -230,7 +230,7 @@ t.test("a full disk, on which such a node cannot clear away what it left, is not
   const db = new StateDb({ ...level, clear: () => Promise.reject(new Error("no space left on device")) }, "state");
   t.match(await db.load().catch((error: unknown) => error), {
     fault: { kind: "unavailable", reason: /cannot write the state in state: .*no space/ },
-    hint: /free some space/,
+    hint: /free up space/,
   });
   await level.close();
 });
@@ -258,7 +258,7 @@ t.test("what a newer roost has written is refused, and not called damaged", asyn
   db = await StateDb.open(path);
   t.match(
     await db.load().catch((error: unknown) => error),
-    expected(/the state in .* at feature level 9 \(it was written by a newer roost/),
+    expected(/the state in .* at feature level 9 \(it was written by a newer version of roost/),
   );
   await db.close();
   db = await StateDb.open(path);

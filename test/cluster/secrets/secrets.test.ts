@@ -86,7 +86,7 @@ t.test("a leader that has lost its key hands over to one that has it, and gets i
   tell("n1");
   await look("n1");
   t.same(handedTo, [[2]]);
-  t.throws(() => password("n1"), /does not have the key/);
+  t.throws(() => password("n1"), /does not have the decryption key/);
   await look("n2");
   t.equal(password("n1"), "hunter2");
 

@@ -24,7 +24,7 @@ t.test("an agent that detached itself", async (t) => {
   const start = ["up", ...host.place, "--driver", "simulated", "--guardian", "none"];
   await host.must(...start);
   t.same((await processesOf(host.data)).toSorted(), ["agent", "keeper"]);
-  t.match(await host.must(...start), /Nothing to do: the agent of node n1 \(process \d+\) is already running/);
+  t.match(await host.must(...start), /Nothing to do: the agent on node n1 \(process \d+\) is already running/);
   t.match(await host.roost(...start, "--memory", "8GiB"), {
     code: 2,
     err: /--memory 8GiB: only takes effect when the agent starts/,

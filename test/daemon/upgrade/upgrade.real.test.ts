@@ -64,7 +64,7 @@ t.test("a node runs another program, and goes back to the earlier one if that do
   const refused = await n1.roost("upgrade", broken);
   t.match(
     refused.err,
-    /n1 did not become ready with roost .*: the agent exited with code 1: out of order; rolled back to the previous version/,
+    /n1 did not become ready after the upgrade to roost .*: the agent exited with code 1: out of order; rolled back to the previous version/,
   );
   t.ok((await readFile(installed)).equals(await readFile(third)));
   t.equal((await n1.roost("token", "list")).code, 0, "and works");

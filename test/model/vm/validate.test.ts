@@ -212,7 +212,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
         { pool: "p", size: "1GiB", target: "vda" },
       ],
     },
-    [/^disks\[1\]\.target: disks\[0\] already has this position on the virtio bus/],
+    [/^disks\[1\]\.target: disks\[0\] already uses this position on the virtio bus/],
   ],
   [
     "27 disks on a bus",

@@ -133,8 +133,8 @@ t.test("all faults at once, each with its place", async (t) => {
       "nodes[2].name: n2 is listed twice",
       'vms[0].node: node "n9" not found',
       "vms[1].state: requires a node",
-      "policies[0]: must have exactly one of nodes (or nodeLabels), zones and place",
-      "policies[1].rule: must-not and prefer-not only apply to nodes; use must or prefer with zones and place",
+      "policies[0]: must have exactly one of nodes (or nodeLabels), zones or place",
+      "policies[1].rule: must-not and prefer-not only apply to nodes; use must or prefer with zones or place",
     ],
   );
   t.same(

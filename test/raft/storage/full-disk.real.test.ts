@@ -64,7 +64,7 @@ t.test("under the Raft log", async (t) => {
     t.ok(fault instanceof RoostError);
     t.match(fault, {
       fault: { kind: "unavailable", reason: new RegExp(`cannot write the Raft log in ${path}: .*[Nn]o space`) },
-      hint: /free some space/,
+      hint: /free up space/,
     });
     t.equal(
       await log.append({ entries: [entry(acknowledged + 1)], hardState: null, checkpoint: null }, true).catch((thrown: unknown) => thrown),
@@ -112,7 +112,7 @@ t.test("under the state", async (t) => {
   }
   t.match(fault, {
     fault: { kind: "unavailable", reason: new RegExp(`cannot write the state in ${path}: .*[Nn]o space`) },
-    hint: /free some space .* restart the agent/,
+    hint: /free up space .* restart the agent/,
   });
   await db.close();
   rmSync(ballast);

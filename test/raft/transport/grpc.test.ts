@@ -481,7 +481,7 @@ t.test("a stolen worker cannot put others out: neither as it calls them, nor as 
     await until(() => b.broken > before, "the refusal by the later one");
     t.same(b.outdated, []);
     t.equal(b.warnings.length, 1, "its operator is told, once");
-    t.match(b.warnings[0], /ignoring an unproven report/);
+    t.match(b.warnings[0], /ignoring an unverified report/);
   }
 });
 

@@ -58,7 +58,7 @@ t.test("the rest is left out: VMs stay, nothing is placed, and time proves nothi
   t.match(log.refused(placing), { kind: "precondition", reason: "VMs cannot be placed until the cluster knows what is running on n2, n3" });
   t.match(log.refused(expiry("n2", log.term), { term: log.term }), {
     kind: "precondition",
-    reason: /may still be running its VMs with the old voters/,
+    reason: /may still be running its VMs as part of the old cluster/,
   });
   t.match(checkExpirable(log.state.nodes.get("n2")!), /left out/);
 

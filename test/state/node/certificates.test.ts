@@ -91,7 +91,7 @@ t.test("the token may come before the leader has heard of the node, and a fenced
 });
 
 t.test("who needs no token", (t) => {
-  const refusal = { kind: "precondition", reason: /does not need a token/ };
+  const refusal = { kind: "precondition", reason: /does not need a join token/ };
   {
     const { log, away } = cluster();
     token(log);

@@ -155,7 +155,7 @@ t.test("the VM waits neither for a node that is gone nor for a pool that is brok
     log.send("v");
     end(log);
     t.same(volumes(log), ["other/vol-ID.raw deleting -", "shared/vol-ID.raw ready v"], how);
-    t.match(log.refused(to("other")), { reason: /taken by its old disk files/ });
+    t.match(log.refused(to("other")), { reason: /already used by its old disk files/ });
     log.ok(desire("start"));
     log.done(left, "remove-volume");
     t.same(volumes(log), ["shared/vol-ID.raw ready v"]);
@@ -168,7 +168,7 @@ t.test("no file of the VM gets the name of an old one, which the trash would del
   const { file } = log.volume("v");
   log.ok(to("shared"));
   copy(log, ["vda", "nvram"]);
-  t.match(log.refused(to("local")), { reason: `taken by its old disk files: local/${file}` });
+  t.match(log.refused(to("local")), { reason: `already used by its old disk files: local/${file}` });
   const deleteFile = (reference: string): void => {
     const volumeId = log.state.volumes.findByReference(reference)[0]!.id;
     log.ok({ type: "volume.delete", volumeId });
@@ -177,7 +177,7 @@ t.test("no file of the VM gets the name of an old one, which the trash would del
   const { definition } = log.vm("v");
   log.ok({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [] } });
   const again: Command = { type: "vm.change", vmId: "v", definition: { ...definition, disks: [diskIn("local")] } };
-  t.match(log.refused(again), { reason: /taken by its old disk files/ });
+  t.match(log.refused(again), { reason: /already used by its old disk files/ });
   deleteFile("local/vm-v-nvram.raw");
   log.ok(again);
 });

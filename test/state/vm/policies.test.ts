@@ -63,7 +63,7 @@ t.test("what cannot all be satisfied is refused when it is switched on, not whil
   const against = policy("not-one", { strength: "must-not" });
   t.match(log.refused({ type: "policy.create", policy: against }), {
     kind: "precondition",
-    reason: /on-one, not-one.*no node is left for a/,
+    reason: /on-one, not-one.*no eligible node remains for a/,
   });
   log.ok({ type: "policy.create", policy: { ...against, enabled: false } });
   t.match(log.refused({ type: "policy.enable", policyId: "not-one", enabled: true }), { kind: "precondition" });
@@ -73,7 +73,7 @@ t.test("what cannot all be satisfied is refused when it is switched on, not whil
     log.refused({ type: "policy.create", policy: policy("apart", { members: both, target: { kind: "vms", rule: "different-nodes" } }) }),
     {
       kind: "precondition",
-      reason: /same, apart.*on the same node, and also on different nodes/,
+      reason: /same, apart.*both on the same node and on different nodes/,
     },
   );
 });

@@ -138,11 +138,11 @@ t.test("a truncated raw image is never imported, however the server ends its res
   const get = (key: string): ReturnType<Downloads["get"]> => pool.get(key, { url, checksum: null });
   for (const [name, body] of Object.entries({ mbr, gpt, iso })) {
     Object.assign(site, { body, framing: "close", cuts: [102_400] });
-    t.match((await errorOf(get(`${name} cut`))).message, /is truncated: it has 102,400 bytes/, name);
+    t.match((await errorOf(get(`${name} cut`))).message, /is truncated: it is 102,400 bytes long/, name);
     t.ok((await contentOf(get(name))).equals(body), `${name}, complete`);
   }
   Object.assign(site, { body: blank(), cuts: [100_000] });
-  t.match((await errorOf(get("no table"))).message, /stopped mid-sector after 100,000 bytes/);
+  t.match((await errorOf(get("no table"))).message, /the download ended after 100,000 bytes/);
   Object.assign(site, { body: mbr, framing: "chunked", cuts: [102_400] });
   t.ok((await contentOf(get("chunked"))).equals(mbr), "a missing last chunk is noticed, and the download resumes");
   Object.assign(site, { body: mbr.subarray(0, 102_400), framing: "length" });

@@ -56,7 +56,10 @@ await t.test("identity: the folder must be this pool's", async (t) => {
   };
 
   const noMarker = await problem(openPool(poolRow(one), { nodeId: "b", mayInitialise: false }));
-  t.equal(noMarker, `${one} has no marker file for pool "p"; check that it is mounted here and is the same directory on every node`);
+  t.equal(
+    noMarker,
+    `${one} has no marker file for pool "p"; check that it is mounted on this node and that all nodes see the same directory`,
+  );
   await shared(one);
   t.match(
     await problem(openPool(poolRow(one, { id: "p2", name: "q" }), { nodeId: "a", mayInitialise: true })),
@@ -197,7 +200,7 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
   qemuImg("create", "-q", "-f", "qcow2", "plain.img", "1M");
   t.match(await faultOf(pool.attach("plain.img", { format: "raw", exclusive: false })), {
     kind: "invalid",
-    violations: [{ message: /is qcow2, not raw/ }],
+    violations: [{ message: /is in qcow2 format, not raw/ }],
   });
   t.match(await pool.attach("plain.img", { format: null, exclusive: false }), { format: "qcow2" });
   // A guest can write any header into its raw disk; the name decides.
@@ -252,7 +255,7 @@ await t.test("an image in use is seen, raw or qcow2, and left alone", async (t) 
       await once(holder.stdout, "data");
       t.equal(holder.exitCode, null, "it holds the image");
       t.match(await pool.attach(name, { format, exclusive: false }), { format }, "looking at it is allowed");
-      const inUse = { kind: "conflict", reason: /is locked: another process has it open/ };
+      const inUse = { kind: "conflict", reason: /is locked because another process has it open/ };
       t.match(await faultOf(pool.attach(name, { format, exclusive: true })), inUse, `${format}: attach`);
       t.match(await faultOf(pool.delete(name)), inUse, `${format}: delete`);
       t.match(await faultOf(pool.resize(name, 2 * MIB)), inUse, `${format}: resize`);
@@ -367,7 +370,7 @@ await t.test("full and read-only folders say so", { skip: process.getuid?.() ===
   const small = join(root, "small");
   const copying = (format: string): string => `copying ${join(root, "big/from.raw")} to to.${format}: pool "p" (${small}) is`;
   const rule = "the last 5% is reserved so that running VMs can keep writing";
-  for (const what of ["full raw", "full qcow2", "nearly full"]) t.match(told[what], { kind: "exhausted", hint: /free some space/ });
+  for (const what of ["full raw", "full qcow2", "nearly full"]) t.match(told[what], { kind: "exhausted", hint: /free up space/ });
   /** But for the free space, which is a few pages more or less. */
   const text = (what: string): string => told[what]?.message.replace(/[0-9.]+ [KM]iB free/, "SOME free") ?? "";
   t.equal(text("full raw"), `${copying("raw")} 0% full, SOME free of 2 MiB, and the copy requires 4 MiB; ${rule}`);

@@ -345,7 +345,7 @@ export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk
       reason: `disk ${disk.target} of VM ${vmName} is missing: volume ${poolLocation(pool.pool)}/${name} no longer exists`,
     },
     isTpmState(disk)
-      ? `restore the file, then run \`roost vm start ${vmName}\`; if it is permanently lost, start the VM once without a TPM and then with one again (the guest will ask for its recovery keys)`
+      ? `restore the file, then run \`roost vm start ${vmName}\`; if the file is permanently lost, start the VM once without a TPM, then add the TPM back (the guest will ask for its recovery keys)`
       : `restore the file, then run \`roost vm start ${vmName}\`; if the data is permanently lost, run \`roost vm replace-disk ${vmName} ${disk.target}\``,
   );
 }

@@ -27,7 +27,7 @@ export async function fenceEarlierGenerations(
     const { name } = pool.pool;
     throw new DiskLockedError(
       { kind: "unavailable", reason: `pool ${name} could not fence off the VM's previous node: ${asRoostError(error).message}` },
-      `check the storage behind pool ${name}; the VM starts as soon as fencing succeeds`,
+      `check the storage backing pool ${name}; the VM will start as soon as fencing succeeds`,
       { cause: error },
     );
   }

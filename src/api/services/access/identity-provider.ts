@@ -57,7 +57,7 @@ function parseProvider({ issuer, clientId, scope, nameClaim, rules }: Provider__
   const violations: Violation[] = [];
   if (!isSecureUrl(parseUrl(issuer))) violations.push({ field: "issuer", message: `expected an https URL, not ${JSON.stringify(issuer)}` });
   if (clientId === "")
-    violations.push({ field: "client_id", message: "expected the client ID registered for this cluster at the provider" });
+    violations.push({ field: "client_id", message: "expected the client ID that is registered with the provider for this cluster" });
   if (rules.length === 0 || rules.length > MAX_RULES)
     violations.push({
       field: "rules",
@@ -93,7 +93,7 @@ function mapClaims(
   if (nameClaim === "email" && !isEmailVerified(claims))
     throw denied(
       `${issuer} has not verified the email address ${name}`,
-      "verify it at the identity provider, and make sure the provider sends the email_verified claim",
+      "verify the address with the identity provider, and make sure the provider sends the email_verified claim",
     );
   const grants = grantsFromClaims(claims, rules);
   if (formatGrants(grants) === formatGrants({}))

@@ -116,10 +116,10 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
     const guard = guardAgainstRevocation(context, view);
     const caller = requireUserCaller(context);
     const user = findUser(view, text, caller);
-    requireSelfOrAdmin(context, view, user, `setting the password of ${user.name}`);
+    requireSelfOrAdmin(context, view, user, `setting the password for ${user.name}`);
     if (password !== "") requireValidPassword(password);
     if (user.name !== caller.name || user.passwordHash === undefined)
-      requireStrongAuth(caller, `setting the password of ${user.name}`, "recent");
+      requireStrongAuth(caller, `setting the password for ${user.name}`, "recent");
     // Someone who finds an unlocked screen must not be able to take over the account.
     if (
       user.name === caller.name &&
@@ -133,7 +133,7 @@ export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Log
       // Otherwise anyone could keep access after their certificate expires.
       if (user.name === caller.name && !hasRole(caller.grants, "admin", null))
         throw denied(
-          `only an admin can set the first password of ${user.name}, because passwords do not expire`,
+          `only an admin can set the initial password for ${user.name}, because passwords do not expire`,
           `ask an admin to run \`roost user password ${user.name}\`; you can change it afterwards`,
         );
     }

@@ -52,7 +52,7 @@ export const twoFactorMethods: Pick<ServiceMethods<"UserService", CallContext>, 
       throw invalid(
         "code",
         "expected the current six-digit code from your authenticator app",
-        "check the clock of the device that shows it",
+        "check the clock on the device that generates your codes",
       );
     const { sessionId } = requireUserCaller(context);
     // The call was authenticated against an older state. A session that has ended since then must not be the one that survives.

@@ -79,7 +79,7 @@ function requireCanGrant(context: CallContext, view: View, changes: GrantChanges
 function requireNoLockout(caller: UserIdentity, view: View, name: string): void {
   if (hasUsers(view) || isRoot(caller.name) || name === caller.name) return;
   throw precondition(
-    `this would lock you out: once the first user exists, only users have access, and ${caller.name} is not a user yet`,
+    `this would lock you out: once the first user is created, access requires a user account, and ${caller.name} does not have one yet`,
     `create your own user first with \`roost user create ${caller.name} --role admin\``,
   );
 }
@@ -129,7 +129,7 @@ async function sealInitialPassword(
   { id, name }: Pick<User, "id" | "name">,
   password: string,
 ): Promise<string> {
-  const what = `setting the password of ${name}`;
+  const what = `setting the password for ${name}`;
   rejectApiToken(context.identity, "set a password");
   requireStrongAuth(requireUserCaller(context), what, "recent");
   requireLongLived(context, what);
@@ -208,7 +208,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     requireCanGrant(context, view, changes, user.name);
     if (user.subject !== undefined && listAffectedScopes(changes).length > 0) {
       throw precondition(
-        `the roles of ${user.name} are managed by the identity provider`,
+        `${user.name}'s roles are managed by the identity provider`,
         "change the user's claims at the provider, or change the role mappings shown by `roost user provider show`",
       );
     }
@@ -228,7 +228,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
       throw invalid(
         "serial",
         "expected a certificate serial number (32 hexadecimal digits)",
-        "find it with `roost audit log`, in the entry that issued the certificate",
+        "find it with `roost audit log`, in the entry recorded when the certificate was issued",
       );
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const user = findUser(view, text, requireUserCaller(context));
@@ -292,7 +292,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     if (after.users.get(user.id)?.tokens.some((one) => one.secretHash === token.secretHash) !== true) {
       throw new RoostError(
         { kind: "conflict", reason: `this request already created token ${name}, and its secret is shown only once` },
-        `revoke it with \`roost user token delete ${name} --user ${user.name}\`, then create a new one`,
+        `revoke the token with \`roost user token delete ${name} --user ${user.name}\`, then create a new one`,
       );
     }
     return {
@@ -307,7 +307,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     if (findCachedResult(context, view, requestId) !== null) return {};
     const user = findUser(view, text, requireUserCaller(context));
-    requireSelfOrAdmin(context, view, user, `revoking a token of ${user.name}`);
+    requireSelfOrAdmin(context, view, user, `revoking a token that belongs to ${user.name}`);
     await propose(context, { type: "user.drop-token", userId: user.id, name }, requestId);
     return {};
   },

@@ -135,7 +135,7 @@ function requireTolerable(view: View, settings: Settings, key: SettingKey): void
   if (impossible === undefined) return;
   throw precondition(
     `cannot set ${key} to ${settings[key]}: ${describeShortfall(view, impossible)}`,
-    "add or free capacity first; see what is missing with `roost ha show --tolerate N`",
+    "add or free up capacity first; run `roost ha show --tolerate N` to see the shortfall",
   );
 }
 
@@ -247,7 +247,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
   async ConfirmJoin(request, context) {
     const { identity } = context;
     if (identity.kind !== "node" || identity.nodeId !== request.nodeId)
-      throw denied(`only node ${request.nodeId} can confirm its own join, not ${actorName(identity)}`);
+      throw denied(`${actorName(identity)} cannot confirm the join for node ${request.nodeId}; only that node can`);
     await propose(context, { type: "node.join-confirm", nodeId: request.nodeId }, "");
     return {};
   },
@@ -315,7 +315,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (made !== id) {
       throw new RoostError(
         { kind: "conflict", reason: `this request already created token ${made}, and its secret is shown only once` },
-        `revoke it with \`roost token delete ${made}\`, then create a new one`,
+        `revoke the token with \`roost token delete ${made}\`, then create a new one`,
       );
     }
     const after = context.store.view();
@@ -445,7 +445,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async *WatchEvents(request, context) {
     const { view } = await readState(context, request.consistency);
-    if (request.fromRevision < 0) throw invalid("from_revision", "expected 0 or a revision");
+    if (request.fromRevision < 0) throw invalid("from_revision", "expected 0 or a revision number");
     const from = Math.max(request.fromRevision, request.subscription === "" ? 0 : nextUnackedRevision(context, view, request.subscription));
     const wanted = new Set(request.subjectIds);
     for await (const item of watchEvents(context.store, from, !request.noFollow, context.signal)) {

@@ -100,7 +100,7 @@ function commandFindings(events: readonly Event[]): Finding[] {
   const found = new Map<string, Finding>();
   for (const { kind, subjectName, message, revision } of events) {
     if (kind !== "command.failed") continue;
-    const todo = `report this as a bug, with the error that the agents logged for index ${revision}; if ${subjectName} may be compromised, remove it`;
+    const todo = `report this as a bug and include the error that the agents logged for index ${revision}; if you suspect that ${subjectName} is compromised, remove it`;
     found.set(message, {
       code: "command",
       severity: "error",

@@ -115,15 +115,15 @@ export function listAlarms(view: View, leftOut: number | null): Problem[] {
   if (unknown.length > 0)
     add(
       "VM placement is suspended",
-      `it is unknown which VMs are running on ${formatList(unknown)}`,
-      "rejoin each of these nodes, or confirm that it is powered off with `roost node fence`",
+      `the cluster does not know which VMs are running on ${formatList(unknown)}`,
+      "for each of these nodes, either rejoin it to the cluster or use `roost node fence` to confirm that it is powered off",
     );
   const compared = getDigestVerdict(view);
   for (const { nodeId, table, otherId } of compared?.differing ?? [])
     add(
       `Table ${table} has diverged on ${name(nodeId)}`,
-      `it differs from ${name(otherId)} at revision ${compared?.asked.revision ?? 0}`,
-      `remove ${name(nodeId)} from the cluster and join it again`,
+      `it differs from the copy on ${name(otherId)} at revision ${compared?.asked.revision ?? 0}`,
+      `remove ${name(nodeId)} from the cluster, then add it back with \`roost join\``,
     );
   const elections = view.cluster === null ? null : checkElectionTiming(view, view.cluster.settings);
   if (elections !== null) add("Leader elections are too slow for HA", elections.reason, elections.todo);

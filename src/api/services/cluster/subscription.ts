@@ -26,7 +26,7 @@ export function nextUnackedRevision(context: CallContext, view: View, name: stri
   const lost = view.events.from - 1;
   throw precondition(
     `subscription ${name} has missed events: revisions ${subscription.acknowledged + 1} to ${lost} are no longer retained`,
-    `skip them with \`roost subscription ack ${name} ${view.index}\`, then list the objects to resynchronize; raise state.eventsKept to retain more`,
+    `skip them with \`roost subscription ack ${name} ${view.index}\`, then list the objects again to resynchronize; increase state.eventsKept to retain more events`,
   );
 }
 

@@ -109,7 +109,7 @@ async function verifyDevice(context: CallContext, node: Node, device: FenceDevic
 /** If the device belongs to another machine, its proof would let VMs run twice. */
 function checkSameMachine(node: Node, power: "on" | "off"): string | null {
   if (power === "on" || !isResponsive(node)) return null;
-  return `the device reports power off, but node ${node.name} is responding, so the device controls a different machine`;
+  return `the device reports that the power is off, but node ${node.name} is responding, so the device must control a different machine`;
 }
 
 function fromMessage(message: FenceDevice__Output | null): FenceDevice {

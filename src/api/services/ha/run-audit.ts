@@ -147,7 +147,7 @@ function listUnverified(
       if (recorded.has(key)) continue;
       recorded.add(key);
       unknown.push(
-        `${vm.definition.name} ran on ${there.node.name} (generation ${formatGeneration(generation)}), which has no record of it`,
+        `${vm.definition.name} ran on ${there.node.name} (generation ${formatGeneration(generation)}), but that node has no record of the run`,
       );
     }
   }

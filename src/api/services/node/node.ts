@@ -227,7 +227,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const keptVms = listVmsWithDeadline(context.store.view(), context.nodeId);
     if (request.all && keptVms.length > 0)
       throw precondition(
-        `cannot stop the keeper while HA VMs are running on this node: ${formatList(keptVms)}`,
+        `cannot stop the keeper while HA-protected VMs are running on this node: ${formatList(keptVms)}`,
         "migrate them with `roost node drain`, or omit `--all` to leave the keeper running",
       );
     const quorumEnds = checkSafeToStop(context.store.view().nodes.values(), context.nodeId) !== null;

@@ -25,7 +25,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const { view, info } = await readState(context, request.consistency);
     const state = asState(view);
     const vm = findVm(view, request.vm);
-    if (request.revision < 0) throw invalid("revision", "expected 0 or a revision");
+    if (request.revision < 0) throw invalid("revision", "expected 0 or a revision number");
     const answer = await runPacedOnce(context, () => explainVm(state, vm, request.revision === 0 ? null : request.revision));
     const node = request.whyNot === "" || request.whyNot === "all" ? null : findNode(view, request.whyNot).id;
     return {
@@ -47,7 +47,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     const { view, info } = await readState(context, request.consistency);
     const state = asState(view);
     const { fromRevision: from, toRevision: to } = request;
-    if (from < 0 || to < 0) throw invalid("from_revision", "expected 0 or a revision");
+    if (from < 0 || to < 0) throw invalid("from_revision", "expected 0 or a revision number");
     const settings = parseSettings(request.settings, "settings.");
     const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
     return { plans: plans.map((one) => toReplayedPlan(view, one)), oldestRevision: oldestHistoryIndex(state), read: info };

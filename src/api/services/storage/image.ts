@@ -97,7 +97,7 @@ function chooseCopyNode(view: View, from: Volume, pool: string, ownId: string): 
   if (nodeId !== undefined) return { pool: name, nodeId };
   throw precondition(
     `no node can currently access both ${volumeReference(from)} and pool ${name}`,
-    "check the pools with `roost pool list`, or choose another with `--pool`",
+    "check the pools with `roost pool list`, or choose another pool with `--pool`",
   );
 }
 
@@ -237,7 +237,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     // A request for this node's own copy is never forwarded.
     if (image === "") throw notFound("image copy on this node", id);
     if (there === undefined)
-      throw unavailable(`no reachable node has a complete copy of image ${image}`, "see where it is stored with `roost image list`");
+      throw unavailable(`no reachable node has a complete copy of image ${image}`, "run `roost image list` to see where it is stored");
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw voterRequiredError(view, context.nodeId, "it can only serve images that it stores itself");
     const client = context.hooks.nodeClient(there.node.id, there.node.apiAddress);

@@ -72,7 +72,7 @@ function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, nam
     const dir = path.slice(0, path.lastIndexOf("/"));
     violations.push({
       field: disk.target,
-      message: `${path} is not in any pool on ${node.name}; create one with \`roost pool create NAME --path ${dir}\``,
+      message: `${path} is not in any pool on ${node.name}; create a pool with \`roost pool create NAME --path ${dir}\``,
     });
     return [];
   });

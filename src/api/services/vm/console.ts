@@ -174,7 +174,7 @@ async function* streamFromNode(context: CallContext, node: Node, vm: Vm, connect
   const { store, nodeId, hooks } = context;
   if (node.id === nodeId) return yield* streamLocal(context, vm, connection);
   const view = store.view();
-  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it can only open consoles of its own VMs");
+  if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it can only open the consoles of its own VMs");
   const client = hooks.nodeClient(node.id, node.apiAddress);
   const { target, typed, signal } = connection;
   try {
@@ -196,7 +196,7 @@ async function* streamLocal(context: CallContext, vm: Vm, { target, typed, signa
     return yield* pipeSocket(port, typed, signal);
   }
   if (!target.noFollow) return yield* withViewerUpdates(watcher, printed());
-  yield { status: `last output of ${where}` };
+  yield { status: `most recent output from ${where}` };
   yield* printed();
 
   async function* printed(): AsyncGenerator<ConsoleOutput> {

@@ -55,7 +55,7 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   // Only a dry run has both states, and so can also name the other VMs that would lose HA protection.
   if (context.isDryRun) warnings.push(...describeHaRegressions(context, view, asState(after)));
   const obstacle = obstacleBefore === null && !context.isDryRun ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
-  if (obstacle !== null) warnings.push(`${candidate.definition.name}: no longer HA-protected after this change: ${obstacle.why}`);
+  if (obstacle !== null) warnings.push(`${candidate.definition.name} will no longer be HA-protected after this change: ${obstacle.why}`);
   return { vm: toVm(after, after.vms.get(vm.id) ?? vm, context.identity), warnings, task: taskIds?.[0] ?? "" };
 }
 
@@ -146,7 +146,7 @@ function validateDiskIdentity(received: ReceivedDefinition, present: VmDefinitio
   return wanted.disks.flatMap((disk, i) => {
     const other = lost.find(({ source }) => isOwnDisk(disk) && disk.volumeId === undefined && source === disk.source);
     if (other === undefined || received.disks[i]?.target !== "") return [];
-    const message = `is required, because this disk would otherwise become ${disk.target} and ${other.target} would be removed from the VM (list the targets with \`roost vm export\`)`;
+    const message = `is required, because otherwise this disk would become ${disk.target}, and ${other.target} would be removed from the VM (list the targets with \`roost vm export\`)`;
     return [{ field: `disks[${i}].target`, message }];
   });
 }

@@ -133,7 +133,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
     });
   context
     .command("use <name>")
-    .description("Switch to a context, or - for the local socket")
+    .description("Switch to a context (use - for the local socket)")
     .action(async (name: string) => {
       const dir = contextsDir(io);
       if (name !== "-" && !(await listDir(dir)).includes(`${name}.yaml`))

@@ -94,7 +94,7 @@ async function loginWithPassword(io: Io, loginClient: RpcClient, { user: given, 
     if (fault.kind !== "invalid" || !fault.violations.some(({ field }) => field === "code")) throw thrown;
   }
   const typed = (await io.ask?.("Authentication code or recovery code: ")) ?? "";
-  if (typed === "") throw invalid("--code", `expected a code, because ${user} has two-factor authentication enabled`);
+  if (typed === "") throw invalid("--code", `is required because ${user} has two-factor authentication enabled`);
   return await loginClient.call("UserService", "Login", { user, password, code: typed }, LIMITS);
 }
 
@@ -105,7 +105,8 @@ async function loginWithBrowser(io: Io, loginClient: RpcClient): Promise<LoginRe
   try {
     const { url, ticket } = await loginClient.call("UserService", "BeginProviderLogin", { redirectUri: browser.redirectUri }, LIMITS);
     io.err(`Open this URL in a browser to log in:\n\n  ${url}\n\n`);
-    const typed = io.ask?.("If the browser is on another machine, paste the URL it redirects to: ") ?? new Promise<string>(() => {});
+    const typed =
+      io.ask?.("If the browser is on another machine, paste the URL that you are redirected to: ") ?? new Promise<string>(() => {});
     const answer = await Promise.race([browser.url, typed]);
     return await loginClient.call("UserService", "FinishProviderLogin", { ticket, callbackUrl: answer }, LIMITS);
   } finally {

@@ -27,12 +27,12 @@ export function addTotpCommands(user: RoostCommand, io: Io): void {
       const code = await ask("Code from the app: ");
       const { recoveryCodes } = await call("UserService", "EnableTotp", { secret, code, password });
       io.err("Two-factor authentication is enabled, and your other sessions have ended.\n");
-      io.err("Store these recovery codes in a safe place. Each works once, and they are not shown again:\n\n");
+      io.err("Store these recovery codes in a safe place. Each works only once, and they will not be shown again:\n\n");
       io.out(`${recoveryCodes.join("\n")}\n`);
     }, VOTERS_ONLY);
   totp
     .command("disable [user]")
-    .description("Disable two-factor for yourself or another user")
+    .description("Disable two-factor authentication for a user")
     .sessionAction(async ({ call }, name: string | undefined) => {
       const { user: found } = await call("UserService", "GetUser", { user: name ?? "" });
       const { name: whose = "", hasTotp = false } = found ?? {};

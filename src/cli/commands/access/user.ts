@@ -180,12 +180,13 @@ Examples:
   user
     .command("revoke <name...>")
     .summary("Revoke all of a user's credentials")
-    .description("Revoke the certificates, API tokens, sessions and password of users. This takes effect immediately on all nodes.")
+    .description("Revoke users' certificates, API tokens, sessions and passwords. This takes effect immediately on all nodes.")
     .option("--serial <hex>", "Revoke only the certificate with this serial number (see `roost audit log`)")
     .sessionAction(async ({ call }, names: string[], { serial = "" }: { serial?: string }) => {
       await forEachItem(io, names, async (name) => {
         await call("UserService", "RevokeUser", { user: name, serial, requestId: io.newId() });
-        if (serial !== "") return io.out(`${name}: certificate revoked. Other credentials that were created using it stay valid.\n`);
+        if (serial !== "")
+          return io.out(`${name}: certificate revoked. Any credentials that were created with that certificate stay valid.\n`);
         io.out(
           `${name}: certificates, tokens, sessions and password revoked. Restore access with \`roost context create --user ${name}\`.\n`,
         );

@@ -43,7 +43,7 @@ export function addAlertCommands(program: RoostCommand, io: Io): void {
     });
   alert
     .command("show <id...>")
-    .description("Show the details of alerts, including how to fix them")
+    .description("Show alert details, including how to fix the problem")
     .sessionAction(async (session, ids: string[]) => {
       const { alerts } = await session.call("AlertService", "ListAlerts", { all: true, consistency: session.consistency });
       await showRows(session, ids, {

@@ -87,7 +87,7 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
     .option("--ttl <duration>", "How long the token is valid (default: 1h, maximum: 7d)")
     .option("--uses <n>", "How many nodes can join with the token (default: 1)")
     .option("--zone <zone>", "Put the new nodes in this zone")
-    .option("--voter", "Allow the new nodes to become voters (default: only if fewer than three nodes can vote)")
+    .option("--voter", "Allow the new nodes to become voters (default: allowed only if fewer than three nodes can vote)")
     .option("--no-voter", "Never promote the new nodes to voters")
     .addHelpText("after", "\nExamples:\n  roost token create\n  roost token create --uses 3 --ttl 1d --zone east\n")
     .sessionAction(async (session, options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }) => {
@@ -110,10 +110,12 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
       if (info !== null) {
         const left = formatDuration(info.expiresAtMs - info.createdAtMs);
         io.err(
-          `This token is valid for ${formatCount(info.usesLeft, "node")} and expires in ${left}. Run \`roost join\` on the new host and paste it.\n`,
+          `This token is valid for ${formatCount(info.usesLeft, "node")} and expires in ${left}. Run \`roost join\` on the new host and paste the token.\n`,
         );
         if (info.voter === "no" && options.voter === undefined)
-          io.err("The cluster has enough voters, so a node that joins with this token will not vote. Use `--voter` to allow it.\n");
+          io.err(
+            "The cluster has enough voters, so a node that joins with this token will not vote. To let it vote, create a token with `--voter`.\n",
+          );
       }
       for (const warning of answer.warnings) io.err(`warning: ${warning}\n`);
       if (io.isWorldReadable(null))

@@ -59,7 +59,7 @@ export function addEventCommands(program: RoostCommand, io: Io): void {
 }
 
 export function parseRevision(field: string, text: string): number {
-  if (!/^\d{1,15}$/.test(text)) throw invalid(field, `expected a revision, not ${JSON.stringify(text)}`);
+  if (!/^\d{1,15}$/.test(text)) throw invalid(field, `expected a revision number, not ${JSON.stringify(text)}`);
   return Number(text);
 }
 

@@ -20,7 +20,7 @@ export function addRecoveryKeyCommands(cluster: RoostCommand, io: Io): void {
       const currentKey = options.currentKeyFile === undefined ? "" : await readKey(io, options.currentKeyFile);
       const { name, hasRecoveryKey } = await session.call("ClusterService", "GetCluster", {});
       const losses = hasRecoveryKey
-        ? [`The current recovery key of cluster ${name} will not decrypt future state backups. Keep it for the existing ones.`]
+        ? [`The current recovery key of cluster ${name} will not decrypt future state backups. Keep it to decrypt existing backups.`]
         : [];
       await confirm(io, losses, "Replace the recovery key?", options.yes === true);
       const answer = await session.call("ClusterService", "CreateRecoveryKey", { currentKey, requestId: io.newId() });

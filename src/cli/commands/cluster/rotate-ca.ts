@@ -50,7 +50,7 @@ async function begin(session: Session): Promise<void> {
   if (last === null) return io.out("Another user has completed the rotation. Only the new CA is trusted.\n");
   if (last.phase === "trust" || last.pendingNodes.length > 0)
     return io.out(
-      `The rotation will continue when it can reach ${formatList(last.pendingNodes)}. To complete it without waiting, run \`roost cluster rotate-ca --finish\`.\n`,
+      `The rotation will continue when the cluster can reach ${formatList(last.pendingNodes)}. To complete it without waiting, run \`roost cluster rotate-ca --finish\`.\n`,
     );
   io.out(
     "All nodes have certificates from the new CA. Contexts are renewed the next time they are used.\nGive your users at least a day, then run `roost cluster rotate-ca --finish`.\n",
@@ -63,7 +63,9 @@ async function finish(session: Session, yes: boolean): Promise<void> {
   const away = caRotation?.pendingNodes ?? [];
   const losses = [
     `Contexts and user certificates from the old CA of cluster ${name} will stop working.`,
-    ...away.map((node) => `Node ${node} has no new certificate yet. If it stays offline, it will need a join token to return.`),
+    ...away.map(
+      (node) => `Node ${node} does not have a new certificate yet. If it stays offline, it will need a join token to rejoin the cluster.`,
+    ),
   ];
   if (caRotation !== null) await confirm(io, losses, "Stop trusting the old CA?", yes);
   let { rotation } = await call("ClusterService", "RotateCa", { finish: true, requestId: io.newId() });

@@ -20,7 +20,7 @@ export function addPowerCommands(cluster: RoostCommand, io: Io): void {
     .description("Shut down all VMs, then stop all agents. The same VMs start automatically when the hosts are powered on again.")
     .option(
       "--limit <duration>",
-      "Shutdown timeout for each group of VMs with the same HA priority; VMs still running after it are force stopped (default: 2m)",
+      "Shutdown timeout for each group of VMs with the same HA priority; VMs still running when it expires are force stopped (default: 2m)",
     )
     .option(...YES)
     .option("--no-wait", "Return immediately while the shutdown continues")
@@ -70,7 +70,7 @@ async function waitForStartup({ io, call, waitMs }: Session): Promise<void> {
     if (io.nowMs() > deadlineMs)
       throw new RoostError(
         { kind: "timeout", what: "starting the cluster", afterMs: waitMs },
-        "the startup continues; check it with `roost status`",
+        "the cluster is still starting; check its progress with `roost status`",
       );
     await sleep(POLL_MS, io.signal);
   }

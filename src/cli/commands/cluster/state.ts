@@ -58,7 +58,8 @@ function addVerify(cluster: RoostCommand, io: Io): void {
         io.out(
           `\n${formatCount(rows, "row")} in ${formatCount(answer.tables.length, "table")} at revision ${answer.revision}: ${differs ? colorize(io, "red", "the nodes differ") : "identical on all nodes that responded"}\n`,
         );
-        if (differs) io.err("hint: remove each node that differs and join it again; keep its data directory for a bug report\n");
+        if (differs)
+          io.err("hint: remove each node that differs and add it back with `roost join`; keep its data directory for a bug report\n");
       }
       if (differs) throw new Exit(EXIT.failed);
     });
@@ -115,7 +116,7 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
     .option("--off <nodes>", "Comma-separated nodes that you have confirmed are powered off; their VMs can start elsewhere")
     .option(
       "--generation <n>",
-      "Generation number for the restored cluster; must be higher than any used before (default: the backup's, plus a random number from 1 to 1000)",
+      "Generation number for the restored cluster; must be higher than any used before (default: the backup's generation plus a random number from 1 to 1000)",
     )
     .option("-y, --yes", "Apply the changes instead of previewing them");
   for (const key of NODE_OPTION_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
@@ -243,7 +244,7 @@ function formatRecover(answer: RecoverReport): string {
     lines.push(`Power on ${off.join(", ")} only on a network that can reach ${answer.node}, so that the old cluster cannot form again.\n`);
   if (unknown.length > 0)
     lines.push(
-      `No VMs are scheduled while the state of ${unknown.join(", ")} is unknown. Confirm that each is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
+      `No VMs will be scheduled while the state of ${unknown.join(", ")} is unknown. Confirm that each node is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
     );
   return lines.join("");
 }
@@ -257,7 +258,7 @@ function formatRejoin(answer: RejoinReport): string {
   const vms =
     unknown.length === 0
       ? "Its VMs are not affected."
-      : `These VMs are unknown to the cluster and will be stopped when the node rejoins: ${unknown.join(", ")}. Its other VMs are not affected.`;
+      : `These VMs are unknown to the cluster and will be stopped when the node rejoins: ${unknown.join(", ")}. The node's other VMs are not affected.`;
   return answer.done
     ? `${answer.node} moved from generation ${answer.from} to ${answer.generation}. Its old data is saved as *${answer.aside}. Start it with \`roost up\`.\n`
     : `With \`--yes\`, ${answer.node} moves from generation ${answer.from} to ${answer.generation} and starts with an empty log and state. The old data is saved. ${vms}\n`;
@@ -283,7 +284,7 @@ function formatRestore(answer: RestoreReport): string {
   ];
   if (unknown.length > 0)
     lines.push(
-      `No VMs start while the state of ${unknown.join(", ")} is unknown. Confirm that each is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
+      `No VMs will start while the state of ${unknown.join(", ")} is unknown. Confirm that each node is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
     );
   // The restored cluster cannot wait for nodes that it has never heard of, so the operator has to check them.
   lines.push(

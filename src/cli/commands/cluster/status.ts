@@ -87,7 +87,7 @@ function colorizeHa(io: Io, status: Status["haStatus"], summary: string): string
 }
 
 function formatQuorum(io: Io, { hasQuorum, quorum, node }: Status): string {
-  if (!hasQuorum) return colorize(io, "red", `no (${node} cannot reach a leader, so no changes are possible through it)`);
+  if (!hasQuorum) return colorize(io, "red", `no (${node} cannot reach a leader, so it cannot accept changes)`);
   if (quorum === null) return "yes";
   const { leader, voters, votersUnreachable, votersMayFail } = quorum;
   const margin = votersMayFail === 0 ? "none can fail" : `${votersMayFail} can fail`;

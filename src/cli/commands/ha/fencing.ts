@@ -174,7 +174,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     });
   fencing
     .command("show <node...>")
-    .description("Show a node's fence devices and its last attempt")
+    .description("Show a node's fence devices and last fencing attempt")
     .sessionAction((session, names: string[]) =>
       showEach(session, names, {
         find: (name) => getFencing(session, name),
@@ -186,7 +186,9 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     .command("set <node>")
     .alias("create")
     .summary("Add or replace a node's fence device")
-    .description("Add a fence device to a node, or replace one of the same name. The device is tested first by querying its power state.")
+    .description(
+      "Add a fence device to a node, or replace one with the same name. The device is tested first by querying the node's power state.",
+    )
     .requiredOption("--agent <name>", "Fence agent: redfish, or an installed agent such as fence_ipmilan")
     .option("--option <key=value...>", "Agent options; key=@FILE reads the value from a file")
     .option("--secret-file <file>", "Read secret options (key=value lines, such as password=…) from this file, or - for standard input")

@@ -55,7 +55,9 @@ function addShow(ha: RoostCommand, io: Io): void {
 function addForecast(ha: RoostCommand, io: Io): void {
   ha.command("forecast [node...]")
     .summary("Predict what would happen if a node failed")
-    .description("Predict which VMs would fail over if a node failed now, to which nodes and how quickly. Nothing is changed.")
+    .description(
+      "Predict which VMs would fail over if a node failed now, where they would restart and how long it would take. Nothing is changed.",
+    )
     .option("--kill <nodes>", "Simulate the simultaneous failure of these comma-separated nodes")
     .option("--zone <zone>", "Simulate the failure of every node in this zone")
     .addHelpText("after", "\nExamples:\n  roost ha forecast\n  roost ha forecast n1\n  roost ha forecast --kill n1,n2 -o json\n")
@@ -79,7 +81,7 @@ function splitList(text: string | undefined): string[] {
 }
 
 function parseCount(option: string, text: string): number {
-  if (!/^\d$/.test(text)) throw invalid(option, `expected 0 to 3, not ${JSON.stringify(text)}`);
+  if (!/^\d$/.test(text)) throw invalid(option, `expected a number from 0 to 3, not ${JSON.stringify(text)}`);
   return Number(text);
 }
 
@@ -152,7 +154,7 @@ function votersWarning(io: Io, unreachable: number): string {
   const todo =
     unreachable === 0
       ? "add a node with `roost token create` (a witness is enough: `roost join --witness`), or promote a follower with `roost node set NODE --voter`"
-      : "bring the unreachable voters back, or remove one that is permanently lost with `roost node delete NODE --dead`";
+      : "bring the unreachable voters back online, or remove one that is permanently lost with `roost node delete NODE --dead`";
   return `${colorize(io, "red", what)}\n  ${todo}\n`;
 }
 

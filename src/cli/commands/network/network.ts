@@ -38,7 +38,7 @@ export function addLeaseCommands(program: RoostCommand): void {
   lease
     .command("list [network]")
     .alias("ls")
-    .description("List leases in all networks, or in one")
+    .description("List leases in one network or in all networks")
     .sessionAction(async (session, network: string | undefined) =>
       session.printList("Lease", await listLeases(session, network), LEASE_COLUMNS),
     );

@@ -76,7 +76,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     .option("--witness", "Join as a witness, which votes but runs no VMs (a tiebreaker for two nodes)")
     .option(
       "--abandon",
-      "First delete a cluster that `roost up` created on this host by mistake (only if it has no VMs, disks or other nodes)",
+      "Before joining, delete a cluster that you accidentally created on this host with `roost up` (only if it has no VMs, disks or other nodes)",
     )
     .option(...YES)
     .addHelpText("after", TOKEN_HELP)
@@ -112,7 +112,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       "--no-park",
       "Stop without suspending failover, for example if the node has no quorum or was removed; its HA VMs stop when their claims expire",
     )
-    .option("--all", "Also stop the keeper, the process that guards HA VMs (not allowed while any are running on this node)")
+    .option("--all", "Also stop the keeper, the process that guards HA VMs (not allowed while HA VMs are running on this node)")
     .action((options: { data?: string; park?: string | boolean; all?: boolean }, command: RoostCommand) => {
       const park = typeof options.park === "string" ? parseDuration(options.park) : null;
       if (park !== null && !park.ok) throw invalid("--park", `expected ${park.expected}`);
@@ -138,11 +138,11 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
         });
         if (losesQuorum)
           io.err(
-            "warning: the cluster is losing quorum; until a voter returns, it is read-only and HA VMs on other nodes stop when their claims expire\n",
+            "warning: the cluster is losing quorum; until a voter returns, the cluster will be read-only, and HA VMs on other nodes will stop when their claims expire\n",
           );
         io.out(
           parkedMs === 0
-            ? "The agent is stopping. HA VMs run until their claims expire. Other VMs keep running.\n"
+            ? "The agent is stopping. HA VMs will run until their claims expire. Other VMs will keep running.\n"
             : `The agent is stopping. Its VMs keep running and will not fail over for ${formatDuration(parkedMs)}.\nStart it again with \`roost up\`.\n`,
         );
         if (haVms.length > 0)

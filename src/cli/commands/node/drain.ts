@@ -35,11 +35,11 @@ export function addDrainCommands(node: RoostCommand, io: Io): void {
     .summary("Migrate all VMs off a node for maintenance")
     .description("Live-migrate all VMs off a node and put it in maintenance. Return it to service with `roost node undrain`.")
     .option("--dry-run", "Show what would happen to each VM without changing anything")
-    .option("--deadline <duration>", "Cancel the drain if it has not finished after this long")
+    .option("--deadline <duration>", "Cancel the drain if it has not finished within this time")
     .option("--allow-restart", "Restart VMs on another node if they cannot be live-migrated")
     .option("--parallel <n>", "Number of concurrent migrations", "2")
     .option("--abort", "Cancel the drain (same as `roost node undrain`)")
-    .option("-w, --wait", "Wait until the node is empty, showing the remaining VMs and what blocks them")
+    .option("-w, --wait", "Wait until the node is empty, showing the remaining VMs and what is blocking them")
     .addOption(new Option("--watch", "Same as --wait").hideHelp())
     .addHelpText("after", "\nExamples:\n  roost node drain n2 --dry-run\n  roost node drain n2 --wait\n  roost node undrain n2\n")
     .sessionAction(async (session, name: string, options: DrainOptions) => {
@@ -105,7 +105,7 @@ async function waitForDrained(session: Session, name: string): Promise<void> {
     const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
     io.err(`${colorize(io, "red", "error:", "err")} the drain cannot finish: the disks of ${formatList(stay)} are local to ${name}\n`);
-    const todo = `move the disks as shown above, or run \`roost vm stop ${stay.join(" ")}\`; the drain continues until you run \`roost node undrain ${name}\``;
+    const todo = `move the disks as shown above, or run \`roost vm stop ${stay.join(" ")}\`; the drain stays active until you run \`roost node undrain ${name}\``;
     io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}\n`);
     throw new Exit(EXIT.goal);
   }

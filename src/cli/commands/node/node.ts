@@ -131,7 +131,7 @@ function formatNode(io: Io, node: NodeWithUsage): string {
       [
         "Guardian",
         node.guardian === ""
-          ? "none; this node's VMs fail over only after it confirms that they have stopped, or is fenced"
+          ? "none; this node's VMs fail over only after the node confirms that they have stopped or after it is fenced"
           : node.guardian,
       ],
       ["Bridges", node.bridges.join(", ")],
@@ -287,7 +287,7 @@ function addDelete(node: RoostCommand, io: Io): void {
       rejectShortPrefix("node", text, found);
       const { name } = found;
       const { dead = false, confirmed = false, yes = false, wait = false } = options;
-      const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can only return as a new node, with a join token.`;
+      const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can rejoin only as a new node, with a join token.`;
       // --confirmed is already a confirmation, so do not ask again.
       await confirm(io, [loss], "Remove the node?", yes || confirmed);
       await changeNodes(session, [found], async (id) => {
@@ -308,6 +308,6 @@ async function waitForRemoval(session: Session, { id, name }: Node__Output): Pro
     if (node?.state === "removed") return node;
   throw new RoostError(
     { kind: "timeout", what: `removing node ${name}`, afterMs: session.waitMs },
-    `the removal continues; check it with \`roost node show ${name}\``,
+    `the removal is still in progress; check it with \`roost node show ${name}\``,
   );
 }

@@ -31,7 +31,7 @@ export async function readdressNode(session: Session, flags: GlobalOptions, name
     if (isHere || error.fault.kind !== "unavailable") throw thrown;
     throw unavailable(
       `${node.name} is not responding at ${node.apiAddress}: ${error.message}`,
-      `run this command on ${node.name} itself, or \`roost node readdress ${node.name}=${address}\` if its agent is stopped`,
+      `run this command on ${node.name} itself, or run \`roost node readdress ${node.name}=${address}\` if its agent is stopped`,
     );
   } finally {
     if (!isHere) target.close();
@@ -70,7 +70,7 @@ If the agents are running, change one node at a time instead:
       if (format === "json" || format === "yaml") return printValue(io, format, answer);
       const rows = answer.nodes.map(({ name, from, to }) => [name, from, to]);
       io.out(
-        `${formatTable(["NODE", "OLD ADDRESS", "NEW ADDRESS"], rows)}\nSaved on ${answer.node}. After you have run this on every node, start them with \`roost up\`.\n`,
+        `${formatTable(["NODE", "OLD ADDRESS", "NEW ADDRESS"], rows)}\nSaved on ${answer.node}. After you have run this command on every node, start the agents with \`roost up\`.\n`,
       );
     });
 }

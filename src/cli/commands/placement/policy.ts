@@ -29,7 +29,7 @@ export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind):
     .command("lint [policy...]")
     .summary("Check policies for conflicts")
     .description(
-      "Check policies for conflicts, including after the failure of any one node or zone. By default, check all enabled policies.",
+      "Check policies for conflicts, including those that would arise if any one node or zone failed. By default, all enabled policies are checked.",
     )
     .option("-f, --file <file>", "Check the policies in a manifest as if they were applied and enabled")
     .sessionAction(async (session, names: string[], { file }: { file?: string }) => {
@@ -69,7 +69,9 @@ async function printReport({ io, format, json }: Session, report: LintPoliciesRe
   for (const { vm, node, wish, policy } of violations) io.out(`  ${vm} on ${node}: ${wish} (${policy})\n`);
   if (findings.length === 0 && violations.length === 0) io.out("No problems found.\n");
   if (!complete)
-    io.err("Only the most likely failures were checked, because the cluster has too many nodes and policies to check them all.\n");
+    io.err(
+      "Only the most likely failures were checked, because the cluster has too many nodes and policies to check every failure scenario.\n",
+    );
 }
 
 const ZONE_COLUMNS: Column<Zone__Output>[] = [
@@ -109,7 +111,7 @@ export function addZoneCommands(program: RoostCommand, io: Io): void {
   zone
     .command("set <zone> <role>")
     .summary("Set a zone's role: primary, secondary or none")
-    .description("Set a zone's role to primary, secondary or none. VMs are scheduled in primary zones as long as those have capacity.")
+    .description("Set a zone's role to primary, secondary or none. VMs are scheduled in primary zones until those zones are full.")
     .sessionAction(async (session, name: string, role: string) => {
       const answer = await session.call("PolicyService", "SetZone", { zone: name, role, requestId: io.newId() });
       if (!isHumanFormat(session.format)) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));

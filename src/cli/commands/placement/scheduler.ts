@@ -34,7 +34,7 @@ function addExplain(program: RoostCommand, io: Io): void {
   program
     .command("explain <vm>")
     .description(
-      "Explain why a VM was placed on its node, or why it is pending. Shows whether each node could run it, and how each scored, at the time of the decision.",
+      "Explain why a VM was placed on its node, or why it is pending. Shows which nodes could run it and how each node scored at the time of the decision.",
     )
     .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node (use `all` to check every node)")
     .option("--revision <n>", "Explain the decision at this revision (default: the latest)")
@@ -218,7 +218,7 @@ async function readDefinitions(io: Io, path: string): Promise<Awaited<ReturnType
 
 function parseCount(option: string, text: string): number {
   const value = Number(text);
-  if (!/^\d+$/.test(text) || !Number.isSafeInteger(value)) throw invalid(option, `expected a revision, not ${JSON.stringify(text)}`);
+  if (!/^\d+$/.test(text) || !Number.isSafeInteger(value)) throw invalid(option, `expected a revision number, not ${JSON.stringify(text)}`);
   return value;
 }
 

@@ -145,7 +145,7 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
     .option("--for-all", "With --from-vm or --from-volume, share the image with all vdcs")
     .option("--checksum <hex>", "Expected SHA-256 or SHA-512 checksum")
     .option("--pool <pool>", 'Pool to store the image in (default: the pool named "default", or the only pool)')
-    .option("--node <node>", "Node to download the URL on, or where the file is stored (default: upload the file from this machine)")
+    .option("--node <node>", "Node that downloads the image or has the file (default: upload the file from this machine)")
     .option(...WAIT)
     .addHelpText(
       "after",
@@ -174,7 +174,7 @@ Examples:
   image
     .command("download <name> [file]")
     .summary("Download an image to a local file")
-    .description("Download an image to a new local file (default: NAME.qcow2 or NAME.raw), or - for standard output.")
+    .description("Download an image to a new local file (default: NAME.qcow2 or NAME.raw). Use - to write to standard output.")
     .sessionAction(async (session, name: string, path: string | undefined) => {
       const found = await getImage(session, name);
       if (path === "-") return await downloadImage(session, found, (bytes) => io.raw.write(bytes));

@@ -78,9 +78,9 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
     .alias("create")
     .summary("Import a disk image into a pool")
     .description(
-      "Copy a disk image into a pool from an HTTPS URL or a file on a node. The name's extension, .raw or .qcow2, sets the volume's format.",
+      "Copy a disk image into a pool from an HTTPS URL or a file on a node. The extension of the volume name (.raw or .qcow2) determines the format.",
     )
-    .option("--node <node>", "Node to download the URL on, or where the file is stored (default: the node you are connected to)")
+    .option("--node <node>", "Node that downloads from the URL or stores the file (default: the node you are connected to)")
     .option("--checksum <hex>", "Expected SHA-256 or SHA-512 checksum of the download")
     .option(...WAIT)
     .sessionAction(async (session, name: string, source: string, options: { node?: string; checksum?: string; wait?: boolean }) => {

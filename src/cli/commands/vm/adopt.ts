@@ -90,7 +90,7 @@ async function findDomainNode(session: Session, domain: string): Promise<string>
     throw notFound(
       "libvirt VM",
       domain,
-      "list them with `roost vm list --foreign`; a new VM can take 30s to appear, unless you pass `--node`",
+      "list libvirt VMs with `roost vm list --foreign`; a new VM can take 30s to appear, unless you pass `--node`",
     );
   if (found.length > 1)
     throw invalid("--node", `required, because ${found.map(({ node }) => node).join(" and ")} each have a VM named ${domain}`);

@@ -108,7 +108,7 @@ const VIEWERS: ((port: number) => [string, ...string[]])[] = [
 
 export function addVncCommand(vm: RoostCommand): void {
   vm.command("vnc <vm>")
-    .description("Open the screen of a VM in a VNC viewer. If none is installed, print a local address to connect to.")
+    .description("Open a VM's display in a VNC viewer. If no viewer is installed, print a local address to connect to.")
     .option("--port <port>", "Listen on this local port instead of opening a viewer")
     .sessionAction((session, name: string, { port }: { port?: string }) => showScreen(session, name, port));
 }

@@ -11,9 +11,9 @@ import type { Session } from "../../client/session.ts";
 export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [flags: string, description: string])[]>> = {
   Hardware: [
     ["--image <image>", "Image to create the disk from (see `roost image list`)"],
-    ["--cdrom <image...>", "ISO images to attach; without --image, the VM gets an empty disk and boots from the first one"],
+    ["--cdrom <image...>", "ISO images to attach; without --image, the VM gets an empty disk and boots from the first ISO"],
     ["--cpus <n>", "Number of virtual CPUs (default: 2)"],
-    ["--sockets <n>", "Number of CPU sockets; must divide --cpus (default: 1)"],
+    ["--sockets <n>", "Number of CPU sockets; --cpus must be a multiple of this number (default: 1)"],
     ["--memory <size>", "Memory size (default: 2GiB)"],
     ["--disk <size>", "Disk size (default: 20GiB, or the image's size if larger)"],
     ["--pool <pool>", "Pool for the disk (default: a shared pool if there is one, otherwise the image's pool)"],

@@ -45,7 +45,7 @@ export function addCreateCommand(vm: RoostCommand): void {
     .option("--ssh-key <file...>", "Files with SSH public keys to authorize")
     .option(
       "--password [password]",
-      "Console login password; omit the value to be prompted, or to read standard input. Only a hash is stored",
+      "Console login password (only a hash is stored); omit the value to enter it at a prompt or read it from standard input",
     )
     .option("--user-data <file>", "File with cloud-init user data; - reads standard input")
     .optionsGroup("Options:")
@@ -204,7 +204,7 @@ async function readContextFlags(session: Session, { file, sshKey = [], password,
   const stdinReaders = [file, userData, ...sshKey, password === true && session.io.askSecret === null ? "-" : ""].filter(
     (path) => path === "-",
   );
-  if (stdinReaders.length > 1) throw invalid("", "only one option can read standard input", "pass the others as files");
+  if (stdinReaders.length > 1) throw invalid("", "only one option can read standard input", "use files for the other options");
   return {
     ...(sshKey.length === 0 ? {} : { sshKeys: await readKeys(session, sshKey) }),
     ...(userData === undefined ? {} : { userData: (await readInput(session, userData)).text }),

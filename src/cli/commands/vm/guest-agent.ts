@@ -34,8 +34,8 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
     });
 
   vm.command("quiesce <vm>")
-    .description("Freeze the file systems of a VM, using its guest agent, so that your storage can take a consistent snapshot.")
-    .option("--for <duration>", "Thaw automatically after this time, at most 10m", "30s")
+    .description("Freeze the file systems of a VM, using its guest agent, so that you can take a consistent storage snapshot.")
+    .option("--for <duration>", "Thaw automatically after this duration (at most 10m)", "30s")
     .sessionAction(async ({ call }, name: string, options: { for: string }) => {
       const time = parseDuration(options.for);
       if (!time.ok || time.value <= 0) throw invalid("--for", `expected a duration such as 30s, not ${JSON.stringify(options.for)}`);

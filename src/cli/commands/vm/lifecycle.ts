@@ -165,7 +165,7 @@ function addMigrate(vm: RoostCommand, io: Io): void {
     .option("--node <node>", "Target node; required for stopped VMs (default: chosen by the scheduler)")
     .option("--live", "Require a live migration; fail if the VM is not running")
     .option("--cold", "Require a cold migration; fail if the VM is not stopped")
-    .option("--force", "Override `prefer` policies, and migrate even if a disk's file was deleted while in use (its data is lost)")
+    .option("--force", "Override `prefer` policies, and migrate even if a disk's file was deleted while in use (that disk's data is lost)")
     .option("--abort", "Cancel a migration and leave the VM on its current node")
     .option(...YES)
     .option(...WAIT)
@@ -215,7 +215,7 @@ function addDelete(vm: RoostCommand, io: Io): void {
     .description("Delete VMs. Their disks stay in the trash for a while, so that `roost vm undelete` can restore them.")
     .option("--now", "Delete the disks immediately, bypassing the trash")
     .option("--keep-volumes", "Keep the volumes for use by other VMs; UEFI and TPM state is still deleted")
-    .option("--force", "Delete even if a disk's file was deleted or replaced while in use (its data is lost)")
+    .option("--force", "Delete even if a disk's file was deleted or replaced while in use (that disk's data is lost)")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions & { now?: boolean; keepVolumes?: boolean }) => {
@@ -258,7 +258,7 @@ function addReplaceDisk(vm: RoostCommand, io: Io): void {
       const loss = `All data that VM ${name} has written to ${disk} will be lost. If you can restore the disk's file, do that instead.`;
       await confirm(io, [loss], "Replace the disk?", options.yes === true);
       const { vm: row } = await session.call("VmService", "ReplaceDisks", { vm: id, disks: [disk], requestId: io.newId() });
-      const next = row?.desired === "on" ? "starting it now" : `start it with \`roost vm start ${name}\``;
+      const next = row?.desired === "on" ? "starting the VM now" : `start the VM with \`roost vm start ${name}\``;
       io.out(`${name}: ${disk} will be recreated at the next start if it is still missing; ${next}\n`);
     });
 }

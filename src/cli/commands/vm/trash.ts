@@ -109,7 +109,7 @@ function trashColumns(io: Io): Column<TrashedVm__Output>[] {
 export function addUndelete(vm: RoostCommand, io: Io): void {
   vm.command("undelete <vm>")
     .description("Restore a deleted VM from the trash, with its definition, disks and addresses. The VM is left stopped.")
-    .option("--name <name>", "New name, if another VM has taken the old one")
+    .option("--name <name>", "New name, if another VM now uses the original name")
     .sessionAction(async ({ call, format, json }, text: string, { name = "" }: { name?: string }) => {
       const answer = await call("VmService", "UndeleteVm", { vm: text, name, requestId: io.newId() });
       const row = answer.vm;

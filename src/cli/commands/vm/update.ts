@@ -41,10 +41,10 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--memory <size>", "Memory size, such as 2GiB")
     .option("--cpus <n>", "Number of virtual CPUs")
     .option("--sockets <n>", "Number of CPU sockets; must divide the CPU count")
-    .option("--machine-type <type>", "QEMU machine type, such as pc-i440fx-7.2; `latest` upgrades it at every start, `keep` pins it")
+    .option("--machine-type <type>", "QEMU machine type, such as pc-i440fx-7.2; `latest` upgrades it at every start, and `keep` pins it")
     .option("--disk-size <disk=size...>", "Grow disks, such as vda=20GiB or vda=+5GiB")
     .option("--add-disk <size...>", "Add empty disks, such as 20GiB or POOL/20GiB (default: in the same pool as the first disk)")
-    .option("--attach-volume <volume...>", "Attach existing volumes by ID or POOL/FILE; they are not deleted with the VM")
+    .option("--attach-volume <volume...>", "Attach existing volumes by ID or POOL/FILE; they are kept when the VM is deleted")
     .option("--remove-disk <disk...>", "Remove disks, such as vdb, and move them to the trash")
     .option("--cdrom <image>", "Insert an image or POOL/FILE into the CD drive; `none` ejects it")
     .option("--boot-order <disks>", "Boot order, such as cdrom or vdb,vda (default: disks, then CDs)")
@@ -54,9 +54,9 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--remove-label <key...>", "Remove labels")
     .option(
       "--ha <on|off|auto>",
-      "Restart the VM on another node if its node fails; `auto` enables this if all its disks are in shared pools",
+      "Restart the VM on another node if its node fails; `auto` enables this if all the VM's disks are in shared pools",
     )
-    .option("--priority <n>", "HA restart priority; higher numbers restart first")
+    .option("--priority <n>", "HA restart priority; VMs with higher values restart first")
     .option("--restart <when>", "Restart policy: never, on-failure or always")
     .option("--description <text>", "Free-form description")
     .option("--name <name>", "Rename the VM")

@@ -40,7 +40,7 @@ function formatState(io: Io, vm: FetchedVm): string {
   return mayHaveStopped(vm) ? colorize(io, "yellow", "was running") : colorVmState(io, formatVmState(vm.state));
 }
 
-const STALE_NOTE = "out of date: without quorum, the VM is frozen or stopped";
+const STALE_NOTE = "state is out of date: the VM is frozen or stopped while its node has no quorum";
 
 function columns(io: Io): Column<VmWithUsage>[] {
   return [
@@ -87,7 +87,8 @@ function vmNote(vm: FetchedVm): string {
   if (vm.quiescedBy !== "") return `quiesced ${formatQuiesced(vm)}`;
   if (vm.hold) return `on hold; release it with \`roost vm start ${vm.name}\``;
   const first = vm.pendingReasons[0];
-  if (first !== undefined && vm.requestedNode !== "") return `${first.detail}; run \`roost vm start ${vm.name}\` to allow any node`;
+  if (first !== undefined && vm.requestedNode !== "")
+    return `${first.detail}; run \`roost vm start ${vm.name}\` to let the VM start on any node`;
   if (first !== undefined) return first.detail;
   if (vm.unpinnedReason !== "") return `CPUs not pinned: ${vm.unpinnedReason}`;
   if (vm.reason !== "") return vm.reason;
@@ -239,7 +240,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
   addVncCommand(vm);
 
   vm.command("history <vm>")
-    .description("Show the state changes of a VM. This also works for a deleted VM until its tasks expire.")
+    .description("Show the state changes of a VM. This also works for a deleted VM until its task history expires.")
     .sessionAction(async (session, name: string) => {
       const { history, deleted, vmId } = await session.call("VmService", "GetVmHistory", { vm: name, consistency: session.consistency });
       if (deleted) io.err(`VM ${name} (ID ${vmId}) has been deleted.\n`);

@@ -22,7 +22,10 @@ export async function openRaftLog(
     if (index === 0 && raftLog.firstIndex() > 1 && voters.length === 1 && voters[0] === config.peerId) {
       await raftLog.close();
       throw new RoostError(
-        { kind: "damaged", what: `the data directory (no state, but a log from ${raftLog.firstIndex()} to ${raftLog.lastIndex()})` },
+        {
+          kind: "damaged",
+          what: `the data directory (the state is missing, but the log has entries ${raftLog.firstIndex()} to ${raftLog.lastIndex()})`,
+        },
         "restore the state in the data directory, or restore a backup with `roost state restore`; no other node has this cluster's state",
       );
     }

@@ -13,7 +13,7 @@ export interface ResourceService {
   ListVdcs: Rpc<ListVdcsRequest__Output, ListVdcsResponse__Output>;
   /** Returns one vdc. */
   GetVdc: Rpc<GetVdcRequest__Output, GetVdcResponse__Output>;
-  /** Creates a vdc. Virtual datacenters group VMs under their own users and quotas. Lowering a quota does not affect existing VMs. */
+  /** Creates a vdc. Virtual datacenters are groups of VMs with their own users and quotas. Lowering a quota does not affect existing VMs. */
   CreateVdc: Rpc<CreateVdcRequest__Output, CreateVdcResponse__Output>;
   /** Updates the given fields of a vdc. */
   UpdateVdc: Rpc<UpdateVdcRequest__Output, UpdateVdcResponse__Output>;
@@ -23,7 +23,7 @@ export interface ResourceService {
   ListPools: Rpc<ListPoolsRequest__Output, ListPoolsResponse__Output>;
   /** Returns one pool. */
   GetPool: Rpc<GetPoolRequest__Output, GetPoolResponse__Output>;
-  /** Creates a pool. Storage pools hold volumes. VMs with their disks in a shared pool can fail over to another node. */
+  /** Creates a pool. Storage pools hold volumes. VMs whose disks are in a shared pool can fail over to another node. */
   CreatePool: Rpc<CreatePoolRequest__Output, CreatePoolResponse__Output>;
   /** Updates the given fields of a pool. */
   UpdatePool: Rpc<UpdatePoolRequest__Output, UpdatePoolResponse__Output>;
@@ -63,7 +63,7 @@ export interface ResourceService {
   ListPortForwards: Rpc<ListPortForwardsRequest__Output, ListPortForwardsResponse__Output>;
   /** Returns one port forward. */
   GetPortForward: Rpc<GetPortForwardRequest__Output, GetPortForwardResponse__Output>;
-  /** Creates a port forward. Port forwards send traffic from a port on every node to a port of a VM, wherever the VM is running. */
+  /** Creates a port forward. Port forwards send traffic from a port on every node to a port on a VM, wherever the VM is running. */
   CreatePortForward: Rpc<CreatePortForwardRequest__Output, CreatePortForwardResponse__Output>;
   /** Updates the given fields of a port forward. */
   UpdatePortForward: Rpc<UpdatePortForwardRequest__Output, UpdatePortForwardResponse__Output>;

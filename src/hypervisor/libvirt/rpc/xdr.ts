@@ -233,7 +233,7 @@ class Reader {
 
   private flag(path: string): boolean {
     const value = this.view.getUint32(this.take(4, path));
-    if (value > 1) throw new XdrError(`${path}: ${value} where 0 or 1 was expected`);
+    if (value > 1) throw new XdrError(`${path}: expected 0 or 1, but got ${value}`);
     return value === 1;
   }
 

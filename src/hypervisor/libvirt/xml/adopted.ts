@@ -66,7 +66,7 @@ export async function parseUnmanagedXml(xml: string, bridgeOf: (network: string)
   const isUefi =
     os !== undefined && (getAttributes(os)["@_firmware"] === "efi" || getAttributes(findChild(os, "loader"))["@_type"] === "pflash");
   if (isUefi && textContent(findChild(os, "nvram")) === "")
-    found.faults.push("its UEFI firmware has no NVRAM file yet; start it once with libvirt");
+    found.faults.push("its UEFI firmware has no NVRAM file yet; start the VM once with libvirt");
   if (isUefi) found.bound.push("its UEFI NVRAM");
   if (findChild(domain, "qemu:commandline") !== undefined) found.bound.push("its custom QEMU arguments");
   for (const device of devices) {
@@ -86,7 +86,10 @@ function stripPassword(graphics: Element, found: UnmanagedDefinition): void {
   const { "@_passwd": password, "@_type": type = "", ...attributes } = getAttributes(graphics);
   if (password === undefined) return;
   if (type === "vnc") graphics[":@"] = { ...attributes, "@_type": type };
-  else found.faults.push(`its ${type} display has a password, which every node could read; remove it with \`virsh edit\``);
+  else
+    found.faults.push(
+      `its ${type} display has a password, which every node would be able to read; remove the password with \`virsh edit\``,
+    );
 }
 
 function readDisk(device: Element, found: UnmanagedDefinition): void {

@@ -43,7 +43,7 @@ export function findHostDependencies(xml: string): string[] {
 export function findRepeatedElements(domain: Element): string[] {
   const names = childElements(domain).map(tagName);
   return ["devices", "os", "features", "cpu", "clock", "pm", "uuid"].flatMap((name) =>
-    names.indexOf(name) === names.lastIndexOf(name) ? [] : [`a second ${name}`],
+    names.indexOf(name) === names.lastIndexOf(name) ? [] : [`a second ${name} element`],
   );
 }
 

@@ -43,7 +43,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
   theirs.splice(at < 0 ? theirs.length : at, 0, ...LOCAL_ELEMENTS.flatMap(named));
   domain["domain"] = theirs;
   const uuid = textContent(theirs.find((child) => tagName(child) === "uuid"));
-  if (uuid !== spec.vmId) throw mismatchError("uuid", `the source sent ${uuid}, expected ${spec.vmId}`);
+  if (uuid !== spec.vmId) throw mismatchError("uuid", `expected ${spec.vmId}, but the source node sent ${uuid}`);
   const boot = theirs.find((child) => tagName(child) === "os");
   if (boot !== undefined && spec.boot !== null) {
     for (const child of childElements(boot)) {
@@ -66,7 +66,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       const target = diskTarget(device);
       // A drive whose medium was ejected is no longer in the VM's definition.
       if (!disks.has(target) && getAttributes(device)["@_device"] === "cdrom" && findChild(device, "source") === undefined) continue;
-      if (!disks.has(target)) throw mismatchError("disks", `disk ${target} exists on the source but is not in the VM's definition`);
+      if (!disks.has(target)) throw mismatchError("disks", `disk ${target} exists on the source node but is not in the VM's definition`);
       disks.delete(target);
       const ours = ownDisks.get(target)!;
       requireSameFile(target, getAttributes(findChild(device, "source"))["@_file"], getAttributes(findChild(ours, "source"))["@_file"]);
@@ -79,7 +79,8 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
     }
     if (tagName(device) === "interface") {
       const ours = childElements(named("devices")[0]).find((one) => tagName(one) === "interface" && nicMac(one) === nicMac(device));
-      if (ours === undefined) throw mismatchError("nics", `NIC ${nicMac(device)} exists on the source but is not in the VM's definition`);
+      if (ours === undefined)
+        throw mismatchError("nics", `NIC ${nicMac(device)} exists on the source node but is not in the VM's definition`);
       device[":@"] = getAttributes(ours);
       replaceLocalParts(device, ours, NIC_ELEMENTS);
     }
@@ -103,12 +104,12 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
   for (const device of [devices, ...named("devices")].flatMap(childElements))
     if (tagName(device) === "serial" || tagName(device) === "console") setLog(device, spec.serialLogPath);
   const missing = [...disks.keys()];
-  if (missing.length > 0) throw mismatchError("disks", `missing on the source: ${missing.join(", ")}`);
+  if (missing.length > 0) throw mismatchError("disks", `missing on the source node: ${missing.join(", ")}`);
   const unexpected = findUnexpectedParts(domain, ownDomain);
   if (unexpected.length > 0)
     throw mismatchError(
       "definition",
-      `the source requests host resources that this node has not assigned to the VM: ${formatList(unexpected)}`,
+      `the source node requested host resources that this node has not assigned to the VM: ${formatList(unexpected)}`,
     );
   return writeXml([domain]);
 }
@@ -133,5 +134,5 @@ function requireSameFile(target: string, there: string | undefined, here: string
 }
 
 function mismatchError(field: string, message: string): RoostError {
-  return invalid(field, message, "restart the VM, then migrate again; it has changed since it was started");
+  return invalid(field, message, "the VM has changed since it was started; restart it, then migrate it again");
 }

@@ -74,7 +74,7 @@ function PlacementChart({
         <p class="soft">
           {fitting.length < MAX_NODES
             ? `Showing the ${MAX_NODES} best candidates out of ${all.length} nodes.`
-            : `The VM fits on ${fitting.length} of ${all.length} nodes. Showing those with the most free memory.`}
+            : `The VM fits on ${fitting.length} of ${all.length} nodes. Showing the nodes with the most free memory.`}
         </p>
       )}
     </>
@@ -111,7 +111,7 @@ function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
       : node.state !== "ready"
         ? [nodeBadge(node).word, ""]
         : shortMib > 0
-          ? ["too full", `${formatFree(free)} free, ${formatShortfall(shortMib)} short`]
+          ? ["low on memory:", `${formatFree(free)} free, ${formatShortfall(shortMib)} short`]
           : ["ruled out:", reason];
   return (
     <li>

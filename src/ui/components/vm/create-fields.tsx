@@ -76,7 +76,13 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             small={image.size === 0 ? "importing" : formatMib(image.size / 2 ** 20)}
           />
         ))}
-        <RadioOption group="image" checked={draft.image === ""} pick={() => onChange({ image: "" })} text="None" small="blank or ISO" />
+        <RadioOption
+          group="image"
+          checked={draft.image === ""}
+          pick={() => onChange({ image: "" })}
+          text="None"
+          small="blank disk or ISO"
+        />
       </RadioGroup>
       {draft.image === "" && (
         <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} error={errors.get("cd")} />
@@ -140,7 +146,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
             disabled={isUnprotected}
             onChange={(event) => onChange({ ha: event.currentTarget.checked })}
           />
-          Restart on another node if its node fails (HA)
+          Restart the VM on another node if its node fails (HA)
         </label>
         {isUnprotected && (
           <p class="soft">

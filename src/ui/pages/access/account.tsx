@@ -42,7 +42,7 @@ export function Account(): JSX.Element {
       {user === null && (
         <p>
           {name} is not a user account, so it has no password or two-factor authentication. <a href="/users?add=user">Add a user</a> for
-          yourself to log in without a terminal.
+          yourself so that you can log in without a terminal.
         </p>
       )}
       {user && (
@@ -61,7 +61,7 @@ function Password({ user }: { user: User__Output }): JSX.Element {
   return (
     <section class="stack">
       <h2>Password</h2>
-      {!user.hasPassword && <p>You have no password. An admin must set your first one.</p>}
+      {!user.hasPassword && <p>You do not have a password yet. Ask an admin to set one.</p>}
       <div class="acts">
         <FormButton reads={user.hasPassword} role="admin" form={(forms) => forms.setPassword(user)}>
           {user.hasPassword ? "Change password" : "Set password"}
@@ -75,7 +75,7 @@ function Tokens({ user }: { user: User__Output }): JSX.Element {
   return (
     <section class="stack">
       <h2>API tokens</h2>
-      <p>Scripts use an API token to call the cluster with your permissions.</p>
+      <p>Scripts use an API token to access the cluster with your permissions.</p>
       <Table
         rows={user.tokens}
         rowKey={({ name }) => name}

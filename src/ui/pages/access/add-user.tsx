@@ -181,13 +181,13 @@ function UserForm({ caller: self, onCreated, closeButton }: StepProps & { onCrea
             <option value="">Entire cluster</option>
             {vdcs.map((one) => (
               <option key={one.name} value={one.name}>
-                Only vdc {one.name}
+                Only in vdc {one.name}
               </option>
             ))}
           </select>
         </Field>
       </div>
-      <p class="small">roost generates their password and shows you the login details to send them.</p>
+      <p class="small">roost generates a password and shows the login details for you to send to the user.</p>
       {violations.length === 0 && <ErrorMessage what="Could not add the user." error={error} />}
       <div class="acts">
         <button class="main">Add user</button>

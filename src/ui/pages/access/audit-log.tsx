@@ -35,7 +35,7 @@ function Entries(): JSX.Element {
     <>
       {unreachable.length > 0 && (
         <p class="note">
-          <b class="st wait">{formatNames(unreachable)} did not respond.</b> Logins and denied requests recorded there are missing.
+          <b class="st wait">{formatNames(unreachable)} did not respond.</b> Logins and denied requests recorded there are not shown.
         </p>
       )}
       <Table

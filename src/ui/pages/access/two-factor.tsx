@@ -54,7 +54,7 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
               type="button"
               onClick={() => void (user.hasTotp ? (step.value = { kind: "disable" }) : run("Could not start the setup.", begin))}
             >
-              {user.hasTotp ? "Disable two-factor" : "Set up two-factor"}
+              {user.hasTotp ? "Disable two-factor authentication" : "Set up two-factor authentication"}
             </button>
           </div>
         </>
@@ -62,7 +62,8 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
       {current.kind === "enable" && (
         <>
           <p>
-            Scan the QR code with your authenticator app, or enter the setup key below it. Enabling two-factor ends your other sessions.
+            Scan the QR code with your authenticator app, or enter the setup key shown below the code. Enabling two-factor authentication
+            ends your other sessions.
           </p>
           <img src={current.qrCodeUrl} width={200} height={200} alt="QR code for your authenticator app" />
           <Code text={current.secret} />
@@ -77,8 +78,8 @@ export function TwoFactor({ user, onChange }: { user: User__Output; onChange: ()
       {current.kind === "recovery-codes" && (
         <>
           <p role="status">
-            Two-factor authentication is enabled. Store these recovery codes in a safe place. If you lose your device, each code logs you in
-            once. They are not shown again.
+            Two-factor authentication is enabled. Store these recovery codes in a safe place; they will not be shown again. If you lose your
+            device, you can use each code once to log in.
           </p>
           <Code text={current.codes.join("\n")} />
           <div class="acts">

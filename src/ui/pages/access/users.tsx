@@ -60,7 +60,7 @@ export function Users(): JSX.Element {
             <hr />
             {user.hasTotp && user.name !== caller.value?.name && (
               <FormButton role="admin" form={(forms) => forms.resetTwoFactor(user)}>
-                Reset two-factor
+                Reset two-factor authentication
               </FormButton>
             )}
             <FormButton role="admin" form={(forms) => forms.revokeAccess(user)}>

@@ -181,7 +181,7 @@ function formatPreciseTime(ms: number): string {
 function describeSafety({ node, vms }: NodeFailure): string {
   switch (vms[0]?.proofKind) {
     case "expiry":
-      return `A node may only run HA-protected VMs while the leader keeps renewing its claim, and stops them itself before the claim expires. The cluster waited for the claim of ${node} to expire before restarting them.`;
+      return `A node may run HA-protected VMs only while the leader keeps renewing the node's claim. Otherwise, the node stops them before the claim expires. The cluster waited for ${node}'s claim to expire before restarting the VMs.`;
     case "release":
       return `${node} confirmed that the VM's process had exited before the VM was restarted.`;
     case "fence":

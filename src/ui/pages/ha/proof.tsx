@@ -56,10 +56,10 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
         problems={
           votersMayFail > 0
             ? []
-            : [`${quorum}${votersUnreachable === 0 ? " You need three voters to survive a failure. The third can be a witness." : ""}`]
+            : [`${quorum}${votersUnreachable === 0 ? " You need three voters to survive a node failure. The third can be a witness." : ""}`]
         }
       >
-        {quorum} {formatCount(votersMayFail, "voter")} can fail safely.
+        {quorum} {formatCount(votersMayFail, "voter")} can fail without loss of quorum.
       </Condition>
       <Condition
         holds="An unreachable node is guaranteed to stop its VMs"
@@ -90,14 +90,14 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
         }
         problems={[
           ...proof.unsurvivable.map(({ text }) => text),
-          ...proof.unproven.map((loss) => `Could not verify capacity for a failure of ${loss}.`),
+          ...proof.unproven.map((loss) => `Could not verify that there would be enough capacity if ${loss} failed.`),
         ]}
       >
         {haEnabledVms === 0
           ? "No running VM has HA enabled."
           : `${haEnabledVms === 1 ? "The VM with HA enabled fits" : `All ${haEnabledVms} VMs with HA enabled fit`} on other nodes after any failure. An independent checker verified this.`}{" "}
         {proof.tolerate > 0 || proof.tolerateZones ? (
-          "This capacity is reserved for failover: a new VM that would use it stays pending."
+          "This capacity is reserved for failover, so a new VM that needs it stays pending."
         ) : (
           <>
             New VMs can use up this capacity unless you <a href="/settings?q=ha.tolerate">reserve it for failover</a>.

@@ -149,7 +149,7 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
         {forecast !== undefined && hasQuorum.value && <p class="soft">{describeForecast(node, forecast)}</p>}
         {!hasQuorum.value && <p class="soft">Failover is unavailable while the cluster has no quorum.</p>}
       </div>
-      <ErrorMessage what="Could not load the forecast." error={error} />
+      <ErrorMessage what="Could not load the failover forecast." error={error} />
       {value === null && error === null && <Skeleton />}
       <VmOutcomes all={forecast?.vms ?? []} isBad={({ outcome }) => outcome !== "recovers"}>
         {({ outcome, to, reason }) =>
@@ -162,7 +162,7 @@ function FailureForecast({ node }: { node: Node }): JSX.Element {
       </VmOutcomes>
       {forecast !== undefined && forecast.recoveredCount > 0 && (
         <p class="soft">
-          This includes a wait of {formatSeconds(forecast.proofMs)} to be sure that the VMs have stopped here.{" "}
+          This includes a wait of {formatSeconds(forecast.proofMs)} to make sure that the VMs have stopped on this node.{" "}
           <a href="/proof">View HA checks</a>
         </p>
       )}
@@ -329,7 +329,7 @@ function UnmanagedVms({ node }: { node: Node }): JSX.Element | null {
 function HostDetails({ node }: { node: Node }): JSX.Element {
   const rows: readonly (readonly [string, string])[] = [
     ["CPUs", `${node.cpus}${node.cpuModel === "" ? "" : `, ${node.cpuModel}`}`],
-    ["Memory", `${formatMib(node.memoryMib)}, ${formatMib(node.reserveMib)} reserved for the host`],
+    ["Memory", `${formatMib(node.memoryMib)} (${formatMib(node.reserveMib)} reserved for the host)`],
     ["Role", formatRole(node)],
     ["Watchdog", node.guardian === "" ? "none" : node.guardian],
     ["Address", node.apiAddress],

@@ -102,14 +102,18 @@ function Import(): JSX.Element {
   };
   const hasSource = file.value !== null || source.value.trim() !== "";
   const blocked =
-    sent.value !== null ? "the upload is in progress" : name.value.trim() === "" || !hasSource ? "enter a name, and a file or URL" : null;
+    sent.value !== null
+      ? "the upload is in progress"
+      : name.value.trim() === "" || !hasSource
+        ? "enter a name, then choose a file or enter a URL"
+        : null;
   return (
     <section class="stack">
       <div>
         <h2>Import an image</h2>
         <p class="soft">
-          Upload a cloud image (raw or qcow2) or an installer ISO, or import one from a URL. In a local pool, the image is stored on two
-          nodes.
+          Upload a cloud image (raw or qcow2) or an installer ISO, or import one from a URL. If the pool is local, the image is stored on
+          two nodes.
         </p>
       </div>
       <form

@@ -43,7 +43,7 @@ export function Volumes(): JSX.Element {
                 ? "No volumes yet."
                 : `${formatCount(rows.length, "volume")}, ${size} in total.`}
           </h1>
-          <p class="soft">Volumes store the data of disks and images. To add, resize or remove a disk, open the VM's Hardware tab.</p>
+          <p class="soft">Volumes store disk and image data. To add, resize or remove a disk, open the VM's Hardware tab.</p>
         </div>
         <FormButton role="admin" form={(forms) => forms.importVolume()}>
           Import volume

@@ -207,7 +207,7 @@ function FailoverForecast({ vm }: { vm: Vm }): JSX.Element | null {
   const target = forecast?.vms.find((one) => one.vm === vm.name)?.to ?? "";
   return (
     <p>
-      {vm.name} is HA-protected. If {vm.node} fails, it restarts on{" "}
+      {vm.name} is HA-protected. If {vm.node} fails, the VM restarts on{" "}
       {forecast === undefined || target === "" ? "another node" : `${target} within ${formatSeconds(forecast.budgetMs)}`}.
     </p>
   );

@@ -88,10 +88,13 @@ void t.test("a disk across the network is reached as this node reaches it", (t) 
 void t.test("a VM that is defined otherwise by now is refused", (t) => {
   const there = specOn("n2", 8);
   const source = fromSource(specOn("n1", 7));
-  t.throws(() => buildMigratedXml(source, { ...there, disks: there.disks.slice(0, 1) }, OPTIONS), /disk vdb exists on the source but/);
+  t.throws(() => buildMigratedXml(source, { ...there, disks: there.disks.slice(0, 1) }, OPTIONS), /disk vdb exists on the source node but/);
   const third = { ...there.disks[0]!, target: "vdc" };
-  t.throws(() => buildMigratedXml(source, { ...there, disks: [...there.disks, third] }, OPTIONS), /missing on the source: vdc/);
-  t.throws(() => buildMigratedXml(source, { ...there, vmId: "99999999-2222-4333-8444-555555555555" }, OPTIONS), /the source sent 1111/);
+  t.throws(() => buildMigratedXml(source, { ...there, disks: [...there.disks, third] }, OPTIONS), /missing on the source node: vdc/);
+  t.throws(
+    () => buildMigratedXml(source, { ...there, vmId: "99999999-2222-4333-8444-555555555555" }, OPTIONS),
+    /the source node sent 1111/,
+  );
   t.end();
 });
 
