@@ -117,7 +117,7 @@ function applyRaw(log: CommandLog, command: unknown): ApplyResult {
 t.test("a command without the fields that it needs: not proposed; in the log refused by all alike, which is an event", (t) => {
   for (const type of ["vm.create", "policy.create", "pool.create"] as const) {
     const log = cluster();
-    t.throws(() => log.ok({ type } as never), new RegExp(`is no ${type}: .*: expected`));
+    t.throws(() => log.ok({ type } as never), new RegExp(`malformed ${type}: .*: expected`));
     const outcome = { ok: false, fault: { kind: "internal", reason: `malformed ${type} command` } };
     const before = tables(log.state);
     t.match(applyRaw(log, { type }), { outcome, events: [{ kind: "command.failed", subjectName: "n1" }] });

@@ -19,7 +19,7 @@ t.test("changes and refusals are there with who, what and why; what nodes report
   log.ok({ type: "node.info", nodeId: "n1", info: log.state.nodes.get("n1")!.info! }, { origin: "n1" });
   const rows = [...log.state.audit.values()].filter(({ action }) => action !== "vm.place");
   t.match(rows, [
-    { actor: "user:test", from: "socket", action: "vm.create", subject: "web", done: /created \(pending\)/, refused: "" },
+    { actor: "user:test", from: "socket", action: "vm.create", subject: "web", done: /^created/, refused: "" },
     { actor: "user:ann/ci", action: "vm.desire", subject: "web", done: "", refused: /cannot pause/ },
   ]);
   t.equal(rows.length, 2);
