@@ -77,6 +77,9 @@ async function quickstart(steps: Steps): Promise<void> {
   if (home === null) throw new Error("web1 is not running");
   if (isReal) await roost(...login, `echo "written on ${home.name}" > note; sync; uptime`);
 
+  say("See the whole cluster at a glance:");
+  await roost("status");
+
   say(`Now simulate a host failure by killing every process on ${home.name}, including the VM.`);
   await home.kill("all");
   const killedMs = performance.now();
@@ -96,9 +99,6 @@ async function quickstart(steps: Steps): Promise<void> {
   say("Review the failover timeline, and check that the cluster can survive another failure:");
   await roost("ha", "show");
   await roost("vm", "list");
-
-  say("See the whole cluster at a glance:");
-  await roost("status");
 
   say("Open the web UI:");
   await roost("ui");
@@ -154,9 +154,7 @@ async function runAndEcho(lab: Lab, words: readonly string[]): Promise<void> {
   console.log(styleText("bold", command));
   const child = spawn(BINARY, words, { env: { ...process.env, ...environment(lab) }, stdio: ["ignore", "inherit", "inherit"] });
   const code = await new Promise((resolve, reject) => child.on("error", reject).on("close", resolve));
-  // `status` exits with 1 while an alert about the failed node is still active.
-  const isExpected = code === 0 || (code === 1 && words[0] === "status");
-  if (!isExpected) throw new Error(`command failed with exit code ${String(code)}: ${command.slice(2)}`);
+  if (code !== 0) throw new Error(`command failed with exit code ${String(code)}: ${command.slice(2)}`);
 }
 
 /** Stores the guests' SSH host keys inside the lab, so that they are removed with it. */

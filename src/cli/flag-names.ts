@@ -41,7 +41,8 @@ export function toFlagName(command: Command, field: string): string {
     .split(".")
     .map(normalize);
   // Below a map, the segments are keys that the user chose.
-  const names = ["label", "setting", "secret", "option", "param"].includes(root) ? [root] : [...nested.toReversed(), root];
+  const isMap = ["label", "setting", "secret", "option", "param"].includes(root);
+  const names = isMap ? [root] : [...nested.toReversed(), root];
   const options = command.options.filter(({ negate }) => !negate);
   const typed = options.filter((option) => command.getOptionValueSource(option.attributeName()) === "cli");
   const findExact = (among: readonly Option[], name: string): Option | undefined =>
@@ -63,5 +64,6 @@ export function toFlagName(command: Command, field: string): string {
     (isArgument
       ? undefined
       : ((nested.length === 0 ? findExact(options, root) : undefined) ?? (related.length === 1 ? related[0] : undefined)));
-  return flag?.long ?? field;
+  if (flag?.long === undefined) return field;
+  return isMap && nested.length > 0 ? `${flag.long} ${field.slice(field.indexOf(".") + 1)}` : flag.long;
 }

@@ -17,7 +17,7 @@ export async function checkNeighbor(ip: string, { bridge, mac }: { bridge: strin
   for (let tries = 1; ; tries++) {
     const found = (await queryFirst<{ lladdr?: string }>(["neighbour", "show", "to", ip, "dev", bridge]))?.lladdr;
     if (found === mac) return null;
-    if (tries === MAX_ATTEMPTS) return found === undefined ? "nothing responds at that address" : "another machine is using it";
+    if (tries === MAX_ATTEMPTS) return found === undefined ? "nothing responds at that address" : "another host is using it";
     await triggerArp(ip);
     await setTimeout(RETRY_MS);
   }

@@ -27,7 +27,7 @@ t.test("a token that lists a method under its former name may still call it", as
   const view = (await testCluster()).store.view();
   const token: Identity = { kind: "user", name: "ann", grants: { role: "admin" }, endsMs: Infinity, token: "ci", only: ["ChangeVm"] };
   t.doesNotThrow(() => authorize(token, "/roost.v1.VmService/UpdateVm", view));
-  t.throws(() => authorize(token, "/roost.v1.VmService/DeleteVm", view), /only ChangeVm/);
+  t.throws(() => authorize(token, "/roost.v1.VmService/DeleteVm", view), /only call ChangeVm/);
 });
 
 t.test("each method has a rule, and is open to those whom it names", async (t) => {

@@ -58,9 +58,7 @@ t.test("a full pool takes no new disks, and does not hold back VMs whose disks e
   t.match(planPlacements(state, request, "s").rejections, [
     { reasons: [{ code: "pool-full", detail: "n1: pool fast is too full for new disks" }] },
   ]);
-  t.match(explainWhyNot(state, vm.id, null), [
-    { fits: false, possible: true, changes: [{ text: /^free up space on n1, where pool fast/ }] },
-  ]);
+  t.match(explainWhyNot(state, vm.id, null), [{ fits: false, possible: true, changes: [{ text: /^free up space on n1 \(pool fast/ }] }]);
   t.same(planPlacements(state, { ...request, kind: "recover" }, "s").rejections, [], "failover");
   state.write({ table: "vms", key: vm.id, row: { ...fresh, written: { [disks[0]!.target]: 1 } } });
   t.same(planPlacements(state, request, "s").rejections, [], "restart");

@@ -193,7 +193,7 @@ const CASES: Record<string, Case> = {
     at: "/alerts",
     press: ["Replace the disk of shop1"],
     fill: { confirmation: "shop1" },
-    would: /vda written off/,
+    would: /vda marked as lost/,
   },
   startVm: {
     async before() {

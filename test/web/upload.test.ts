@@ -64,7 +64,7 @@ t.test("what is wrong is refused with the status that the protocol says, and add
   t.match(await create({ image: "a", checksum: "abc" }), wrong(/SHA-256/));
   t.match(await create({ image: "a" }, -1), wrong(/Upload-Length/));
   t.match(await create({ image: "a" }, 0), wrong(/empty/));
-  t.match(await create({}, 1, { "upload-metadata": "image a b" }), wrong(/BASE64/));
+  t.match(await create({}, 1, { "upload-metadata": "image a b" }), wrong(/Base64/));
   t.match(await create({ image: "a" }, 1, { "tus-resumable": "0.2.2" }), { status: 412 });
   const path = await begin({ image: "small" }, 6);
   const bytes = Buffer.from("abc");

@@ -314,7 +314,7 @@ function* batchOperations(
 function writeError(path: string, thrown: unknown): RoostError {
   return new RoostError(
     { kind: "unavailable", reason: `cannot write the state in ${path}: ${asRoostError(thrown).message}` },
-    "free some space or replace the disk, then restart the agent; no acknowledged writes were lost",
+    "free up space or replace the disk, then restart the agent; no acknowledged writes were lost",
     { cause: thrown },
   );
 }

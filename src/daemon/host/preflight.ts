@@ -93,7 +93,7 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
       "space",
       freeBytes < SPACE_ERROR_BYTES ? "error" : "warning",
       `the data directory has only ${formatBytes(freeBytes)} of free space; the node will stop if the disk fills up`,
-      "free some space, or choose a directory on another disk with `--data`",
+      "free up space, or choose a directory on another disk with `--data`",
     );
   if (!facts.hasVirtlogd)
     add(

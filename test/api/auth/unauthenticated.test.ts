@@ -129,7 +129,7 @@ tap.test("text that hides something is refused, and a long name told by its begi
   const forged = "/srv/a\n2026-12-23 01:00:00Z  node.state  n1  removed";
   t.match(await faultOf(alice.call("ResourceService", "CreatePool", { name: "a", path: forged }, LIMITS)), {
     kind: "invalid",
-    violations: [{ field: "path", message: /on one line/ }],
+    violations: [{ field: "path", message: /single-line/ }],
   });
   for (const name of ["x".repeat(30_000), '"'.repeat(30_000), "😀".repeat(10_000)])
     t.match(await faultOf(alice.call("VmService", "GetVm", { vm: name }, LIMITS)), { kind: "not-found", name: /^.{400}…$/ });

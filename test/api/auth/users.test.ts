@@ -45,7 +45,7 @@ tap.test("nobody issues more than he has, nor for longer", async (t) => {
   const alice = await certified("alice", root, 8 * HOUR_MS);
   const refused = {
     kind: "denied",
-    reason: /credential of alice expires in (8h|7h59m).*, so it cannot be used to create one that lasts longer/,
+    reason: /alice's credential expires in (8h|7h59m).*, so it cannot be used to create one that lasts longer/,
   };
   t.match(await catchError(certified("alice", alice, 5 * 365 * 24 * HOUR_MS)), refused);
   t.match(await catchError(certified("bob", alice, 9 * HOUR_MS)), refused);

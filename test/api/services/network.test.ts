@@ -245,7 +245,7 @@ t.test("a node speaks as that node only", async (t) => {
   t.match(await faultOf(client.call("NodeService", "StopAgent", {}, LIMITS)), { kind: "denied" });
   t.match(await faultOf(client.call("ClusterService", "ConfirmJoin", { nodeId: "another" }, LIMITS)), {
     kind: "denied",
-    reason: /only node another can confirm/,
+    reason: /cannot confirm the join for node another/,
   });
 });
 

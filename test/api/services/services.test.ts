@@ -493,7 +493,7 @@ t.test("an agent that stops says for which VMs its keeper has to stay, and does 
   t.match(await nodeService.StopAgent({ ...request, all: false }, cluster.as()), { haVms: ["a", "b"] });
   t.match(await faultOf(nodeService.StopAgent({ ...request, all: true }, cluster.as())), {
     kind: "precondition",
-    reason: /HA VMs are running on this node: a, b$/,
+    reason: /HA-protected VMs are running on this node: a, b$/,
   });
   t.equal(cluster.stops.length, 1);
 });

@@ -94,7 +94,7 @@ t.test("two-factor authentication is enabled, asked for at login, and disabled",
   const enabled = await host.run(["user", "totp", "enable"], { ...terminal(readApp), err: (text) => void (shown += text) });
   t.match(shown, "█", "a QR code");
   const [first = "", second = "", third = ""] = enabled.out.split("\n");
-  t.match(await host.run(login, script), { code: 2, err: /--code: expected a code/ });
+  t.match(await host.run(login, script), { code: 2, err: /--code: is required/ });
   t.match(await host.run([...login, "--code", first], script), { code: 0 });
   t.match(
     await host.run(

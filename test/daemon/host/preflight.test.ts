@@ -29,7 +29,7 @@ t.test("each thing that a host lacks is said with what to do", (t) => {
     [{ addressProblem: "taken" }, { code: "address", do: /--listen/ }],
     [
       { formerAddress: { name: "n1", host: "10.0.0.1" } },
-      { code: "address", what: /n1 at 10\.0\.0\.1.*\(it has 10\.0\.0\.7\)/, do: /roost node set n1 --address 10\.0\.0\.7/ },
+      { code: "address", what: /n1 at 10\.0\.0\.1.*\(its addresses: 10\.0\.0\.7\)/, do: /roost node set n1 --address 10\.0\.0\.7/ },
     ],
     [{ freeBytes: 3 * 2 ** 30 }, { code: "space", severity: "warning" }],
     [{ freeBytes: 2 ** 29 }, { code: "space", severity: "error" }],

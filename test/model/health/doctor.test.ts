@@ -117,7 +117,7 @@ t.test("VMs with one MAC address", async (t) => {
 t.test("whose clock is wrong", async (t) => {
   const clocks = (...ahead: number[]) => ahead.map((aheadMs, i) => ({ node: `n${i + 1}`, aheadMs, boundMs: 600 }));
   const told = (...ahead: number[]): string[] =>
-    clockFindings(clocks(...ahead)).map(({ severity, where, what }) => `${severity} ${where} ${what.split(",")[0]}`);
+    clockFindings(clocks(...ahead)).map(({ severity, where, what }) => `${severity} ${where} ${what.split(";")[0]}`);
   t.same(told(0, 900, -2_400), [], "within what can be measured");
   t.same(told(0, 864_000_400, 300), ["error n2 it is 10d ahead of the other nodes"]);
   t.same(told(0, -90_000, -90_100), ["error n1 it is 1m30s ahead of the other nodes"], "it may be the asker's own");

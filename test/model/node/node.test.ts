@@ -15,7 +15,7 @@ t.test("a voter is needed if only a bare majority of them is there", (t) => {
   t.equal(checkSafeToStop(voters("ready", "ready", "ready"), "n1"), null, "2 of 3 stay");
   t.match(
     checkSafeToStop(voters("ready", "ready", away), "n1"),
-    /^1 of 3 voters is unreachable \(n3\); stopping n1 too/,
+    /^1 of 3 voters is unreachable \(n3\); stopping n1 as well/,
     "1 of 3 would stay",
   );
   t.equal(checkSafeToStop(voters("ready", "ready", "ready", "ready", away), "n1"), null, "3 of 5 stay");

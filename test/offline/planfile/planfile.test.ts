@@ -134,7 +134,7 @@ t.test("all faults at once, each with its place", async (t) => {
       'vms[0].node: node "n9" not found',
       "vms[1].state: requires a node",
       "policies[0]: must have exactly one of nodes (or nodeLabels), zones or place",
-      "policies[1].rule: must-not and prefer-not only apply to nodes; use must or prefer with zones or place",
+      "policies[1].rule: must-not and prefer-not only apply to nodes; use must or prefer with zones and place",
     ],
   );
   t.same(

@@ -60,7 +60,7 @@ t.test("the rest is left out: VMs stay, nothing is placed, and time proves nothi
     kind: "precondition",
     reason: /may still be running its VMs as part of the old cluster/,
   });
-  t.match(checkExpirable(log.state.nodes.get("n2")!), /left out/);
+  t.match(checkExpirable(log.state.nodes.get("n2")!), /excluded from a recovery/);
 
   log.suspect("n2");
   log.ok(fencing("n2"));

@@ -66,7 +66,7 @@ t.test("a lost disk ends the tries at once; who gives its data up gets a new one
 
   t.match(log.refused({ ...replace, targets: ["vda", "vdb"] }), {
     kind: "invalid",
-    violations: [{ message: "VM v does not own a disk vdb" }],
+    violations: [{ message: "VM v does not own a disk named vdb" }],
   });
   log.ok(replace);
   t.match(log.vm("v"), { givenUp: ["vda"], written: {} });

@@ -336,7 +336,7 @@ t.test("a disk that the guest releases after its removal was cancelled is reatta
   log.ok(devicesReport(log, { missing: ["vdb"] }), { origin: "n1" });
   t.same([log.vm("v").pendingUnplugs, log.vm("v").detachedDevices], [undefined, ["vdb"]]);
   t.ok(log.events.some(({ kind }) => kind === "vm.device-released"));
-  t.match(log.refused({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation, why: "" }), { reason: /released vdb/ });
+  t.match(log.refused({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation, why: "" }), { reason: /has detached vdb/ });
   plug(log, "v");
   t.equal(log.vm("v").detachedDevices, undefined);
   t.equal(log.volume("v", "vdb").removed, undefined);

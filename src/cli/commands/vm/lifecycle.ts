@@ -233,8 +233,12 @@ function addDelete(vm: RoostCommand, io: Io): void {
       const question = `Delete ${listed.length === 1 ? "this VM" : formatCount(listed.length, "VM")}?`;
       const outlook = keepVolumes ? "The volumes will be kept." : describeUndo(listed, now);
       await confirm(io, listed.map(describeDataLoss), `${question} ${outlook}`, yes);
-      await forEachVm(session, vms, options, (id) =>
-        session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes, force, requestId: io.newId() }),
+      await forEachVm(
+        session,
+        vms,
+        options,
+        (id) => session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes, force, requestId: io.newId() }),
+        ({ state }) => (state === "deleted" ? "deleted" : "deleting"),
       );
     });
 }

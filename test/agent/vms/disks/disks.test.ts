@@ -466,7 +466,7 @@ await t.test("everything wrong is told at once, and nothing is made", async (t) 
     `disks[3].source: "../../etc/passwd" is not a valid file name in a pool`,
     `disks[4].size: is required for an empty disk`,
     `disks[5].source: disk.vmdk is in vmdk format, which cannot be used as a disk`,
-    `disks[6].source: base.raw is raw, not qcow2`,
+    `disks[6].source: base.raw is in raw format, not qcow2`,
     `disks[7].size: a disk with \`clone: false\` keeps the size of its source (4KiB)`,
     `disks[8].source: pool "nopool" (the disk's pool) not found`,
   ]);

@@ -51,7 +51,9 @@ t.test("so does a machine with a firmware or kernel of its host", async (t) => {
 
 t.test("nothing hides in a second list of devices, which libvirt reads too", async (t) => {
   t.same(
-    findHostDependencies(machine("", "<devices><hostdev mode='subsystem' type='usb'/></devices><devices/>")).includes("a second devices"),
+    findHostDependencies(machine("", "<devices><hostdev mode='subsystem' type='usb'/></devices><devices/>")).includes(
+      "a second devices element",
+    ),
     true,
   );
 });
