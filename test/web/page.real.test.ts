@@ -277,7 +277,7 @@ t.test("the account menu works by keyboard, and fits on a phone", async (t) => {
 t.test("advanced settings are folded away until the filter finds them", async (t) => {
   const tab = await web.open();
   await goTo(tab, "/settings");
-  const row = (label: string) => tab.page.locator("tr", { hasText: label });
+  const row = (label: string) => tab.page.locator("tr", { hasText: new RegExp(`^${label}`) });
   t.match(await row("Trash retention").innerText(), /trash\.keepMs.*\b1d\b/s);
   t.equal(await row("Heartbeat interval").isVisible(), false);
   await tab.page.fill(".filter", "heartbeat int");
