@@ -30,7 +30,7 @@ const SHOW_TIMEOUT_MS = 3_000;
 export async function recover(options: RecoverOptions): Promise<RecoverReport> {
   const { dataDir, acceptLoss, off, yes } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null) throw precondition(`no node found in ${dataDir}`, "specify its data directory with `--data`");
+  if (identity === null) throw precondition(`no node data found in ${dataDir}`, "specify the node's data directory with `--data`");
   const db = await StateDb.open(join(dataDir, "state"));
   try {
     const { state } = await db.load();

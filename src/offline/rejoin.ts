@@ -25,7 +25,7 @@ const GENERATION_FILES = ["raft", "raft.acked", "state"];
 export async function rejoin(options: { dataDir: string; address: string; yes: boolean; acceptLoss: boolean }): Promise<RejoinReport> {
   const { dataDir, address, yes, acceptLoss } = options;
   const identity = await loadIdentity(dataDir);
-  if (identity === null) throw precondition(`no node found in ${dataDir}`, "specify its data directory with `--data`");
+  if (identity === null) throw precondition(`no node data found in ${dataDir}`, "specify the node's data directory with `--data`");
   const { from, tls, vms } = await loadLocalState(identity, dataDir);
   const client = createClient({ endpoints: [address], tls });
   try {

@@ -135,6 +135,17 @@ t.test("deletes and --all ask first", async (t) => {
   t.match(await run("trash delete --yes"), { code: 2, err: /--all/ }, "no names does not mean everything");
 });
 
+t.test("task cancel --all leaves failovers alone", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const { state } = host.cluster.store;
+  host.files.set("vms.yaml", "vms: [{name: a, cpus: 1, memory: 64}, {name: b, cpus: 1, memory: 64}]");
+  await host.run(["vm", "create", "-f", "vms.yaml", "--hold"]);
+  state.write({ table: "tasks", key: "t1", row: { ...state.tasks.get("t1")!, action: "recover" } });
+  t.match(await host.run(["task", "cancel", "--all", "--yes"]), { code: 0 });
+  t.same([state.tasks.get("t1")?.state, state.tasks.get("t2")?.state], ["waiting", "cancelled"]);
+});
+
 t.test("contexts can be shown and deleted", async (t) => {
   const host = await cliHost(1);
   t.teardown(() => host.close());

@@ -96,10 +96,12 @@ async function selectTasks(
   if (ids.length > 0 === all) throw invalid("", "expected either task IDs or `--all`");
   const toRow = ({ id }: Task__Output): { id: string; name: string } => ({ id, name: id });
   if (!all) return await findAll(session.io, ids, { what: "task", find: async (text) => toRow(await getTask(session, text)) });
-  const tasks = await listTasks(session, { states: ["waiting", "running"] }, Infinity);
+  const open = await listTasks(session, { states: ["waiting", "running"] }, Infinity);
+  // Cancelling a failover leaves its VM stopped, so that needs an explicit ID.
+  const tasks = open.filter(({ action }) => action !== "recover");
   const losses = tasks.map(({ id, action, objectName, state }) => `Task ${id} (${action} ${objectName}) is ${state}`);
   await confirm(session.io, losses, `Cancel ${formatCount(tasks.length, "task")}?`, yes);
-  if (tasks.length === 0) session.io.err("No tasks are waiting or running.\n");
+  if (tasks.length === 0) session.io.err("There are no tasks to cancel.\n");
   return tasks.map(toRow);
 }
 
@@ -168,7 +170,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
   task
     .command("cancel [task...]")
     .description("Cancel tasks and roll back their changes")
-    .option("--all", "Select all waiting and running tasks")
+    .option("--all", "Select all waiting and running tasks, except failovers")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, ids: string[], options: CancelOptions) => {

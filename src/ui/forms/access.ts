@@ -114,7 +114,7 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
 }
 
 export function deleteUser({ id, name }: User__Output): Form {
-  return deleteForm(`user ${name}`, "All their credentials are revoked. Their VMs are not affected.", `/users/${id}`, [
+  return deleteForm(`user ${name}`, "All their credentials will be revoked. Their VMs will not be affected.", `/users/${id}`, [
     "user",
     "delete",
     name,

@@ -73,7 +73,7 @@ export function changeNode(node: Node): Form {
 
 export function enableNode(name: string): Form {
   const call = { method: "POST", path: `/nodes/${name}/enable`, body: {} };
-  return confirmForm(`Enable ${name}`, "The node accepts new VMs again. Pending VMs may start on it.", call, ["node", "enable", name]);
+  return confirmForm(`Enable ${name}`, "The node will accept new VMs again. Pending VMs may start on it.", call, ["node", "enable", name]);
 }
 
 export function disableNode(name: string): Form {

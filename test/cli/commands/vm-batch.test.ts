@@ -49,7 +49,8 @@ t.test("only the selected VMs are affected", async (t) => {
   t.match(await run("vm start db --yes --wait"), { code: 0 });
   t.match(await run("vm start --all --wait"), { code: 0 });
   t.same(states(), { web1: "running", web2: "running", db: "running" });
-  t.match(await run("vm set -l app=web --label tier=front --wait"), { code: 0 });
+  t.match(await run("vm set --all --ha off"), { code: 2, err: /--yes/ });
+  t.match(await run("vm set -l app=web --label tier=front --yes --wait"), { code: 0 });
   t.match(await run("vm set --all --wait --yes"), { code: 2, err: /nothing to change/ });
   t.match(await run("vm protect -l app=db"), { code: 0, out: "db: deletion protection is on\n" });
   t.match(await run("vm delete --all --yes"), { code: 4, err: /deletion protection is on for db; nothing was deleted/ });

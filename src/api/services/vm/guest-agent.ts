@@ -69,7 +69,7 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     if (context.identity.kind !== "node" && owner !== undefined && owner !== actorName(context.identity))
       throw precondition(
         `VM ${name} was quiesced by ${owner}, who may be copying its disks`,
-        `wait until it thaws automatically; \`roost vm show ${name}\` shows when`,
+        `wait until it thaws automatically; run \`roost vm show ${name}\` to see when that will be`,
       );
     const done = callGuest(context, place, {
       local: (guest) => guest.unquiesce(),
@@ -104,7 +104,7 @@ function requireAccount({ definition: { name }, guest }: Vm, user: string): void
   if (guest?.quiesced !== undefined)
     throw precondition(
       `VM ${name} is quiesced, so its file systems cannot be written to`,
-      `wait until it thaws; \`roost vm show ${name}\` shows when`,
+      `wait until it thaws; run \`roost vm show ${name}\` to see when that will be`,
     );
 }
 

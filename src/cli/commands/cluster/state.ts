@@ -184,7 +184,7 @@ function addRejoin(cluster: RoostCommand, io: Io, handlers: Handlers): void {
     .command("rejoin <address>")
     .summary("Rejoin this node to a recovered cluster")
     .description(
-      "Bring this node back after `roost cluster recover` ran on another node. The state is copied from the node at this API address (HOST:PORT).",
+      "Rejoin this node after running `roost cluster recover` on another node. The cluster state is copied from the node at the API address that you specify (HOST:PORT).",
     )
     .option("--data <path>", CONFIG_RULES.data.about)
     .option("--accept-loss", "Continue even if this host runs VMs that are unknown to the cluster; they will be stopped")

@@ -96,7 +96,7 @@ export function addZoneCommands(program: RoostCommand, io: Io): void {
     });
   zone
     .command("show <zone...>")
-    .description("Show the role and nodes of zones")
+    .description("Show each zone's role and nodes")
     .sessionAction(async (session, names: string[]) => {
       const { zones } = await session.call("PolicyService", "ListZones", { consistency: session.consistency });
       await showRows(session, names, {

@@ -90,7 +90,7 @@ async function setVms(session: Session, names: string[], options: SetOptions & C
   const { dryRun = false, yes = false, force = false } = options;
   if (Object.keys(options).every((key) => CONTROL_OPTIONS.has(key)))
     throw invalid("", "nothing to change", "see `roost vm set --help` for the options");
-  const vms = await selectVms(session, names, options);
+  const vms = await selectVms(session, names, options, { confirmVerb: dryRun ? undefined : "Update" });
   if (options.name !== undefined && vms.length > 1) throw invalid("--name", "only one VM can be renamed at a time");
   if (options.removeDisk !== undefined)
     await confirmDataLoss(
