@@ -16,7 +16,8 @@ disks: [{pool: shared, source: shared/guest.raw, format: raw}]
 restart: always
 `;
 
-const emulator = async (host: DebianHost): Promise<string> => (await host.try(["pgrep", "qemu"])).stdout.trim();
+/** Matches the guest only, because libvirt also runs QEMU briefly to probe its capabilities. */
+const emulator = async (host: DebianHost): Promise<string> => (await host.try(["pgrep", "-f", "guest=[r]oost-v1-"])).stdout.trim();
 const agent = async (host: DebianHost): Promise<string> => (await host.run(["systemctl", "show", "--property=MainPID", "roost"])).trim();
 
 t.setTimeout(600_000);
