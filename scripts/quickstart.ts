@@ -154,7 +154,9 @@ async function runAndEcho(lab: Lab, words: readonly string[]): Promise<void> {
   console.log(styleText("bold", command));
   const child = spawn(BINARY, words, { env: { ...process.env, ...environment(lab) }, stdio: ["ignore", "inherit", "inherit"] });
   const code = await new Promise((resolve, reject) => child.on("error", reject).on("close", resolve));
-  if (code !== 0) throw new Error(`command failed with exit code ${String(code)}: ${command.slice(2)}`);
+  // `status` exits with 1 if this machine causes an alert, such as a nearly full disk.
+  const isExpected = code === 0 || (code === 1 && words[0] === "status");
+  if (!isExpected) throw new Error(`command failed with exit code ${String(code)}: ${command.slice(2)}`);
 }
 
 /** Stores the guests' SSH host keys inside the lab, so that they are removed with it. */

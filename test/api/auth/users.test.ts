@@ -165,7 +165,7 @@ tap.test("a job's token: may restart the VMs of one vdc, and sees no others", as
   t.match(await catchError(job.call("VmService", "RestartVm", { vm: "db1" }, LIMITS)), { kind: "not-found" });
   t.match(await catchError(job.call("VmService", "DeleteVm", { vm: "web1" }, LIMITS)), {
     kind: "denied",
-    reason: /not allowed to call DeleteVm, only RestartVm/,
+    reason: /not allowed to call DeleteVm; it can only call RestartVm/,
   });
   t.match(await catchError(client({ token: "roost_made-up" }).call("VmService", "ListVms", {}, LIMITS)), {
     kind: "denied",
