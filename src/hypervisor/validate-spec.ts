@@ -56,7 +56,8 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
     if (source.kind === "network") {
       text(`${field}.source.name`, source.name);
       if (source.hosts.length === 0) report(`${field}.source.hosts`, "expected at least one host");
-    } else path(`${field}.source.path`, source.path);
+    } else if (source.kind === "nbd") path(`${field}.source.socketPath`, source.socketPath);
+    else path(`${field}.source.path`, source.path);
     if (!TARGET[disk.bus].test(disk.target))
       report(`${field}.target`, `${JSON.stringify(disk.target)} is not a valid target on bus ${disk.bus}`);
     if (targets.has(disk.target)) report(`${field}.target`, `${disk.target} is already used by another disk`);

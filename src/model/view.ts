@@ -1,4 +1,5 @@
 /** The read-only state at one index. Schedulers, detectors and services read it. Rows are never changed in place. */
+import type { Snapshot } from "./storage/snapshot.ts";
 import type { Provider } from "./access/identity-provider.ts";
 import type { AuditRow } from "./access/audit.ts";
 import type { RevokedSession, User } from "./access/user.ts";
@@ -31,6 +32,8 @@ export interface View extends ResourceTables {
   readonly nodes: ReadonlyMap<string, Node>;
   readonly vms: ReadonlyMap<string, Vm>;
   readonly volumes: ReadonlyMap<string, Volume>;
+  /** Snapshots and templates, by id. */
+  readonly snapshots: ReadonlyMap<string, Snapshot>;
   /** Deleted VMs whose disks are kept, by their ids. */
   readonly trash: ReadonlyMap<string, TrashedVm>;
   readonly networkIdByName: ReadonlyMap<string, string>;
@@ -89,6 +92,7 @@ export interface View extends ResourceTables {
 export const EMPTY_TABLES = {
   ...(Object.fromEntries(Object.keys(RESOURCES).map((table) => [table, new Map()])) as unknown as ResourceTables),
   volumes: new Map<string, never>(),
+  snapshots: new Map<string, never>(),
   trash: new Map<string, never>(),
   networkIdByName: new Map<string, never>(),
   leases: new Map<string, never>(),

@@ -2,6 +2,7 @@
  * Each table, declared once. Restarts, checkpoints, backups and digests use every table in this list. So does the history of the scheduler's inputs,
  * unless the table says otherwise. A transaction reads and writes all of them by name.
  */
+import type { Snapshot } from "../model/storage/snapshot.ts";
 import type { Provider } from "../model/access/identity-provider.ts";
 import type { RevokedSession, User } from "../model/access/user.ts";
 import type { Alert } from "../model/health/alert.ts";
@@ -178,6 +179,7 @@ export const TABLES = {
   /** By the id of the node that makes them. */
   backups: table({ prefix: "46", rows: () => new Table<StateBackupStatus>(), scheduler: "nothing" }),
   subscriptions: resources.subscriptions,
+  snapshots: table({ prefix: "60", rows: () => new Table<Snapshot>(), level: 5, scheduler: "nothing" }),
   ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 

@@ -212,6 +212,6 @@ const ON_THIS_NODE: VolumeBytes = {
 };
 
 function pathOf(at: VolumeLocation): string {
-  if (at.kind === "network") throw new TypeError(`${at.name} is no file: the test needs its own way to its bytes`);
+  if (!("path" in at)) throw new TypeError(`a ${at.kind} address is not a file, so the test needs its own way to read it`);
   return at.path;
 }

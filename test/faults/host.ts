@@ -174,6 +174,9 @@ class AgentProcess {
       drivers: [],
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
+      captureVm: () => Promise.reject(new Error("no disks to capture here")),
+      openVolume: () => Promise.reject(new Error("no volumes here")),
+      openBackupDisk: () => Promise.reject(new Error("no backups here")),
       openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
       readImage: () => {
         throw new Error("no other node has images here");

@@ -224,6 +224,7 @@ export function guestBytes(shelf: Shelf): VolumeBytes {
 }
 
 function nameAt(at: VolumeLocation): string {
+  if (at.kind === "nbd") return at.exportName;
   return at.kind === "network" ? at.name.slice(at.name.indexOf("/") + 1) : at.path;
 }
 

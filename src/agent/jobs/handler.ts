@@ -1,4 +1,6 @@
 /** The contract between the worker and the handler of a job. */
+import type { CaptureVm } from "../capture/contract.ts";
+import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
@@ -21,6 +23,11 @@ export interface NodeServices {
   openHostImage: (path: string) => Promise<VolumeLocation>;
   /** Streams the volume's image from another node, starting at this byte. */
   readImage: (volume: Volume, from: number, signal: AbortSignal | undefined) => AsyncIterable<FilePart>;
+  captureVm: CaptureVm;
+  /** Opens a volume that nothing is writing to. One that is local to another node is read over the network. */
+  openVolume: (volume: Volume, signal: AbortSignal) => Promise<OpenDisk>;
+  /** Opens one disk of a backup. `lastError` explains a failed read. */
+  openBackupDisk: (backupId: string, target: string) => Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
   clock: Clock;
   log: Logger;
 }
@@ -35,6 +42,8 @@ export interface JobContext extends NodeServices {
   signal: AbortSignal;
   step: (name: string, detail: string) => void;
   progress: (progress: JobProgress) => void;
+  /** Rejects unless this is still the job's current attempt. A node that has just restarted may be acting on an old state. */
+  confirmAttempt: () => Promise<void>;
 }
 
 /** Both functions must be idempotent. `undo` must also cope with a `run` that stopped at any point, possibly on another node. */

@@ -164,7 +164,7 @@ async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Prom
 async function readMetadata(volume: Volume, pool: StoragePool, { format, sizeBytes }: VolumeInfo, call: Call): Promise<VolumeMetadata> {
   if (volume.image === undefined || volume.checksum !== undefined) return { format, sizeBytes };
   const at = await pool.attach(volume.file, { format, exclusive: false }, call);
-  if (at.kind === "network") return { format, sizeBytes };
+  if (!("path" in at)) return { format, sizeBytes };
   const checksum = await computeChecksum(at.path, "sha256", `computing the checksum of ${volumeReference(volume)}`, call);
   return { format, sizeBytes, checksum };
 }

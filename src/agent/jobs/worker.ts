@@ -125,6 +125,7 @@ export class JobWorker {
         if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: this.#effects.clock.wallMs(), name, detail });
       },
       progress: (progress) => void (work.progress = progress),
+      confirmAttempt: () => this.#reportProgress(work),
     });
     try {
       return await this.#withJobTimeout(work, done);
@@ -150,7 +151,6 @@ export class JobWorker {
   /** Reports the progress of the job when it has changed. Returns a function that stops this. */
   #startProgressReports(work: ActiveJob): () => void {
     const { clock, log } = this.#effects;
-    const { task, job, steps } = work;
     let lastReported: JobProgress | null = null;
     let cancel = (): void => {};
     const again = (): void => {
@@ -159,15 +159,21 @@ export class JobWorker {
         again();
         if (progress === lastReported) return;
         lastReported = progress;
-        const key = { taskId: task.id, path: job.path, attempt: job.attempt };
-        this.#store
-          .propose({ type: "task.progress", ...key, nodeId: this.#nodeId, steps: [...steps], progress }, { actor: `node:${this.#nodeId}` })
+        this.#reportProgress(work)
           // Progress is informational. The result contains everything that matters.
           .catch((thrown: unknown) => log.debug("failed to report job progress", { reason: asRoostError(thrown).message }));
       });
     };
     again();
     return () => cancel();
+  }
+
+  async #reportProgress({ task, job, steps, progress }: ActiveJob): Promise<void> {
+    const key = { taskId: task.id, path: job.path, attempt: job.attempt };
+    await this.#store.propose(
+      { type: "task.progress", ...key, nodeId: this.#nodeId, steps: [...steps], progress },
+      { actor: `node:${this.#nodeId}` },
+    );
   }
 
   /** Resends the result until the cluster has it or no longer needs it. */

@@ -78,6 +78,12 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     pools: () => pools.current(),
     openHostImage: (path) => openHostImage(path, folders),
     readImage: (volume, from, signal) => readImage(replica.view(), certificate.tls, volume, from, signal),
+    captureVm: () => Promise.reject(new Error("NOT WIRED: captureVm")),
+
+    openVolume: () => Promise.reject(new Error("NOT WIRED: openVolume")),
+
+    openBackupDisk: () => Promise.reject(new Error("NOT WIRED: openBackupDisk")),
+
     clock,
     log: log.child("jobs"),
   });

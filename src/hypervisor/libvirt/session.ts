@@ -323,7 +323,7 @@ async function validateFiles(spec: DomainSpec): Promise<Violation[]> {
   }
   for (const [index, disk] of spec.disks.entries()) {
     // QEMU checks a network disk itself when it logs in.
-    if (disk.source.kind === "network") continue;
+    if (!("path" in disk.source)) continue;
     const mode = disk.readonly || disk.device === "cdrom" ? R_OK : R_OK | W_OK;
     wanted.push({ field: `disks[${index}].source.path`, path: disk.source.path, mode });
   }

@@ -2,7 +2,7 @@
 import type { DiskDefinition } from "../vm/vm.ts";
 
 /** A disk's location, in terms shared by pools and hypervisors. */
-export type DiskAddress = FileAddress | BlockAddress | NetworkAddress;
+export type DiskAddress = FileAddress | BlockAddress | NetworkAddress | NbdAddress;
 
 /** A file on this node. The path is absolute, with symlinks resolved. */
 export interface FileAddress {
@@ -29,7 +29,20 @@ export interface NetworkAddress {
   initiator?: string;
 }
 
+/** An export of an NBD server on this node. It presents the guest's view of a disk, whatever the format behind it. */
+export interface NbdAddress {
+  kind: "nbd";
+  socketPath: string;
+  exportName: string;
+}
+
+/** In the URI format that QEMU's tools accept. */
+export function formatNbdUri({ socketPath, exportName }: NbdAddress): string {
+  return `nbd+unix:///${encodeURIComponent(exportName)}?socket=${socketPath}`;
+}
+
 export function formatDiskAddress(address: DiskAddress): string {
+  if (address.kind === "nbd") return formatNbdUri(address);
   return address.kind === "network" ? `${address.protocol}:${address.name}` : address.path;
 }
 

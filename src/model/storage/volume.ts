@@ -29,6 +29,8 @@ export interface Volume {
   generation?: number;
   /** The volume that this is a second copy of: the new copy during a move to another pool, and the old one in the trash afterwards. */
   copyOf?: string;
+  /** The snapshot or template that owns it. Such a volume is never written to, attached or listed. */
+  snapshotId?: string;
   /** The image that this volume is a copy of (image.ts). */
   image?: string;
   /** It is copied from another node that has the image, and not from `source`. */

@@ -10,9 +10,10 @@ import { runProgram } from "../../base/process/run.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
-import { formatDiskAddress, type FileAddress } from "../../model/storage/disk.ts";
+import { formatDiskAddress, formatNbdUri, type FileAddress, type NbdAddress } from "../../model/storage/disk.ts";
 import type { RawFile } from "../../model/storage/raw-files.ts";
 import { type PoolSpace, getSpaceLevel, formatPoolSpace } from "../../model/storage/pool.ts";
+import { measureExport } from "../copy/export.ts";
 import { requireEqual } from "../images/checksum.ts";
 import { type PoolDir, DirDownloads } from "./downloads.ts";
 import { FileGuard } from "./io-timeout.ts";
@@ -308,15 +309,10 @@ export class DirPool implements StoragePool {
     if (source.kind === "network")
       throw unsupportedError(this.pool, `copying ${formatDiskAddress(source)}, which is not a local file or device,`);
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
+    if (source.kind === "nbd") return await this.#cloneExport(source, name, want, options);
     const from = await this.#withPool(work, () => inspectVolumeFile(source.path, source.path, source.format === "raw"));
     const usable = requireUsableImage(source.path, from.header, source.format);
-    if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) {
-      throw invalid(
-        "sizeBytes",
-        `${formatBytesExact(want.sizeBytes)} is smaller than the source ${source.path} (${formatBytesExact(usable.sizeBytes)})`,
-        "specify a size at least as large as the source, or omit the size",
-      );
-    }
+    if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) throw tooSmallError(want.sizeBytes, source.path, usable.sizeBytes);
     await this.#requireUnused(source.path, "writers", work, options);
     const fits = await this.#hasSpace(from.allocatedBytes, work);
     const tooLarge = async (): Promise<RoostError> => {
@@ -351,6 +347,26 @@ export class DirPool implements StoragePool {
           `${source.path} is raw, but starts with the header of another image format`,
           "copy it to a volume whose name ends in .raw",
         );
+    });
+  }
+
+  async #cloneExport(
+    source: NbdAddress,
+    name: string,
+    want: { format: VolumeFormat; sizeBytes: number | null },
+    options: CreateVolumeOptions | undefined,
+  ): Promise<VolumeInfo> {
+    const work = `copying a disk to ${name}`;
+    const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
+    const from = await measureExport(source, limit);
+    if (want.sizeBytes !== null && want.sizeBytes < from.sizeBytes) throw tooSmallError(want.sizeBytes, "disk", from.sizeBytes);
+    await this.#requireSpace(from.dataBytes, work);
+    return await this.#createAtomically(name, work, options, async (temp) => {
+      const stopWatching = this.#watchCopy(temp, from.dataBytes, options);
+      const args = ["convert", "-q", "-f", "raw", "-O", want.format, formatNbdUri(source), temp];
+      await this.#runTool(work, "qemu-img", args, options, this.#limits.copyMs).finally(stopWatching);
+      if (options?.compare === true) await requireEqual(formatNbdUri(source), temp, limit, want.format);
+      if (want.sizeBytes !== null && want.sizeBytes > from.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
     });
   }
 
@@ -516,6 +532,14 @@ export class DirPool implements StoragePool {
   async #requireUnused(path: string, users: LockScope, work: string, options: CallOptions | undefined): Promise<void> {
     await requireUnlocked(path, users, { work, timeoutMs: this.#limits.toolMs, signal: options?.signal });
   }
+}
+
+function tooSmallError(sizeBytes: number, source: string, sourceBytes: number): RoostError {
+  return invalid(
+    "sizeBytes",
+    `${formatBytesExact(sizeBytes)} is smaller than the source ${source} (${formatBytesExact(sourceBytes)})`,
+    "specify a size at least as large as the source, or omit the size",
+  );
 }
 
 /** Identifies the file and its last modification. */

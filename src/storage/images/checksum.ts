@@ -40,11 +40,12 @@ export async function requireEqual(
   source: string,
   copy: string,
   limit: { what: string; timeoutMs: number; signal: AbortSignal | undefined },
+  copyFormat = "raw",
 ): Promise<void> {
   await runProgram("sync", ["--", copy], limit);
   // This drops the file from the kernel's cache. Otherwise the comparison would only see what was meant to be written.
   await runProgram("dd", [`if=${copy}`, "iflag=nocache", "count=0", "status=none"], limit);
-  const args = ["compare", "-f", "raw", "-F", "raw", source, copy];
+  const args = ["compare", "-f", "raw", "-F", copyFormat, source, copy];
   const { code, stdout } = await runProgram("qemu-img", args, { ...limit, okExitCodes: [0, 1], package: "qemu-utils" });
   if (code === 0) return;
   throw new RoostError(

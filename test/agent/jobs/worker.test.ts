@@ -30,6 +30,9 @@ async function served(settings: Record<string, string | number> = {}) {
   const none = {
     hypervisor: { withSession: () => Promise.reject(new Error("no hypervisor here")) },
     pools: () => Promise.resolve(new Map()),
+    captureVm: () => Promise.reject(new Error("no disks to capture here")),
+    openVolume: () => Promise.reject(new Error("no volumes here")),
+    openBackupDisk: () => Promise.reject(new Error("no backups here")),
     openHostImage: () => Promise.reject(new Error("no images here")),
     readImage: () => {
       throw new Error("none");

@@ -335,6 +335,10 @@ function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<stri
 function sourceXml(address: DiskAddress, keepsOwner: boolean): Record<string, unknown> {
   if (address.kind === "file") return { source: { "@_file": address.path, ...(keepsOwner ? KEEP_OWNER : {}) } };
   if (address.kind === "block") return { source: { "@_dev": address.path } };
+  if (address.kind === "nbd")
+    return {
+      source: { "@_protocol": "nbd", "@_name": address.exportName, host: { "@_transport": "unix", "@_socket": address.socketPath } },
+    };
   const { protocol, name, hosts, auth, initiator } = address;
   const secret = { "@_type": protocol === "rbd" ? "ceph" : "iscsi", "@_uuid": auth?.secretId };
   return {

@@ -1,0 +1,41 @@
+/** Reads all disks of a VM as they were at one instant. Backups, snapshots and clones all start here. */
+import type { CopyConsistency, VmConfig } from "../../model/storage/snapshot.ts";
+import type { DiskDefinition } from "../../model/vm/vm.ts";
+import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
+
+export interface CaptureRequest {
+  vmId: string;
+  /** Disk and NVRAM targets. Default: all of the VM's own disks, and its UEFI and TPM state. */
+  targets?: readonly string[];
+  /**
+   * Requests change tracking. `name` marks this instant for a later capture, and `since` is the `name` of an earlier one. Checkpoints of
+   * different series (one per backup store) are independent. Every disk is then an NBD export.
+   */
+  checkpoint?: { series: string; name: string; since: string | null };
+  signal: AbortSignal;
+  /** For the job's step log. */
+  step: (name: string, detail: string) => void;
+}
+
+export interface CapturedDisk extends ReadableDisk {
+  disk: DiskDefinition;
+  /** The NBD metadata context that lists the blocks written since `checkpoint.since`. Null if that is unknown: read the whole disk. */
+  changedContext: string | null;
+}
+
+export interface Capture {
+  /** Wall clock of this node, ms. */
+  atMs: number;
+  consistency: CopyConsistency;
+  config: VmConfig;
+  /** NVRAM that was never created is left out. A missing disk is an error. */
+  disks: CapturedDisk[];
+  /** Aborted if the capture breaks, for example because QEMU exits or the scratch space is full. It includes the request's signal. */
+  signal: AbortSignal;
+}
+
+/**
+ * Calls `use` with the VM's disks, while its guest keeps running. The VM must be on this node. Rejects unless the capture stayed intact until `use`
+ * resolved, so publish results only afterwards. Whatever happens, the guest is left neither paused nor frozen, and the scratch files are deleted.
+ */
+export type CaptureVm = <T>(request: CaptureRequest, use: (capture: Capture) => Promise<T>) => Promise<T>;

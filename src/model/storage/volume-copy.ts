@@ -1,0 +1,38 @@
+/** The one operation behind snapshots, clones, rollbacks and restores: fill new volumes, then put them to use (docs/design/031-copies.md). Pure. */
+import type { VmConfig } from "./snapshot.ts";
+
+export type CopyOrigin =
+  /** The disks of a running or stopped VM, at one instant. */
+  | { kind: "vm"; vmId: string }
+  /** Volumes that nothing writes to, such as those of a snapshot. They may be on another node. */
+  | { kind: "volumes" }
+  /** With `live`, the new volumes start empty and read from the backup until its blocks have been fetched. */
+  | { kind: "backup"; backupId: string; live?: true };
+
+export type CopyDestination =
+  | { kind: "snapshot"; snapshotId: string }
+  /** One new standalone volume, or the new content of the volume that the disk `replaces`. */
+  | { kind: "volume" }
+  /**
+   * A stopped VM, which cannot be started or changed until the copy ends.
+   * `config`: replaces the VM's configuration; null keeps it. `isNew`: the VM was created for this copy, and is deleted if the copy fails.
+   */
+  | { kind: "vm"; vmId: string; config: VmConfig | null; isNew: boolean; start: boolean };
+
+export interface DiskCopy {
+  /** The new volume. Its row is `making` until all disks are complete. */
+  volumeId: string;
+  /** For the origin `volumes`, the id of the source. Otherwise the disk's target in the VM or backup. */
+  from: string;
+  /** Its target in the destination VM. */
+  target?: string;
+  /** This volume gets the new file and keeps its id. Its old file goes to the trash, in a snapshot. */
+  replaces?: string;
+}
+
+/** Stored with the task that runs it. */
+export interface VolumeCopy {
+  origin: CopyOrigin;
+  destination: CopyDestination;
+  disks: DiskCopy[];
+}

@@ -1,0 +1,91 @@
+/** A backup store: content-addressed chunks, and one manifest for each backup. It needs no cluster, so any cluster with the key can restore from it. */
+import type { CopyConsistency, VmConfig } from "../../model/storage/snapshot.ts";
+import type { NbdAddress } from "../../model/storage/disk.ts";
+import type { OpenDisk } from "../copy/disk-reader.ts";
+import type { CallOptions } from "../pool.ts";
+
+export type StoreLocation =
+  | { kind: "dir"; path: string }
+  | { kind: "s3"; endpoint: string; region: string; bucket: string; prefix: string; accessKeyId: string; secretAccessKey: string };
+
+export interface StoreAccess {
+  location: StoreLocation;
+  /** Null for a store without encryption. */
+  key: string | null;
+}
+
+export interface BackupDisk {
+  /** `vda`, or one of the NVRAM targets. */
+  target: string;
+  /** The volume that was read. */
+  volumeId: string;
+  sizeBytes: number;
+}
+
+export interface BackupManifest {
+  /** Chosen by the caller: 1 to 64 letters, digits and dashes. */
+  id: string;
+  clusterId: string;
+  vmId: string;
+  config: VmConfig;
+  atMs: number;
+  consistency: CopyConsistency;
+  /** The schedule that created it, whose retention applies. Null for a manual backup. */
+  schedule: string | null;
+  description: string;
+  disks: BackupDisk[];
+  /** What was read from the disks, and what the store grew by after deduplication and compression. */
+  readBytes: number;
+  addedBytes: number;
+}
+
+export interface DiskToStore extends BackupDisk {
+  address: NbdAddress;
+  /** Reuses the chunks of an earlier backup for blocks that `changedContext` does not list. If that backup or a chunk is gone, the blocks are read. */
+  base: { backupId: string; changedContext: string } | null;
+}
+
+export interface StoreCall extends CallOptions {
+  progress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
+}
+
+/** A backup whose chunks are stored, and are safe from garbage collection until one of the two functions is called. */
+export interface PendingBackup {
+  /** Publishes the backup atomically. */
+  commit(description: Omit<BackupManifest, "disks" | "readBytes" | "addedBytes">): Promise<BackupManifest>;
+  /** Does nothing after `commit`, and never rejects. */
+  abort(): Promise<void>;
+}
+
+export interface VerifyResult {
+  checkedBytes: number;
+  damagedChunks: number;
+  /** Every backup in the store that needs a damaged or missing chunk, including those that were not asked for. */
+  damaged: { backupId: string; targets: string[] }[];
+}
+
+/** Bulk work runs in a worker thread. Any number of nodes may use a store at once. All calls throw RoostError. */
+export interface BackupStore {
+  /** Random, and recorded in the store when it is initialized. */
+  readonly id: string;
+  write(disks: readonly DiskToStore[], call: StoreCall): Promise<PendingBackup>;
+  /** Unreadable manifests are listed by id, so that one does not hide the others. */
+  list(call?: CallOptions): Promise<{ backups: BackupManifest[]; unreadable: string[] }>;
+  /** Null if there is no such backup. */
+  read(backupId: string): Promise<BackupManifest | null>;
+  /** Serves a disk read-only over NBD, on a Unix socket at this path. A damaged chunk is a read error, which `lastError` explains. */
+  serve(backupId: string, target: string, socketPath: string): Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
+  /** Deletes the manifest, if it exists. `collectGarbage` frees the space. */
+  delete(backupId: string): Promise<void>;
+  /** Checks the chunks of these backups, or of all, against their hashes. The next backup that has the data of a damaged chunk rewrites it. */
+  verify(backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult>;
+  collectGarbage(call: StoreCall): Promise<{ deletedChunks: number; freedBytes: number; usedBytes: number }>;
+  /** Stops the exports and the worker thread. */
+  close(): Promise<void>;
+}
+
+/**
+ * `mayInitialize`: creates the store if the location is empty. Otherwise an empty location is an error, because it may be a missing mount.
+ * @throws RoostError `unavailable` if the location cannot be reached; `denied` if the key is wrong or missing
+ */
+export type OpenBackupStore = (access: StoreAccess, options: { nodeId: string; mayInitialize: boolean }) => Promise<BackupStore>;

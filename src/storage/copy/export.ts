@@ -1,0 +1,94 @@
+/** Serves a volume over NBD with qemu-nbd, so that no other code has to understand its format. */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { rm } from "node:fs/promises";
+import { connect } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { unavailable } from "../../base/errors.ts";
+import { cleanEnvironment, lastOutputLine, type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
+import { formatDiskAddress, type NbdAddress } from "../../model/storage/disk.ts";
+import type { VolumeLocation } from "../pool.ts";
+
+export interface ExportOptions {
+  socketPath: string;
+  writable?: boolean;
+  /** A dirty bitmap of the image, offered as the context `qemu:dirty-bitmap:NAME`. */
+  bitmap?: string | undefined;
+  signal?: AbortSignal | undefined;
+}
+
+export interface VolumeExport {
+  address: NbdAddress;
+  /** Flushes the volume and releases its lock. Idempotent, and never rejects. */
+  close(): Promise<void>;
+}
+
+const POLL_MS = 10;
+const EXIT_TIMEOUT_MS = 30_000;
+
+/**
+ * Resolves once the export accepts connections. It holds QEMU's image lock until it is closed or the agent exits.
+ * @throws RoostError `unavailable` with qemu-nbd's reason, for example if a guest has the volume open
+ */
+export async function exportVolume(volume: VolumeLocation, { socketPath, writable, bitmap, signal }: ExportOptions): Promise<VolumeExport> {
+  await rm(socketPath, { force: true });
+  const args = [
+    ...["--persistent", "--shared=0", `--socket=${socketPath}`, "--export-name=disk", `--format=${volume.format}`],
+    ...(writable === true ? ["--discard=unmap", "--detect-zeroes=unmap"] : ["--read-only"]),
+    ...(bitmap === undefined ? [] : [`--bitmap=${bitmap}`]),
+  ];
+  // A server that outlived a killed agent would keep the VM from starting.
+  const server = spawn("setpriv", ["--pdeathsig", "TERM", "qemu-nbd", ...args, "--", formatDiskAddress(volume)], {
+    cwd: "/",
+    env: cleanEnvironment(),
+    stdio: ["ignore", "ignore", "pipe"],
+  });
+  let stderr = "";
+  let hasExited = false;
+  server.stderr.on("data", (chunk: Buffer) => (stderr = (stderr + chunk.toString()).slice(-2_000)));
+  const exited = once(server, "close")
+    .catch((error: unknown) => (stderr = String(error)))
+    .then(() => void (hasExited = true));
+  const close = async (): Promise<void> => {
+    server.kill("SIGTERM");
+    const timer = setTimeout(() => server.kill("SIGKILL"), EXIT_TIMEOUT_MS);
+    await exited;
+    clearTimeout(timer);
+    await rm(socketPath, { force: true }).catch(() => {}); // the next export replaces it
+  };
+  try {
+    while (!(await isServing(socketPath))) {
+      if (hasExited) throw unavailable(`failed to open ${formatDiskAddress(volume)}: ${lastOutputLine(stderr)}`);
+      signal?.throwIfAborted();
+      await sleep(POLL_MS);
+    }
+  } catch (error) {
+    await close();
+    throw error;
+  }
+  return { address: { kind: "nbd", socketPath, exportName: "disk" }, close };
+}
+
+/** Returns the size that a guest sees, and about how much space a copy takes. */
+export async function measureExport(address: NbdAddress, limit: RunOptions & RunLimit): Promise<{ sizeBytes: number; dataBytes: number }> {
+  const measure = async (format: string): Promise<number> => {
+    const args = ["measure", "--output=json", "-f", "raw", "-O", format, formatDiskAddress(address)];
+    const { stdout } = await runProgram("qemu-img", args, { ...limit, package: "qemu-utils" });
+    return (JSON.parse(stdout) as { required: number }).required;
+  };
+  const [sizeBytes, dataBytes] = await Promise.all([measure("raw"), measure("qcow2")]);
+  return { sizeBytes, dataBytes };
+}
+
+/** qemu-nbd listens before it opens the image, so only its greeting proves that it is ready. */
+function isServing(socketPath: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect(socketPath);
+    socket.once("data", () => {
+      resolve(true);
+      socket.destroy();
+    });
+    socket.on("error", () => {}); // `close` follows
+    socket.once("close", () => resolve(false));
+  });
+}
