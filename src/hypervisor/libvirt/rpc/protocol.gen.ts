@@ -93,6 +93,10 @@ export const constants = {
   VIR_DOMAIN_DESTROY_DEFAULT: 0,
   VIR_DOMAIN_DESTROY_GRACEFUL: 1,
   VIR_DOMAIN_DESTROY_REMOVE_LOGS: 2,
+  VIR_DOMAIN_SAVE_BYPASS_CACHE: 1,
+  VIR_DOMAIN_SAVE_RUNNING: 2,
+  VIR_DOMAIN_SAVE_PAUSED: 4,
+  VIR_DOMAIN_SAVE_RESET_NVRAM: 8,
   VIR_DOMAIN_XML_SECURE: 1,
   VIR_DOMAIN_XML_INACTIVE: 2,
   VIR_DOMAIN_XML_UPDATE_CPU: 4,
@@ -143,6 +147,18 @@ export const constants = {
   VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT: 536870912,
   VIR_CONNECT_GET_ALL_DOMAINS_STATS_BACKING: 1073741824,
   VIR_CONNECT_GET_ALL_DOMAINS_STATS_ENFORCE_STATS: 1,
+  VIR_DOMAIN_BLOCK_JOB_TYPE_UNKNOWN: 0,
+  VIR_DOMAIN_BLOCK_JOB_TYPE_PULL: 1,
+  VIR_DOMAIN_BLOCK_JOB_TYPE_COPY: 2,
+  VIR_DOMAIN_BLOCK_JOB_TYPE_COMMIT: 3,
+  VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT: 4,
+  VIR_DOMAIN_BLOCK_JOB_TYPE_BACKUP: 5,
+  VIR_DOMAIN_BLOCK_JOB_ABORT_ASYNC: 1,
+  VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT: 2,
+  VIR_DOMAIN_BLOCK_COPY_SHALLOW: 1,
+  VIR_DOMAIN_BLOCK_COPY_REUSE_EXT: 2,
+  VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB: 4,
+  VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES: 8,
   VIR_DOMAIN_DISK_ERROR_NONE: 0,
   VIR_DOMAIN_DISK_ERROR_UNSPEC: 1,
   VIR_DOMAIN_DISK_ERROR_NO_SPACE: 2,
@@ -187,6 +203,10 @@ export const constants = {
   VIR_DOMAIN_JOB_OPERATION_DUMP: 8,
   VIR_DOMAIN_JOB_OPERATION_BACKUP: 9,
   VIR_DOMAIN_JOB_OPERATION_SNAPSHOT_DELETE: 10,
+  VIR_DOMAIN_BLOCK_JOB_COMPLETED: 0,
+  VIR_DOMAIN_BLOCK_JOB_FAILED: 1,
+  VIR_DOMAIN_BLOCK_JOB_CANCELED: 2,
+  VIR_DOMAIN_BLOCK_JOB_READY: 3,
   VIR_DOMAIN_EVENT_ID_LIFECYCLE: 0,
   VIR_DOMAIN_EVENT_ID_REBOOT: 1,
   VIR_DOMAIN_EVENT_ID_RTC_CHANGE: 2,
@@ -217,8 +237,15 @@ export const constants = {
   VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_LEASE: 0,
   VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_AGENT: 1,
   VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_ARP: 2,
+  VIR_DOMAIN_BACKUP_BEGIN_REUSE_EXTERNAL: 1,
   VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_APPEND: 1,
   VIR_DOMAIN_AUTHORIZED_SSH_KEYS_SET_REMOVE: 2,
+  VIR_DOMAIN_CHECKPOINT_CREATE_REDEFINE: 1,
+  VIR_DOMAIN_CHECKPOINT_CREATE_QUIESCE: 2,
+  VIR_DOMAIN_CHECKPOINT_CREATE_REDEFINE_VALIDATE: 4,
+  VIR_DOMAIN_CHECKPOINT_DELETE_CHILDREN: 1,
+  VIR_DOMAIN_CHECKPOINT_DELETE_METADATA_ONLY: 2,
+  VIR_DOMAIN_CHECKPOINT_DELETE_CHILDREN_ONLY: 4,
   VIR_ERR_OK: 0,
   VIR_ERR_INTERNAL_ERROR: 1,
   VIR_ERR_NO_MEMORY: 2,
@@ -439,6 +466,7 @@ export interface NetMessageError { code: number; domain: number; message: string
 export interface NetStreamHole { length: bigint; flags: number }
 export interface NonnullDomain { name: string; uuid: Uint8Array; id: number }
 export interface NonnullNetwork { name: string; uuid: Uint8Array }
+export interface NonnullDomainCheckpoint { name: string; dom: NonnullDomain }
 export interface TypedParam { field: string; value: TypedParamValue }
 export interface NodeGetMemoryStats { field: string; value: bigint }
 export interface DomainDiskError { disk: string; error: number }
@@ -474,6 +502,11 @@ export interface DomainResetArgs { dom: NonnullDomain; flags: number }
 export interface DomainDestroyArgs { dom: NonnullDomain }
 export interface DomainGetInfoArgs { dom: NonnullDomain }
 export interface DomainGetInfoRet { state: number; maxMem: bigint; memory: bigint; nrVirtCpu: number; cpuTime: bigint }
+export interface DomainSaveFlagsArgs { dom: NonnullDomain; to: string; dxml: string | null; flags: number }
+export interface DomainRestoreFlagsArgs { from: string; dxml: string | null; flags: number }
+export interface DomainSaveImageGetXmlDescArgs { file: string; flags: number }
+export interface DomainSaveImageGetXmlDescRet { xml: string }
+export interface DomainSaveImageDefineXmlArgs { file: string; dxml: string; flags: number }
 export interface DomainGetXmlDescArgs { dom: NonnullDomain; flags: number }
 export interface DomainGetXmlDescRet { xml: string }
 export interface DomainDefineXmlFlagsArgs { xml: string; flags: number }
@@ -484,6 +517,12 @@ export interface DomainPinEmulatorArgs { dom: NonnullDomain; cpumap: Uint8Array;
 export interface DomainAttachDeviceFlagsArgs { dom: NonnullDomain; xml: string; flags: number }
 export interface DomainUpdateDeviceFlagsArgs { dom: NonnullDomain; xml: string; flags: number }
 export interface DomainDetachDeviceAliasArgs { dom: NonnullDomain; alias: string; flags: number }
+export interface DomainBlockJobAbortArgs { dom: NonnullDomain; path: string; flags: number }
+export interface DomainGetBlockJobInfoArgs { dom: NonnullDomain; path: string; flags: number }
+export interface DomainGetBlockJobInfoRet { found: number; type: number; bandwidth: bigint; cur: bigint; end: bigint }
+export interface DomainBlockJobSetSpeedArgs { dom: NonnullDomain; path: string; bandwidth: bigint; flags: number }
+export interface DomainBlockPullArgs { dom: NonnullDomain; path: string; bandwidth: bigint; flags: number }
+export interface DomainBlockCopyArgs { dom: NonnullDomain; path: string; destxml: string; params: TypedParam[]; flags: number }
 export interface NetworkLookupByNameArgs { name: string }
 export interface NetworkLookupByNameRet { net: NonnullNetwork }
 export interface NetworkGetBridgeNameArgs { net: NonnullNetwork }
@@ -495,6 +534,7 @@ export interface DomainGetJobStatsArgs { dom: NonnullDomain; flags: number }
 export interface DomainGetJobStatsRet { type: number; params: TypedParam[] }
 export interface DomainAbortJobArgs { dom: NonnullDomain }
 export interface DomainMigrateSetMaxDowntimeArgs { dom: NonnullDomain; downtime: bigint; flags: number }
+export interface DomainMigrateSetMaxSpeedArgs { dom: NonnullDomain; bandwidth: bigint; flags: number }
 export interface ConnectDomainEventCallbackRegisterAnyArgs { eventID: number; dom: NonnullDomain | null }
 export interface ConnectDomainEventCallbackRegisterAnyRet { callbackID: number }
 export interface DomainHasManagedSaveImageArgs { dom: NonnullDomain; flags: number }
@@ -520,6 +560,7 @@ export interface DomainMigrateFinish3ParamsRet { dom: NonnullDomain; cookie_out:
 export interface DomainMigrateConfirm3ParamsArgs { dom: NonnullDomain; params: TypedParam[]; cookie_in: Uint8Array; flags: number; cancelled: number }
 export interface DomainEventDeviceRemovedMsg { dom: NonnullDomain; devAlias: string }
 export interface DomainEventCallbackDeviceRemovedMsg { callbackID: number; msg: DomainEventDeviceRemovedMsg }
+export interface DomainEventBlockJob2Msg { callbackID: number; dom: NonnullDomain; dst: string; type: number; status: number }
 export interface DomainFsfreezeArgs { dom: NonnullDomain; mountpoints: string[]; flags: number }
 export interface DomainFsfreezeRet { filesystems: number }
 export interface DomainFsthawArgs { dom: NonnullDomain; mountpoints: string[]; flags: number }
@@ -535,8 +576,16 @@ export interface DomainSetUserPasswordArgs { dom: NonnullDomain; user: string | 
 export interface DomainEventCallbackDeviceRemovalFailedMsg { callbackID: number; dom: NonnullDomain; devAlias: string }
 export interface ConnectBaselineHypervisorCpuArgs { emulator: string | null; arch: string | null; machine: string | null; virttype: string | null; xmlCPUs: string[]; flags: number }
 export interface ConnectBaselineHypervisorCpuRet { cpu: string }
+export interface DomainCheckpointCreateXmlArgs { dom: NonnullDomain; xml_desc: string; flags: number }
+export interface DomainCheckpointCreateXmlRet { checkpoint: NonnullDomainCheckpoint }
+export interface DomainListAllCheckpointsArgs { dom: NonnullDomain; need_results: number; flags: number }
+export interface DomainListAllCheckpointsRet { checkpoints: NonnullDomainCheckpoint[]; ret: number }
+export interface DomainCheckpointDeleteArgs { checkpoint: NonnullDomainCheckpoint; flags: number }
 export interface DomainAgentSetResponseTimeoutArgs { dom: NonnullDomain; timeout: number; flags: number }
 export interface DomainAgentSetResponseTimeoutRet { result: number }
+export interface DomainBackupBeginArgs { dom: NonnullDomain; backup_xml: string; checkpoint_xml: string | null; flags: number }
+export interface DomainBackupGetXmlDescArgs { dom: NonnullDomain; flags: number }
+export interface DomainBackupGetXmlDescRet { xml: string }
 export interface DomainAuthorizedSshKeysGetArgs { dom: NonnullDomain; user: string; flags: number }
 export interface DomainAuthorizedSshKeysGetRet { keys: string[] }
 export interface DomainAuthorizedSshKeysSetArgs { dom: NonnullDomain; user: string; keys: string[]; flags: number }
@@ -557,6 +606,7 @@ export const schema: Schema = {
     NetStreamHole: [["length","hyper"],["flags","uint"]],
     NonnullDomain: [["name",["string",4194304]],["uuid",["fixed",16]],["id","int"]],
     NonnullNetwork: [["name",["string",4194304]],["uuid",["fixed",16]]],
+    NonnullDomainCheckpoint: [["name",["string",4194304]],["dom",["struct","NonnullDomain"]]],
     TypedParam: [["field",["string",4194304]],["value",["union","TypedParamValue"]]],
     NodeGetMemoryStats: [["field",["string",4194304]],["value","uhyper"]],
     DomainDiskError: [["disk",["string",4194304]],["error","int"]],
@@ -592,6 +642,11 @@ export const schema: Schema = {
     DomainDestroyArgs: [["dom",["struct","NonnullDomain"]]],
     DomainGetInfoArgs: [["dom",["struct","NonnullDomain"]]],
     DomainGetInfoRet: [["state","uint"],["maxMem","uhyper"],["memory","uhyper"],["nrVirtCpu","uint"],["cpuTime","uhyper"]],
+    DomainSaveFlagsArgs: [["dom",["struct","NonnullDomain"]],["to",["string",4194304]],["dxml",["optional",["string",4194304]]],["flags","uint"]],
+    DomainRestoreFlagsArgs: [["from",["string",4194304]],["dxml",["optional",["string",4194304]]],["flags","uint"]],
+    DomainSaveImageGetXmlDescArgs: [["file",["string",4194304]],["flags","uint"]],
+    DomainSaveImageGetXmlDescRet: [["xml",["string",4194304]]],
+    DomainSaveImageDefineXmlArgs: [["file",["string",4194304]],["dxml",["string",4194304]],["flags","uint"]],
     DomainGetXmlDescArgs: [["dom",["struct","NonnullDomain"]],["flags","uint"]],
     DomainGetXmlDescRet: [["xml",["string",4194304]]],
     DomainDefineXmlFlagsArgs: [["xml",["string",4194304]],["flags","uint"]],
@@ -602,6 +657,12 @@ export const schema: Schema = {
     DomainAttachDeviceFlagsArgs: [["dom",["struct","NonnullDomain"]],["xml",["string",4194304]],["flags","uint"]],
     DomainUpdateDeviceFlagsArgs: [["dom",["struct","NonnullDomain"]],["xml",["string",4194304]],["flags","uint"]],
     DomainDetachDeviceAliasArgs: [["dom",["struct","NonnullDomain"]],["alias",["string",4194304]],["flags","uint"]],
+    DomainBlockJobAbortArgs: [["dom",["struct","NonnullDomain"]],["path",["string",4194304]],["flags","uint"]],
+    DomainGetBlockJobInfoArgs: [["dom",["struct","NonnullDomain"]],["path",["string",4194304]],["flags","uint"]],
+    DomainGetBlockJobInfoRet: [["found","int"],["type","int"],["bandwidth","uhyper"],["cur","uhyper"],["end","uhyper"]],
+    DomainBlockJobSetSpeedArgs: [["dom",["struct","NonnullDomain"]],["path",["string",4194304]],["bandwidth","uhyper"],["flags","uint"]],
+    DomainBlockPullArgs: [["dom",["struct","NonnullDomain"]],["path",["string",4194304]],["bandwidth","uhyper"],["flags","uint"]],
+    DomainBlockCopyArgs: [["dom",["struct","NonnullDomain"]],["path",["string",4194304]],["destxml",["string",4194304]],["params",["array",16,["struct","TypedParam"]]],["flags","uint"]],
     NetworkLookupByNameArgs: [["name",["string",4194304]]],
     NetworkLookupByNameRet: [["net",["struct","NonnullNetwork"]]],
     NetworkGetBridgeNameArgs: [["net",["struct","NonnullNetwork"]]],
@@ -613,6 +674,7 @@ export const schema: Schema = {
     DomainGetJobStatsRet: [["type","int"],["params",["array",64,["struct","TypedParam"]]]],
     DomainAbortJobArgs: [["dom",["struct","NonnullDomain"]]],
     DomainMigrateSetMaxDowntimeArgs: [["dom",["struct","NonnullDomain"]],["downtime","uhyper"],["flags","uint"]],
+    DomainMigrateSetMaxSpeedArgs: [["dom",["struct","NonnullDomain"]],["bandwidth","uhyper"],["flags","uint"]],
     ConnectDomainEventCallbackRegisterAnyArgs: [["eventID","int"],["dom",["optional",["struct","NonnullDomain"]]]],
     ConnectDomainEventCallbackRegisterAnyRet: [["callbackID","int"]],
     DomainHasManagedSaveImageArgs: [["dom",["struct","NonnullDomain"]],["flags","uint"]],
@@ -638,6 +700,7 @@ export const schema: Schema = {
     DomainMigrateConfirm3ParamsArgs: [["dom",["struct","NonnullDomain"]],["params",["array",64,["struct","TypedParam"]]],["cookie_in",["opaque",4194304]],["flags","uint"],["cancelled","int"]],
     DomainEventDeviceRemovedMsg: [["dom",["struct","NonnullDomain"]],["devAlias",["string",4194304]]],
     DomainEventCallbackDeviceRemovedMsg: [["callbackID","int"],["msg",["struct","DomainEventDeviceRemovedMsg"]]],
+    DomainEventBlockJob2Msg: [["callbackID","int"],["dom",["struct","NonnullDomain"]],["dst",["string",4194304]],["type","int"],["status","int"]],
     DomainFsfreezeArgs: [["dom",["struct","NonnullDomain"]],["mountpoints",["array",256,["string",4194304]]],["flags","uint"]],
     DomainFsfreezeRet: [["filesystems","int"]],
     DomainFsthawArgs: [["dom",["struct","NonnullDomain"]],["mountpoints",["array",256,["string",4194304]]],["flags","uint"]],
@@ -653,8 +716,16 @@ export const schema: Schema = {
     DomainEventCallbackDeviceRemovalFailedMsg: [["callbackID","int"],["dom",["struct","NonnullDomain"]],["devAlias",["string",4194304]]],
     ConnectBaselineHypervisorCpuArgs: [["emulator",["optional",["string",4194304]]],["arch",["optional",["string",4194304]]],["machine",["optional",["string",4194304]]],["virttype",["optional",["string",4194304]]],["xmlCPUs",["array",256,["string",4194304]]],["flags","uint"]],
     ConnectBaselineHypervisorCpuRet: [["cpu",["string",4194304]]],
+    DomainCheckpointCreateXmlArgs: [["dom",["struct","NonnullDomain"]],["xml_desc",["string",4194304]],["flags","uint"]],
+    DomainCheckpointCreateXmlRet: [["checkpoint",["struct","NonnullDomainCheckpoint"]]],
+    DomainListAllCheckpointsArgs: [["dom",["struct","NonnullDomain"]],["need_results","int"],["flags","uint"]],
+    DomainListAllCheckpointsRet: [["checkpoints",["array",16384,["struct","NonnullDomainCheckpoint"]]],["ret","int"]],
+    DomainCheckpointDeleteArgs: [["checkpoint",["struct","NonnullDomainCheckpoint"]],["flags","uint"]],
     DomainAgentSetResponseTimeoutArgs: [["dom",["struct","NonnullDomain"]],["timeout","int"],["flags","uint"]],
     DomainAgentSetResponseTimeoutRet: [["result","int"]],
+    DomainBackupBeginArgs: [["dom",["struct","NonnullDomain"]],["backup_xml",["string",4194304]],["checkpoint_xml",["optional",["string",4194304]]],["flags","uint"]],
+    DomainBackupGetXmlDescArgs: [["dom",["struct","NonnullDomain"]],["flags","uint"]],
+    DomainBackupGetXmlDescRet: [["xml",["string",4194304]]],
     DomainAuthorizedSshKeysGetArgs: [["dom",["struct","NonnullDomain"]],["user",["string",4194304]],["flags","uint"]],
     DomainAuthorizedSshKeysGetRet: [["keys",["array",2048,["string",4194304]]]],
     DomainAuthorizedSshKeysSetArgs: [["dom",["struct","NonnullDomain"]],["user",["string",4194304]],["keys",["array",2048,["string",4194304]]],["flags","uint"]],
@@ -699,10 +770,19 @@ export interface Calls {
   DOMAIN_HAS_MANAGED_SAVE_IMAGE: { args: DomainHasManagedSaveImageArgs; ret: DomainHasManagedSaveImageRet };
   DOMAIN_SNAPSHOT_NUM: { args: DomainSnapshotNumArgs; ret: DomainSnapshotNumRet };
   DOMAIN_GET_BLOCK_INFO: { args: DomainGetBlockInfoArgs; ret: DomainGetBlockInfoRet };
+  DOMAIN_MIGRATE_SET_MAX_SPEED: { args: DomainMigrateSetMaxSpeedArgs; ret: null };
   DOMAIN_GET_STATE: { args: DomainGetStateArgs; ret: DomainGetStateRet };
   DOMAIN_PIN_VCPU_FLAGS: { args: DomainPinVcpuFlagsArgs; ret: null };
   NODE_GET_MEMORY_STATS: { args: NodeGetMemoryStatsArgs; ret: NodeGetMemoryStatsRet };
   DOMAIN_UNDEFINE_FLAGS: { args: DomainUndefineFlagsArgs; ret: null };
+  DOMAIN_SAVE_FLAGS: { args: DomainSaveFlagsArgs; ret: null };
+  DOMAIN_RESTORE_FLAGS: { args: DomainRestoreFlagsArgs; ret: null };
+  DOMAIN_SAVE_IMAGE_GET_XML_DESC: { args: DomainSaveImageGetXmlDescArgs; ret: DomainSaveImageGetXmlDescRet };
+  DOMAIN_SAVE_IMAGE_DEFINE_XML: { args: DomainSaveImageDefineXmlArgs; ret: null };
+  DOMAIN_BLOCK_JOB_ABORT: { args: DomainBlockJobAbortArgs; ret: null };
+  DOMAIN_GET_BLOCK_JOB_INFO: { args: DomainGetBlockJobInfoArgs; ret: DomainGetBlockJobInfoRet };
+  DOMAIN_BLOCK_JOB_SET_SPEED: { args: DomainBlockJobSetSpeedArgs; ret: null };
+  DOMAIN_BLOCK_PULL: { args: DomainBlockPullArgs; ret: null };
   DOMAIN_RESET: { args: DomainResetArgs; ret: null };
   DOMAIN_BLOCK_RESIZE: { args: DomainBlockResizeArgs; ret: null };
   DOMAIN_SHUTDOWN_FLAGS: { args: DomainShutdownFlagsArgs; ret: null };
@@ -721,12 +801,18 @@ export interface Calls {
   DOMAIN_SET_TIME: { args: DomainSetTimeArgs; ret: null };
   CONNECT_GET_DOMAIN_CAPABILITIES: { args: ConnectGetDomainCapabilitiesArgs; ret: ConnectGetDomainCapabilitiesRet };
   CONNECT_GET_ALL_DOMAIN_STATS: { args: ConnectGetAllDomainStatsArgs; ret: ConnectGetAllDomainStatsRet };
+  DOMAIN_BLOCK_COPY: { args: DomainBlockCopyArgs; ret: null };
   DOMAIN_DEFINE_XML_FLAGS: { args: DomainDefineXmlFlagsArgs; ret: DomainDefineXmlFlagsRet };
   DOMAIN_INTERFACE_ADDRESSES: { args: DomainInterfaceAddressesArgs; ret: DomainInterfaceAddressesRet };
   DOMAIN_SET_USER_PASSWORD: { args: DomainSetUserPasswordArgs; ret: null };
   DOMAIN_DETACH_DEVICE_ALIAS: { args: DomainDetachDeviceAliasArgs; ret: null };
   CONNECT_BASELINE_HYPERVISOR_CPU: { args: ConnectBaselineHypervisorCpuArgs; ret: ConnectBaselineHypervisorCpuRet };
+  DOMAIN_CHECKPOINT_CREATE_XML: { args: DomainCheckpointCreateXmlArgs; ret: DomainCheckpointCreateXmlRet };
+  DOMAIN_LIST_ALL_CHECKPOINTS: { args: DomainListAllCheckpointsArgs; ret: DomainListAllCheckpointsRet };
+  DOMAIN_CHECKPOINT_DELETE: { args: DomainCheckpointDeleteArgs; ret: null };
   DOMAIN_AGENT_SET_RESPONSE_TIMEOUT: { args: DomainAgentSetResponseTimeoutArgs; ret: DomainAgentSetResponseTimeoutRet };
+  DOMAIN_BACKUP_BEGIN: { args: DomainBackupBeginArgs; ret: null };
+  DOMAIN_BACKUP_GET_XML_DESC: { args: DomainBackupGetXmlDescArgs; ret: DomainBackupGetXmlDescRet };
   DOMAIN_AUTHORIZED_SSH_KEYS_GET: { args: DomainAuthorizedSshKeysGetArgs; ret: DomainAuthorizedSshKeysGetRet };
   DOMAIN_AUTHORIZED_SSH_KEYS_SET: { args: DomainAuthorizedSshKeysSetArgs; ret: null };
   QEMU_DOMAIN_MONITOR_COMMAND: { args: QemuDomainMonitorCommandArgs; ret: QemuDomainMonitorCommandRet };
@@ -765,10 +851,19 @@ export const calls: {
   DOMAIN_HAS_MANAGED_SAVE_IMAGE: { number: 183, args: "DomainHasManagedSaveImageArgs", ret: "DomainHasManagedSaveImageRet" },
   DOMAIN_SNAPSHOT_NUM: { number: 187, args: "DomainSnapshotNumArgs", ret: "DomainSnapshotNumRet" },
   DOMAIN_GET_BLOCK_INFO: { number: 194, args: "DomainGetBlockInfoArgs", ret: "DomainGetBlockInfoRet" },
+  DOMAIN_MIGRATE_SET_MAX_SPEED: { number: 207, args: "DomainMigrateSetMaxSpeedArgs", ret: null },
   DOMAIN_GET_STATE: { number: 212, args: "DomainGetStateArgs", ret: "DomainGetStateRet" },
   DOMAIN_PIN_VCPU_FLAGS: { number: 225, args: "DomainPinVcpuFlagsArgs", ret: null },
   NODE_GET_MEMORY_STATS: { number: 228, args: "NodeGetMemoryStatsArgs", ret: "NodeGetMemoryStatsRet" },
   DOMAIN_UNDEFINE_FLAGS: { number: 231, args: "DomainUndefineFlagsArgs", ret: null },
+  DOMAIN_SAVE_FLAGS: { number: 232, args: "DomainSaveFlagsArgs", ret: null },
+  DOMAIN_RESTORE_FLAGS: { number: 233, args: "DomainRestoreFlagsArgs", ret: null },
+  DOMAIN_SAVE_IMAGE_GET_XML_DESC: { number: 235, args: "DomainSaveImageGetXmlDescArgs", ret: "DomainSaveImageGetXmlDescRet" },
+  DOMAIN_SAVE_IMAGE_DEFINE_XML: { number: 236, args: "DomainSaveImageDefineXmlArgs", ret: null },
+  DOMAIN_BLOCK_JOB_ABORT: { number: 237, args: "DomainBlockJobAbortArgs", ret: null },
+  DOMAIN_GET_BLOCK_JOB_INFO: { number: 238, args: "DomainGetBlockJobInfoArgs", ret: "DomainGetBlockJobInfoRet" },
+  DOMAIN_BLOCK_JOB_SET_SPEED: { number: 239, args: "DomainBlockJobSetSpeedArgs", ret: null },
+  DOMAIN_BLOCK_PULL: { number: 240, args: "DomainBlockPullArgs", ret: null },
   DOMAIN_RESET: { number: 245, args: "DomainResetArgs", ret: null },
   DOMAIN_BLOCK_RESIZE: { number: 251, args: "DomainBlockResizeArgs", ret: null },
   DOMAIN_SHUTDOWN_FLAGS: { number: 258, args: "DomainShutdownFlagsArgs", ret: null },
@@ -787,12 +882,18 @@ export const calls: {
   DOMAIN_SET_TIME: { number: 338, args: "DomainSetTimeArgs", ret: null },
   CONNECT_GET_DOMAIN_CAPABILITIES: { number: 342, args: "ConnectGetDomainCapabilitiesArgs", ret: "ConnectGetDomainCapabilitiesRet" },
   CONNECT_GET_ALL_DOMAIN_STATS: { number: 344, args: "ConnectGetAllDomainStatsArgs", ret: "ConnectGetAllDomainStatsRet" },
+  DOMAIN_BLOCK_COPY: { number: 345, args: "DomainBlockCopyArgs", ret: null },
   DOMAIN_DEFINE_XML_FLAGS: { number: 350, args: "DomainDefineXmlFlagsArgs", ret: "DomainDefineXmlFlagsRet" },
   DOMAIN_INTERFACE_ADDRESSES: { number: 353, args: "DomainInterfaceAddressesArgs", ret: "DomainInterfaceAddressesRet" },
   DOMAIN_SET_USER_PASSWORD: { number: 357, args: "DomainSetUserPasswordArgs", ret: null },
   DOMAIN_DETACH_DEVICE_ALIAS: { number: 392, args: "DomainDetachDeviceAliasArgs", ret: null },
   CONNECT_BASELINE_HYPERVISOR_CPU: { number: 394, args: "ConnectBaselineHypervisorCpuArgs", ret: "ConnectBaselineHypervisorCpuRet" },
+  DOMAIN_CHECKPOINT_CREATE_XML: { number: 411, args: "DomainCheckpointCreateXmlArgs", ret: "DomainCheckpointCreateXmlRet" },
+  DOMAIN_LIST_ALL_CHECKPOINTS: { number: 413, args: "DomainListAllCheckpointsArgs", ret: "DomainListAllCheckpointsRet" },
+  DOMAIN_CHECKPOINT_DELETE: { number: 417, args: "DomainCheckpointDeleteArgs", ret: null },
   DOMAIN_AGENT_SET_RESPONSE_TIMEOUT: { number: 420, args: "DomainAgentSetResponseTimeoutArgs", ret: "DomainAgentSetResponseTimeoutRet" },
+  DOMAIN_BACKUP_BEGIN: { number: 421, args: "DomainBackupBeginArgs", ret: null },
+  DOMAIN_BACKUP_GET_XML_DESC: { number: 422, args: "DomainBackupGetXmlDescArgs", ret: "DomainBackupGetXmlDescRet" },
   DOMAIN_AUTHORIZED_SSH_KEYS_GET: { number: 424, args: "DomainAuthorizedSshKeysGetArgs", ret: "DomainAuthorizedSshKeysGetRet" },
   DOMAIN_AUTHORIZED_SSH_KEYS_SET: { number: 425, args: "DomainAuthorizedSshKeysSetArgs", ret: null },
   QEMU_DOMAIN_MONITOR_COMMAND: { program: constants.QEMU_PROGRAM, number: 1, args: "QemuDomainMonitorCommandArgs", ret: "QemuDomainMonitorCommandRet" },
@@ -803,6 +904,7 @@ export const calls: {
 export interface Events {
   DOMAIN_EVENT_CALLBACK_LIFECYCLE: DomainEventCallbackLifecycleMsg;
   DOMAIN_EVENT_CALLBACK_DEVICE_REMOVED: DomainEventCallbackDeviceRemovedMsg;
+  DOMAIN_EVENT_BLOCK_JOB_2: DomainEventBlockJob2Msg;
   DOMAIN_EVENT_CALLBACK_DEVICE_REMOVAL_FAILED: DomainEventCallbackDeviceRemovalFailedMsg;
   QEMU_DOMAIN_MONITOR_EVENT: QemuDomainMonitorEventMsg;
 }
@@ -814,6 +916,7 @@ export const events: {
   [constants.REMOTE_PROGRAM]: {
     318: { name: "DOMAIN_EVENT_CALLBACK_LIFECYCLE", message: "DomainEventCallbackLifecycleMsg" },
     333: { name: "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVED", message: "DomainEventCallbackDeviceRemovedMsg" },
+    339: { name: "DOMAIN_EVENT_BLOCK_JOB_2", message: "DomainEventBlockJob2Msg" },
     367: { name: "DOMAIN_EVENT_CALLBACK_DEVICE_REMOVAL_FAILED", message: "DomainEventCallbackDeviceRemovalFailedMsg" },
   },
   [constants.QEMU_PROGRAM]: {
