@@ -7,7 +7,7 @@ import type { Network } from "../model/network/network.ts";
 import type { Node } from "../model/node/node.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
-import { volumeReference, type Volume } from "../model/storage/volume.ts";
+import { holdsName, volumeName, volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
@@ -44,23 +44,44 @@ export function findPolicy(view: View, text: string): Policy {
   return find(view.policies, view.policyIdByName, "policy", text);
 }
 
-/** Finds a volume by `POOL/FILE`. If several nodes have that file in a local pool, only the ID is unambiguous. */
-export function findVolume(view: View, text: string, purpose: Purpose = "use"): Volume {
-  const named = [...view.volumes.values()].filter((volume) => volumeReference(volume) === text);
-  if (named.length > 1) {
-    const where = named.map(({ id, nodeId }) => `${id} on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`);
-    throw invalid("volume", `volume ${text} exists on ${named.length} nodes`, `specify it by ID: ${where.join(", ")}`);
+/**
+ * Finds a volume by its name, `POOL/FILE`, ID or ID prefix. The volumes of snapshots are never found.
+ * @param vdc decides between volumes of several vdcs that have the same name
+ */
+export function findVolume(view: View, text: string, purpose: Purpose = "use", vdc?: string): Volume {
+  const all = listVolumes(view);
+  const named = all.filter((volume) => volumeReference(volume) === text || (volume.name === text && volume.copyOf === undefined));
+  const inVdc = preferRows(named, (volume) => volume.vdc === vdc);
+  const matches = preferRows(inVdc, (volume) => volume.name !== text || holdsName(volume));
+  if (matches.length > 1) {
+    const locate = ({ name, nodeId, vdc: owner }: Volume): string =>
+      name === text ? `in vdc ${owner}` : `on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`;
+    const hint = `specify it by ID: ${matches.map((volume) => `${volume.id} ${locate(volume)}`).join(", ")}`;
+    const reason = text.includes("/") ? `volume ${text} exists on ${matches.length} nodes` : `${matches.length} volumes are named ${text}`;
+    throw invalid("volume", reason, hint);
   }
-  const idByName = new Map([...view.volumes.values()].map((volume) => [volumeReference(volume), volume.id]));
-  const volume = find(view.volumes, idByName, "volume", text);
-  if (purpose === "destroy") rejectShortPrefix("volume", text, { id: volume.id, name: volumeReference(volume) });
+  if (matches[0] !== undefined) return matches[0];
+  const idByName = new Map(all.map((volume) => [volumeName(volume), volume.id]));
+  const volume = find(new Map(all.map((row) => [row.id, row])), idByName, "volume", text);
+  if (purpose === "destroy") rejectShortPrefix("volume", text, { id: volume.id, name: volumeName(volume) });
   return volume;
+}
+
+/** All volumes except those of snapshots and templates. */
+export function listVolumes(view: View): Volume[] {
+  return [...view.volumes.values()].filter(({ snapshotId }) => snapshotId === undefined);
+}
+
+/** Returns the preferred rows, or all rows if none is preferred. */
+function preferRows<T>(rows: T[], isPreferred: (row: T) => boolean): T[] {
+  return rows.some(isPreferred) ? rows.filter(isPreferred) : rows;
 }
 
 /** Like `findVolume`, but returns nothing for an unknown volume, so that all errors of a definition can be reported together. */
 export function tryFindVolume(view: View, text: string): Volume | undefined {
   try {
-    return view.volumes.get(text) ?? findVolume(view, text);
+    const byId = view.volumes.get(text);
+    return byId !== undefined && byId.snapshotId === undefined ? byId : findVolume(view, text);
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "not-found") return undefined;
     throw error;

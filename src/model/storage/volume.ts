@@ -10,6 +10,8 @@ import { isOwnDisk, isWritten } from "./written-disks.ts";
 
 export interface Volume {
   id: string;
+  /** A label that is unique among the volumes of its vdc that are not in the trash. It has no bearing on the file. */
+  name?: string;
   pool: string;
   /** Its file in the pool. */
   file: string;
@@ -72,6 +74,16 @@ export const volumeMetadataSchema = objectSchema<VolumeMetadata>({
 /** The name that definitions use: `POOL/FILE`. */
 export function volumeReference({ pool, file }: Pick<Volume, "pool" | "file">): string {
   return `${pool}/${file}`;
+}
+
+/** What users call the volume: its name, or else `POOL/FILE`. */
+export function volumeName(volume: Pick<Volume, "name" | "pool" | "file">): string {
+  return volume.name ?? volumeReference(volume);
+}
+
+/** False for volumes in the trash, which release their name, and for internal copies. */
+export function holdsName({ removed, copyOf, snapshotId, state }: Volume): boolean {
+  return removed === undefined && copyOf === undefined && snapshotId === undefined && state !== "deleting";
 }
 
 /** True for a source that is downloaded. */

@@ -37,7 +37,7 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     const field = `disks[${i}].volume-id`;
     if (disk.volumeId === undefined) return isOwnDisk(disk) ? { ...disk, volumeId: newVolumeId(tx, `${vm.id}/${disk.target}`) } : disk;
     const volume = tx.get("volumes", disk.volumeId);
-    if (volume?.vdc !== getVdcName(wanted))
+    if (volume?.vdc !== getVdcName(wanted) || volume.snapshotId !== undefined)
       throw invalid(field, `volume ${disk.volumeId} not found in vdc ${getVdcName(wanted)}`, "list volumes with `roost volume list`");
     const current = present.find(({ target }) => target === disk.target);
     if (current !== undefined && current.volumeId !== volume.id)

@@ -1,5 +1,5 @@
 /** Appliers for importing and deleting volumes that belong to no VM. */
-import { RoostError } from "../../base/errors.ts";
+import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import type { Pool } from "../../model/storage/pool.ts";
@@ -7,6 +7,7 @@ import { groupImageCopies, requireImageNameFree } from "../../model/storage/imag
 import {
   parseCaptureSource,
   findLastVmId,
+  holdsName,
   listSharedDisks,
   volumeNodeId,
   listNodesWithPool,
@@ -19,6 +20,7 @@ import {
 import type { ResourceUse } from "../../model/task/task.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { isValidName, NAME_RULE } from "../../model/vm/validate.ts";
 import type { Command } from "../commands.ts";
 import { LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -100,6 +102,13 @@ function prepareCapture(tx: Transaction, reference: string, nodeId: string): { s
 
 function writesTo({ id, definition }: Vm, volume: Volume): boolean {
   return volume.vmId === id || definition.disks.some((disk) => disk.source === volumeReference(volume) && !disk.clone && !disk.readonly);
+}
+
+/** Throws unless a volume of this vdc can take the name. */
+export function requireVolumeNameFree(tx: Transaction, vdc: string, name: string): void {
+  if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
+  if (tx.rows("volumes", (volume) => volume.name === name && volume.vdc === vdc && holdsName(volume)).length > 0)
+    throw new RoostError({ kind: "exists", what: "volume", name }, "choose another name");
 }
 
 export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"image.copy">): CommandResult {

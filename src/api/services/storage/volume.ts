@@ -3,18 +3,18 @@ import { invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { Volume as VolumeMessage } from "../../../gen/roost/v1/volume.ts";
 import { isGeneratedFileName } from "../../../model/storage/volume-names.ts";
-import { volumeNodeId, volumeReference, formatSource, listVolumeUsers, type Volume } from "../../../model/storage/volume.ts";
+import { volumeName, volumeNodeId, formatSource, listVolumeUsers, type Volume } from "../../../model/storage/volume.ts";
 import type { View } from "../../../model/view.ts";
 import { checkVolumeName, parseVolumeReference } from "../../../storage/names.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { nodeName } from "../../messages/convert.ts";
-import { findNode, findVolume, paginateByKey } from "../../lookup.ts";
+import { findNode, findVolume, listVolumes, paginateByKey } from "../../lookup.ts";
 import { parseVolumeSource } from "./volume-source.ts";
 
 function toVolume(view: View, volume: Volume): VolumeMessage {
   const { id, pool, file, sizeBytes, format, vdc, vmId, inPlace = false, removed, state, source, createdAtMs } = volume;
   const usedBy = listVolumeUsers(view, volume).map((vm) => vm.definition.name);
-  const name = volumeReference(volume);
+  const name = volumeName(volume);
   return {
     id,
     name,
@@ -46,8 +46,8 @@ function parseNewReference(reference: string): { pool: string; file: string } {
 export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
   async ListVolumes(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const all = [...view.volumes.values()];
-    const { rows, nextPageToken } = paginateByKey(all, (volume) => `${volumeReference(volume)} ${volume.id}`, request);
+    const all = listVolumes(view);
+    const { rows, nextPageToken } = paginateByKey(all, (volume) => `${volumeName(volume)} ${volume.id}`, request);
     return { volumes: rows.map((volume) => toVolume(view, volume)), nextPageToken, read: info };
   },
 
