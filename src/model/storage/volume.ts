@@ -8,6 +8,12 @@ import type { Pool } from "./pool.ts";
 import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
 import { isOwnDisk, isWritten } from "./written-disks.ts";
 
+export interface BackupDiskRef {
+  backupId: string;
+  /** The disk's target in the backup. */
+  disk: string;
+}
+
 export interface Volume {
   id: string;
   /** A label that is unique among the volumes of its vdc that are not in the trash. It has no bearing on the file. */
@@ -33,6 +39,8 @@ export interface Volume {
   copyOf?: string;
   /** The snapshot or template that owns it. Such a volume is never written to, attached or listed. */
   snapshotId?: string;
+  /** Set during a live restore: the file has only the blocks that were written or fetched so far, and the others are read from this backup. */
+  backing?: BackupDiskRef;
   /** The image that this volume is a copy of (image.ts). */
   image?: string;
   /** It is copied from another node that has the image, and not from `source`. */

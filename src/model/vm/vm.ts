@@ -275,6 +275,10 @@ export interface Vm {
   pendingUnplugs?: string[];
   /** Disks and NICs of the definition that the running guest has released. Ends with the claim. */
   detachedDevices?: string[];
+  /** Disks of backups that are attached read-only. They are not part of the definition, so no snapshot, clone or backup includes them. */
+  backupDisks?: { target: string; backupId: string; disk: string }[];
+  /** Set on the temporary VM that tests a backup. It is deleted when the task ends. */
+  restoreTest?: { backupId: string; taskId: string; deadlineMs: number };
   /** Reported by the node that ran this generation. Absent until the VM has run at feature level 5. */
   layout?: MachineLayout & { generation: number };
   /** The VM has one CPU socket unless its definition says otherwise. Absent: one socket per vCPU, or an adopted VM's own topology. */
