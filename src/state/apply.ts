@@ -45,6 +45,7 @@ import { findCachedOutcome, recordOutcome, checkRequestAge } from "./requests/de
 import { createResource, deleteResource, updateResource } from "./resources.ts";
 import { authorizeProposal } from "./authorization.ts";
 import type { RowChange, State } from "./state.ts";
+import { settleVolumeCopies } from "./storage/volume-copy-result.ts";
 import { moveBackgroundJobs } from "./tasks/background.ts";
 import { Transaction } from "./transaction.ts";
 
@@ -210,6 +211,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
     trash.collectDeletedVms(tx);
     moveBackgroundJobs(tx);
+    settleVolumeCopies(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

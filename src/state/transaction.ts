@@ -186,6 +186,7 @@ export class Transaction {
   #findVdc(id: string): string | undefined {
     const vm = this.get("vms", id) ?? this.state.vms.get(id);
     if (vm !== undefined) return getVdcName(vm.definition);
-    return (this.get("tasks", id) ?? this.get("volumes", id) ?? this.state.volumes.get(id))?.vdc;
+    const snapshot = this.get("snapshots", id) ?? this.state.snapshots.get(id);
+    return (snapshot ?? this.get("tasks", id) ?? this.get("volumes", id) ?? this.state.volumes.get(id))?.vdc;
   }
 }

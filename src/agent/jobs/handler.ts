@@ -52,6 +52,13 @@ export interface JobHandler<Name extends WorkerJob> {
   undo: (typeof WORKER_JOBS)[Name]["undo"] extends null ? null : (context: JobContext, params: JobParams<Name>) => Promise<unknown>;
 }
 
+/** A background job had to stop through no fault of its own, for example to let its VM migrate. It is sent again as a new attempt. */
+export class InterruptedError extends RoostError {
+  constructor(reason: string) {
+    super({ kind: "unavailable", reason });
+  }
+}
+
 /** Returns the VM that the job's task is about. */
 export function requireVm({ task, view }: JobContext): Vm {
   const vm = view().vms.get(task.object.id);

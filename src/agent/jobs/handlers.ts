@@ -3,6 +3,7 @@ import { RoostError } from "../../base/errors.ts";
 import { isWorkerJob, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
 import { checkDisksJob } from "./check-disks.ts";
 import { applyAtConnection, undoAtConnection } from "./connection.ts";
+import { copyVolumesJob } from "./copy-volumes.ts";
 import { copyDisksJob } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
 import { copyImageJob, removeVolumeJob } from "./volumes.ts";
@@ -14,6 +15,7 @@ const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "check-disks": checkDisksJob,
   "copy-image": copyImageJob,
   "copy-disks": copyDisksJob,
+  "copy-volumes": copyVolumesJob,
   "remove-volume": removeVolumeJob,
 };
 

@@ -9,12 +9,12 @@ import type { NodeConnection } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { isHypervisorJob, JOBS } from "../../model/task/definitions.ts";
 import { findJob } from "../../model/task/flow.ts";
-import { isDispatched, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
+import { INTERRUPTED, isDispatched, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { clusterLevel, LEVEL_5 } from "../../state/feature-levels.ts";
 import type { Pools } from "../vms/disks/disks.ts";
-import type { NodeServices } from "./handler.ts";
+import { InterruptedError, type NodeServices } from "./handler.ts";
 import { runHandler } from "./handlers.ts";
 
 const REPORT_RETRY_MS = 500;
@@ -125,7 +125,7 @@ export class JobWorker {
         if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: this.#effects.clock.wallMs(), name, detail });
       },
       progress: (progress) => void (work.progress = progress),
-      confirmAttempt: () => this.#reportProgress(work),
+      confirmAttempt: () => this.#confirmAttempt(work),
     });
     try {
       return await this.#withJobTimeout(work, done);
@@ -166,6 +166,19 @@ export class JobWorker {
     };
     again();
     return () => cancel();
+  }
+
+  /** The cluster accepts progress only for the current attempt. A leader election is no reason to give up a long job. */
+  async #confirmAttempt(work: ActiveJob): Promise<void> {
+    for (;;) {
+      work.abort.signal.throwIfAborted();
+      try {
+        return await this.#reportProgress(work);
+      } catch (thrown) {
+        if (!isRetryable(asRoostError(thrown).fault)) throw thrown;
+        await new Promise<void>((resolve) => this.#effects.clock.after(REPORT_RETRY_MS, resolve));
+      }
+    }
   }
 
   async #reportProgress({ task, job, steps, progress }: ActiveJob): Promise<void> {
@@ -212,5 +225,5 @@ const CANCELLED: TaskError = { code: "cancelled", message: "cancelled", hint: ""
 
 function toTaskError(thrown: unknown): TaskError {
   const { fault, message, hint } = asRoostError(thrown);
-  return { code: fault.kind, message, hint: hint ?? "" };
+  return { code: thrown instanceof InterruptedError ? INTERRUPTED : fault.kind, message, hint: hint ?? "" };
 }

@@ -259,6 +259,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
 /** Describes what remains after jobs that have no rollback. */
 function describeLeftovers(view: View, task: Task): string {
   if (task.action === "move-disks") return "The VM is still using its original disks. Any copies are deleted by separate tasks.";
+  if (task.copy !== undefined) return "Nothing was changed. Any partial copies are deleted by separate tasks.";
   const job = findMigrationJob(task);
   if (job === undefined) return "Nothing had to be rolled back.";
   const to = nodeName(view, task.targetNodeId);
@@ -278,7 +279,8 @@ function describeRetry(task: Task): string {
 }
 
 /** The command that retries the task, or null if no single command does. */
-export function retryCommand({ action, targetPool = "", object: { kind, name } }: Task): string | null {
+export function retryCommand({ action, copy, targetPool = "", object: { kind, name } }: Task): string | null {
+  if (copy !== undefined) return null;
   if (action === "move-disks") return formatDiskMoveCommand(name, targetPool, false);
   if (action === "reconfigure") return `roost vm restart ${name}`;
   if (action === "copy-image" || action === "update-devices" || action === "backup") return null;

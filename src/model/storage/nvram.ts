@@ -10,6 +10,7 @@ type Machine = Pick<VmDefinition, "firmware" | "tpm" | "disks">;
 /** Each firmware has its own volume, because one created without secure boot lacks the keys. */
 const FIRMWARE_TARGETS: Readonly<Record<Firmware, string>> = { uefi: "nvram", "uefi-secure": "nvramsecure" };
 const TPM_TARGET = "tpm";
+export const NVRAM_TARGETS: readonly string[] = [...Object.values(FIRMWARE_TARGETS), TPM_TARGET];
 
 /** The volumes as disks of the VM. Empty: its machine needs none, or the VM has no disk of its own. */
 export function listNvramDisks({ firmware, tpm, disks }: Machine): DiskDefinition[] {
@@ -18,11 +19,11 @@ export function listNvramDisks({ firmware, tpm, disks }: Machine): DiskDefinitio
 
 /** All NVRAM volumes that the VM might have, including those of a previous firmware. */
 export function listPossibleNvramDisks(disks: readonly DiskDefinition[]): DiskDefinition[] {
-  return toDisks(disks, [...Object.values(FIRMWARE_TARGETS), TPM_TARGET]);
+  return toDisks(disks, NVRAM_TARGETS);
 }
 
 export function isNvram({ target }: Pick<DiskDefinition, "target">): boolean {
-  return isTpmState({ target }) || Object.values(FIRMWARE_TARGETS).includes(target);
+  return NVRAM_TARGETS.includes(target);
 }
 
 export function isTpmState({ target }: Pick<DiskDefinition, "target">): boolean {

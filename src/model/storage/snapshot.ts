@@ -2,10 +2,14 @@
 import type { MachineLayout } from "../vm/machine-layout.ts";
 import type { Vm, VmDefinition } from "../vm/vm.ts";
 
-/** Everything besides its disks that is needed to rebuild a VM with the same virtual hardware. */
-export interface VmConfig extends Pick<Vm, "hardware" | "singleSocket"> {
-  definition: VmDefinition;
+/** What a VM's row adds to its definition, so that the guest keeps the same virtual hardware. */
+export interface Machine extends Pick<Vm, "hardware" | "singleSocket"> {
   layout?: MachineLayout;
+}
+
+/** Everything besides its disks that is needed to rebuild a VM. */
+export interface VmConfig extends Machine {
+  definition: VmDefinition;
 }
 
 /**
@@ -47,12 +51,14 @@ export interface Snapshot {
 }
 
 /** The configuration that the VM is running with, or would start with if it is stopped. */
-export function toVmConfig({ definition, hardware, singleSocket, layout }: Vm): VmConfig {
-  const { generation: _, ...machine } = layout ?? { generation: 0 };
+export function toVmConfig(vm: Vm): VmConfig {
+  return { definition: vm.definition, ...toMachine(vm) };
+}
+
+export function toMachine({ hardware, singleSocket, layout }: Machine): Machine {
   return {
-    definition,
     ...(hardware !== undefined && { hardware }),
     ...(singleSocket !== undefined && { singleSocket }),
-    ...(layout !== undefined && { layout: machine as MachineLayout }),
+    ...(layout !== undefined && { layout: { machineType: layout.machineType, addresses: layout.addresses } }),
   };
 }

@@ -1,5 +1,8 @@
 /** The one operation behind snapshots, clones, rollbacks and restores: fill new volumes, then put them to use (docs/design/031-copies.md). Pure. */
-import type { VmConfig } from "./snapshot.ts";
+import type { DiskDefinition } from "../vm/vm.ts";
+import type { Machine } from "./snapshot.ts";
+
+export type CopyAction = "snapshot" | "clone" | "rollback" | "restore";
 
 export type CopyOrigin =
   /** The disks of a running or stopped VM, at one instant. */
@@ -15,16 +18,26 @@ export type CopyDestination =
   | { kind: "volume" }
   /**
    * A stopped VM, which cannot be started or changed until the copy ends.
-   * `config`: replaces the VM's configuration; null keeps it. `isNew`: the VM was created for this copy, and is deleted if the copy fails.
+   * Its other settings wait in its `nextDefinition`.
    */
-  | { kind: "vm"; vmId: string; config: VmConfig | null; isNew: boolean; start: boolean };
+  | {
+      kind: "vm";
+      vmId: string;
+      /** All of its disks after the copy. */
+      disks: DiskDefinition[];
+      /** Absent: it keeps its own. */
+      machine?: Machine;
+      /** It was created for this copy, and is deleted if the copy fails. */
+      isNew: boolean;
+      start: boolean;
+    };
 
 export interface DiskCopy {
   /** The new volume. Its row is `making` until all disks are complete. */
   volumeId: string;
   /** For the origin `volumes`, the id of the source. Otherwise the disk's target in the VM or backup. */
   from: string;
-  /** Its target in the destination VM. */
+  /** Its target in the destination VM or snapshot. */
   target?: string;
   /** This volume gets the new file and keeps its id. Its old file goes to the trash, in a snapshot. */
   replaces?: string;

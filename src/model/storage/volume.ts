@@ -4,6 +4,7 @@ import { objectSchema, nullable, oneOf, optional, text, wholeNumber } from "../.
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import { DEFAULT_VDC, listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../vm/vm.ts";
+import { isNvram } from "./nvram.ts";
 import type { Pool } from "./pool.ts";
 import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
 import { isOwnDisk, isWritten } from "./written-disks.ts";
@@ -120,7 +121,7 @@ export function diskVolumeId(vmId: string, { volumeId, target }: DiskDefinition)
   return volumeId ?? legacyVolumeId(vmId, target);
 }
 
-/** Returns nothing for a file that is used in place, for UEFI and TPM state, and if the volume no longer belongs to this VM. */
+/** Returns nothing for a file that is used in place, for UEFI and TPM state in its original file, and if the volume no longer belongs to this VM. */
 export function findAttachedVolume({ volumes }: Pick<View, "volumes">, vmId: string, disk: DiskDefinition): Volume | undefined {
   const volume = volumes.get(diskVolumeId(vmId, disk));
   return volume?.vmId === vmId ? volume : undefined;
@@ -136,7 +137,9 @@ export function listAttachedVolumes(view: Pick<View, "volumes">, vm: Vm): Volume
  * @throws RoostError `conflict` if its volume no longer belongs to this VM
  */
 export function diskFileName(view: Pick<View, "volumes">, vmId: string, disk: DiskDefinition): string {
-  const file = disk.volumeId === undefined ? vmFileName(vmId, disk) : findAttachedVolume(view, vmId, disk)?.file;
+  const stored = findAttachedVolume(view, vmId, disk)?.file;
+  if (isNvram(disk)) return stored ?? vmFileName(vmId, disk);
+  const file = disk.volumeId === undefined ? vmFileName(vmId, disk) : stored;
   if (file !== undefined) return file;
   throw new RoostError({ kind: "conflict", reason: `volume ${disk.volumeId ?? ""} is no longer attached to VM ${vmId} as ${disk.target}` });
 }

@@ -26,6 +26,10 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   "import-volume": job("copy-image"),
   "copy-image": job("copy-image"),
   "delete-volume": job("remove-volume"),
+  snapshot: job("copy-volumes"),
+  clone: job("copy-volumes"),
+  rollback: job("copy-volumes"),
+  restore: job("copy-volumes"),
   ...mapVmJobs(job),
 };
 

@@ -2,6 +2,7 @@
  * A task is an operation on one object, stored as a tree of jobs. The replicated state is the queue: the leader's
  * orchestrator dispatches jobs, and agents run them and report the results. definitions.ts defines each action and job.
  */
+import type { CopyAction, VolumeCopy } from "../storage/volume-copy.ts";
 import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
 import type { VmJob, WorkerJob } from "./worker-jobs.ts";
@@ -31,6 +32,7 @@ export type TaskAction =
   /** Copies an image from one node to another. */
   | "copy-image"
   | "delete-volume"
+  | CopyAction
   | VmJob;
 
 export type JobName = HypervisorJob | WorkerJob;
@@ -141,6 +143,9 @@ export interface TaskError {
   hint: string;
 }
 
+/** The error code of a background job that had to stop through no fault of its own. It is sent again, up to `TASK_LIMITS.attempts` times. */
+export const INTERRUPTED = "interrupted";
+
 export const taskErrorSchema = objectSchema<TaskError>({ code: text, message: text, hint: text });
 
 export type TaskState = "waiting" | "running" | "rolling-back" | "done" | "failed" | "cancelled" | "unknown";
@@ -183,6 +188,8 @@ export interface Task {
   targetNodeId: string | null;
   /** For `move-disks`: where to. */
   targetPool?: string;
+  /** For a `CopyAction`: what it copies, and where to. */
+  copy?: VolumeCopy;
   /** The device or backup manager that its jobs of such a kind go to; null: none. */
   connection: string | null;
   jobs: Job[];
@@ -201,7 +208,7 @@ export interface JobKey {
   attempt: number;
 }
 
-export const TASK_LIMITS = { stepsPerJob: 32, jobsPerTask: 64, queuedPerObject: 16 } as const;
+export const TASK_LIMITS = { stepsPerJob: 32, jobsPerTask: 64, queuedPerObject: 16, attempts: 5 } as const;
 
 const TASK_ID = /^t[1-9][0-9]*$/;
 

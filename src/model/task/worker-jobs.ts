@@ -1,5 +1,5 @@
 /** Declares worker jobs and their schemas. Each needs a handler in src/agent/jobs/handlers.ts; see docs/development/new-job.md. */
-import { validateSchema, type SchemaNode, list, object, oneOf, optional, text, type Infer, wholeNumber } from "../../base/schema.ts";
+import { validateSchema, type SchemaNode, list, nullable, object, oneOf, optional, text, type Infer, wholeNumber } from "../../base/schema.ts";
 import { volumeMetadataSchema } from "../storage/volume.ts";
 import type { JobRule } from "./job-rule.ts";
 
@@ -69,6 +69,13 @@ export const WORKER_JOBS = {
     params: object({ pool: text }),
     /** The targets of the disks, NVRAM and TPM state that existed and were copied. */
     result: object({ copied: optional(list(text)) }),
+  },
+  /** It has no undo: separate tasks delete what it leaves behind, so that no VM has to wait for them. */
+  "copy-volumes": {
+    ...BACKGROUND,
+    limit: "volume.importTimeoutMs",
+    /** `sizes`: in bytes, in the order of the task's `copy.disks`. Null for UEFI or TPM state that does not exist. */
+    result: object({ consistency: oneOf("stopped", "quiesced", "crash"), sizes: list(nullable(wholeNumber)) }),
   },
   "remove-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", onFailure: "retry" },
 } as const satisfies Record<string, JobDeclaration>;

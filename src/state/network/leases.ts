@@ -17,16 +17,24 @@ export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefi
 
 /** For a VM that released its addresses: leases the same ones where they are still free, and new ones otherwise. */
 export function reallocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
-  const nics = definition.nics.map((nic): NicDefinition => {
-    const network = tx.get("networks", tx.state.networkIdByName.get(nic.network ?? "") ?? "");
-    const { ip, ...rest } = nic;
-    if (network === undefined || ip === undefined) return nic;
-    // The network may have been changed meanwhile.
-    if (checkLeasable(network, ip) !== null || checkMac(network, ip, nic.mac) !== null) return { ...rest, mac: "" };
-    if (tx.get("leases", ip) === undefined) return nic;
-    return { ...rest, mac: nic.mac === (listedMac(network, ip) ?? ipToMac(ip)) ? "" : nic.mac };
-  });
-  return allocateLeases(tx, vmId, { ...definition, nics });
+  return allocateLeases(tx, vmId, { ...definition, nics: definition.nics.map((nic) => dropUnavailableAddress(tx, nic)) });
+}
+
+/** The same for a VM that returns to an earlier definition, and may still hold some of its addresses. */
+export function relinkLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+  const isHeld = ({ ip = "" }: NicDefinition): boolean => tx.get("leases", ip)?.vmId === vmId;
+  const nics = definition.nics.map((nic) => (isHeld(nic) ? { ...nic, mac: "" } : dropUnavailableAddress(tx, nic)));
+  return updateLeases(tx, vmId, { ...definition, nics });
+}
+
+function dropUnavailableAddress(tx: Transaction, nic: NicDefinition): NicDefinition {
+  const network = tx.get("networks", tx.state.networkIdByName.get(nic.network ?? "") ?? "");
+  const { ip, ...rest } = nic;
+  if (network === undefined || ip === undefined) return nic;
+  // The network may have been changed meanwhile.
+  if (checkLeasable(network, ip) !== null || checkMac(network, ip, nic.mac) !== null) return { ...rest, mac: "" };
+  if (tx.get("leases", ip) === undefined) return nic;
+  return { ...rest, mac: nic.mac === (listedMac(network, ip) ?? ipToMac(ip)) ? "" : nic.mac };
 }
 
 /** For a change of the VM: an address that it has stays with the NIC that names it, and other NICs get theirs. */

@@ -2,6 +2,7 @@
  * Moves a stopped VM's disks to another pool. The VM is unchanged while a node copies them. That node's result then switches the VM to the copies
  * and moves the old files to the trash. Until then each copy has its own row, which counts toward quotas and reserves its name.
  */
+import { findCopyTask } from "./volume-copy-result.ts";
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
@@ -88,6 +89,12 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
 
 /** The copies reflect the VM as it was when the move started, so it must not start, change or be deleted until the move finishes. */
 export function requireNoDiskMove(tx: Transaction, { id, definition }: Vm): void {
+  const copy = findCopyTask(tx, id);
+  if (copy !== undefined)
+    throw new RoostError(
+      { kind: "precondition", reason: `VM ${definition.name} is waiting for its disks (${copy.action}, ${copy.id})` },
+      `wait with \`roost task watch ${copy.id}\`, or cancel with \`roost task cancel ${copy.id}\``,
+    );
   const task = findDiskMoveTask(tx.listOpenTasks(id));
   if (task === undefined) return;
   const reason = `the disks of VM ${definition.name} are being moved to pool ${task.targetPool ?? ""} (${task.id})`;
@@ -199,7 +206,7 @@ function switchToCopies(
   const { name } = vm.definition;
   for (const disk of listDisksToMove(vm.definition, pool.name)) {
     const old = getDiskVolume(tx, vm, disk);
-    if (vm.definition.disks.includes(disk)) tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
+    if (vm.definition.disks.includes(disk) || tx.get("volumes", old.id)?.vmId === vm.id) tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
     if (!copied.includes(disk.target)) continue;
     const copy = secondCopy(tx, vm, old, `old-${vm.generation}`);
     const place = getVolumePool(tx, old).shared ? null : nodeId;

@@ -25,6 +25,7 @@ import type { Command } from "../commands.ts";
 import { LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../tasks/queue.ts";
+import { findCopyTask } from "./volume-copy-result.ts";
 import type { Transaction } from "../transaction.ts";
 
 export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {
@@ -183,7 +184,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   // The deletion is under way already. This is no error, because scripts repeat requests.
   if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.listOpenTasks(volume.id).map(({ id }) => id) };
   if (volume.state === "making") {
-    const [task] = tx.listOpenTasks(volumeTaskObject(volume));
+    const task = findCopyTask(tx, volume.id) ?? tx.listOpenTasks(volumeTaskObject(volume))[0];
     throw new RoostError(
       { kind: "precondition", reason: `${what} is still being created` },
       `to cancel its creation and discard the partial data, run \`roost task cancel ${task?.id ?? ""}\``,

@@ -35,6 +35,8 @@ export type NewTask = TaskSubject & {
   targetNodeId?: string;
   /** As in the task. */
   targetPool?: string;
+  /** As in the task. */
+  copy?: Task["copy"];
   /** The parameters of its jobs, already validated. */
   params?: object;
   /** What it needs beside its object. A start of a VM needs its images in any case. */
@@ -64,7 +66,7 @@ function listSourceUses(tx: Transaction, { definition }: Vm): ResourceUse[] {
 /** @throws RoostError `exhausted` if too many tasks wait for the object already */
 export function enqueue(
   tx: Transaction,
-  { action, cause, restarts, connection, targetNodeId, targetPool, params, uses = [], ...about }: NewTask,
+  { action, cause, restarts, connection, targetNodeId, targetPool, copy, params, uses = [], ...about }: NewTask,
 ): Task {
   const { object, vdc } = toTaskObject(about);
   const { kind, name } = object;
@@ -99,6 +101,7 @@ export function enqueue(
     endedRevision: null,
     targetNodeId: targetNodeId ?? null,
     ...(targetPool === undefined ? {} : { targetPool }),
+    ...(copy === undefined ? {} : { copy }),
     connection: connection ?? null,
     jobs,
     cancel: null,
@@ -117,7 +120,7 @@ export function updateTask(tx: Transaction, task: Task, event: TaskEvent): Task 
   if (after === task) return task;
   tx.put("tasks", task.id, after);
   emitTaskChanges(tx, task, after);
-  if (after.object.kind === "volume" && FINISHED_STATES.has(after.state)) onVolumeTaskEnded(tx, after);
+  if (after.object.kind === "volume" && after.copy === undefined && FINISHED_STATES.has(after.state)) onVolumeTaskEnded(tx, after);
   if (after.action === "move-disks" && FINISHED_STATES.has(after.state)) onDiskMoveEnded(tx, after);
   return after;
 }

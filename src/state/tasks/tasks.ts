@@ -1,11 +1,12 @@
 /** Appliers for tasks: dispatch by the orchestrator, results from workers, and cancellation by users. */
+import { JOBS } from "../../model/task/definitions.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import { isStopTask, isStartTask, findJob, canRunGuest, WORKERLESS_JOBS } from "../../model/task/flow.ts";
 import { admitJob, getJobTarget } from "../../model/task/target.ts";
 import { queueKey, findBlockingTask } from "../../model/task/conflicts.ts";
-import { FINISHED_STATES, TASK_LIMITS, type Job, type JobKey, type Step, type Task } from "../../model/task/task.ts";
+import { FINISHED_STATES, INTERRUPTED, TASK_LIMITS, type Job, type JobKey, type Step, type Task } from "../../model/task/task.ts";
 import { isVmJob, isWorkerJob, type JobResult, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
 import { clusterLevel, LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -132,6 +133,8 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   if (job?.generation !== command.generation)
     throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${task.id} belongs to a different generation of the VM` });
   const outcome = checkOutcome(tx, job, command);
+  if (!outcome.ok && outcome.error.code === INTERRUPTED && isRetryDue(task, job, attempt))
+    return { taskIds: [updateTask(tx, task, { kind: "recalled", path }).id] };
   if (outcome.ok && task.action === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
   const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps: truncateSteps(command.steps) });
   if (outcome.ok && job.state === "sent" && isWorkerJob(job.name))
@@ -139,6 +142,11 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   if (after.action === "move-disks" && after.state !== "done") reassignCleanup(tx);
   onJobResult(tx, after, path);
   return { taskIds: [task.id] };
+}
+
+function isRetryDue({ state }: Task, job: Job, attempt: number): boolean {
+  const isCurrent = state === "running" && job.state === "sent" && job.attempt === attempt;
+  return isCurrent && JOBS[job.name].background === true && attempt < TASK_LIMITS.attempts;
 }
 
 /** Bounds what a node has sent. An invalid result fails the job, because a refused answer would leave it running for ever. */

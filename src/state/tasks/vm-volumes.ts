@@ -1,5 +1,6 @@
 /** Creates, detaches and deletes the rows of a VM's volumes as the VM changes. */
-import { deriveVolumeId } from "../../model/storage/volume-names.ts";
+import { NVRAM_TARGETS } from "../../model/storage/nvram.ts";
+import { deriveVolumeId, legacyVolumeId } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/storage/volume.ts";
 import { isWritten } from "../../model/storage/written-disks.ts";
 import { listDefinitions, type Vm } from "../../model/vm/vm.ts";
@@ -87,6 +88,7 @@ export function removeVolumes(tx: Transaction, vm: Vm): void {
     else if (row?.standalone === true) detach(tx, vm, row.id);
     else if (row !== undefined) tx.put("volumes", volume.id, null);
   }
+  for (const id of NVRAM_TARGETS.map((target) => legacyVolumeId(vm.id, target))) if (tx.get("volumes", id)?.vmId === vm.id) tx.put("volumes", id, null);
 }
 
 function forgetVolume(tx: Transaction, { id: vmId }: Vm, reference: string): void {

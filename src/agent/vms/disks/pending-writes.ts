@@ -1,4 +1,5 @@
 /** A stopped VM may still have writes in flight to shared disks. It counts as gone only after they complete. */
+import { diskVolumeId } from "../../../model/storage/volume.ts";
 import { dirname, join } from "node:path";
 import { waitForWrites } from "../../../base/files/pending-writes.ts";
 import { listNvramDisks } from "../../../model/storage/nvram.ts";
@@ -21,7 +22,7 @@ export function sharedDiskPaths(
     // A device or network disk has no page cache on this node. Its writes ended with the process.
     return disk.readonly || pool?.shared !== true || pool.path === undefined
       ? []
-      : [join(pool.path, inPlace?.file ?? view.volumes.get(disk.volumeId ?? "")?.file ?? vmFileName(id, disk))];
+      : [join(pool.path, inPlace?.file ?? view.volumes.get(diskVolumeId(id, disk))?.file ?? vmFileName(id, disk))];
   });
   return [...new Set(paths)];
 }

@@ -1,0 +1,97 @@
+/** Fills the new volumes of a snapshot, clone, rollback or restore. It only reads their sources, and writes only this attempt's files. */
+import { RoostError } from "../../base/errors.ts";
+import { formatBytes } from "../../base/units.ts";
+import { isNvram } from "../../model/storage/nvram.ts";
+import type { CopyConsistency } from "../../model/storage/snapshot.ts";
+import type { DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
+import type { Volume } from "../../model/storage/volume.ts";
+import { STEPS } from "../../model/task/definitions.ts";
+import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
+import type { StoragePool } from "../../storage/pool.ts";
+import { requirePool } from "../vms/disks/disks.ts";
+import { InterruptedError, type JobContext, type JobHandler } from "./handler.ts";
+
+interface Target extends DiskCopy {
+  volume: Volume;
+  pool: StoragePool;
+  /** Set once the file is complete. */
+  sizeBytes: number | null;
+}
+
+export const copyVolumesJob: JobHandler<"copy-volumes"> = {
+  async run(context) {
+    const { copy } = context.task;
+    if (copy === undefined) throw new RoostError({ kind: "internal", reason: `task ${context.task.id} has nothing to copy` });
+    const targets = copy.disks.map((disk): Target => {
+      const volume = requireVolume(context, disk.volumeId);
+      return { ...disk, volume, pool: requirePool(context.pools, volume.pool, "target of the copy"), sizeBytes: null };
+    });
+    await context.confirmAttempt();
+    // An earlier agent process created it, and may even have reported success. Only the cluster knows whether the file can be deleted.
+    for (const { pool, volume } of targets)
+      if ((await pool.stat(volume.file)) !== null) throw new InterruptedError("the agent restarted during the copy");
+    try {
+      const consistency = await fillTargets(context, copy, targets);
+      // If the task has ended, its cleanup may have run before the last file appeared.
+      await context.confirmAttempt();
+      return { consistency, sizes: targets.map(({ sizeBytes }) => sizeBytes) };
+    } catch (error) {
+      await Promise.allSettled(targets.map(({ pool, volume }) => pool.delete(volume.file)));
+      throw error;
+    }
+  },
+  undo: null,
+};
+
+async function fillTargets(context: JobContext, { origin }: VolumeCopy, targets: readonly Target[]): Promise<CopyConsistency> {
+  const { signal, step } = context;
+  switch (origin.kind) {
+    case "vm":
+      return await context.captureVm({ vmId: origin.vmId, targets: targets.map(({ from }) => from), signal, step }, async (capture) => {
+        for (const target of targets) {
+          const source = capture.disks.find(({ disk }) => disk.target === target.from);
+          if (source !== undefined) await fill({ ...context, signal: capture.signal }, target, source);
+          else if (!isNvram({ target: target.from })) throw new RoostError({ kind: "not-found", what: "disk", name: target.from });
+        }
+        return capture.consistency;
+      });
+    case "volumes":
+      for (const target of targets) {
+        const source = await context.openVolume(requireVolume(context, target.from), signal);
+        await fill(context, target, source).finally(() => source.close());
+      }
+      return "stopped";
+    case "backup":
+      for (const target of targets) {
+        const source = await context.openBackupDisk(origin.backupId, target.from);
+        try {
+          await fill(context, target, source);
+        } catch (error) {
+          // qemu-img sees only an I/O error.
+          throw (await source.lastError()) ?? error;
+        } finally {
+          await source.close();
+        }
+      }
+      return "stopped";
+  }
+}
+
+async function fill({ signal, step, progress }: JobContext, target: Target, source: ReadableDisk): Promise<void> {
+  const { pool, volume } = target;
+  const what = `${target.target ?? "the volume"} to pool ${volume.pool}`;
+  const { sizeBytes, allocatedBytes } = await pool.clone(
+    source.location,
+    volume.file,
+    { format: volume.format ?? "raw", sizeBytes: null },
+    { signal, progress: (done, total) => progress({ what: `copying ${what}`, done, total, unit: "bytes" }) },
+  );
+  step(STEPS.copyFinished, `${what}, ${formatBytes(allocatedBytes)}`);
+  target.sizeBytes = sizeBytes;
+}
+
+function requireVolume({ view }: JobContext, id: string): Volume {
+  const volume = view().volumes.get(id);
+  if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: id });
+  return volume;
+}

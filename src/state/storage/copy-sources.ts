@@ -1,0 +1,117 @@
+/** Describes what a copy reads: a VM, a snapshot or a volume. A restore describes its backup in the same form. */
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { listNvramDisks } from "../../model/storage/nvram.ts";
+import { type Snapshot, toVmConfig, type VmConfig } from "../../model/storage/snapshot.ts";
+import type { CopyOrigin } from "../../model/storage/volume-copy.ts";
+import { diskVolumeId, type Volume, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import type { DiskDefinition } from "../../model/vm/vm.ts";
+import type { Transaction } from "../transaction.ts";
+
+export interface CopySource {
+  origin: CopyOrigin;
+  /** For messages: `VM web1`, `snapshot web1/clean`. */
+  label: string;
+  vdc: string;
+  /** Null for a single volume. */
+  config: VmConfig | null;
+  disks: SourceDisk[];
+  /** The node that can read it without the network, if only one can. */
+  nodeId: string | null;
+}
+
+export interface SourceDisk extends Pick<DiskDefinition, "target" | "pool" | "format" | "sizeBytes"> {
+  /** As in `DiskCopy`. */
+  from: string;
+  /** The volume whose data this is, or was. */
+  volumeId: string;
+}
+
+/** @param targets only these disks; by default all of the VM's own, with its UEFI and TPM state */
+export function getVmSource(tx: Transaction, vmId: string, targets?: readonly string[]): CopySource {
+  const vm = tx.requireVm(vmId);
+  const { definition } = vm;
+  const { name } = definition;
+  if (vm.desired.deleted) throw precondition(`VM ${name} is being deleted`);
+  const own = definition.disks.filter(isOwnDisk);
+  if (own.length === 0)
+    throw precondition(`VM ${name} has no disks of its own`, `save its configuration with \`roost vm export ${name}\` instead`);
+  const disks = selectDisks([...own, ...listNvramDisks(definition)], targets, `VM ${name}`).map((disk): SourceDisk => {
+    const { target, pool, format } = disk;
+    const volumeId = diskVolumeId(vmId, disk);
+    const volume = tx.get("volumes", volumeId);
+    if (vm.homeNodeId === null || volume?.state === "planned")
+      throw precondition(`disk ${target} of VM ${name} has not been created yet`, `start the VM once with \`roost vm start ${name}\``);
+    return { target, pool, format, sizeBytes: volume?.sizeBytes ?? disk.sizeBytes, from: target, volumeId };
+  });
+  return { origin: { kind: "vm", vmId }, label: `VM ${name}`, vdc: getVdcName(definition), config: toVmConfig(vm), disks, nodeId: null };
+}
+
+export function getSnapshotSource(tx: Transaction, snapshotId: string): CopySource {
+  const snapshot = requireSnapshot(tx, snapshotId);
+  const label = describeSnapshot(snapshot);
+  if (snapshot.state !== "ready") throw precondition(`${label} is still being created`, "follow its task with `roost task list --open`");
+  let nodeId: string | null = null;
+  const disks = snapshot.disks.map(({ target, volumeId, sourceVolumeId }): SourceDisk => {
+    const volume = tx.get("volumes", volumeId);
+    if (volume?.state !== "ready") throw precondition(`${label} is incomplete: a disk was lost with its node`, "restore a backup instead");
+    nodeId ??= volume.nodeId;
+    return { ...toSourceDisk(volume), target, volumeId: sourceVolumeId };
+  });
+  return { origin: { kind: "volumes" }, label, vdc: snapshot.vdc, config: snapshot.config, disks, nodeId };
+}
+
+/** An attached volume is read through its VM, which may be running. */
+export function getVolumeSource(tx: Transaction, volumeId: string): CopySource {
+  const volume = requireUsableVolume(tx, volumeId);
+  const label = `volume ${volumeReference(volume)}`;
+  const attached = findAttachment(tx, volume);
+  if (attached !== null) return { ...getVmSource(tx, attached.vmId, [attached.target]), label, config: null };
+  const disks = [toSourceDisk(volume)];
+  return { origin: { kind: "volumes" }, label, vdc: volume.vdc, config: null, disks, nodeId: volumeNodeId(tx.state, volume) };
+}
+
+function toSourceDisk({ id, pool, format, sizeBytes }: Volume): SourceDisk {
+  return { target: "", pool, format: format ?? "raw", sizeBytes, from: id, volumeId: id };
+}
+
+/** @throws RoostError unless it is a volume that users manage, and is ready */
+export function requireUsableVolume(tx: Transaction, volumeId: string): Volume {
+  const volume = tx.get("volumes", volumeId);
+  if (volume === undefined || volume.snapshotId !== undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
+  const what = `volume ${volumeReference(volume)}`;
+  if (volume.inPlace === true || volume.image !== undefined) throw precondition(`${what} is an image, or a file that roost does not manage`);
+  if (volume.state !== "ready") throw precondition(`${what} is not ready (${volume.state})`, "check its state with `roost volume list`");
+  return volume;
+}
+
+/** Null for a detached volume. */
+export function findAttachment(tx: Transaction, volume: Volume): { vmId: string; target: string } | null {
+  const { vmId } = volume;
+  if (vmId === null) return null;
+  const disk = tx.get("vms", vmId)?.definition.disks.find((one) => diskVolumeId(vmId, one) === volume.id);
+  if (disk !== undefined) return { vmId, target: disk.target };
+  throw precondition(
+    `volume ${volumeReference(volume)} is in the trash with its VM, or its attachment is pending`,
+    "check its state with `roost volume list`",
+  );
+}
+
+export function selectDisks<Disk extends { target: string }>(disks: Disk[], targets: readonly string[] | undefined, owner: string): Disk[] {
+  if (targets === undefined) return disks;
+  const known = disks.map(({ target }) => target);
+  const unknown = targets.find((target) => !known.includes(target));
+  if (unknown !== undefined) throw invalid("disks", `${owner} has no disk ${unknown}`, `choose from ${known.join(", ")}`);
+  return disks.filter(({ target }) => targets.includes(target));
+}
+
+export function requireSnapshot(tx: Transaction, snapshotId: string): Snapshot {
+  const snapshot = tx.get("snapshots", snapshotId);
+  if (snapshot === undefined) throw new RoostError({ kind: "not-found", what: "snapshot", name: snapshotId });
+  return snapshot;
+}
+
+export function describeSnapshot({ kind, source, name }: Snapshot): string {
+  return kind === "template" ? `template ${name}` : `snapshot ${name} of ${source.name}`;
+}

@@ -1,0 +1,230 @@
+/**
+ * Follows the tasks that volume-copy.ts starts. It runs after every command, so it sees each way in which such a task can be dispatched or end. It
+ * must not throw, because that would reject the command that ended the task.
+ */
+import { RoostError } from "../../base/errors.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
+import { type CopyConsistency, type Snapshot, type SnapshotDisk, toVmConfig } from "../../model/storage/snapshot.ts";
+import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
+import { newVolumeFileName, vmFileName } from "../../model/storage/volume-names.ts";
+import { diskVolumeId, listNodesWithPool, type Volume, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";
+import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
+import { useKey } from "../../model/task/conflicts.ts";
+import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
+import type { JobResult } from "../../model/task/worker-jobs.ts";
+import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
+import { removeVm } from "../tasks/effects.ts";
+import { enqueue, updateTask } from "../tasks/queue.ts";
+import { addVolumes, newVolumeId } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { redefineVm } from "../vm/transitions.ts";
+import { setDesired } from "../vm/vm.ts";
+import { describeSnapshot } from "./copy-sources.ts";
+
+type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
+
+/** A disk whose new volume is complete. */
+type CopiedDisk = DiskCopy & { volume: Volume };
+
+export function settleVolumeCopies(tx: Transaction): void {
+  for (const { id, name, state } of tx.writtenRows("nodes")) {
+    if ((state !== "fenced" && state !== "removed") || tx.state.nodes.get(id)?.state === state) continue;
+    const error = { code: "lost", message: `node ${name} is ${state}`, hint: "nothing was changed" };
+    for (const task of tx.rows("tasks", (one) => one.copy !== undefined && one.targetNodeId === id && !FINISHED_STATES.has(one.state)))
+      updateTask(tx, task, { kind: "abandoned", error });
+  }
+  for (const task of tx.writtenRows("tasks")) {
+    const { copy, jobs, state } = task;
+    const [job] = jobs;
+    const before = tx.state.tasks.get(task.id);
+    if (copy === undefined || job === undefined || before === undefined || FINISHED_STATES.has(before.state)) continue;
+    if (state === "done") useCopies(tx, task, copy, job);
+    else if (FINISHED_STATES.has(state)) discardCopies(tx, task, copy, job);
+    else if (job.attempt !== before.jobs[0]?.attempt) assignFiles(tx, task, copy, job);
+  }
+}
+
+/** The unfinished copy that fills or replaces this volume, or that replaces this VM's disks. */
+export function findCopyTask(tx: Transaction, id: string): Task | undefined {
+  const tasks = [...(tx.state.tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [])].flatMap((taskId) => tx.get("tasks", taskId) ?? []);
+  return tasks.filter(({ copy, state }) => copy !== undefined && !FINISHED_STATES.has(state)).toSorted((a, b) => a.number - b.number)[0];
+}
+
+/** Each attempt writes files of its own, so disks from two instants are never mixed, and a stale node cannot touch the current files. */
+function assignFiles(tx: Transaction, task: Task, { disks }: VolumeCopy, { attempt, nodeId }: Job): void {
+  for (const volume of disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId) ?? [])) {
+    const id = attempt === 1 ? volume.id : newVolumeId(tx, volume.id);
+    if (attempt > 1) discardVolume(tx, { ...toFile(volume), id }, `cleanup after an attempt of ${task.id}`);
+    const isShared = tx.get("pools", tx.state.poolIdByName.get(volume.pool) ?? "")?.shared === true;
+    const file = newVolumeFileName(id, volume.format ?? "raw");
+    tx.put("volumes", volume.id, { ...volume, file, nodeId: isShared ? null : nodeId, revision: tx.index });
+  }
+}
+
+/** The row of the volume's file alone, without its identity or its owner. */
+function toFile({ id, pool, file, nodeId, sizeBytes, format, vdc, state, source, createdAtMs, revision }: Volume): Volume {
+  return { id, pool, file, nodeId, sizeBytes, format, vdc, vmId: null, state, source, createdAtMs, revision };
+}
+
+/** Deletes the file by a task of its own, so that nothing waits for an absent node. Returns nothing if the file is gone with its node. */
+export function discardVolume(tx: Transaction, volume: Volume, cause: string): Task | undefined {
+  const pool = tx.get("pools", tx.state.poolIdByName.get(volume.pool) ?? "");
+  const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
+  const targetNodeId = pool?.shared === true ? (listNodesWithPool(nodes, pool)[0] ?? nodes[0]?.id) : volume.nodeId;
+  const node = nodes.find(({ id }) => id === targetNodeId);
+  if (pool === undefined || node === undefined) {
+    tx.put("volumes", volume.id, null);
+    return undefined;
+  }
+  const row: Volume = { ...volume, state: "deleting", revision: tx.index };
+  tx.put("volumes", row.id, row);
+  return enqueue(tx, { action: "delete-volume", volume: row, cause, targetNodeId: node.id });
+}
+
+function discardCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, { attempt }: Job): void {
+  for (const volume of disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId) ?? [])) {
+    // Under another id and without a name, so that the request can be repeated at once.
+    tx.put("volumes", volume.id, null);
+    if (attempt > 0) discardVolume(tx, { ...toFile(volume), id: newVolumeId(tx, volume.id) }, `cleanup after ${task.id}`);
+  }
+  if (destination.kind === "snapshot") tx.put("snapshots", destination.snapshotId, null);
+  const vm = destination.kind === "vm" ? tx.get("vms", destination.vmId) : undefined;
+  if (vm === undefined || destination.kind !== "vm") return;
+  if (destination.isNew) removeVm(tx, vm, task);
+  else tx.putVm(redefineVm(tx, vm, { definition: vm.definition }));
+}
+
+function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, job: Job): void {
+  const { consistency = "crash", sizes = [] } = (job.result ?? {}) as Partial<JobResult<"copy-volumes">>;
+  const copied = disks.flatMap((disk, i): CopiedDisk | [] => {
+    const row = tx.get("volumes", disk.volumeId);
+    // The VM has not run since it got its firmware or TPM.
+    if (row === undefined || (sizes[i] === null && isNvram({ target: disk.from }))) {
+      tx.put("volumes", disk.volumeId, null);
+      return [];
+    }
+    const volume: Volume = { ...row, sizeBytes: sizes[i] ?? row.sizeBytes, state: "ready", revision: tx.index };
+    tx.put("volumes", volume.id, volume);
+    return { ...disk, volume };
+  });
+  if (destination.kind === "snapshot") completeSnapshot(tx, destination.snapshotId, consistency);
+  if (destination.kind === "volume") for (const disk of copied) completeVolume(tx, task, disk);
+  if (destination.kind === "vm") completeVm(tx, task, destination, copied, job.nodeId);
+}
+
+function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsistency): void {
+  const snapshot = tx.get("snapshots", id);
+  if (snapshot === undefined) return;
+  const disks = snapshot.disks.filter(({ target, volumeId }) => !isNvram({ target }) || tx.get("volumes", volumeId) !== undefined);
+  tx.put("snapshots", id, { ...snapshot, disks, state: "ready", consistency, revision: tx.index });
+  tx.emit(snapshot.kind === "template" ? "template.created" : "snapshot.created", id, snapshot.name, `copied from ${snapshot.source.name}`);
+}
+
+function completeVolume(tx: Transaction, task: Task, { volume, replaces }: CopiedDisk): void {
+  const old = tx.get("volumes", replaces ?? "");
+  if (old === undefined) return tx.emit("volume.created", volume.id, volumeReference(volume), `copied from ${volume.source}`);
+  const snapshotId = newVolumeId(tx, task.id);
+  const disks = moveToSnapshot(tx, old, "", snapshotId);
+  swapFile(tx, old, volume);
+  const undo = putTrashSnapshot(tx, task, { id: snapshotId, kind: "volume", source: { id: old.id, name: task.object.name }, config: null, disks });
+  tx.emit("volume.changed", old.id, task.object.name, `content replaced from ${volume.source}${undo}`);
+}
+
+function completeVm(tx: Transaction, task: Task, destination: VmDestination, copied: readonly CopiedDisk[], nodeId: string | null): void {
+  const vm = tx.get("vms", destination.vmId);
+  if (vm === undefined) return;
+  const { disks, machine, isNew } = destination;
+  const undo = isNew ? "" : saveReplacedDisks(tx, task, vm, disks, copied);
+  for (const { volume, replaces } of copied) {
+    const old = replaces === undefined ? volume : (tx.get("volumes", replaces) ?? { ...volume, id: replaces });
+    // The node of a VM's own volume follows from the VM.
+    swapFile(tx, { ...old, vmId: vm.id }, { ...volume, nodeId: old.standalone === true ? volume.nodeId : null });
+  }
+  const { hardware: _hardware, singleSocket: _singleSocket, layout: _layout, ...bare } = vm;
+  const { layout, ...rest } = machine ?? {};
+  const rebuilt: Vm = machine === undefined ? vm : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };
+  const definition = { ...(vm.nextDefinition ?? vm.definition), disks };
+  const redefined = redefineVm(tx, { ...initWritten(rebuilt), homeNodeId: nodeId, definitionRevision: tx.index }, { definition });
+  // A missing copy must never be replaced with an empty disk.
+  const targets = copied.flatMap(({ target }) => target ?? []);
+  const written = { ...redefined.written, ...Object.fromEntries(targets.map((target) => [target, 0])) };
+  const row: Vm = { ...redefined, written, givenUp: redefined.givenUp?.filter((target) => !targets.includes(target)) ?? [] };
+  tx.putVm(row.state === "failed" ? tx.transitionVm(row, "stopped", `disks replaced by ${task.id}`) : row);
+  addVolumes(tx, row);
+  tx.emit("vm.disk", vm.id, definition.name, `disks copied from ${copied[0]?.volume.source ?? ""}${undo}`);
+  if (destination.start) tryStart(tx, row);
+}
+
+/** Keeps everything that the VM loses in one snapshot, so that a rollback to it undoes this task. Returns the end of the event's message. */
+function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly DiskDefinition[], copied: readonly CopiedDisk[]): string {
+  const { definition } = vm;
+  const id = newVolumeId(tx, task.id);
+  const saved: SnapshotDisk[] = [];
+  for (const disk of [...definition.disks.filter(isOwnDisk), ...listNvramDisks(definition)]) {
+    const old = findDiskVolume(tx, vm, disk);
+    if (old === undefined || old.state === "planned") continue;
+    const isReplaced = copied.some(({ replaces }) => replaces === old.id);
+    const isRemoved = !isNvram(disk) && old.standalone !== true && !after.some(({ volumeId }) => volumeId === old.id);
+    if (isReplaced || isRemoved) saved.push(...moveToSnapshot(tx, old, disk.target, id));
+    if (isRemoved) tx.put("volumes", old.id, null);
+  }
+  const isRestorable = (disk: DiskDefinition): boolean =>
+    !isOwnDisk(disk) || saved.some(({ target }) => target === disk.target) || after.some(({ volumeId }) => volumeId === disk.volumeId);
+  const config = toVmConfig({ ...vm, definition: { ...definition, disks: definition.disks.filter(isRestorable) } });
+  return putTrashSnapshot(tx, task, { id, kind: "vm", source: { id: vm.id, name: definition.name }, config, disks: saved });
+}
+
+/** UEFI and TPM state has a row only once its file has been replaced. */
+function findDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume | undefined {
+  const id = diskVolumeId(vm.id, disk);
+  const row = tx.get("volumes", id);
+  if (row !== undefined || !isNvram(disk) || vm.homeNodeId === null) return row;
+  const file = { id, pool: disk.pool, file: vmFileName(vm.id, disk), nodeId: null, format: disk.format, sizeBytes: null, source: "" };
+  return { ...file, vdc: getVdcName(vm.definition), vmId: vm.id, state: "ready", createdAtMs: tx.atMs, revision: tx.index };
+}
+
+/** Gives the volume's current file a row in the snapshot, unless it is gone with its node. */
+function moveToSnapshot(tx: Transaction, old: Volume, target: string, snapshotId: string): SnapshotDisk[] {
+  const nodeId = volumeNodeId(tx.state, old);
+  if (nodeId !== null && (tx.get("nodes", nodeId)?.state ?? "removed") === "removed") return [];
+  const id = newVolumeId(tx, `${old.id}/replaced`);
+  const owner = old.vmId === null ? {} : { lastVmId: old.vmId };
+  tx.put("volumes", id, { ...toFile(old), ...owner, id, nodeId, snapshotId, state: "ready", revision: tx.index });
+  return [{ target, volumeId: id, sourceVolumeId: old.id }];
+}
+
+/** The volume keeps its id, name and owner. */
+function swapFile(tx: Transaction, old: Volume, { id, pool, file, nodeId, format, sizeBytes }: Volume): void {
+  tx.put("volumes", id, null);
+  const state = old.state === "planned" ? "ready" : old.state;
+  tx.put("volumes", old.id, { ...old, pool, file, nodeId, format, sizeBytes, state, revision: tx.index });
+}
+
+function putTrashSnapshot(tx: Transaction, task: Task, fields: Pick<Snapshot, "id" | "kind" | "source" | "config" | "disks">): string {
+  if (fields.disks.length === 0) return "";
+  const snapshot: Snapshot = {
+    ...fields,
+    name: `before-${task.id}`,
+    vdc: task.vdc,
+    description: `Replaced by the ${task.action} ${task.cause}`,
+    state: "ready",
+    consistency: "stopped",
+    inTrash: true,
+    createdAtMs: tx.atMs,
+    createdBy: task.actor,
+    revision: tx.index,
+  };
+  tx.put("snapshots", snapshot.id, snapshot);
+  return `; the previous data is in the trash as ${describeSnapshot(snapshot)}`;
+}
+
+function tryStart(tx: Transaction, { id, definition }: Vm): void {
+  try {
+    setDesired(tx, { type: "vm.desire", vmId: id, action: "start", nodeId: null });
+  } catch (error) {
+    // For example, the cluster is shutting down. The start is rejected before it changes anything.
+    if (!(error instanceof RoostError)) throw error;
+    tx.emit("vm.desired", id, definition.name, `not started: ${error.message}`);
+  }
+}

@@ -1,0 +1,314 @@
+/**
+ * Starts the copies behind snapshots, clones, rollbacks and restores (docs/design/031-copies.md). Everything that can be rejected is checked here,
+ * so that volume-copy-result.ts can put the finished volumes to use without failing.
+ */
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
+import { formatPoolSpace, getSpaceLevel } from "../../model/storage/pool.ts";
+import { type Snapshot, toMachine } from "../../model/storage/snapshot.ts";
+import type { CopyAction, CopyDestination, DiskCopy } from "../../model/storage/volume-copy.ts";
+import { newVolumeFileName } from "../../model/storage/volume-names.ts";
+import { diskVolumeId, findAttachedVolume, type Volume } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import type { ResourceUse } from "../../model/task/task.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { DEFAULT_VDC, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { relinkLeases } from "../network/leases.ts";
+import type { CommandResult } from "../outcome.ts";
+import { enqueue, updateTask } from "../tasks/queue.ts";
+import { newVolumeId } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { create as createVms } from "../vm/vm.ts";
+import {
+  type CopySource,
+  describeSnapshot,
+  findAttachment,
+  getVmSource,
+  getVolumeSource,
+  requireSnapshot,
+  requireUsableVolume,
+  selectDisks,
+  type SourceDisk,
+} from "./copy-sources.ts";
+import { requireNoDiskMove } from "./disk-move.ts";
+import { discardVolume, findCopyTask } from "./volume-copy-result.ts";
+import { checkDisksDeletable, getVolumePool } from "./volumes.ts";
+
+export type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
+  /** The VM or volume, according to `kind`. */
+  sourceId: string;
+};
+
+/** The caller checks that the name is valid and free. */
+export function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapshot): CommandResult {
+  const { id, kind } = named;
+  if (tx.get("snapshots", id) !== undefined) throw new RoostError({ kind: "exists", what: "snapshot", name: id });
+  const source = kind === "volume" ? getVolumeSource(tx, sourceId) : getVmSource(tx, sourceId);
+  const disks = source.disks.map((disk) => ({ disk, volume: planVolume(tx, source, disk, `${id}/${disk.target}`, { snapshotId: id }) }));
+  const snapshot: Snapshot = {
+    ...named,
+    source: { id: sourceId, name: source.label.slice(source.label.indexOf(" ") + 1) },
+    vdc: source.vdc,
+    config: source.config,
+    disks: disks.map(({ disk, volume }) => ({ target: kind === "volume" ? "" : disk.target, volumeId: volume.id, sourceVolumeId: disk.volumeId })),
+    state: "making",
+    consistency: null,
+    createdAtMs: tx.atMs,
+    createdBy: tx.envelope.actor,
+    revision: tx.index,
+  };
+  tx.put("snapshots", id, snapshot);
+  const copies = disks.map(({ disk, volume }) => ({ volumeId: volume.id, from: disk.from, ...(kind !== "volume" && { target: disk.target }) }));
+  const subject = source.origin.kind === "vm" ? null : { volume: requireUsableVolume(tx, sourceId) };
+  const task = startCopy(tx, "snapshot", source, { kind: "snapshot", snapshotId: id }, copies, { subject, cause: describeSnapshot(snapshot) });
+  return { ids: [id], taskIds: [task] };
+}
+
+/** Cancels a snapshot that is being created. Otherwise its row goes at once, and its files when no earlier task is reading them. */
+export function deleteSnapshot(tx: Transaction, snapshotId: string): CommandResult {
+  const snapshot = requireSnapshot(tx, snapshotId);
+  const making = snapshot.state === "making" ? findCopyTask(tx, snapshot.disks[0]?.volumeId ?? "") : undefined;
+  if (making !== undefined) return { ids: [snapshotId], taskIds: [updateTask(tx, making, { kind: "cancel", by: tx.envelope.actor }).id] };
+  const cause = `part of ${describeSnapshot(snapshot)}`;
+  const volumes = snapshot.disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId) ?? []);
+  tx.emit(snapshot.kind === "template" ? "template.deleted" : "snapshot.deleted", snapshotId, snapshot.name, "deleted");
+  tx.put("snapshots", snapshotId, null);
+  return { ids: [snapshotId], taskIds: volumes.flatMap((volume) => discardVolume(tx, volume, cause)?.id ?? []) };
+}
+
+interface Placement {
+  /** The pool of the new volumes. Default: that of the disk that each replaces, or else of its source. */
+  pool?: string | undefined;
+  /** The node that copies, and that keeps the volumes of a local pool. A VM is always copied on its own node. */
+  nodeId?: string | undefined;
+}
+
+export interface VmCopyRequest extends Placement {
+  action: CopyAction;
+  source: CopySource;
+  /** An existing, stopped VM, or the id of the one to create. */
+  vmId: string;
+  /** Creates the VM with this definition, which the API has validated. Its own disks are matched with the source's by target. */
+  create?: VmDefinition | undefined;
+  /** Replaces only these disks of an existing VM, and keeps its configuration. */
+  targets?: readonly string[] | undefined;
+  start: boolean;
+}
+
+export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResult {
+  const { action, source, vmId, create, targets, start } = request;
+  const before = create === undefined ? requireReplaceable(tx, vmId) : null;
+  const vdc = getVdcName(create ?? tx.requireVm(vmId).definition);
+  if (before !== null && vdc !== source.vdc) throw precondition(`${source.label} is in vdc ${source.vdc}, but the VM is in vdc ${vdc}`);
+  const available = selectDisks(source.disks, targets, source.label);
+  const config = targets === undefined ? source.config : null;
+  const wanted = create ?? config?.definition ?? withDisksOf(source, tx.requireVm(vmId).definition, available);
+  const copies: DiskCopy[] = [];
+  const copyDisk = (disk: DiskDefinition, from: SourceDisk, pool: string, replaces: string | undefined): string => {
+    const format = source.origin.kind === "backup" && source.origin.live === true && !isNvram(disk) ? "qcow2" : disk.format;
+    const { id } = planVolume(tx, { ...source, vdc }, { ...from, pool, format }, `${vmId}/${disk.target}/copy`);
+    copies.push({ volumeId: id, from: from.from, target: disk.target, ...(replaces !== undefined && { replaces }) });
+    return id;
+  };
+
+  const disks = wanted.disks.flatMap((disk): DiskDefinition | [] => {
+    const current = before?.definition.disks.find(({ target }) => target === disk.target);
+    const hasSource = disk.source === null || current?.source === disk.source || isImageVisible(tx, disk.source, vdc);
+    // An ISO that was deleted in the meantime must not keep the VM from starting.
+    if (!isOwnDisk(disk)) return disk.device === "cdrom" && !hasSource ? [] : disk;
+    const from = available.find(({ target }) => target === disk.target);
+    if (from === undefined) {
+      if (current !== undefined && current.volumeId === disk.volumeId) return current;
+      throw precondition(`${source.label} does not contain disk ${disk.target}`, "nothing was changed; restore its other disks one by one");
+    }
+    const old = current === undefined ? undefined : findAttachedVolume(tx.state, vmId, current);
+    // An unrelated standalone volume has a life of its own, so it is detached instead.
+    const replaces = old !== undefined && (old.standalone !== true || old.id === from.volumeId) ? old.id : undefined;
+    const id = copyDisk(disk, from, request.pool ?? old?.pool ?? disk.pool, replaces);
+    const { pool, format } = tx.get("volumes", id) as Volume & Pick<DiskDefinition, "format">;
+    const sizeBytes = disk.sizeBytes === null && hasSource ? null : from.sizeBytes;
+    return { ...disk, volumeId: replaces ?? id, pool, format, sizeBytes, source: hasSource ? disk.source : null };
+  });
+  const bootOrder = wanted.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry));
+  const definition: VmDefinition = { ...wanted, disks, ...(bootOrder !== undefined && { bootOrder }) };
+  for (const nvram of listNvramDisks(definition)) {
+    const from = available.find(({ target }) => target === nvram.target);
+    const old = before === null ? undefined : listNvramDisks(before.definition).find(({ target }) => target === nvram.target);
+    if (from !== undefined) copyDisk(nvram, from, nvram.pool, diskVolumeId(vmId, nvram));
+    else if (old !== undefined && old.pool !== nvram.pool)
+      throw invalid("pool", `the VM's firmware or TPM state is in pool ${old.pool}, so its first disk must stay there`);
+  }
+  if (copies.length === 0) throw precondition(`${source.label} contains none of the VM's disks`);
+
+  const vm = before === null ? createEmptyVm(tx, vmId, definition) : reserveConfig(tx, before, definition);
+  const destination: CopyDestination = {
+    kind: "vm",
+    vmId,
+    disks,
+    ...(config !== null && { machine: toMachine(config) }),
+    isNew: before === null,
+    start,
+  };
+  const nodeId = requireHomeKept(tx, vm, disks, copies, request.nodeId);
+  const subject = source.origin.kind === "vm" ? null : { vm };
+  const cause = subject === null ? `to VM ${vm.definition.name}` : `from ${source.label}`;
+  return { ids: [vmId], taskIds: [startCopy(tx, action, source, destination, copies, { subject, cause, nodeId, near: vm.homeNodeId })] };
+}
+
+/** The VM's definition, plus those of the source's disks that it no longer has. */
+function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: readonly SourceDisk[]): VmDefinition {
+  const isWanted = (disk: DiskDefinition): boolean => wanted.some(({ target }) => target === disk.target);
+  const clash = definition.disks.find((disk) => isWanted(disk) && !isOwnDisk(disk));
+  if (clash !== undefined) throw precondition(`${clash.target} of VM ${definition.name} is now ${clash.source ?? ""}`, "remove that disk first");
+  const isGone = (disk: DiskDefinition): boolean => !definition.disks.some(({ target }) => target === disk.target);
+  return { ...definition, disks: [...definition.disks, ...(config?.definition.disks.filter((disk) => isWanted(disk) && isGone(disk)) ?? [])] };
+}
+
+/** Another tenant may have reused the name of a deleted image. */
+function isImageVisible(tx: Transaction, reference: string, vdc: string): boolean {
+  return tx.state.volumes
+    .findByReference(reference)
+    .some((row) => row.state === "ready" && row.vmId === null && row.snapshotId === undefined && [vdc, DEFAULT_VDC].includes(row.vdc));
+}
+
+function requireReplaceable(tx: Transaction, vmId: string): Vm {
+  const vm = tx.requireVm(vmId);
+  const { name } = vm.definition;
+  if (vm.desired.deleted) throw precondition(`VM ${name} is being deleted`);
+  requireNoDiskMove(tx, vm);
+  if ((vm.state !== "stopped" && vm.state !== "failed") || vm.migration !== undefined)
+    throw precondition(
+      `VM ${name} is ${formatVmState(vm.state)}; its disks can only be replaced while it is stopped`,
+      `stop it first with \`roost vm stop ${name} --force --wait\``,
+    );
+  // Another VM would silently keep using the old file.
+  const lent = checkDisksDeletable(tx, vm);
+  if (lent !== null) throw lent;
+  return vm;
+}
+
+/** The VM holds its name, addresses and quota, and gets its disks when they are complete. */
+function createEmptyVm(tx: Transaction, id: string, definition: VmDefinition): Vm {
+  const vm = { id, definition: { ...definition, disks: [] }, hold: false, nodeId: null, power: "off" as const };
+  createVms(tx, { type: "vm.create", vms: [vm] });
+  return tx.requireVm(id);
+}
+
+/** As a pending change, the configuration holds its addresses and quota until the copy ends. The VM keeps its name and its protection. */
+function reserveConfig(tx: Transaction, vm: Vm, wanted: VmDefinition): Vm {
+  const { name, disks, protected: isProtected } = vm.definition;
+  const { protected: _, ...rest } = relinkLeases(tx, vm.id, wanted);
+  tx.putVm({ ...vm, nextDefinition: { ...rest, name, disks, ...(isProtected !== undefined && { protected: isProtected }) } });
+  return tx.requireVm(vm.id);
+}
+
+/** A VM's local disks must all be on one node. Returns the node that must copy, if there is no choice. */
+function requireHomeKept(tx: Transaction, vm: Vm, disks: readonly DiskDefinition[], copies: readonly DiskCopy[], nodeId?: string): string | undefined {
+  const isKept = (disk: DiskDefinition): boolean => isOwnDisk(disk) && !copies.some(({ target }) => target === disk.target);
+  const isLocal = (disk: DiskDefinition): boolean =>
+    !getVolumePool(tx, disk).shared && (isKept(disk) || findAttachedVolume(tx.state, vm.id, disk)?.standalone === true);
+  const local = [...disks, ...listNvramDisks({ ...vm.definition, disks: [...disks] })].find(isLocal);
+  if (local === undefined || vm.homeNodeId === null) return nodeId;
+  if ((nodeId ?? vm.homeNodeId) === vm.homeNodeId) return vm.homeNodeId;
+  throw invalid("node", `disk ${local.target} of VM ${vm.definition.name} stays on node ${tx.requireNode(vm.homeNodeId).name}`, "omit the node");
+}
+
+export interface VolumeCopyRequest extends Placement {
+  action: CopyAction;
+  source: CopySource;
+  /** The source's disk. Default: its first. */
+  target?: string | undefined;
+  /** Replaces the content of an existing volume, whose VM must be stopped, or creates a standalone volume with these fields. */
+  into: { volumeId: string } | { create: Partial<Volume> };
+}
+
+/** @returns the id of the volume */
+export function copyIntoVolume(tx: Transaction, { action, source, target, into, pool, nodeId }: VolumeCopyRequest): CommandResult {
+  const [disk] = selectDisks(source.disks, target === undefined ? undefined : [target], source.label);
+  if (disk === undefined) throw precondition(`${source.label} has no disks`);
+  const cause = `from ${source.label}`;
+  if ("create" in into) {
+    const volume = planVolume(tx, source, { ...disk, pool: pool ?? disk.pool }, "copy", { standalone: true, ...into.create });
+    const subject = source.origin.kind === "vm" ? null : { volume };
+    const copies = [{ volumeId: volume.id, from: disk.from }];
+    return { ids: [volume.id], taskIds: [startCopy(tx, action, source, { kind: "volume" }, copies, { subject, cause, nodeId })] };
+  }
+  const old = requireUsableVolume(tx, into.volumeId);
+  if (old.vdc !== source.vdc) throw precondition(`${source.label} is in vdc ${source.vdc}, but the volume is in vdc ${old.vdc}`);
+  const attached = findAttachment(tx, old);
+  if (attached !== null) {
+    const only = { ...source, config: null, disks: [{ ...disk, target: attached.target, volumeId: old.id }] };
+    const { taskIds = [] } = copyIntoVm(tx, { action, source: only, vmId: attached.vmId, targets: [attached.target], start: false });
+    return { ids: [old.id], taskIds };
+  }
+  const { id } = planVolume(tx, source, { ...disk, pool: old.pool }, `${old.id}/copy`);
+  const copies = [{ volumeId: id, from: disk.from, replaces: old.id }];
+  const how = { subject: { volume: old }, cause, nodeId: old.nodeId ?? nodeId };
+  return { ids: [old.id], taskIds: [startCopy(tx, action, source, { kind: "volume" }, copies, how)] };
+}
+
+/** The row counts toward the quota at once. Its node and file are chosen when the job is dispatched. */
+function planVolume(tx: Transaction, source: CopySource, disk: SourceDisk, key: string, fields: Partial<Volume> = {}): Volume {
+  const { pool, format, sizeBytes } = disk;
+  const id = fields.id ?? newVolumeId(tx, key);
+  if (tx.get("volumes", id) !== undefined) throw new RoostError({ kind: "exists", what: "volume", name: id });
+  const file = { id, pool, file: newVolumeFileName(id, format), nodeId: null, format, sizeBytes, source: source.label };
+  const volume: Volume = { ...file, vdc: source.vdc, vmId: null, ...fields, state: "making", createdAtMs: tx.atMs, revision: tx.index };
+  tx.put("volumes", id, volume);
+  return volume;
+}
+
+interface CopyTask {
+  /** Null: the VM that is read, so that the job follows it from node to node. */
+  subject: { vm: Vm } | { volume: Volume } | null;
+  cause: string;
+  nodeId?: string | undefined;
+  /** The node to prefer if none is required. */
+  near?: string | null;
+}
+
+function startCopy(
+  tx: Transaction,
+  action: CopyAction,
+  source: CopySource,
+  destination: CopyDestination,
+  disks: DiskCopy[],
+  { subject, cause, nodeId, near = null }: CopyTask,
+): string {
+  const { origin } = source;
+  const vm = origin.kind === "vm" ? tx.requireVm(origin.vmId) : undefined;
+  const required = vm === undefined ? nodeId : (vm.claim?.nodeId ?? vm.homeNodeId ?? undefined);
+  if (nodeId !== undefined && nodeId !== required) throw invalid("node", `${source.label} can only be copied on its own node`, "omit the node");
+  const pools = new Set(disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId)?.pool ?? []));
+  const targetNodeId = chooseNode(tx, pools, required === undefined ? { preferred: [near, source.nodeId] } : { required });
+  const use = (kind: ResourceUse["kind"], access: ResourceUse["access"]) => (id: string) => ({ kind, id, access });
+  const uses: ResourceUse[] = [
+    ...disks.flatMap(({ volumeId, replaces }) => [volumeId, replaces ?? []].flat()).map(use("volume", "exclusive")),
+    ...(origin.kind === "volumes" ? disks.map(({ from }) => from) : []).map(use("volume", "shared")),
+    ...(destination.kind === "vm" ? [destination.vmId] : []).map(use("vm", "exclusive")),
+  ];
+  const about = subject ?? { vm: vm as Vm };
+  return enqueue(tx, { action, ...about, cause, ...(vm === undefined && { targetNodeId }), uses, copy: { origin, destination, disks } }).id;
+}
+
+function chooseNode(tx: Transaction, pools: ReadonlySet<string>, wish: { required: string } | { preferred: (string | null)[] }): string {
+  const check = (nodeId: string): string | null => {
+    const node = tx.requireNode(nodeId);
+    if (!isResponsive(node)) return `node ${node.name} is ${node.state}`;
+    for (const pool of pools) {
+      const { id } = getVolumePool(tx, { pool });
+      const status = node.info?.pools.find(({ poolId, available }) => poolId === id && available);
+      if (status === undefined) return `node ${node.name} cannot reach pool ${pool}`;
+      if (getSpaceLevel(status) === "full") return `pool ${pool} on node ${node.name} is ${formatPoolSpace(status)}`;
+    }
+    return null;
+  };
+  const others = tx.rows("nodes", ({ state }) => state === "ready").toSorted((a, b) => a.peerId - b.peerId);
+  const candidates = "required" in wish ? [wish.required] : [...wish.preferred.filter((id) => id !== null), ...others.map(({ id }) => id)];
+  const chosen = candidates.find((id) => check(id) === null);
+  if (chosen !== undefined) return chosen;
+  const why = candidates[0] === undefined ? "no node is ready" : check(candidates[0]);
+  throw precondition(`cannot copy the disks: ${why ?? ""}`, "check `roost node list` and `roost pool list`");
+}
