@@ -829,7 +829,7 @@ export const comments: Readonly<Record<string, string>> = {
   "SubscriptionService.AcknowledgeEvents": "Acknowledges all events up to a revision. Idempotent: the position never moves backward.",
   "TableDifference.keyPrefix": "The first character of the first keys that differ. Empty if only the table as a whole differs.",
   "TakeOverPoolRequest.node": "Can be empty for a shared pool.",
-  "Task.action": "For example deploy, recover, shutdown, restart, delete, migrate, move-disks or import-volume.",
+  "Task.action": "For example deploy, recover, shutdown, restart, delete, migrate, move-disks, snapshot, restore or import-volume.",
   "Task.cancelledBy": "Who cancelled it, if anyone.",
   "Task.cause": "Why the task was created, such as a user's request or a retry.",
   "Task.error": "The first failure, if any.",

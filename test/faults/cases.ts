@@ -25,7 +25,10 @@ export interface Case {
 export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   migrate: "no agent is sent it, two words in the log decide it: test/sim/ha/simulation.test.ts",
   "update-devices": "its jobs go to network devices: test/tasks/limits",
-  snapshot: "TODO", clone: "TODO", rollback: "TODO", restore: "TODO",
+  snapshot: "TODO",
+  clone: "TODO",
+  rollback: "TODO",
+  restore: "TODO",
   "copy-image": "it has the one job of import-volume",
   ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),
   backup: "its jobs go to backup managers: test/tasks/limits",

@@ -9,7 +9,16 @@ import type { NodeConnection } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { isHypervisorJob, JOBS } from "../../model/task/definitions.ts";
 import { findJob } from "../../model/task/flow.ts";
-import { INTERRUPTED, isDispatched, TASK_LIMITS, type Job, type JobProgress, type Step, type Task, type TaskError } from "../../model/task/task.ts";
+import {
+  INTERRUPTED,
+  isDispatched,
+  TASK_LIMITS,
+  type Job,
+  type JobProgress,
+  type Step,
+  type Task,
+  type TaskError,
+} from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { clusterLevel, LEVEL_5 } from "../../state/feature-levels.ts";

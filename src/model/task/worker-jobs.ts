@@ -1,5 +1,16 @@
 /** Declares worker jobs and their schemas. Each needs a handler in src/agent/jobs/handlers.ts; see docs/development/new-job.md. */
-import { validateSchema, type SchemaNode, list, nullable, object, oneOf, optional, text, type Infer, wholeNumber } from "../../base/schema.ts";
+import {
+  validateSchema,
+  type SchemaNode,
+  list,
+  nullable,
+  object,
+  oneOf,
+  optional,
+  text,
+  type Infer,
+  wholeNumber,
+} from "../../base/schema.ts";
 import { volumeMetadataSchema } from "../storage/volume.ts";
 import type { JobRule } from "./job-rule.ts";
 

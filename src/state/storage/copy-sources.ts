@@ -81,7 +81,8 @@ export function requireUsableVolume(tx: Transaction, volumeId: string): Volume {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined || volume.snapshotId !== undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
   const what = `volume ${volumeReference(volume)}`;
-  if (volume.inPlace === true || volume.image !== undefined) throw precondition(`${what} is an image, or a file that roost does not manage`);
+  if (volume.inPlace === true || volume.image !== undefined)
+    throw precondition(`${what} is an image, or a file that roost does not manage`);
   if (volume.state !== "ready") throw precondition(`${what} is not ready (${volume.state})`, "check its state with `roost volume list`");
   return volume;
 }

@@ -206,7 +206,8 @@ function switchToCopies(
   const { name } = vm.definition;
   for (const disk of listDisksToMove(vm.definition, pool.name)) {
     const old = getDiskVolume(tx, vm, disk);
-    if (vm.definition.disks.includes(disk) || tx.get("volumes", old.id)?.vmId === vm.id) tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
+    if (vm.definition.disks.includes(disk) || tx.get("volumes", old.id)?.vmId === vm.id)
+      tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
     if (!copied.includes(disk.target)) continue;
     const copy = secondCopy(tx, vm, old, `old-${vm.generation}`);
     const place = getVolumePool(tx, old).shared ? null : nodeId;

@@ -47,7 +47,9 @@ export function settleVolumeCopies(tx: Transaction): void {
 
 /** The unfinished copy that fills or replaces this volume, or that replaces this VM's disks. */
 export function findCopyTask(tx: Transaction, id: string): Task | undefined {
-  const tasks = [...(tx.state.tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [])].flatMap((taskId) => tx.get("tasks", taskId) ?? []);
+  const tasks = [...(tx.state.tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [])].flatMap(
+    (taskId) => tx.get("tasks", taskId) ?? [],
+  );
   return tasks.filter(({ copy, state }) => copy !== undefined && !FINISHED_STATES.has(state)).toSorted((a, b) => a.number - b.number)[0];
 }
 
@@ -127,7 +129,13 @@ function completeVolume(tx: Transaction, task: Task, { volume, replaces }: Copie
   const snapshotId = newVolumeId(tx, task.id);
   const disks = moveToSnapshot(tx, old, "", snapshotId);
   swapFile(tx, old, volume);
-  const undo = putTrashSnapshot(tx, task, { id: snapshotId, kind: "volume", source: { id: old.id, name: task.object.name }, config: null, disks });
+  const undo = putTrashSnapshot(tx, task, {
+    id: snapshotId,
+    kind: "volume",
+    source: { id: old.id, name: task.object.name },
+    config: null,
+    disks,
+  });
   tx.emit("volume.changed", old.id, task.object.name, `content replaced from ${volume.source}${undo}`);
 }
 
@@ -143,7 +151,8 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
   }
   const { hardware: _hardware, singleSocket: _singleSocket, layout: _layout, ...bare } = vm;
   const { layout, ...rest } = machine ?? {};
-  const rebuilt: Vm = machine === undefined ? vm : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };
+  const rebuilt: Vm =
+    machine === undefined ? vm : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };
   const definition = { ...(vm.nextDefinition ?? vm.definition), disks };
   const redefined = redefineVm(tx, { ...initWritten(rebuilt), homeNodeId: nodeId, definitionRevision: tx.index }, { definition });
   // A missing copy must never be replaced with an empty disk.
@@ -189,16 +198,26 @@ function moveToSnapshot(tx: Transaction, old: Volume, target: string, snapshotId
   const nodeId = volumeNodeId(tx.state, old);
   if (nodeId !== null && (tx.get("nodes", nodeId)?.state ?? "removed") === "removed") return [];
   const id = newVolumeId(tx, `${old.id}/replaced`);
-  const owner = old.vmId === null ? {} : { lastVmId: old.vmId };
-  tx.put("volumes", id, { ...toFile(old), ...owner, id, nodeId, snapshotId, state: "ready", revision: tx.index });
+  const kept = { ...(old.vmId !== null && { lastVmId: old.vmId }), ...(old.backing !== undefined && { backing: old.backing }) };
+  tx.put("volumes", id, { ...toFile(old), ...kept, id, nodeId, snapshotId, state: "ready", revision: tx.index });
   return [{ target, volumeId: id, sourceVolumeId: old.id }];
 }
 
 /** The volume keeps its id, name and owner. */
-function swapFile(tx: Transaction, old: Volume, { id, pool, file, nodeId, format, sizeBytes }: Volume): void {
+function swapFile(tx: Transaction, { backing: _, ...old }: Volume, { id, pool, file, nodeId, format, sizeBytes, backing }: Volume): void {
   tx.put("volumes", id, null);
   const state = old.state === "planned" ? "ready" : old.state;
-  tx.put("volumes", old.id, { ...old, pool, file, nodeId, format, sizeBytes, state, revision: tx.index });
+  tx.put("volumes", old.id, {
+    ...old,
+    pool,
+    file,
+    nodeId,
+    format,
+    sizeBytes,
+    ...(backing !== undefined && { backing }),
+    state,
+    revision: tx.index,
+  });
 }
 
 function putTrashSnapshot(tx: Transaction, task: Task, fields: Pick<Snapshot, "id" | "kind" | "source" | "config" | "disks">): string {

@@ -52,7 +52,11 @@ export function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapsh
     source: { id: sourceId, name: source.label.slice(source.label.indexOf(" ") + 1) },
     vdc: source.vdc,
     config: source.config,
-    disks: disks.map(({ disk, volume }) => ({ target: kind === "volume" ? "" : disk.target, volumeId: volume.id, sourceVolumeId: disk.volumeId })),
+    disks: disks.map(({ disk, volume }) => ({
+      target: kind === "volume" ? "" : disk.target,
+      volumeId: volume.id,
+      sourceVolumeId: disk.volumeId,
+    })),
     state: "making",
     consistency: null,
     createdAtMs: tx.atMs,
@@ -60,9 +64,16 @@ export function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapsh
     revision: tx.index,
   };
   tx.put("snapshots", id, snapshot);
-  const copies = disks.map(({ disk, volume }) => ({ volumeId: volume.id, from: disk.from, ...(kind !== "volume" && { target: disk.target }) }));
+  const copies = disks.map(({ disk, volume }) => ({
+    volumeId: volume.id,
+    from: disk.from,
+    ...(kind !== "volume" && { target: disk.target }),
+  }));
   const subject = source.origin.kind === "vm" ? null : { volume: requireUsableVolume(tx, sourceId) };
-  const task = startCopy(tx, "snapshot", source, { kind: "snapshot", snapshotId: id }, copies, { subject, cause: describeSnapshot(snapshot) });
+  const task = startCopy(tx, "snapshot", source, { kind: "snapshot", snapshotId: id }, copies, {
+    subject,
+    cause: describeSnapshot(snapshot),
+  });
   return { ids: [id], taskIds: [task] };
 }
 
@@ -161,9 +172,13 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
 function withDisksOf({ config }: CopySource, definition: VmDefinition, wanted: readonly SourceDisk[]): VmDefinition {
   const isWanted = (disk: DiskDefinition): boolean => wanted.some(({ target }) => target === disk.target);
   const clash = definition.disks.find((disk) => isWanted(disk) && !isOwnDisk(disk));
-  if (clash !== undefined) throw precondition(`${clash.target} of VM ${definition.name} is now ${clash.source ?? ""}`, "remove that disk first");
+  if (clash !== undefined)
+    throw precondition(`${clash.target} of VM ${definition.name} is now ${clash.source ?? ""}`, "remove that disk first");
   const isGone = (disk: DiskDefinition): boolean => !definition.disks.some(({ target }) => target === disk.target);
-  return { ...definition, disks: [...definition.disks, ...(config?.definition.disks.filter((disk) => isWanted(disk) && isGone(disk)) ?? [])] };
+  return {
+    ...definition,
+    disks: [...definition.disks, ...(config?.definition.disks.filter((disk) => isWanted(disk) && isGone(disk)) ?? [])],
+  };
 }
 
 /** Another tenant may have reused the name of a deleted image. */
@@ -205,14 +220,24 @@ function reserveConfig(tx: Transaction, vm: Vm, wanted: VmDefinition): Vm {
 }
 
 /** A VM's local disks must all be on one node. Returns the node that must copy, if there is no choice. */
-function requireHomeKept(tx: Transaction, vm: Vm, disks: readonly DiskDefinition[], copies: readonly DiskCopy[], nodeId?: string): string | undefined {
+function requireHomeKept(
+  tx: Transaction,
+  vm: Vm,
+  disks: readonly DiskDefinition[],
+  copies: readonly DiskCopy[],
+  nodeId?: string,
+): string | undefined {
   const isKept = (disk: DiskDefinition): boolean => isOwnDisk(disk) && !copies.some(({ target }) => target === disk.target);
   const isLocal = (disk: DiskDefinition): boolean =>
     !getVolumePool(tx, disk).shared && (isKept(disk) || findAttachedVolume(tx.state, vm.id, disk)?.standalone === true);
   const local = [...disks, ...listNvramDisks({ ...vm.definition, disks: [...disks] })].find(isLocal);
   if (local === undefined || vm.homeNodeId === null) return nodeId;
   if ((nodeId ?? vm.homeNodeId) === vm.homeNodeId) return vm.homeNodeId;
-  throw invalid("node", `disk ${local.target} of VM ${vm.definition.name} stays on node ${tx.requireNode(vm.homeNodeId).name}`, "omit the node");
+  throw invalid(
+    "node",
+    `disk ${local.target} of VM ${vm.definition.name} stays on node ${tx.requireNode(vm.homeNodeId).name}`,
+    "omit the node",
+  );
 }
 
 export interface VolumeCopyRequest extends Placement {
@@ -280,7 +305,8 @@ function startCopy(
   const { origin } = source;
   const vm = origin.kind === "vm" ? tx.requireVm(origin.vmId) : undefined;
   const required = vm === undefined ? nodeId : (vm.claim?.nodeId ?? vm.homeNodeId ?? undefined);
-  if (nodeId !== undefined && nodeId !== required) throw invalid("node", `${source.label} can only be copied on its own node`, "omit the node");
+  if (nodeId !== undefined && nodeId !== required)
+    throw invalid("node", `${source.label} can only be copied on its own node`, "omit the node");
   const pools = new Set(disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId)?.pool ?? []));
   const targetNodeId = chooseNode(tx, pools, required === undefined ? { preferred: [near, source.nodeId] } : { required });
   const use = (kind: ResourceUse["kind"], access: ResourceUse["access"]) => (id: string) => ({ kind, id, access });

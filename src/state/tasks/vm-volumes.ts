@@ -88,7 +88,8 @@ export function removeVolumes(tx: Transaction, vm: Vm): void {
     else if (row?.standalone === true) detach(tx, vm, row.id);
     else if (row !== undefined) tx.put("volumes", volume.id, null);
   }
-  for (const id of NVRAM_TARGETS.map((target) => legacyVolumeId(vm.id, target))) if (tx.get("volumes", id)?.vmId === vm.id) tx.put("volumes", id, null);
+  for (const id of NVRAM_TARGETS.map((target) => legacyVolumeId(vm.id, target)))
+    if (tx.get("volumes", id)?.vmId === vm.id) tx.put("volumes", id, null);
 }
 
 function forgetVolume(tx: Transaction, { id: vmId }: Vm, reference: string): void {

@@ -25,7 +25,7 @@ export interface Task__Output {
   /** For example `t12`. */
   id: string;
   number: number;
-  /** For example deploy, recover, shutdown, restart, delete, migrate, move-disks or import-volume. */
+  /** For example deploy, recover, shutdown, restart, delete, migrate, move-disks, snapshot, restore or import-volume. */
   action: string;
   /** One of: vm, volume, image, network, node. */
   objectKind: "vm" | "volume" | "image" | "network" | "node";
