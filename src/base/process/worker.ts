@@ -9,6 +9,7 @@ declare const __ROOST_VERSION__: string | undefined;
  * So the binary has only the threads in this table.
  */
 export const WORKERS = {
+  backup: "../../storage/backup/thread.ts",
   consensus: "../../daemon/consensus-thread.ts",
 } as const satisfies Record<string, string>;
 

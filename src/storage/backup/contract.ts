@@ -10,7 +10,7 @@ export type StoreLocation =
 
 export interface StoreAccess {
   location: StoreLocation;
-  /** Null for a store without encryption. */
+  /** From `generateStoreKey`. Null for a store without encryption. */
   key: string | null;
 }
 
@@ -51,7 +51,7 @@ export interface StoreCall extends CallOptions {
 
 /** A backup whose chunks are stored, and are safe from garbage collection until one of the two functions is called. */
 export interface PendingBackup {
-  /** Publishes the backup atomically. */
+  /** Publishes the backup atomically. It never replaces one: an id that is in use is the error `exists`. */
   commit(description: Omit<BackupManifest, "disks" | "readBytes" | "addedBytes">): Promise<BackupManifest>;
   /** Does nothing after `commit`, and never rejects. */
   abort(): Promise<void>;
@@ -60,8 +60,15 @@ export interface PendingBackup {
 export interface VerifyResult {
   checkedBytes: number;
   damagedChunks: number;
-  /** Every backup in the store that needs a damaged or missing chunk, including those that were not asked for. */
+  /** Every backup in the store that needs a damaged or missing chunk, including those that were not asked for. No targets: its manifest is unreadable. */
   damaged: { backupId: string; targets: string[] }[];
+}
+
+export interface CollectResult {
+  deletedChunks: number;
+  freedBytes: number;
+  /** What the remaining chunks take. */
+  usedBytes: number;
 }
 
 /** Bulk work runs in a worker thread. Any number of nodes may use a store at once. All calls throw RoostError. */
@@ -73,13 +80,16 @@ export interface BackupStore {
   list(call?: CallOptions): Promise<{ backups: BackupManifest[]; unreadable: string[] }>;
   /** Null if there is no such backup. */
   read(backupId: string): Promise<BackupManifest | null>;
-  /** Serves a disk read-only over NBD, on a Unix socket at this path. A damaged chunk is a read error, which `lastError` explains. */
+  /**
+   * Serves a disk read-only over NBD, on a Unix socket at this path with mode 0600. The export outlives the deletion of its backup.
+   * A damaged chunk is a read error, which `lastError` explains.
+   */
   serve(backupId: string, target: string, socketPath: string): Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
   /** Deletes the manifest, if it exists. `collectGarbage` frees the space. */
   delete(backupId: string): Promise<void>;
   /** Checks the chunks of these backups, or of all, against their hashes. The next backup that has the data of a damaged chunk rewrites it. */
   verify(backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult>;
-  collectGarbage(call: StoreCall): Promise<{ deletedChunks: number; freedBytes: number; usedBytes: number }>;
+  collectGarbage(call: StoreCall): Promise<CollectResult>;
   /** Stops the exports and the worker thread. */
   close(): Promise<void>;
 }

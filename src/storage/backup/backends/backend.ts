@@ -1,0 +1,47 @@
+/** What a backup store needs from a directory or a bucket. There is no rename, lock or conditional write, because not every S3 server has them. */
+
+/** The object that makes a location a store. */
+export const HEADER_KEY = "roost-store.json";
+/** Where a backend may keep incomplete objects. */
+export const TEMPORARY_PREFIX = "tmp/";
+
+export interface ObjectInfo {
+  key: string;
+  sizeBytes: number;
+  /** By the storage server's clock, so compare it only with other objects. It may be rounded down to a second. */
+  modifiedMs: number;
+  /** Differs if the object was replaced with other content. */
+  version: string;
+}
+
+/**
+ * Every call sees the effects of the calls that completed before it began, on any node. Calls throw RoostError: `exhausted` if the store is
+ * full, `unavailable` if it cannot be reached. A write that threw may still take effect later.
+ */
+export interface Backend {
+  /** Names the location in messages. */
+  readonly description: string;
+  /** Creates the location if necessary. Returns false if it holds any files. */
+  prepare(): Promise<boolean>;
+  /**
+   * Null if the object does not exist.
+   * @throws RoostError `damaged` if it is longer than `maxBytes`
+   */
+  get(key: string, maxBytes: number): Promise<Buffer | null>;
+  /** Zero bytes count as missing, because no valid object is empty. */
+  has(key: string): Promise<boolean>;
+  /** Creates or replaces an object atomically. Even after a power failure, it is never incomplete. */
+  put(key: string, parts: readonly Buffer[]): Promise<void>;
+  /** Succeeds if the object does not exist. `mayRecur`: an attempt got no response, so it may still delete the object later. */
+  remove(key: string): Promise<{ mayRecur: boolean }>;
+  /** Yields, in any order, at least the objects that exist during the whole call. The prefix ends with a slash. */
+  list(prefix: string): AsyncIterable<ObjectInfo>;
+  /** Makes durable all that `put` and `remove` did, and the objects that `has` found. */
+  sync(): Promise<void>;
+}
+
+export async function listAll(backend: Backend, prefix: string): Promise<ObjectInfo[]> {
+  const objects: ObjectInfo[] = [];
+  for await (const object of backend.list(prefix)) objects.push(object);
+  return objects;
+}

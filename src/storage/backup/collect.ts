@@ -1,0 +1,188 @@
+/** Garbage collection. docs/design/034-backup-store.md explains why the order of the steps is safe while other nodes use the store. */
+import { randomBytes, randomUUID } from "node:crypto";
+import { basename } from "node:path";
+import { forEachConcurrently, prefetch } from "../../base/async/concurrency.ts";
+import { RoostError } from "../../base/errors.ts";
+import { listAll, type ObjectInfo, TEMPORARY_PREFIX } from "./backends/backend.ts";
+import type { CollectResult, StoreCall } from "./contract.ts";
+import { readPage, readPageIds } from "./disk-index.ts";
+import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, PREFIX, RESERVE_KEY, toChunkKey, ZERO_ID } from "./format.ts";
+import { Lease, LEASE_EXPIRY_MS, listLeases, readLease } from "./leases.ts";
+import { isDamage, type Repository } from "./repository.ts";
+
+/** A collector that crashes leaves one announcement of this many ids behind. */
+const BATCH_CHUNKS = 2_048;
+const LANES = 8;
+const MAX_REMEMBERED_PAGES = 100_000;
+
+/**
+ * A Bloom filter of 32 MiB, whatever the size of the store. With 25 million chunks in use, it mistakes 1% of the garbage for live. The salt
+ * makes that a different 1% each time.
+ */
+class LiveChunks {
+  readonly #bits = new Uint8Array(2 ** 25);
+  readonly #salt = randomBytes(4).readInt32BE(0) | 1;
+
+  add(id: ChunkId): void {
+    for (const bit of this.#toBits(id)) this.#bits[bit >>> 3]! |= 1 << (bit & 7);
+  }
+
+  mayHave(id: ChunkId): boolean {
+    return this.#toBits(id).every((bit) => (this.#bits[bit >>> 3]! & (1 << (bit & 7))) !== 0);
+  }
+
+  /** The last word includes the copy number. */
+  #toBits(id: ChunkId): number[] {
+    return [0, 8, 16, 58].map((at) => Math.imul(Number.parseInt(id.slice(at, at + 8), 16), this.#salt) >>> 4);
+  }
+}
+
+export function collectGarbage(repository: Repository, call: StoreCall): Promise<CollectResult> {
+  return new Collector(repository, call).run();
+}
+
+class Collector {
+  readonly #repository: Repository;
+  readonly #call: StoreCall;
+  readonly #result: CollectResult = { deletedChunks: 0, freedBytes: 0, usedBytes: 0 };
+  readonly #live = new LiveChunks();
+  readonly #markedManifests = new Set<string>();
+  readonly #markedPages = new Set<ChunkId>();
+  #writingSinceMs = Infinity;
+
+  constructor(repository: Repository, call: StoreCall) {
+    this.#repository = repository;
+    this.#call = call;
+  }
+
+  async run(): Promise<CollectResult> {
+    await this.#removeExpired();
+    await this.#mark();
+    let batch: ObjectInfo[] = [];
+    for await (const object of this.#repository.backend.list(PREFIX.chunks)) {
+      this.#call.signal?.throwIfAborted();
+      const id = basename(object.key);
+      if (!isChunkId(id) || object.key !== toChunkKey(id)) continue;
+      this.#result.usedBytes += object.sizeBytes;
+      if (this.#isGarbage(object) && batch.push(object) === BATCH_CHUNKS) {
+        await this.#sweep(batch);
+        batch = [];
+      }
+    }
+    if (batch.length > 0) await this.#sweep(batch);
+    await this.#forgetDamage();
+    await this.#repository.fillReserve();
+    return this.#result;
+  }
+
+  /** Removes what crashed nodes left behind. A writer that was only paused notices that its lease is gone. */
+  async #removeExpired(): Promise<void> {
+    const { backend } = this.#repository;
+    const probe = new Lease(this.#repository, []);
+    const nowMs = await this.#withReserve(() => probe.writeAndReadClock()).finally(() => probe.release());
+    for (const { key, modifiedMs } of [...(await listLeases(this.#repository)), ...(await listAll(backend, TEMPORARY_PREFIX))])
+      if (nowMs - modifiedMs > LEASE_EXPIRY_MS) await backend.remove(key);
+  }
+
+  #isGarbage({ key, modifiedMs }: ObjectInfo): boolean {
+    return modifiedMs < this.#writingSinceMs && !this.#live.mayHave(basename(key));
+  }
+
+  async #sweep(candidates: readonly ObjectInfo[]): Promise<void> {
+    const { backend } = this.#repository;
+    const announcement = PREFIX.deleting + randomUUID();
+    const ids = candidates.map(({ key }) => basename(key));
+    let hasDeleted = false;
+    let unsettled = 0;
+    try {
+      await this.#withReserve(() => this.#repository.writeDocument(announcement, ids));
+      await this.#mark();
+      // A manifest that was deleted must not come back after a power failure, when its chunks are gone.
+      await backend.sync();
+      const garbage = candidates.filter((object) => this.#isGarbage(object));
+      await forEachConcurrently(garbage, LANES, async ({ key, sizeBytes }) => {
+        this.#call.signal?.throwIfAborted();
+        hasDeleted = true;
+        unsettled++;
+        if (!(await backend.remove(key)).mayRecur) unsettled--;
+        this.#result.deletedChunks++;
+        this.#result.freedBytes += sizeBytes;
+        this.#result.usedBytes -= sizeBytes;
+      });
+    } finally {
+      // While a delete may still arrive, writers must keep avoiding these ids.
+      if (unsettled === 0) {
+        if (hasDeleted) await backend.put(COLLECTED_KEY, [Buffer.from(randomUUID())]);
+        await backend.remove(announcement);
+      }
+    }
+  }
+
+  /** A writer hands its chunks from a lease to a manifest, and a reader from a manifest to a lease. This order misses neither. */
+  async #mark(): Promise<void> {
+    this.#writingSinceMs = Infinity;
+    await this.#markLeases();
+    await forEachConcurrently(await this.#repository.listManifests(), LANES, async ({ backupId, version }) => {
+      if (this.#markedManifests.has(`${backupId}/${version}`)) return;
+      await this.#markRoots(
+        async () => (await this.#repository.readManifest(backupId))?.disks,
+        `garbage collection cannot tell which data backup ${backupId} needs; delete that backup, or repair it from a copy of the store`,
+      );
+      this.#markedManifests.add(`${backupId}/${version}`);
+    });
+    await this.#markLeases();
+  }
+
+  async #markLeases(): Promise<void> {
+    for (const { key } of await listLeases(this.#repository))
+      await this.#markRoots(async () => {
+        const lease = await readLease(this.#repository, key);
+        this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
+        return lease?.roots;
+      }, "try again when the running backups and restores have finished");
+  }
+
+  /** Damage stops the collection, unless its owner was deleted in the meantime and another collector got there first. */
+  async #markRoots(readRoots: () => Promise<readonly DiskRoot[] | undefined>, hint: string): Promise<void> {
+    try {
+      for (const root of (await readRoots()) ?? []) await this.#markDisk(root);
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      if ((await readRoots().catch(() => [])) !== undefined) throw new RoostError(error.fault, hint);
+    }
+  }
+
+  async #markDisk(root: DiskRoot): Promise<void> {
+    this.#live.add(root.index);
+    const pageIds = await readPageIds(this.#repository, root);
+    const load = async (page: number): Promise<ChunkId[] | null> => {
+      const id = pageIds[page]!;
+      return id === ZERO_ID || this.#markedPages.has(id) ? null : await readPage(this.#repository, root.sizeBytes, page, id);
+    };
+    for await (const [page, ids] of prefetch(pageIds.length, 2, load)) {
+      this.#call.signal?.throwIfAborted();
+      if (ids === null) continue;
+      for (const id of [pageIds[page]!, ...ids]) if (id !== ZERO_ID) this.#live.add(id);
+      if (this.#markedPages.size >= MAX_REMEMBERED_PAGES) this.#markedPages.clear();
+      this.#markedPages.add(pageIds[page]!);
+    }
+  }
+
+  async #forgetDamage(): Promise<void> {
+    const { backend } = this.#repository;
+    for (const id of await this.#repository.listDamaged())
+      if (!this.#live.mayHave(id) && !(await backend.has(toChunkKey(id)))) await backend.remove(PREFIX.damaged + id);
+  }
+
+  /** A full store is when garbage collection is needed most. */
+  async #withReserve<T>(write: () => Promise<T>): Promise<T> {
+    try {
+      return await write();
+    } catch (error) {
+      if (!(error instanceof RoostError) || error.fault.kind !== "exhausted") throw error;
+      await this.#repository.backend.remove(RESERVE_KEY);
+      await this.#repository.backend.sync();
+      return await write();
+    }
+  }
+}

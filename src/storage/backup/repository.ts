@@ -1,0 +1,161 @@
+/** An open store, as the worker thread sees it: chunks and documents on top of a backend. */
+import { randomBytes, randomUUID } from "node:crypto";
+import { denied, invalid, precondition, RoostError, unavailable } from "../../base/errors.ts";
+import { type Schema, validateSchema } from "../../base/schema.ts";
+import { type Backend, HEADER_KEY, listAll, type ObjectInfo } from "./backends/backend.ts";
+import { Codec, maxEncodedBytes } from "./codec.ts";
+import {
+  type ChunkId,
+  FORMAT_VERSION,
+  getHash,
+  headerSchema,
+  isBackupId,
+  isChunkId,
+  isValidManifest,
+  manifestSchema,
+  MAX_DOCUMENT_BYTES,
+  PREFIX,
+  RESERVE_KEY,
+  type StoredManifest,
+  type StoreHeader,
+  toChunkKey,
+} from "./format.ts";
+import { parseStoreKey } from "./key.ts";
+
+const RESERVE_BYTES = 2 ** 20;
+
+export class Repository {
+  readonly id: string;
+  readonly backend: Backend;
+  readonly codec: Codec;
+  readonly nodeId: string;
+
+  static async open(backend: Backend, keyText: string | null, options: { nodeId: string; mayInitialize: boolean }): Promise<Repository> {
+    const key = keyText === null ? null : parseStoreKey(keyText);
+    if (keyText !== null && key === null) throw denied("this is not the key of a backup store", "use the key that begins with `roost-backup-key-`");
+    const codec = new Codec(key);
+    const isNew = options.mayInitialize && (await backend.get(HEADER_KEY, MAX_DOCUMENT_BYTES)) === null;
+    if (isNew) await initialize(backend, codec);
+    const { id, keyCheck } = await readHeader(backend);
+    if (keyCheck !== codec.keyCheck) {
+      // Accepting an unencrypted store with a key would let whoever controls the storage turn encryption off.
+      if (keyCheck === null) throw denied(`${backend.description} is not encrypted`, "add it without a key, or use an empty location");
+      const reason = key === null ? `${backend.description} is encrypted` : `wrong key for ${backend.description}`;
+      throw denied(reason, "use the key that was shown when the store was created");
+    }
+    const repository = new Repository(id, backend, codec, options.nodeId);
+    if (isNew) await repository.fillReserve();
+    return repository;
+  }
+
+  private constructor(id: string, backend: Backend, codec: Codec, nodeId: string) {
+    this.id = id;
+    this.backend = backend;
+    this.codec = codec;
+    this.nodeId = nodeId;
+  }
+
+  /** Detects that the store was unmounted or replaced since it was opened. */
+  async requireSameStore(): Promise<void> {
+    if ((await readHeader(this.backend)).id !== this.id)
+      throw unavailable(`${this.backend.description} was replaced by another store`, "check what is mounted there");
+  }
+
+  /** @throws RoostError `damaged` if the chunk is missing or corrupt, after recording that for the next backup */
+  async readChunk(id: ChunkId, plainBytes: number): Promise<Buffer> {
+    const stored = await nullIfDamaged(this.backend.get(toChunkKey(id), maxEncodedBytes(plainBytes)));
+    const data = stored && (await this.codec.decodeChunk(getHash(id), stored, plainBytes));
+    if (data !== null) return data;
+    await this.backend.put(PREFIX.damaged + id, [Buffer.from("\n")]).catch(() => {}); // the store may be full or read-only
+    throw new RoostError(
+      { kind: "damaged", what: `chunk ${id.slice(0, 16)} in ${this.backend.description}` },
+      "run `roost backup verify` to find the affected backups",
+    );
+  }
+
+  /** Returns how many bytes it takes in the store. */
+  async writeChunk(id: ChunkId, data: Buffer): Promise<number> {
+    const parts = await this.codec.encodeChunk(getHash(id), data);
+    await this.backend.put(toChunkKey(id), parts);
+    return parts.reduce((sum, part) => sum + part.length, 0);
+  }
+
+  /** The chunks that were found damaged or missing, and have not been rewritten since. */
+  async listDamaged(): Promise<Set<ChunkId>> {
+    const names = (await listAll(this.backend, PREFIX.damaged)).map(({ key }) => key.slice(PREFIX.damaged.length));
+    return new Set(names.filter(isChunkId));
+  }
+
+  /** Null if it does not exist. @throws RoostError `damaged` */
+  async readDocument<T>(key: string, schema: Schema<T>, isValid: (value: T) => boolean): Promise<T | null> {
+    const stored = await this.backend.get(key, MAX_DOCUMENT_BYTES);
+    if (stored === null) return null;
+    const value = this.codec.decodeDocument(key, stored);
+    if (validateSchema(schema, value) === null && isValid(value as T)) return value as T;
+    throw new RoostError({ kind: "damaged", what: `${key} in ${this.backend.description}` });
+  }
+
+  writeDocument(key: string, value: unknown): Promise<void> {
+    return this.backend.put(key, this.codec.encodeDocument(key, value));
+  }
+
+  readManifest(backupId: string): Promise<StoredManifest | null> {
+    return this.readDocument(toManifestKey(backupId), manifestSchema, (manifest) => manifest.id === backupId && isValidManifest(manifest));
+  }
+
+  /** Other files, such as those that NFS and file managers leave, are ignored. */
+  async listManifests(): Promise<(ObjectInfo & { backupId: string })[]> {
+    const objects = await listAll(this.backend, PREFIX.backups);
+    return objects.map((object) => ({ ...object, backupId: object.key.slice(PREFIX.backups.length) })).filter(({ backupId }) => isBackupId(backupId));
+  }
+
+  /** Random, so that a compressing file system reserves the space too. Never rejects. */
+  async fillReserve(): Promise<void> {
+    try {
+      if (!(await this.backend.has(RESERVE_KEY))) await this.backend.put(RESERVE_KEY, [randomBytes(RESERVE_BYTES)]);
+    } catch {
+      // The next garbage collection tries again.
+    }
+  }
+}
+
+export function toManifestKey(backupId: string): string {
+  if (!isBackupId(backupId)) throw invalid("backup", "must be 1 to 64 letters, digits and dashes");
+  return PREFIX.backups + backupId;
+}
+
+export function isDamage(error: unknown): error is RoostError {
+  return error instanceof RoostError && error.fault.kind === "damaged";
+}
+
+export function nullIfDamaged<T>(operation: Promise<T>): Promise<T | null> {
+  return operation.catch((error: unknown) => {
+    if (isDamage(error)) return null;
+    throw error;
+  });
+}
+
+async function initialize(backend: Backend, { keyCheck }: Codec): Promise<void> {
+  if (!(await backend.prepare()))
+    throw precondition(`${backend.description} is not empty, and has no ${HEADER_KEY}`, "use an empty directory or prefix");
+  const header: StoreHeader = { version: FORMAT_VERSION, id: randomUUID(), keyCheck };
+  await backend.put(HEADER_KEY, [Buffer.from(`${JSON.stringify(header)}\n`)]);
+  await backend.sync();
+}
+
+async function readHeader(backend: Backend): Promise<StoreHeader> {
+  const stored = await backend.get(HEADER_KEY, MAX_DOCUMENT_BYTES);
+  if (stored === null)
+    throw unavailable(`${backend.description} is missing its ${HEADER_KEY}`, "check the location, and that its file system is mounted");
+  let header: StoreHeader | null = null;
+  try {
+    header = JSON.parse(stored.toString()) as StoreHeader | null;
+  } catch {
+    // Reported below.
+  }
+  if (Number.isSafeInteger(header?.version) && header!.version > FORMAT_VERSION)
+    throw precondition(`${backend.description} was created by a newer version of roost`, "upgrade roost");
+  if (header === null || validateSchema(headerSchema, header) !== null || !isBackupId(header.id))
+    throw new RoostError({ kind: "damaged", what: `${HEADER_KEY} in ${backend.description}` });
+  return header;
+}

@@ -1,0 +1,135 @@
+/** Serves a disk of a backup over NBD. */
+import { asRoostError, notFound, type RoostError } from "../../base/errors.ts";
+import { type BlockSource, serveNbd } from "../copy/nbd-server.ts";
+import { countChunks, getChunkLength, readPage, readPageIds } from "./disk-index.ts";
+import { CHUNK_BYTES, type ChunkId, CHUNKS_PER_PAGE, type StoredDisk, ZERO_ID } from "./format.ts";
+import { Lease } from "./leases.ts";
+import type { Repository } from "./repository.ts";
+
+const READ_AHEAD_CHUNKS = 6;
+
+/** Keeps the most recently used results. A failed load is forgotten, so the next call tries again. */
+class Cache<T> {
+  readonly #entries = new Map<string, Promise<T>>();
+  readonly #limit: number;
+
+  constructor(limit: number) {
+    this.#limit = limit;
+  }
+
+  get(key: string, load: () => Promise<T>): Promise<T> {
+    let entry = this.#entries.get(key);
+    if (entry === undefined) (entry = load()).catch(() => this.#entries.delete(key));
+    this.#entries.delete(key);
+    this.#entries.set(key, entry);
+    if (this.#entries.size > this.#limit) this.#entries.delete(this.#entries.keys().next().value!);
+    return entry;
+  }
+}
+
+/** Shared by all exports, so that memory does not grow with their number. */
+const chunkCache = new Cache<Buffer>(24);
+const pageCache = new Cache<ChunkId[]>(64);
+let nextExport = 0;
+
+export interface DiskExport {
+  sizeBytes: number;
+  lastError(): RoostError | null;
+  /** Never rejects. */
+  close(): Promise<void>;
+}
+
+export async function serveDisk(repository: Repository, backupId: string, target: string, socketPath: string): Promise<DiskExport> {
+  const findDisk = async (): Promise<StoredDisk> => {
+    const manifest = await repository.readManifest(backupId);
+    if (manifest === null) throw notFound("backup", backupId);
+    const disk = manifest.disks.find((candidate) => candidate.target === target);
+    if (disk === undefined) throw notFound(`disk in backup ${backupId}`, target);
+    return disk;
+  };
+  const disk = await findDisk();
+  const lease = new Lease(repository, [disk]);
+  try {
+    // A restore must work from a store that is full or read-only. Then only the manifest protects the chunks, until a renewal succeeds.
+    await lease.write().catch(() => {});
+    lease.keepRenewing();
+    // If the backup was deleted before the lease was written, a collector may have seen neither.
+    if ((await findDisk()).index !== disk.index) throw notFound("backup", backupId);
+    const source = new BackupSource(repository, disk.sizeBytes, await readPageIds(repository, disk));
+    const stop = await serveNbd(source, socketPath);
+    return {
+      sizeBytes: disk.sizeBytes,
+      lastError: () => source.lastError,
+      async close() {
+        await stop().catch(() => {}); // the next export replaces the socket
+        await lease.release();
+      },
+    };
+  } catch (error) {
+    await lease.release();
+    throw error;
+  }
+}
+
+class BackupSource implements BlockSource {
+  readonly sizeBytes: number;
+  readonly blockBytes = CHUNK_BYTES;
+  lastError: RoostError | null = null;
+  readonly #repository: Repository;
+  readonly #pageIds: readonly ChunkId[];
+  /** Exports share no cache entries, so that how long a read takes reveals nothing about another VM's data. */
+  readonly #cachePrefix = `${nextExport++}/`;
+  /** The chunks that were read last. A read that follows one of them is sequential, even if a guest reads elsewhere in between. */
+  readonly #recent: number[] = [];
+  #readsAhead = 0;
+
+  constructor(repository: Repository, sizeBytes: number, pageIds: readonly ChunkId[]) {
+    this.#repository = repository;
+    this.sizeBytes = sizeBytes;
+    this.#pageIds = pageIds;
+  }
+
+  async isZero(chunk: number): Promise<boolean> {
+    return (await this.#recordError(this.#findId(chunk))) === ZERO_ID;
+  }
+
+  async withBlock(chunk: number, use: (data: Buffer | null) => Promise<void>): Promise<void> {
+    const data = this.#load(chunk);
+    this.#readAhead(chunk);
+    await use(await this.#recordError(data));
+  }
+
+  #readAhead(chunk: number): void {
+    if (this.#recent.includes(chunk)) return;
+    if (this.#recent.push(chunk) > 16) this.#recent.shift();
+    if (!this.#recent.includes(chunk - 1)) return;
+    const end = Math.min(chunk + 1 + READ_AHEAD_CHUNKS, countChunks(this.sizeBytes));
+    for (let next = chunk + 1; next < end && this.#readsAhead < 2 * READ_AHEAD_CHUNKS; next++) {
+      this.#readsAhead++;
+      void this.#load(next)
+        .catch(() => {}) // reported if a client reads that chunk
+        .then(() => this.#readsAhead--);
+    }
+  }
+
+  async #load(chunk: number): Promise<Buffer | null> {
+    const id = await this.#findId(chunk);
+    if (id === ZERO_ID) return null;
+    const length = getChunkLength(this.sizeBytes, chunk);
+    return await chunkCache.get(`${this.#cachePrefix}${length}/${id}`, () => this.#repository.readChunk(id, length));
+  }
+
+  async #findId(chunk: number): Promise<ChunkId> {
+    const page = Math.floor(chunk / CHUNKS_PER_PAGE);
+    const pageId = this.#pageIds[page]!;
+    if (pageId === ZERO_ID) return ZERO_ID;
+    const ids = await pageCache.get(this.#cachePrefix + page, () => readPage(this.#repository, this.sizeBytes, page, pageId));
+    return ids[chunk % CHUNKS_PER_PAGE]!;
+  }
+
+  #recordError<T>(operation: Promise<T>): Promise<T> {
+    return operation.catch((error: unknown) => {
+      throw (this.lastError = asRoostError(error));
+    });
+  }
+}

@@ -1,0 +1,112 @@
+/** What one `BackupStore` has open in the worker thread. Arguments and results cross threads, so numbers stand in for objects. */
+import { type ErrorInfo, precondition } from "../../base/errors.ts";
+import type { Backend } from "./backends/backend.ts";
+import { DirBackend } from "./backends/dir.ts";
+import { readManifests } from "./catalog.ts";
+import { collectGarbage } from "./collect.ts";
+import type { DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation } from "./contract.ts";
+import { toBackupManifest } from "./format.ts";
+import { Repository, toManifestKey } from "./repository.ts";
+import { type DiskExport, serveDisk } from "./serve.ts";
+import { verifyBackups } from "./verify.ts";
+import { writeBackup } from "./write.ts";
+
+/** A RoostError loses its fields when it is posted. */
+export interface PostedError {
+  fault: ErrorInfo;
+  hint: string | undefined;
+}
+
+function openBackend(location: StoreLocation): Backend {
+  if (location.kind !== "dir") throw precondition("S3 is not available yet");
+  return new DirBackend(location.path);
+}
+
+export class Session {
+  #repository: Repository | null = null;
+  readonly #pending = new Map<number, PendingBackup>();
+  readonly #exports = new Map<number, DiskExport>();
+  #nextHandle = 1;
+
+  async open(_call: StoreCall, ...[{ location, key }, options]: Parameters<OpenBackupStore>) {
+    this.#repository = await Repository.open(openBackend(location), key, options);
+    return this.#repository.id;
+  }
+
+  async write(call: StoreCall, disks: readonly DiskToStore[]) {
+    return this.#register(this.#pending, await writeBackup(await this.#connect(), disks, call));
+  }
+
+  async commit(_call: StoreCall, handle: number, description: Parameters<PendingBackup["commit"]>[0]) {
+    const pending = this.#pending.get(handle);
+    if (pending === undefined) throw precondition("the backup was already committed or aborted");
+    const manifest = await pending.commit(description);
+    this.#pending.delete(handle);
+    return manifest;
+  }
+
+  async abort(_call: StoreCall, handle: number) {
+    const pending = this.#pending.get(handle);
+    this.#pending.delete(handle);
+    await pending?.abort();
+  }
+
+  async list(call: StoreCall) {
+    const { manifests, unreadable } = await readManifests(await this.#connect(), call);
+    return { backups: manifests.map(toBackupManifest), unreadable };
+  }
+
+  async read(_call: StoreCall, backupId: string) {
+    const manifest = await (await this.#connect()).readManifest(backupId);
+    return manifest && toBackupManifest(manifest);
+  }
+
+  async serve(_call: StoreCall, backupId: string, target: string, socketPath: string) {
+    const served = await serveDisk(await this.#connect(), backupId, target, socketPath);
+    return { handle: this.#register(this.#exports, served), sizeBytes: served.sizeBytes };
+  }
+
+  lastError(_call: StoreCall, handle: number): PostedError | null {
+    const error = this.#exports.get(handle)?.lastError() ?? null;
+    return error && { fault: error.fault, hint: error.hint };
+  }
+
+  /** Returns the export's last error. */
+  async stopServing(call: StoreCall, handle: number) {
+    const [served, error] = [this.#exports.get(handle), this.lastError(call, handle)];
+    this.#exports.delete(handle);
+    await served?.close();
+    return error;
+  }
+
+  async delete(_call: StoreCall, backupId: string) {
+    const { backend } = await this.#connect();
+    await backend.remove(toManifestKey(backupId));
+    await backend.sync();
+  }
+
+  async verify(call: StoreCall, backupIds: readonly string[] | null) {
+    return await verifyBackups(await this.#connect(), backupIds, call);
+  }
+
+  async collectGarbage(call: StoreCall) {
+    return await collectGarbage(await this.#connect(), call);
+  }
+
+  async close(call: StoreCall) {
+    await Promise.all([
+      ...[...this.#exports.keys()].map((handle) => this.stopServing(call, handle)),
+      ...[...this.#pending.keys()].map((handle) => this.abort(call, handle)),
+    ]);
+  }
+
+  async #connect(): Promise<Repository> {
+    await this.#repository!.requireSameStore();
+    return this.#repository!;
+  }
+
+  #register<T>(table: Map<number, T>, value: T): number {
+    table.set(this.#nextHandle, value);
+    return this.#nextHandle++;
+  }
+}

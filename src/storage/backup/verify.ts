@@ -1,0 +1,111 @@
+/** Checks chunks against their hashes, and finds the backups that a damaged one affects. */
+import { forEachConcurrently } from "../../base/async/concurrency.ts";
+import { notFound } from "../../base/errors.ts";
+import { readManifests } from "./catalog.ts";
+import type { StoreCall, VerifyResult } from "./contract.ts";
+import { countPages, getChunkLength, readPage, readPageIds } from "./disk-index.ts";
+import { CHUNK_BYTES, type ChunkId, CHUNKS_PER_PAGE, PREFIX, type StoredDisk, ZERO_ID } from "./format.ts";
+import { nullIfDamaged, type Repository } from "./repository.ts";
+
+const LANES = 6;
+/** Forgetting a chunk only means that it may be checked twice. */
+const MAX_REMEMBERED = 100_000;
+
+export async function verifyBackups(repository: Repository, backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult> {
+  const before = await readManifests(repository, call);
+  const isSelected = (id: string): boolean => backupIds?.includes(id) ?? true;
+  const known = new Set([...before.unreadable, ...before.manifests.map(({ id }) => id)]);
+  for (const id of backupIds ?? []) if (!known.has(id)) throw notFound("backup", id);
+
+  const disks = before.manifests.filter(({ id }) => isSelected(id)).flatMap((manifest) => manifest.disks);
+  const verifier = new Verifier(repository, call, await repository.listDamaged());
+  const generations = [...Map.groupBy(disks, ({ volumeId, sizeBytes }) => `${volumeId}/${sizeBytes}`).values()];
+  await verifier.checkAll(generations);
+
+  // Listed again, to include backups that reused a damaged chunk in the meantime, and to leave out those that were deleted.
+  const after = verifier.damaged.size === 0 ? { ...before, manifests: [] } : await readManifests(repository, call);
+  const damaged: VerifyResult["damaged"] = after.unreadable.filter(isSelected).map((backupId) => ({ backupId, targets: [] }));
+  for (const manifest of after.manifests) {
+    const targets: string[] = [];
+    for (const disk of manifest.disks) if (await verifier.isAffected(disk)) targets.push(disk.target);
+    if (targets.length > 0 && (await nullIfDamaged(repository.readManifest(manifest.id))) !== null)
+      damaged.push({ backupId: manifest.id, targets });
+  }
+  return { checkedBytes: verifier.checkedBytes, damagedChunks: verifier.needed.size, damaged };
+}
+
+class Verifier {
+  checkedBytes = 0;
+  readonly damaged = new Set<ChunkId>();
+  /** The damaged chunks that `isAffected` came across. The others belonged to backups that were deleted during the check. */
+  readonly needed = new Set<ChunkId>();
+  readonly #repository: Repository;
+  readonly #call: StoreCall;
+  readonly #marked: Set<ChunkId>;
+  readonly #checked = new Set<ChunkId>();
+  readonly #affectedPages = new Map<ChunkId, boolean>();
+
+  constructor(repository: Repository, call: StoreCall, marked: Set<ChunkId>) {
+    this.#repository = repository;
+    this.#call = call;
+    this.#marked = marked;
+  }
+
+  /** Each group holds the backups of one disk. They are checked side by side, page by page, because that is where they share chunks. */
+  async checkAll(groups: readonly StoredDisk[][]): Promise<void> {
+    const totalBytes = groups.reduce((sum, group) => sum + group[0]!.sizeBytes, 0);
+    let doneBytes = 0;
+    for (const group of groups) {
+      const { sizeBytes } = group[0]!;
+      const pages = Array.from({ length: countPages(sizeBytes) }, () => new Set<ChunkId>());
+      for (const disk of group)
+        (await this.#check(disk.index, readPageIds(this.#repository, disk)))?.forEach((id, page) => pages[page]!.add(id));
+      for (const [page, versions] of pages.entries()) {
+        const report = (chunk: number): void => this.#call.progress?.(doneBytes + chunk * CHUNK_BYTES, totalBytes);
+        for (const pageId of versions) await this.#checkPage(sizeBytes, page, pageId, pageId === [...versions][0] ? report : null);
+      }
+      this.#call.progress?.((doneBytes += sizeBytes), totalBytes);
+    }
+  }
+
+  async isAffected(disk: StoredDisk): Promise<boolean> {
+    const pageIds = await nullIfDamaged(readPageIds(this.#repository, disk));
+    if (pageIds === null) this.needed.add(disk.index);
+    let isAffected = pageIds === null;
+    for (const [page, pageId] of pageIds?.entries() ?? []) {
+      this.#call.signal?.throwIfAborted();
+      if (!this.#affectedPages.has(pageId)) {
+        const ids = await nullIfDamaged(readPage(this.#repository, disk.sizeBytes, page, pageId));
+        const lost = ids?.filter((id) => this.damaged.has(id)) ?? [pageId];
+        for (const id of lost) this.needed.add(id);
+        if (this.#affectedPages.size >= MAX_REMEMBERED) this.#affectedPages.clear();
+        this.#affectedPages.set(pageId, lost.length > 0);
+      }
+      isAffected ||= this.#affectedPages.get(pageId)!;
+    }
+    return isAffected;
+  }
+
+  async #checkPage(sizeBytes: number, page: number, pageId: ChunkId, report: ((chunk: number) => void) | null): Promise<void> {
+    const ids = (await this.#check(pageId, readPage(this.#repository, sizeBytes, page, pageId))) ?? [];
+    await forEachConcurrently(ids.entries(), LANES, async ([entry, id]) => {
+      if (id === ZERO_ID || this.#checked.has(id)) return;
+      if (this.#checked.size >= MAX_REMEMBERED) this.#checked.clear();
+      this.#checked.add(id);
+      const chunk = page * CHUNKS_PER_PAGE + entry;
+      const length = getChunkLength(sizeBytes, chunk);
+      report?.(chunk);
+      await this.#check(id, this.#repository.readChunk(id, length));
+      this.checkedBytes += length;
+    });
+  }
+
+  async #check<T>(id: ChunkId, reading: Promise<T>): Promise<T | null> {
+    const result = await nullIfDamaged(reading);
+    this.#call.signal?.throwIfAborted();
+    if (result === null) this.damaged.add(id);
+    // It was repaired by hand, for example from a copy of the store. A mark that remains only causes a rewrite.
+    else if (this.#marked.delete(id)) await this.#repository.backend.remove(PREFIX.damaged + id).catch(() => {});
+    return result;
+  }
+}
