@@ -5,7 +5,10 @@ import type { StoredManifest } from "./format.ts";
 import { isDamage, type Repository } from "./repository.ts";
 
 /** Oldest first. */
-export async function readManifests(repository: Repository, call: CallOptions): Promise<{ manifests: StoredManifest[]; unreadable: string[] }> {
+export async function readManifests(
+  repository: Repository,
+  call: CallOptions,
+): Promise<{ manifests: StoredManifest[]; unreadable: string[] }> {
   const manifests: StoredManifest[] = [];
   const unreadable: string[] = [];
   await forEachConcurrently(await repository.listManifests(), 8, async ({ backupId }) => {

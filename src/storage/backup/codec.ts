@@ -24,10 +24,10 @@ export class Codec {
   readonly keyCheck: string | null;
   readonly #keys: { hash: Buffer; cipher: Buffer } | null;
 
-  constructor(key: Buffer | null) {
+  constructor(key: string | null) {
     const derive = (purpose: string): Buffer => Buffer.from(hkdfSync("sha256", key!, "", `roost backup 1 ${purpose}`, 32));
-    this.keyCheck = key && derive("check").toString("hex");
-    this.#keys = key && { hash: derive("hash"), cipher: derive("cipher") };
+    this.keyCheck = key === null ? null : derive("check").toString("hex");
+    this.#keys = key === null ? null : { hash: derive("hash"), cipher: derive("cipher") };
   }
 
   /** Keyed in an encrypted store, so that names do not reveal whether it holds some known data. */
@@ -80,7 +80,10 @@ export class Codec {
     if (this.#keys === null) return stored;
     if (stored.length < NONCE_BYTES + TAG_BYTES) return null;
     const decipher = createDecipheriv(CIPHER, this.#keys.cipher, stored.subarray(0, NONCE_BYTES));
-    const data = decipher.setAAD(Buffer.from(name)).setAuthTag(stored.subarray(-TAG_BYTES)).update(stored.subarray(NONCE_BYTES, -TAG_BYTES));
+    const data = decipher
+      .setAAD(Buffer.from(name))
+      .setAuthTag(stored.subarray(-TAG_BYTES))
+      .update(stored.subarray(NONCE_BYTES, -TAG_BYTES));
     try {
       decipher.final();
       return data;

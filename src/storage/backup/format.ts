@@ -19,14 +19,6 @@ export const COLLECTED_KEY = "collected";
 /** Takes up space that a collector can free when the store is full. */
 export const RESERVE_KEY = "reserve";
 
-export interface StoreHeader {
-  version: number;
-  id: string;
-  keyCheck: string | null;
-}
-
-export const headerSchema = objectSchema<StoreHeader>({ version: wholeNumber, id: text, keyCheck: nullable(text) });
-
 /** In hexadecimal: the hash of a chunk's data, then one byte that numbers its copies. A second copy is stored while the first is being deleted. */
 export type ChunkId = string;
 export const ID_BYTES = 33;

@@ -33,7 +33,11 @@ export class Lease {
 
   constructor(repository: Repository, roots: readonly DiskRoot[]) {
     this.#repository = repository;
-    this.#document = { nodeId: repository.nodeId, roots: roots.map(({ sizeBytes, index }) => ({ sizeBytes, index })), writingSinceMs: null };
+    this.#document = {
+      nodeId: repository.nodeId,
+      roots: roots.map(({ sizeBytes, index }) => ({ sizeBytes, index })),
+      writingSinceMs: null,
+    };
   }
 
   write(): Promise<void> {

@@ -8,7 +8,6 @@ import {
   type ChunkId,
   FORMAT_VERSION,
   getHash,
-  headerSchema,
   isBackupId,
   isChunkId,
   isValidManifest,
@@ -17,10 +16,10 @@ import {
   PREFIX,
   RESERVE_KEY,
   type StoredManifest,
-  type StoreHeader,
   toChunkKey,
 } from "./format.ts";
-import { parseStoreKey } from "./key.ts";
+import { MAX_HEADER_BYTES, parseHeader, type StoreHeader } from "./header.ts";
+import { MIN_KEY_LENGTH } from "./key.ts";
 
 const RESERVE_BYTES = 2 ** 20;
 
@@ -30,11 +29,11 @@ export class Repository {
   readonly codec: Codec;
   readonly nodeId: string;
 
-  static async open(backend: Backend, keyText: string | null, options: { nodeId: string; mayInitialize: boolean }): Promise<Repository> {
-    const key = keyText === null ? null : parseStoreKey(keyText);
-    if (keyText !== null && key === null) throw denied("this is not the key of a backup store", "use the key that begins with `roost-backup-key-`");
+  static async open(backend: Backend, key: string | null, options: { nodeId: string; mayInitialize: boolean }): Promise<Repository> {
     const codec = new Codec(key);
-    const isNew = options.mayInitialize && (await backend.get(HEADER_KEY, MAX_DOCUMENT_BYTES)) === null;
+    const isNew = options.mayInitialize && (await backend.get(HEADER_KEY, MAX_HEADER_BYTES)) === null;
+    if (isNew && key !== null && key.length < MIN_KEY_LENGTH)
+      throw invalid("key", `must be at least ${MIN_KEY_LENGTH} characters long`, "use a random key, or let roost generate one");
     if (isNew) await initialize(backend, codec);
     const { id, keyCheck } = await readHeader(backend);
     if (keyCheck !== codec.keyCheck) {
@@ -106,7 +105,9 @@ export class Repository {
   /** Other files, such as those that NFS and file managers leave, are ignored. */
   async listManifests(): Promise<(ObjectInfo & { backupId: string })[]> {
     const objects = await listAll(this.backend, PREFIX.backups);
-    return objects.map((object) => ({ ...object, backupId: object.key.slice(PREFIX.backups.length) })).filter(({ backupId }) => isBackupId(backupId));
+    return objects
+      .map((object) => ({ ...object, backupId: object.key.slice(PREFIX.backups.length) }))
+      .filter(({ backupId }) => isBackupId(backupId));
   }
 
   /** Random, so that a compressing file system reserves the space too. Never rejects. */
@@ -144,18 +145,8 @@ async function initialize(backend: Backend, { keyCheck }: Codec): Promise<void> 
 }
 
 async function readHeader(backend: Backend): Promise<StoreHeader> {
-  const stored = await backend.get(HEADER_KEY, MAX_DOCUMENT_BYTES);
+  const stored = await backend.get(HEADER_KEY, MAX_HEADER_BYTES);
   if (stored === null)
     throw unavailable(`${backend.description} is missing its ${HEADER_KEY}`, "check the location, and that its file system is mounted");
-  let header: StoreHeader | null = null;
-  try {
-    header = JSON.parse(stored.toString()) as StoreHeader | null;
-  } catch {
-    // Reported below.
-  }
-  if (Number.isSafeInteger(header?.version) && header!.version > FORMAT_VERSION)
-    throw precondition(`${backend.description} was created by a newer version of roost`, "upgrade roost");
-  if (header === null || validateSchema(headerSchema, header) !== null || !isBackupId(header.id))
-    throw new RoostError({ kind: "damaged", what: `${HEADER_KEY} in ${backend.description}` });
-  return header;
+  return parseHeader(stored, backend.description);
 }

@@ -135,7 +135,11 @@ class BackupWriter {
       throw precondition(`disk ${disk.target} is too large to back up (the limit is ${formatBytes(MAX_BACKUP_DISK_BYTES)})`);
     const changed = new ChunkSet(sizeBytes);
     const previous = await this.#findBase(disk);
-    if (disk.base !== null && previous?.sizeBytes === sizeBytes && (await nullIfDamaged(readPageIds(this.#repository, previous))) !== null) {
+    if (
+      disk.base !== null &&
+      previous?.sizeBytes === sizeBytes &&
+      (await nullIfDamaged(readPageIds(this.#repository, previous))) !== null
+    ) {
       // On its own connection, so that QEMU does not also work out the allocation of the whole disk.
       using bitmap = await NbdClient.connect(disk.address, disk.base.changedContext, this.#call.signal);
       if (bitmap.hasContext) {
@@ -222,7 +226,11 @@ class BackupWriter {
   }
 }
 
-function toPendingBackup(repository: Repository, pin: Lease, content: Pick<StoredManifest, "disks" | "readBytes" | "addedBytes">): PendingBackup {
+function toPendingBackup(
+  repository: Repository,
+  pin: Lease,
+  content: Pick<StoredManifest, "disks" | "readBytes" | "addedBytes">,
+): PendingBackup {
   const { backend } = repository;
   let isPublishing = false;
   const toExpiredError = (): RoostError =>

@@ -190,7 +190,9 @@ export class DirBackend implements Backend {
         return unavailable(`${this.description} is mounted read-only`, "remount it read-write, and check `dmesg`", { cause });
       case "EACCES":
       case "EPERM":
-        return unavailable(`${this.description} denies access to the agent`, "check its permissions (on NFS, use no_root_squash)", { cause });
+        return unavailable(`${this.description} denies access to the agent`, "check its permissions (on NFS, use no_root_squash)", {
+          cause,
+        });
       default:
         return unavailable(`${this.description}: ${asRoostError(cause).message}`, "check the mount and `dmesg`", { cause });
     }

@@ -1,0 +1,46 @@
+/** The header that identifies a store. It is neither encrypted nor ever rewritten. */
+import { constants } from "node:fs";
+import { open } from "node:fs/promises";
+import { join } from "node:path";
+import { nullIfMissing, precondition, RoostError } from "../../base/errors.ts";
+import { nullable, objectSchema, text, validateSchema, wholeNumber } from "../../base/schema.ts";
+import { FileGuard } from "../dir/io-timeout.ts";
+import { HEADER_KEY } from "./backends/backend.ts";
+import { FORMAT_VERSION, isBackupId } from "./format.ts";
+
+export const MAX_HEADER_BYTES = 4_096;
+const PROBE_TIMEOUT_MS = 10_000;
+
+export interface StoreHeader {
+  version: number;
+  id: string;
+  keyCheck: string | null;
+}
+
+const headerSchema = objectSchema<StoreHeader>({ version: wholeNumber, id: text, keyCheck: nullable(text) });
+
+/** @param where names the store in errors */
+export function parseHeader(stored: Buffer, where: string): StoreHeader {
+  let header: StoreHeader | null = null;
+  try {
+    header = JSON.parse(stored.toString()) as StoreHeader | null;
+  } catch {
+    // Reported below.
+  }
+  if (Number.isSafeInteger(header?.version) && header!.version > FORMAT_VERSION)
+    throw precondition(`${where} was created by a newer version of roost`, "upgrade roost");
+  if (header === null || validateSchema(headerSchema, header) !== null || !isBackupId(header.id))
+    throw new RoostError({ kind: "damaged", what: `${HEADER_KEY} in ${where}` });
+  return header;
+}
+
+/** Returns the id of the store in a directory, or null if there is none. Needs neither the key nor a worker thread. */
+export function readStoreId(path: string): Promise<string | null> {
+  const where = `backup store ${path}`;
+  return new FileGuard({ limitMs: PROBE_TIMEOUT_MS, where, path }).run(`reading ${HEADER_KEY}`, async () => {
+    await using file = await nullIfMissing(open(join(path, HEADER_KEY), constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK));
+    if (file === null) return null;
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(MAX_HEADER_BYTES));
+    return parseHeader(buffer.subarray(0, bytesRead), where).id;
+  });
+}
