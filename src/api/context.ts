@@ -1,6 +1,7 @@
 /** The context that services get with each request. All side effects are injected here, so tests can run services without a network. */
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
+import type { BackupStores } from "../agent/backups/stores.ts";
 import type { GuestManager } from "../agent/guest-agents/guests.ts";
 import type { Consoles } from "../agent/vms/console/consoles.ts";
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
@@ -74,6 +75,8 @@ export interface Hooks {
   /** Fetches the checksum list of a well-known cloud image from the serving node. */
   findPublished: typeof findPublished;
   fencing: FencingHook;
+  /** Opens backup stores on the serving node. */
+  backupStores: Pick<BackupStores, "check" | "readManifest">;
   /** Returns, for each VM, the errors that preparing its disks on the serving node would hit. Creates nothing. */
   checkDisks: (definitions: readonly VmDefinition[], signal: AbortSignal) => Promise<Violation[][]>;
   /** Describes an unmanaged VM on the serving node's hypervisor. */

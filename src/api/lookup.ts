@@ -6,7 +6,7 @@ import type { Endpoint__Output } from "../gen/roost/v1/user.ts";
 import type { Network } from "../model/network/network.ts";
 import type { Node } from "../model/node/node.ts";
 import type { Policy } from "../model/placement/policy.ts";
-import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
+import { kindCommand, kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { holdsName, volumeName, volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
@@ -102,7 +102,7 @@ export function findResource(kind: ResourceKind, rows: readonly ResourceRow[], t
     new Map(rows.map((one) => [qualifiedName(one), resourceKey(one)])),
     kindNoun(kind),
     text,
-    `list them with \`roost ${kind.name} list\``,
+    `list them with \`roost ${kindCommand(kind)} list\``,
   );
   if (purpose === "destroy") rejectShortPrefix(kindNoun(kind), text, { id: resourceKey(row), name: row.name });
   return row;

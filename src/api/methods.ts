@@ -172,6 +172,12 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ImportVolume: admin("volume", "POST /volumes/import"),
     DeleteVolume: inVdc(operate("volume", "DELETE /volumes/{volume}")),
   },
+  BackupService: {
+    ListBackups: inVdc(view("backup", "GET /backups")),
+    GetBackup: inVdc(view("backup", "GET /backups/{backup}")),
+    GetBackupStoreSecrets: { right: null, about: "backup-store", nodes: "all" },
+    GetBackupManifest: { right: null, about: "backup", nodes: "voters" },
+  },
   ImageService: {
     ListImages: inVdc(view("image", "GET /images")),
     GetImage: inVdc(view("image", "GET /images/{image}")),

@@ -19,6 +19,7 @@ import { measureCall } from "./latency.ts";
 import { findMethodRule } from "./methods.ts";
 import { alertService } from "./services/cluster/alert.ts";
 import { auditService } from "./services/ha/run-audit.ts";
+import { backupService } from "./services/backup/backup.ts";
 import { benchService } from "./services/cluster/bench.ts";
 import { clusterService } from "./services/cluster/cluster.ts";
 import { consoleService } from "./services/vm/console.ts";
@@ -80,6 +81,7 @@ export interface ApiDispatcher {
 const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, CallContext> } = {
   AlertService: alertService,
   AuditService: auditService,
+  BackupService: backupService,
   BenchService: benchService,
   ClusterService: clusterService,
   ConsoleService: consoleService,

@@ -52,6 +52,7 @@ const ROOT: Overview = {
       common: {
         pool: "Manage storage pools",
         volume: "Manage storage volumes",
+        backup: "Back up VMs, and manage stores and schedules",
         network: "Manage virtual networks",
         firewall: "Manage firewalls for VMs",
         "port-forward": "Forward ports from the nodes to VMs",

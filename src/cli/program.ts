@@ -8,6 +8,7 @@ import type { ResourceKind } from "../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../model/resources.ts";
 import { addAlertCommands, addReceiverVerbs } from "./commands/cluster/alert.ts";
 import { addAuditCommands } from "./commands/ha/run-audit.ts";
+import { addBackupCommands } from "./commands/backup/backup.ts";
 import { addClusterCommands, addSettingsCommands, addTokenCommands } from "./commands/cluster/cluster.ts";
 import { addContextCommands } from "./commands/access/context.ts";
 import { addEventCommands } from "./commands/cluster/events.ts";
@@ -98,6 +99,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addTaskCommands(program, io);
   addLimitCommands(program, io);
   addManifestCommands(program, io);
+  addBackupCommands(program, io);
   for (const kind of RESOURCE_KINDS) {
     const group = addResourceCommands(program, io, kind);
     EXTRA_VERBS[kind.name]?.(group, io, kind);

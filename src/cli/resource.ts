@@ -3,7 +3,7 @@ import { Option } from "commander";
 import { invalid } from "../base/errors.ts";
 import { fetchAllPages } from "../base/pagination.ts";
 import { capitalize } from "../base/text/case.ts";
-import { apiNames, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
+import { apiNames, kindCommand, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
 import { listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import type { RoostCommand } from "./command.ts";
 import { readInput } from "./commands/vm/create.ts";
@@ -54,7 +54,12 @@ export async function writeResource(
 export function addResourceCommands(program: RoostCommand, io: Io, kind: ResourceKind): RoostCommand {
   const { name: argument } = kind;
   const [noun, nouns] = [kindNoun(kind), kindPluralNoun(kind)];
-  const group = program.command(kind.name).summary(`Manage ${nouns}`).description(kind.description);
+  const [word = "", subcommand] = kindCommand(kind).split(" ");
+  const parent = subcommand === undefined ? program : (program.commands.find((one) => one.name() === word) as RoostCommand);
+  const group = parent
+    .command(subcommand ?? word)
+    .summary(`Manage ${nouns}`)
+    .description(kind.description);
   const action =
     <Argument, Options>(run: (session: Session, kind: ResourceKind, argument: Argument, options: Options) => Promise<void>) =>
     (given: Argument, options: Options, command: RoostCommand) =>
@@ -70,7 +75,7 @@ export function addResourceCommands(program: RoostCommand, io: Io, kind: Resourc
 
   const createCommand = group.command("create <name>").description(`Create a ${noun}`).action(action(create));
   for (const field of listFields(kind)) addOptions(createCommand, field);
-  createCommand.addHelpText("after", `\nExample:\n  roost ${kind.name} create ${kind.example}`);
+  createCommand.addHelpText("after", `\nExample:\n  roost ${kindCommand(kind)} create ${kind.example}`);
 
   const mutable = listFields(kind).filter(({ immutable }) => immutable !== true);
   if (mutable.length > 0) {
@@ -164,7 +169,7 @@ async function create(session: Session, kind: ResourceKind, name: string, option
 async function set(session: Session, kind: ResourceKind, name: string, options: Values): Promise<void> {
   const values = await readOptions(session, kind, options);
   const updateMask = Object.keys(values);
-  if (updateMask.length === 0) throw invalid("", "nothing to change", `see \`roost ${kind.name} set --help\` for the options`);
+  if (updateMask.length === 0) throw invalid("", "nothing to change", `see \`roost ${kindCommand(kind)} set --help\` for the options`);
   const ifRevision = parseField({ type: "integer" }, [(options["ifRevision"] as string | undefined) ?? ""], "--if-revision");
   await save(session, kind, "Update", { name, ...values, updateMask, ifRevision });
 }

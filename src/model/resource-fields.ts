@@ -4,7 +4,16 @@ import { parseKeyValue } from "../base/text/option-values.ts";
 import * as shape from "../base/text/input-shape.ts";
 import { formatDurationExact, parseDuration } from "../base/units.ts";
 
-export type PickSource = "vms" | "nodes" | "zones" | "networks" | "pool-drivers" | "vm-labels" | "node-labels" | "firewall-rules";
+export type PickSource =
+  | "vms"
+  | "nodes"
+  | "zones"
+  | "networks"
+  | "pool-drivers"
+  | "backup-stores"
+  | "vm-labels"
+  | "node-labels"
+  | "firewall-rules";
 
 export interface Field {
   type: keyof typeof CODECS;

@@ -35,9 +35,9 @@ export interface ResourceMessage {
 
 /**
  * Who can see a resource, besides users with a role in the whole cluster. `cluster`: nobody. `shared`: every tenant. `{ vdc }`: tenants of
- * that vdc. `owner` is stricter: only the user who created the resource, and admins.
+ * that vdc. `{ sharedWith }`: tenants of those vdcs, who cannot change it. `owner` is stricter: only the user who created the resource, and admins.
  */
-export type Scope<Row> = "cluster" | "shared" | "owner" | { vdc: (row: Row) => string };
+export type Scope<Row> = "cluster" | "shared" | "owner" | { vdc: (row: Row) => string } | { sharedWith: (row: Row) => readonly string[] };
 
 /** What `toSpec` needs besides the request. The `find` functions accept a name or an id, and throw `not-found`. */
 export interface SpecContext<Row> {
@@ -70,6 +70,8 @@ export interface ResourceKind<
   /** As in the CLI and in `kind:` of a manifest: `port-forward`. */
   name: string;
   plural: string;
+  /** The words after `roost`, if the kind is a subcommand of another command: `backup store`. */
+  command?: string;
   /** One sentence for help texts and the web UI. */
   description: string;
   /** `prefix` starts the table's keys on disk and is never reused. `level` is the feature level that added the table. */
@@ -127,6 +129,11 @@ export function kindNoun({ name }: KindName): string {
 /** `port forwards` */
 export function kindPluralNoun({ plural }: KindName): string {
   return plural.replaceAll("-", " ");
+}
+
+/** The words after `roost`: `port-forward`, `backup store`. */
+export function kindCommand({ name, command }: Pick<ResourceKind, "name" | "command">): string {
+  return command ?? name;
 }
 
 /** The names that the API derives from a kind: `PortForward` in `GetPortForward`, and the response fields `portForward` and `portForwards`. */

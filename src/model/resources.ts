@@ -1,6 +1,8 @@
 /** Every declared resource kind. To add one, see docs/development/new-resource.md. */
 import type { Secret } from "./cluster/keyring.ts";
 import { listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
+import { BACKUP_SCHEDULE } from "./resources/backup-schedule.ts";
+import { BACKUP_STORE } from "./resources/backup-store.ts";
 import { FIREWALL } from "./resources/firewall.ts";
 import { NETWORK } from "./resources/network.ts";
 import { POLICY } from "./resources/policy.ts";
@@ -21,6 +23,8 @@ export const RESOURCES = {
   portForwards: PORT_FORWARD,
   receivers: RECEIVER,
   subscriptions: SUBSCRIPTION,
+  backupStores: BACKUP_STORE,
+  backupSchedules: BACKUP_SCHEDULE,
 };
 
 export type ResourceTable = keyof typeof RESOURCES;

@@ -5,6 +5,7 @@ import type { AuditRow } from "./access/audit.ts";
 import type { RevokedSession, User } from "./access/user.ts";
 import type { Alert } from "./health/alert.ts";
 import type { StateBackupStatus } from "./cluster/state-backup.ts";
+import type { VmBackup, VmBackupStatus } from "./backup/backup.ts";
 import type { BenchRow } from "./cluster/bench.ts";
 import type { Usage } from "./placement/capacity.ts";
 import type { Cluster, JoinToken } from "./cluster/cluster.ts";
@@ -46,6 +47,13 @@ export interface View extends ResourceTables {
   readonly events: { readonly from: number; readonly newest: number };
   /** State backup reports, by node id. */
   readonly backups: ReadonlyMap<string, StateBackupStatus>;
+  /** The index of the backups in all stores, by id. */
+  readonly vmBackups: ReadonlyMap<string, VmBackup>;
+  /** Indexes: backup ids by VM id and by store id. */
+  readonly vmBackupsByVm: ReadonlyMap<string, ReadonlySet<string>>;
+  readonly vmBackupsByStore: ReadonlyMap<string, ReadonlySet<string>>;
+  /** By VM id. */
+  readonly vmBackupStatus: ReadonlyMap<string, VmBackupStatus>;
   /** The audit log, by revision. */
   readonly audit: ReadonlyMap<string, AuditRow>;
   readonly policyIdByName: ReadonlyMap<string, string>;
@@ -98,6 +106,10 @@ export const EMPTY_TABLES = {
   leases: new Map<string, never>(),
   alerts: new Map<string, never>(),
   backups: new Map<string, never>(),
+  vmBackups: new Map<string, never>(),
+  vmBackupsByVm: new Map<string, never>(),
+  vmBackupsByStore: new Map<string, never>(),
+  vmBackupStatus: new Map<string, never>(),
   audit: new Map<string, never>(),
   fencing: new Map<string, never>(),
   users: new Map<string, never>(),

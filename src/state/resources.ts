@@ -4,6 +4,7 @@ import { formatList } from "../base/text/format-list.ts";
 import { isDeepEqual } from "../model/vm/validate.ts";
 import {
   apiNames,
+  kindCommand,
   kindNoun,
   listResources,
   listSecrets,
@@ -40,7 +41,7 @@ export function createResource(tx: Transaction, { kind: name, spec }: Pick<Comma
   if (others.length >= kind.limit)
     throw new RoostError(
       { kind: "exhausted", reason: `${kindNoun(kind)} limit reached (${kind.limit})` },
-      `delete one with \`roost ${kind.name} delete NAME\``,
+      `delete one with \`roost ${kindCommand(kind)} delete NAME\``,
     );
   kind.checkConflicts?.(spec, tx.state, undefined);
   const row = { ...spec, ...kind.init?.(tx.state, tx.atMs), createdAtMs: tx.atMs, revision: tx.index };
@@ -85,7 +86,7 @@ function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "c
   const message = change === "deleted" ? change : (kind.summarize?.(row, tx.state) ?? change);
   tx.emit(`${kind.name}.${change}`, key, row.name, message);
   // Tenants see only the events that name one of their vdcs.
-  if (typeof kind.scope === "object") tx.events.at(-1)!.vdc = kind.scope.vdc(row);
+  if (typeof kind.scope === "object" && "vdc" in kind.scope) tx.events.at(-1)!.vdc = kind.scope.vdc(row);
   return { ids: [key] };
 }
 

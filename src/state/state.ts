@@ -49,6 +49,8 @@ export class State extends AllTables implements View {
   readonly poolIdByName = this.pools.idByName;
   readonly networkIdByName = this.networks.idByName;
   readonly userIdByName = this.users.idByName;
+  readonly vmBackupsByVm = this.vmBackups.byVm;
+  readonly vmBackupsByStore = this.vmBackups.byStore;
   /** A vdc's current usage. */
   readonly vdcUsage = (vdc: string): VdcUsage => sumUsage(this.vms.used.get(vdc), this.trash.used.get(vdc), this.volumes.used.get(vdc));
   readonly policyIdByName = this.policies.idByName;

@@ -7,6 +7,7 @@ import type { Provider } from "../model/access/identity-provider.ts";
 import type { RevokedSession, User } from "../model/access/user.ts";
 import type { Alert } from "../model/health/alert.ts";
 import type { StateBackupStatus } from "../model/cluster/state-backup.ts";
+import type { VmBackupStatus } from "../model/backup/backup.ts";
 import type { Cluster, JoinToken } from "../model/cluster/cluster.ts";
 import type { DigestRow } from "../model/cluster/digest.ts";
 import type { Fencing } from "../model/ha/fencing.ts";
@@ -15,6 +16,7 @@ import type { ZoneRole } from "../model/placement/policy.ts";
 import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { RESOURCE_KINDS, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import { AuditRows } from "./access/audit-log.ts";
+import { VmBackupRows } from "./backup/rows.ts";
 import { BenchRows } from "./cluster/bench-rows.ts";
 import { CallerResults } from "./requests/response-cache.ts";
 import { EventRing } from "./events.ts";
@@ -180,6 +182,9 @@ export const TABLES = {
   backups: table({ prefix: "46", rows: () => new Table<StateBackupStatus>(), scheduler: "nothing" }),
   subscriptions: resources.subscriptions,
   snapshots: table({ prefix: "60", rows: () => new Table<Snapshot>(), level: 5, scheduler: "nothing" }),
+  vmBackups: table({ prefix: "61", rows: () => new VmBackupRows(), level: 5, scheduler: "nothing" }),
+  /** By the VM's id. */
+  vmBackupStatus: table({ prefix: "64", rows: () => new Table<VmBackupStatus>(), level: 5, scheduler: "nothing" }),
   ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 

@@ -19,6 +19,8 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
   portForwards: [{ port: 2222, vm: "web1" }, { vmPort: 22 }],
   receivers: [{ url: "https://example.org/token" }, { minSeverity: "error" }],
   subscriptions: [{}],
+  backupStores: [{ path: "/mnt/one" }, { vdcs: ["default"] }],
+  backupSchedules: [{ cron: "0 2 * * *", store: "nas", vms: ["web1"] }, { keepDaily: 7 }],
 };
 
 type Message = Record<string, unknown> & { name: string; revision: number };
@@ -34,6 +36,7 @@ store.subscribe(({ view }) => {
   store.state.write({ table: "nodes", key: node.id, row: { ...node, info: nodeInfo({ ...node.info, networks, bridges: ["roost1"] }) } });
 });
 await call("CreateNetwork", { name: "default", subnet: "10.20.0.0/24" });
+await call("CreateBackupStore", { name: "nas", path: "/mnt/nas" });
 await root.call("VmService", "CreateVm", { definitions: [vm("web1", "hidden")], stopped: true }, LIMITS);
 
 t.test("tables are named after their kinds and have prefixes of their own", (t) => {

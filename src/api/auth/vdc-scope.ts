@@ -87,6 +87,10 @@ const SHARED = [
   "tasksByUse",
   "tasksByNode",
   "tasksDue",
+  // Ids of backups, and how the backups of each VM are doing. They are read only by the id of a visible VM or store.
+  "vmBackupsByVm",
+  "vmBackupsByStore",
+  "vmBackupStatus",
   // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isEventVisible`.
   "users",
   "userIdByName",
@@ -113,6 +117,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     trash: only(view.trash, ({ vm }) => vdcs.has(getVdcName(vm.definition))),
     volumes: only(view.volumes, isShown),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
+    vmBackups: only(view.vmBackups, ({ vdc, foreign }) => foreign !== true && vdcs.has(vdc)),
   });
   sources.set(filtered, view);
   return filtered;
@@ -133,7 +138,8 @@ export function isVisible(identity: Identity, { scope }: ResourceKind, row: Reso
     return isAdmin || row.owner === resourceOwner(identity);
   }
   const vdcs = visibleVdcs(identity);
-  return vdcs === null || scope === "shared" || (scope !== "cluster" && vdcs.has(scope.vdc(row)));
+  if (vdcs === null || scope === "shared") return true;
+  return scope !== "cluster" && ("vdc" in scope ? [scope.vdc(row)] : scope.sharedWith(row)).some((vdc) => vdcs.has(vdc));
 }
 
 /** Root is the same owner on every node, so that its scripts can continue on another. */
@@ -204,7 +210,7 @@ function listResourceVdcs(view: View, command: Command<"resource.create" | "reso
   const scope = kind?.scope ?? "cluster";
   // The resource service only ever names the caller's own rows.
   if (scope === "owner") return [];
-  if (kind === undefined || typeof scope === "string") return [null];
+  if (kind === undefined || typeof scope === "string" || !("vdc" in scope)) return [null];
   const key = "key" in command ? command.key : resourceKey(command.spec);
   const stored = listResources(kind, view).filter((row) => resourceKey(row) === key);
   return [...stored, ...("spec" in command ? [command.spec] : [])].map(scope.vdc);

@@ -1,5 +1,5 @@
 /** Gives a node the secret settings of a pool. Every node that runs VMs needs them, but only voters can decrypt them. */
-import { createClient } from "../../base/rpc/client.ts";
+import { createClient, type RpcClient } from "../../base/rpc/client.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import type { Pool } from "../../model/storage/pool.ts";
@@ -16,10 +16,19 @@ export function decryptPoolSecrets(vault: Vault, view: View, pool: Pool): Record
 /** Decrypts them on a voter, and asks the voters on any other node. @throws RoostError if no voter responds */
 export async function readPoolSecrets(vault: Vault, tls: TlsIdentity, view: View, pool: Pool): Promise<Record<string, string>> {
   if (pool.secrets === undefined || vault.canRead(view)) return decryptPoolSecrets(vault, view, pool);
+  return await askVoters(tls, view, (client, limits) => client.call("PoolService", "GetPoolSecrets", { poolId: pool.id }, limits));
+}
+
+/** Requests secrets from any voter. */
+export async function askVoters(
+  tls: TlsIdentity,
+  view: View,
+  ask: (client: RpcClient, limits: { timeoutMs: number }) => Promise<{ secrets: Record<string, string> }>,
+): Promise<Record<string, string>> {
   const voters = [...view.nodes.values()].filter(({ role }) => role === "voter");
   const client = createClient({ endpoints: voters.map(({ apiAddress }) => apiAddress), tls });
   try {
-    return (await client.call("PoolService", "GetPoolSecrets", { poolId: pool.id }, { timeoutMs: TIMEOUT_MS })).secrets;
+    return (await ask(client, { timeoutMs: TIMEOUT_MS })).secrets;
   } finally {
     client.close();
   }

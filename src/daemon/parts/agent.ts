@@ -2,6 +2,7 @@
 import { realpath } from "node:fs/promises";
 import { join } from "node:path";
 import { Agent } from "../../agent/agent.ts";
+import type { BackupStores } from "../../agent/backups/stores.ts";
 import { KnownPools, PoolManager } from "../../agent/jobs/pools.ts";
 import { JobWorker } from "../../agent/jobs/worker.ts";
 import type { NetworkReconciler } from "../../agent/networks/networks.ts";
@@ -31,6 +32,7 @@ import { isHostShuttingDown } from "../service/systemd.ts";
 import { AddressMonitor } from "../host/preflight.ts";
 import { collectNodeInfo } from "../host/node-info.ts";
 import { publicDir, type PartContext } from "./context.ts";
+import { openBackupStores } from "./backups.ts";
 import { checkHypervisor } from "./health-checks.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
@@ -40,6 +42,7 @@ const MAX_CONCURRENT_PLANS = 16;
 export interface AgentPart {
   agent: Agent;
   pools: PoolManager;
+  backupStores: BackupStores;
   folders: HostDirs;
   /** Problem messages from other parts of the agent, by part name. They are included in the node's next report. */
   troubles: Map<string, string>;
@@ -68,6 +71,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const known = await KnownPools.open(join(config.data, "pools"));
   const readSecrets = (pool: Pool) => readPoolSecrets(vault, certificate.tls, replica.view(), pool);
   const pools = new PoolManager(nodeId, replica, { known, folders, readSecrets, clock, log });
+  const backupStores = openBackupStores(context, replica, folders);
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
   const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("probe results") });
@@ -82,7 +86,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
 
     openVolume: () => Promise.reject(new Error("NOT WIRED: openVolume")),
 
-    openBackupDisk: () => Promise.reject(new Error("NOT WIRED: openBackupDisk")),
+    openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),
 
     clock,
     log: log.child("jobs"),
@@ -149,6 +153,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   return {
     agent,
     pools,
+    backupStores,
     folders,
     troubles,
     run,

@@ -138,6 +138,7 @@ function createHooks(
     findPublished,
     checkPoolPath: async (path) => (identity.witness === true ? null : await checkPoolPath(path, folders)),
     fencing: fencingHook(context),
+    backupStores: part.backupStores,
     async checkDisks(definitions, signal) {
       const vms = definitions.map((definition) => ({ id: newId(), definition }));
       return await checkDisks(vms, await pools.current(), { signal });

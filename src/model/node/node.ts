@@ -195,6 +195,8 @@ export interface NodeInfo {
   devices?: boolean;
   /** Network devices and backup managers that this node has drivers for. */
   connections?: NodeConnection[];
+  /** The backup stores in directories that this node has checked. `problem` is empty if it can use the store. */
+  backupStores?: { storeId: string; problem: string }[];
   arch: string;
   hardwareAccelerated: boolean;
   cpus: number;
@@ -328,6 +330,7 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
   maxSessions: optional(nullable(wholeNumber)),
   vdcs: optional(flag),
   devices: optional(flag),
+  backupStores: optional(list(object({ storeId: text, problem: text }))),
   connections: optional(
     list(
       objectSchema<NodeConnection>({

@@ -153,7 +153,7 @@ export type TaskState = "waiting" | "running" | "rolling-back" | "done" | "faile
 export const FINISHED_STATES: ReadonlySet<TaskState> = new Set<TaskState>(["done", "failed", "cancelled", "unknown"]);
 
 /** What a task can be about. */
-export type ObjectKind = "vm" | "volume" | "image" | "network" | "node";
+export type ObjectKind = "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store";
 
 /** Something that a task needs besides its object: `shared` with other readers, or `exclusive`. */
 export interface ResourceUse {

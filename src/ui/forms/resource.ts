@@ -1,6 +1,6 @@
 /** The create, edit and delete forms of every declared resource kind (src/model/resource.ts). */
 import type { ListPoolDriversResponse__Output } from "../../gen/roost/v1/pool.ts";
-import type { ListNetworksResponse__Output } from "../../gen/roost/v1/resource.ts";
+import type { ListBackupStoresResponse__Output, ListNetworksResponse__Output } from "../../gen/roost/v1/resource.ts";
 import {
   formatField,
   listFields,
@@ -10,7 +10,7 @@ import {
   type Values,
   writeManifest,
 } from "../../model/resource-fields.ts";
-import { kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
+import { kindCommand, kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
 import { read, send } from "../client/api.ts";
 import { nodes, vmsByName } from "../client/store.ts";
@@ -35,7 +35,7 @@ export async function createResource(kindName: string, typed: Texts = {}): Promi
     advanced: kind.advancedFields ?? [],
     typed,
     call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
-    command: (texts) => resourceCommand([kind.name, "create", texts["name"] ?? ""], filled(texts), texts),
+    command: (texts) => resourceCommand([...kindCommand(kind).split(" "), "create", texts["name"] ?? ""], filled(texts), texts),
     // A secret would end up in the shell history.
     yaml: (texts) =>
       filled(texts).some(({ secret }) => secret)
@@ -60,7 +60,7 @@ export async function editResource(kindName: string, resource: ResourceMessage):
       path: getPath(kind, resource),
       body: { ...parse(changed(texts), texts), ifRevision: resource.revision },
     }),
-    command: (texts) => resourceCommand([kind.name, "set", resource.name], changed(texts), texts),
+    command: (texts) => resourceCommand([...kindCommand(kind).split(" "), "set", resource.name], changed(texts), texts),
     warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }
@@ -68,7 +68,7 @@ export async function editResource(kindName: string, resource: ResourceMessage):
 export function deleteResource(kindName: string, resource: { name: string; id?: string; owner?: string }): Form {
   const kind = findKind(kindName)!;
   return deleteForm(`${kindNoun(kind)} ${resource.name}`, kind.deleteWarning, getPath(kind, resource), [
-    kind.name,
+    ...kindCommand(kind).split(" "),
     "delete",
     qualifiedName(resource),
   ]);
@@ -90,6 +90,10 @@ const PICK_SOURCES: Readonly<Record<PickSource, { noun: string; load: () => stri
   "pool-drivers": {
     noun: "driver",
     load: async () => (await send<ListPoolDriversResponse__Output>("GET", "/pool-drivers")).drivers.map(({ name }) => name),
+  },
+  "backup-stores": {
+    noun: "store",
+    load: async () => (await read<ListBackupStoresResponse__Output>("/backup-stores")).backupStores.map(({ name }) => name),
   },
   "vm-labels": { noun: "label", load: listVmLabels },
   "node-labels": { noun: "label", load: listNodeLabels },

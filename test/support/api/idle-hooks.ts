@@ -12,6 +12,10 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   inspectRemote: notHere,
   readRemoteClock: () => Promise.resolve(Date.now()),
   checkPoolPath: () => Promise.resolve(null),
+  backupStores: {
+    check: ({ id, markerId }) => Promise.resolve(markerId || `marker-${id}`),
+    readManifest: () => Promise.reject(new Error("this node has no backup stores")),
+  },
   findPublished: notHere,
   fencing: { validate: () => Promise.resolve([]), power: () => Promise.resolve("on") },
   checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),

@@ -1,0 +1,24 @@
+/** This node's access to backup stores. */
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
+import { BackupStores } from "../../agent/backups/stores.ts";
+import { newId } from "../../base/ids.ts";
+import type { Replica } from "../../cluster/replica.ts";
+import { readStoreSecrets } from "../../cluster/secrets/backup-secrets.ts";
+import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
+import type { PartContext } from "./context.ts";
+
+export function openBackupStores({ config, identity, certificate, vault }: PartContext, replica: Replica, folders: HostDirs): BackupStores {
+  const sockets = join(config.data, "run", "backups");
+  return new BackupStores({
+    nodeId: identity.nodeId,
+    view: () => replica.view(),
+    open: () => Promise.reject(new Error("NOT WIRED: openBackupStore")),
+    readSecrets: (store) => readStoreSecrets(vault, certificate.tls, replica.view(), store),
+    folders,
+    async newSocketPath() {
+      await mkdir(sockets, { recursive: true, mode: 0o700 });
+      return join(sockets, newId().slice(0, 8));
+    },
+  });
+}

@@ -1,0 +1,117 @@
+/** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/035-backups.md). Pure. */
+import { type FieldSchemas, number, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { indexBackupUsers } from "../storage/backup-dependencies.ts";
+import type { CopyConsistency } from "../storage/snapshot.ts";
+import type { View } from "../view.ts";
+
+/** What the index takes from a manifest. */
+export interface BackupSummary {
+  /** When the disks were captured, by the clock of the VM's node. */
+  atMs: number;
+  consistency: CopyConsistency;
+  /** The total size of its disks. */
+  sizeBytes: number;
+  addedBytes: number;
+}
+
+/** A backup as a scan finds it in its store. */
+export interface IndexEntry extends BackupSummary {
+  id: string;
+  /** The VM may no longer exist. Its name and vdc are those at the time of the backup. */
+  vmId: string;
+  vmName: string;
+  vdc: string;
+  /** The name of the schedule whose retention applies. Absent for a manual backup. */
+  schedule?: string;
+  description?: string;
+  /** Another cluster created it. Its vdc and schedule have nothing to do with those of the same name here. */
+  foreign?: true;
+}
+
+/** A cluster can have a few hundred thousand of these rows, so keep them small. */
+export interface VmBackup extends IndexEntry {
+  storeId: string;
+  verifiedAtMs?: number;
+  /** The targets of the disks that have damaged or missing chunks. */
+  damaged?: string[];
+  /** The latest restore test. */
+  test?: BackupTest;
+  /** It can no longer be used. The row goes once the manifest is gone from the store. */
+  deleting?: true;
+}
+
+export interface BackupTest {
+  atMs: number;
+  passed: boolean;
+  /** What proved that the guest booted, or why the test failed. */
+  message: string;
+}
+
+/** What must be remembered about a VM's backups after their rows and tasks are gone. It is deleted with the VM. */
+export interface VmBackupStatus {
+  /** When a restore test last passed. */
+  provenAtMs?: number;
+  /** The failed backups that no successful one has followed, by store id. */
+  failures?: Record<string, { atMs: number; taskId: string; message: string }>;
+}
+
+export const backupSummaryFields: FieldSchemas<BackupSummary> = {
+  atMs: number,
+  consistency: oneOf("stopped", "quiesced", "crash"),
+  sizeBytes: wholeNumber,
+  addedBytes: wholeNumber,
+};
+
+export const indexEntryFields: FieldSchemas<IndexEntry> = {
+  ...backupSummaryFields,
+  id: text,
+  vmId: text,
+  vmName: text,
+  vdc: text,
+  schedule: optional(text),
+  description: optional(text),
+  foreign: optional(oneOf(true)),
+};
+
+export const MAX_DESCRIPTION_LENGTH = 200;
+
+/** Short enough to type. Its 48 bits come from the random start of a version 4 UUID. */
+export function toBackupId(uuid: string): string {
+  return uuid.replaceAll("-", "").slice(0, 12);
+}
+
+/** True if it can be restored, as far as the cluster knows. */
+export function isIntact({ damaged, deleting }: VmBackup): boolean {
+  return damaged === undefined && deleting === undefined;
+}
+
+/** Sorts the newest first, in the same order on every replica. */
+export function compareBackups(a: Pick<VmBackup, "id" | "atMs">, b: Pick<VmBackup, "id" | "atMs">): number {
+  return b.atMs - a.atMs || (a.id < b.id ? -1 : 1);
+}
+
+/** Returns a VM's backups in all stores, newest first. */
+export function listVmBackups(view: Pick<View, "vmBackups" | "vmBackupsByVm">, vmId: string): VmBackup[] {
+  return [...(view.vmBackupsByVm.get(vmId) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []).toSorted(compareBackups);
+}
+
+/** The times of a VM's newest intact backup and of its last restore test that passed; null if there is none. */
+export function getBackupTimes(view: View, vmId: string): { backupAtMs: number | null; provenAtMs: number | null } {
+  let backupAtMs = 0;
+  let provenAtMs = view.vmBackupStatus.get(vmId)?.provenAtMs ?? 0;
+  for (const id of view.vmBackupsByVm.get(vmId) ?? []) {
+    const backup = view.vmBackups.get(id);
+    if (backup !== undefined && isIntact(backup)) backupAtMs = Math.max(backupAtMs, backup.atMs);
+    if (backup?.test?.passed === true) provenAtMs = Math.max(provenAtMs, backup.test.atMs);
+  }
+  return { backupAtMs: backupAtMs || null, provenAtMs: provenAtMs || null };
+}
+
+/** The unfinished tasks and the VMs that read each backup, by its id: `task t12`, `VM web1`. Such a backup cannot be deleted or pruned. */
+export function indexBackupUses(view: View): Map<string, string[]> {
+  const users = indexBackupUsers(view);
+  for (const taskId of new Set([...view.tasksByUse.values()].flatMap((ids) => [...ids])))
+    for (const { kind, id } of view.tasks.get(taskId)?.uses ?? [])
+      if (kind === "backup") users.set(id, [...(users.get(id) ?? []), `task ${taskId}`].toSorted());
+  return users;
+}

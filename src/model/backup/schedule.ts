@@ -1,0 +1,53 @@
+/** Backup schedules. The leader evaluates their cron expressions (src/tasks/backup-schedules.ts). Pure. */
+import { getVdcName } from "../access/vdc.ts";
+import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
+
+/** What a schedule can do periodically. */
+export const RUN_KINDS = ["backup", "verify", "test"] as const;
+export type RunKind = (typeof RUN_KINDS)[number];
+
+/** How many backups of each VM to keep. All zero: keep every backup. */
+export interface Retention {
+  last: number;
+  daily: number;
+  weekly: number;
+  monthly: number;
+}
+
+export interface BackupScheduleSpec {
+  id: string;
+  name: string;
+  storeId: string;
+  crons: { backup: string; verify?: string; test?: string };
+  timeZone: string;
+  vmIds: string[];
+  /** It also applies to the VMs that have all these labels and, if one is given, are in this vdc. So `{ labels: {} }` matches every VM. */
+  match?: { labels: Record<string, string>; vdc?: string };
+  keep: Retention;
+  paused?: true;
+}
+
+export interface BackupSchedule extends BackupScheduleSpec {
+  /** When each kind of run last began, by the leader's clock. */
+  lastRuns?: Partial<Record<RunKind, number>>;
+  /** Set while a run is queuing its backups in batches, in order of VM ids: the last VM that it has dealt with. */
+  cursor?: string;
+  createdAtMs: number;
+  revision: number;
+}
+
+/** The VMs that the schedule applies to, in order of their ids. VMs that have never been started have no disks to back up. */
+export function listScheduledVms({ vms }: Pick<View, "vms">, { vmIds, match }: BackupScheduleSpec): Vm[] {
+  const named = new Set(vmIds);
+  const labels = Object.entries(match?.labels ?? {});
+  const matches = ({ definition }: Vm): boolean =>
+    match !== undefined &&
+    (match.vdc === undefined || match.vdc === getVdcName(definition)) &&
+    labels.every(([key, value]) => definition.labels[key] === value);
+  return [...vms.values()].filter((vm) => canBackUp(vm) && (named.has(vm.id) || matches(vm))).toSorted((a, b) => (a.id < b.id ? -1 : 1));
+}
+
+export function canBackUp({ desired, homeNodeId, restoreTest }: Vm): boolean {
+  return !desired.deleted && homeNodeId !== null && restoreTest === undefined;
+}

@@ -1,0 +1,69 @@
+/** A backup store as the cluster knows it. src/storage/backup reads and writes its contents. Pure. */
+import { isResponsive, type Node } from "../node/node.ts";
+import { listBackupsServedBy } from "../storage/backup-dependencies.ts";
+import type { Task } from "../task/task.ts";
+import type { View } from "../view.ts";
+
+export type StoreAddress =
+  | { kind: "dir"; path: string }
+  | { kind: "s3"; endpoint: string; region: string; bucket: string; prefix: string; accessKeyId: string };
+
+export interface StoreSecrets {
+  /** The encryption key. */
+  key?: string;
+  secretAccessKey?: string;
+}
+
+export interface BackupStoreSpec {
+  id: string;
+  name: string;
+  address: StoreAddress;
+  /** Each is encrypted. */
+  secrets: StoreSecrets;
+  /** The vdcs whose own operators may create and delete backups here. */
+  vdcs: string[];
+  /** The id that is recorded in the store itself. It tells the store from another directory at the same path. Empty in a dry run. */
+  markerId: string;
+}
+
+export interface BackupStoreRow extends BackupStoreSpec {
+  scannedAtMs?: number;
+  /** The number of manifests that the last scan could not read. */
+  unreadable?: number;
+  /** Measured by the last garbage collection, plus what backups have added since. */
+  usedBytes?: number;
+  /** The store's latest task, if it failed. */
+  failure?: { atMs: number; taskId: string; message: string };
+  createdAtMs: number;
+  revision: number;
+}
+
+/** The directory, or the URL of the bucket. */
+export function formatStoreAddress(address: StoreAddress): string {
+  return address.kind === "dir" ? address.path : [address.endpoint, address.bucket, address.prefix].filter((part) => part !== "").join("/");
+}
+
+/** Returns why the node cannot use the store, as far as it has reported, or null. */
+export function checkStoreOnNode({ id }: BackupStoreSpec, { info }: Node): string | null {
+  return info?.backupStores?.find(({ storeId }) => storeId === id)?.problem || null;
+}
+
+/** The nodes that can work on the store, best first. Voters come first because they have its secrets anyway. */
+export function listStoreNodes({ nodes }: Pick<View, "nodes">, store: BackupStoreSpec): Node[] {
+  const rank = (node: Node): number => (node.role === "voter" ? 0 : 1);
+  return [...nodes.values()]
+    .filter((node) => isResponsive(node) && node.witness !== true && checkStoreOnNode(store, node) === null)
+    .toSorted((a, b) => rank(a) - rank(b) || a.peerId - b.peerId);
+}
+
+/** True for a backup into the store, and for the store's own tasks. */
+export function isStoreTask({ action, object, connection }: Task, store: BackupStoreSpec): boolean {
+  return object.id === store.id || (action === "backup" && connection === store.name);
+}
+
+/** Whether the state gives the node a reason to open the store. Only then does a node that is not a voter get its secrets. */
+export function needsStore(view: View, nodeId: string, store: BackupStoreSpec): boolean {
+  const tasks = [...(view.tasksByNode.get(nodeId) ?? [])].flatMap((id) => view.tasks.get(id) ?? []);
+  const backupIds = [...tasks.flatMap(({ uses = [] }) => uses.map(({ id }) => id)), ...listBackupsServedBy(view, nodeId)];
+  return tasks.some((task) => isStoreTask(task, store)) || backupIds.some((id) => view.vmBackups.get(id)?.storeId === store.id);
+}

@@ -1,0 +1,166 @@
+/** The resource kind `backup-schedule`. The API validates its cron expressions and time zone (src/api/resource-hooks.ts). */
+import { invalid, notFound } from "../../base/errors.ts";
+import { list, object, objectSchema, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
+import { capitalize } from "../../base/text/case.ts";
+import type { BackupSchedule__Output } from "../../gen/roost/v1/backup.ts";
+import { type BackupSchedule, type BackupScheduleSpec, listScheduledVms } from "../backup/schedule.ts";
+import { formatLabels, formatSelector } from "../resource-fields.ts";
+import type { ResourceKind } from "../resource.ts";
+import type { View } from "../view.ts";
+import { DEFAULT_VDC } from "../vm/vm.ts";
+
+const MAX_NAMED_VMS = 1_000;
+
+export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Output, BackupScheduleSpec> = {
+  name: "backup-schedule",
+  plural: "backup-schedules",
+  command: "backup schedule",
+  description: "Backup schedules back up VMs periodically, and delete the backups that their retention no longer keeps.",
+  table: { prefix: "63", level: 5 },
+  limit: 200,
+  scope: "cluster",
+  permissions: { write: "operator" },
+  fields: {
+    cron: { type: "text", label: "Schedule", help: "when to back up, as a cron expression", required: true, example: "0 2 * * *" },
+    timeZone: { type: "text", label: "Time zone", help: "time zone of the schedule", default: "UTC", example: "Europe/Berlin" },
+    store: { type: "text", picks: "backup-stores", label: "Store", help: "backup store, if there are several", immutable: true },
+    all: { type: "boolean", label: "All VMs", help: "back up all VMs" },
+    vms: { type: "list", picks: "vms", label: "VMs", help: "names of the VMs to back up", example: "web1, web2", refersToVms: true },
+    labels: {
+      type: "labels",
+      picks: "vm-labels",
+      label: "Labels",
+      help: "also back up VMs that have all these labels",
+      flag: "-l, --label",
+      example: "backup=daily",
+    },
+    vdc: { type: "text", label: "Virtual datacenter", help: "also back up the VMs of this vdc; with labels, only those that match" },
+    keepLast: { type: "integer", label: "Keep last", help: "keep this many of each VM's newest backups" },
+    keepDaily: { type: "integer", label: "Keep daily", help: "keep the newest backup of this many days" },
+    keepWeekly: { type: "integer", label: "Keep weekly", help: "keep the newest backup of this many weeks" },
+    keepMonthly: { type: "integer", label: "Keep monthly", help: "keep the newest backup of this many months" },
+    verifyCron: {
+      type: "text",
+      label: "Verify schedule",
+      help: "when to verify the backups, as a cron expression",
+      example: "0 6 * * sun",
+    },
+    testCron: {
+      type: "text",
+      label: "Restore test schedule",
+      help: "when to test that each VM's newest backup boots, as a cron expression",
+      example: "0 8 * * sun",
+    },
+    paused: { type: "boolean", label: "Paused", help: "neither create nor delete backups" },
+  },
+  advancedFields: ["vdc", "verifyCron", "testCron", "paused"],
+  columns: [
+    { label: "Schedule", cell: ({ cron, timeZone }) => `${cron} (${timeZone})` },
+    { label: "Store", cell: ({ store }) => store },
+    { label: "Applies to", cell: formatTargets },
+    { label: "VMs", cell: ({ vmCount }) => String(vmCount), numeric: true },
+    { label: "Keeps", cell: formatRetention },
+    { label: "Last run", cell: ({ lastRunAtMs }, time) => (lastRunAtMs === 0 ? "never" : time.format(lastRunAtMs)), wide: true },
+    { label: "Next run", cell: ({ paused, nextRunAtMs }, time) => (paused ? "paused" : time.format(nextRunAtMs)) },
+  ],
+  details: ({ verifyCron, testCron }) => [
+    ["Verify", verifyCron || "never"],
+    ["Restore test", testCron || "never"],
+  ],
+  example: 'nightly --cron "0 2 * * *" --all --keep-daily 7 --keep-weekly 4 --keep-monthly 6',
+  deleteWarning: "Its VMs will no longer be backed up. Its existing backups will be kept until you delete them.",
+
+  schema: objectSchema<BackupScheduleSpec>({
+    id: text,
+    name: text,
+    storeId: text,
+    crons: object({ backup: text, verify: optional(text), test: optional(text) }),
+    timeZone: text,
+    vmIds: list(text),
+    match: optional(object({ labels: record(text), vdc: optional(text) })),
+    keep: object({ last: wholeNumber, daily: wholeNumber, weekly: wholeNumber, monthly: wholeNumber }),
+    paused: optional(oneOf(true)),
+  }),
+  toSpec(input, { view, before, newId, findVm }) {
+    const { name, cron, verifyCron, testCron, vms, labels, vdc, all } = input;
+    const isMatching = vdc !== "" || Object.keys(labels).length > 0;
+    if (all && (isMatching || vms.length > 0)) throw invalid("all", "cannot be combined with VM names, labels or a vdc");
+    if (!all && !isMatching && vms.length === 0 && before === undefined)
+      throw invalid("vms", "expected VM names, labels, a vdc, or all VMs");
+    return {
+      id: before?.id ?? newId(),
+      name,
+      storeId: before?.storeId ?? chooseStore(view, input.store).id,
+      crons: { backup: cron, ...(verifyCron !== "" && { verify: verifyCron }), ...(testCron !== "" && { test: testCron }) },
+      timeZone: input.timeZone || "UTC",
+      vmIds: [...new Set(vms.map((vm) => findVm(vm).id))].toSorted(),
+      ...((all || isMatching) && { match: { labels, ...(vdc !== "" && { vdc }) } }),
+      keep: { last: input.keepLast, daily: input.keepDaily, weekly: input.keepWeekly, monthly: input.keepMonthly },
+      ...(input.paused && { paused: true }),
+    };
+  },
+  toMessage(schedule, view) {
+    const { id, name, crons, timeZone, match, keep, createdAtMs, revision } = schedule;
+    const { labels = {}, vdc = "" } = match ?? {};
+    return {
+      id,
+      name,
+      store: view.backupStores.get(schedule.storeId)?.name ?? "",
+      cron: crons.backup,
+      timeZone,
+      vms: schedule.vmIds.flatMap((vmId) => view.vms.get(vmId)?.definition.name ?? []).toSorted(),
+      labels,
+      vdc,
+      all: match !== undefined && vdc === "" && Object.keys(labels).length === 0,
+      keepLast: keep.last,
+      keepDaily: keep.daily,
+      keepWeekly: keep.weekly,
+      keepMonthly: keep.monthly,
+      verifyCron: crons.verify ?? "",
+      testCron: crons.test ?? "",
+      paused: schedule.paused === true,
+      vmCount: listScheduledVms(view, schedule).length,
+      lastRunAtMs: schedule.lastRuns?.backup ?? 0,
+      nextRunAtMs: 0,
+      createdAtMs,
+      revision,
+    };
+  },
+  warnings: (schedule) => [
+    ...(schedule.vmCount === 0 ? ["no VM that has been started matches this schedule yet"] : []),
+    ...(formatRetention(schedule) === "all" ? ["no retention is set, so this schedule never deletes a backup"] : []),
+  ],
+  validate: ({ storeId, vmIds, match, keep }, view) => [
+    ...(view.backupStores.has(storeId) ? [] : [{ field: "store", message: "the backup store no longer exists" }]),
+    ...(vmIds.length > MAX_NAMED_VMS ? [{ field: "vms", message: `expected at most ${MAX_NAMED_VMS} VMs; use labels for more` }] : []),
+    ...(match?.vdc === undefined || match.vdc === DEFAULT_VDC || view.vdcs.has(match.vdc)
+      ? []
+      : [{ field: "vdc", message: `vdc ${match.vdc} does not exist` }]),
+    ...Object.entries(keep).flatMap(([rule, count]) =>
+      count < 0 ? [{ field: `keep${capitalize(rule)}`, message: "expected 0 or more" }] : [],
+    ),
+  ],
+  summarize: ({ crons, timeZone, paused }) => (paused === true ? "paused" : `runs at ${crons.backup} (${timeZone})`),
+};
+
+/** Returns the store with this name or id or, without one, the only store. @throws RoostError */
+export function chooseStore({ backupStores }: View, name: string): { id: string; name: string } {
+  const stores = [...backupStores.values()].filter((store) => name === "" || store.name === name || store.id === name);
+  if (stores.length === 1) return stores[0]!;
+  if (name !== "") throw notFound("backup store", name, "list them with `roost backup store list`");
+  if (stores.length === 0) throw invalid("store", "no backup store is available", "have an admin add one with `roost backup store create`");
+  const names = stores.map((store) => store.name).toSorted();
+  throw invalid("store", `is required, because there are several backup stores: ${names.join(", ")}`);
+}
+
+function formatTargets({ all, vms, labels, vdc }: BackupSchedule__Output): string {
+  if (all) return "all VMs";
+  if (vdc === "") return formatSelector(vms, labels);
+  const matching = [formatLabels(labels), `vdc ${vdc}`].filter((part) => part !== "").join(" in ");
+  return vms.length === 0 ? matching : `${formatSelector(vms, {})} or ${matching}`;
+}
+
+function formatRetention({ keepLast, keepDaily, keepWeekly, keepMonthly }: BackupSchedule__Output): string {
+  const rules = Object.entries({ last: keepLast, daily: keepDaily, weekly: keepWeekly, monthly: keepMonthly });
+  return rules.flatMap(([rule, count]) => (count === 0 ? [] : [`${count} ${rule}`])).join(", ") || "all";
+}

@@ -1,0 +1,205 @@
+/** The resource kind `backup-store`. The API opens a store before it saves the row (src/api/services/backup/stores.ts). */
+import { invalid, precondition, type Violation } from "../../base/errors.ts";
+import { list, objectSchema, optional, tagged, text } from "../../base/schema.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatBytes } from "../../base/units.ts";
+import type { BackupStore__Output } from "../../gen/roost/v1/backup.ts";
+import { indexBackupUses } from "../backup/backup.ts";
+import {
+  type BackupStoreRow,
+  type BackupStoreSpec,
+  checkStoreOnNode,
+  formatStoreAddress,
+  isStoreTask,
+  type StoreAddress,
+  type StoreSecrets,
+} from "../backup/store.ts";
+import { isResponsive } from "../node/node.ts";
+import { type ResourceKind, sortedRows } from "../resource.ts";
+import { FINISHED_STATES } from "../task/task.ts";
+import type { View } from "../view.ts";
+import { DEFAULT_VDC } from "../vm/vm.ts";
+
+const DEFAULT_REGION = "us-east-1";
+const MIN_KEY_LENGTH = 16;
+
+export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, BackupStoreSpec> = {
+  name: "backup-store",
+  plural: "backup-stores",
+  command: "backup store",
+  description: "Backup stores hold VM backups in a directory or an S3 bucket. Adding an existing store imports its backups.",
+  table: { prefix: "62", level: 5 },
+  limit: 32,
+  scope: { sharedWith: ({ vdcs }) => vdcs },
+  permissions: { write: "admin", recentLogin: true },
+  fields: {
+    path: {
+      type: "text",
+      label: "Directory",
+      help: "directory that all nodes see under this path, such as an NFS mount",
+      immutable: true,
+      example: "/mnt/backups",
+    },
+    s3: {
+      type: "text",
+      label: "S3 URL",
+      help: "URL of an S3 bucket, instead of a directory: https://HOST/BUCKET[/PREFIX]",
+      immutable: true,
+      example: "https://HOST/BUCKET",
+    },
+    region: { type: "text", label: "S3 region", help: `region of the bucket (default: ${DEFAULT_REGION})` },
+    accessKeyId: { type: "text", label: "S3 access key ID", help: "access key ID for the bucket" },
+    secretAccessKey: { type: "text", label: "S3 secret access key", help: "secret access key for the bucket", secret: true },
+    encrypt: { type: "boolean", label: "Encrypt", help: "encrypt the backups with a new key, which is shown only once", immutable: true },
+    key: { type: "text", label: "Encryption key", help: "key of an existing store, or your own key for a new one", secret: true },
+    vdcs: { type: "list", label: "Tenants", help: "vdcs whose own operators can create and delete backups in this store" },
+  },
+  advancedFields: ["region", "key", "vdcs"],
+  columns: [
+    { label: "Location", cell: ({ path, s3 }) => path || s3 },
+    { label: "Encrypted", cell: ({ encrypt }) => (encrypt ? "yes" : "no") },
+    { label: "Backups", cell: ({ backupCount }) => String(backupCount), numeric: true },
+    { label: "Used", cell: ({ usedBytes }) => formatBytes(usedBytes), numeric: true },
+    { label: "Tenants", cell: ({ vdcs }) => vdcs.join(","), wide: true },
+    { label: "Scanned", cell: ({ scannedAtMs }, time) => (scannedAtMs === 0 ? "never" : time.format(scannedAtMs)), wide: true },
+    { label: "Problem", cell: ({ problems }) => problems.join("; ") },
+  ],
+  example: "nas --path /mnt/backups --encrypt",
+  deleteWarning: "Its backups will stay in the store, but the cluster will forget them, and the store's credentials and encryption key.",
+
+  schema: objectSchema<BackupStoreSpec>({
+    id: text,
+    name: text,
+    address: tagged<StoreAddress, "kind">("kind", {
+      dir: { path: text },
+      s3: { endpoint: text, region: text, bucket: text, prefix: text, accessKeyId: text },
+    }),
+    secrets: objectSchema<StoreSecrets>({ key: optional(text), secretAccessKey: optional(text) }),
+    vdcs: list(text),
+    markerId: text,
+  }),
+  toSpec(input, { before, newId }) {
+    const given = input.key.trim();
+    if (given !== "" && given.length < MIN_KEY_LENGTH) throw invalid("key", `expected at least ${MIN_KEY_LENGTH} characters`);
+    // Two random UUIDs have 244 random bits.
+    const key = given || before?.secrets.key || (input.encrypt ? `${newId()}${newId()}`.replaceAll("-", "") : "");
+    const secretAccessKey = input.secretAccessKey.trim() || before?.secrets.secretAccessKey;
+    return {
+      id: before?.id ?? newId(),
+      name: input.name,
+      address: readAddress(input),
+      secrets: { ...(key !== "" && { key }), ...(secretAccessKey !== undefined && { secretAccessKey }) },
+      vdcs: [...new Set(input.vdcs)].toSorted(),
+      markerId: before?.markerId ?? "",
+    };
+  },
+  toMessage(store, view) {
+    const { id, name, address, secrets, vdcs, usedBytes = 0, scannedAtMs = 0, createdAtMs, revision } = store;
+    const location =
+      address.kind === "dir"
+        ? { path: address.path, s3: "", region: "", accessKeyId: "" }
+        : { path: "", s3: formatStoreAddress(address), region: address.region, accessKeyId: address.accessKeyId };
+    const status = {
+      backupCount: view.vmBackupsByStore.get(id)?.size ?? 0,
+      usedBytes,
+      scannedAtMs,
+      problems: listStoreProblems(view, store),
+    };
+    return {
+      id,
+      name,
+      ...location,
+      secretAccessKey: "",
+      encrypt: secrets.key !== undefined,
+      key: "",
+      vdcs,
+      ...status,
+      createdAtMs,
+      revision,
+    };
+  },
+  warnings: ({ problems }) => problems,
+  validate: (store, view, before) => [
+    ...validateAddress(store),
+    ...store.vdcs
+      .filter((vdc) => vdc !== DEFAULT_VDC && !view.vdcs.has(vdc) && before?.vdcs.includes(vdc) !== true)
+      .map((vdc) => ({ field: "vdcs", message: `vdc ${vdc} does not exist` })),
+  ],
+  checkConflicts({ id, address, markerId }, view) {
+    const location = formatStoreAddress(address);
+    const others = sortedRows(view.backupStores).filter((other) => other.id !== id);
+    const twin = others.find((other) => formatStoreAddress(other.address) === location || (markerId !== "" && other.markerId === markerId));
+    if (twin !== undefined) throw precondition(`${location} is backup store ${twin.name}, or a copy of it`);
+    if (address.kind !== "dir") return;
+    const pool = sortedRows(view.pools).find(({ path }) => path !== undefined && overlaps(path, location));
+    const store = others.find((other) => other.address.kind === "dir" && overlaps(other.address.path, location));
+    if (pool === undefined && store === undefined) return;
+    const owner = pool === undefined ? `backup store ${store?.name}` : `pool ${pool.name}`;
+    throw precondition(`${location} overlaps the directory of ${owner}`, "give each backup store its own directory");
+  },
+  summarize: ({ address, secrets }) => `${secrets.key === undefined ? "" : "encrypted "}store at ${formatStoreAddress(address)}`,
+  usedBy: (store, view) => [
+    ...[...view.backupSchedules.values()].filter(({ storeId }) => storeId === store.id).map(({ name }) => `backup schedule ${name}`),
+    ...[...indexBackupUses(view)].flatMap(([backupId, users]) => (view.vmBackups.get(backupId)?.storeId === store.id ? users : [])),
+    // The store's own tasks end with it.
+    ...[...view.tasks.values()]
+      .filter((task) => task.action === "backup" && !FINISHED_STATES.has(task.state) && isStoreTask(task, store))
+      .map(({ id }) => `task ${id}`),
+  ],
+  mapSecrets(store, replace) {
+    const secrets = Object.entries<string>({ ...store.secrets }).map(([name, value]) => [
+      name,
+      replace({ place: `backup-store/${store.id}/${name}`, text: value }),
+    ]);
+    return { ...store, secrets: Object.fromEntries(secrets) as StoreSecrets };
+  },
+};
+
+function readAddress({ path, s3, region, accessKeyId }: BackupStore__Output): StoreAddress {
+  if ((path === "") === (s3 === "")) throw invalid("path", "expected either a directory or the URL of an S3 bucket");
+  if (path !== "") return { kind: "dir", path: path.replace(/(?<=.)\/$/, "") };
+  const url = URL.parse(s3);
+  const [bucket, ...prefix] = url?.pathname.split("/").filter((part) => part !== "") ?? [];
+  // The error does not quote the URL, which may contain credentials.
+  if (
+    url === null ||
+    !["https:", "http:"].includes(url.protocol) ||
+    bucket === undefined ||
+    `${url.username}${url.password}${url.search}` !== ""
+  )
+    throw invalid(
+      "s3",
+      "expected https://HOST/BUCKET or https://HOST/BUCKET/PREFIX",
+      "for AWS, use https://s3.REGION.amazonaws.com/BUCKET",
+    );
+  return { kind: "s3", endpoint: url.origin, region: region || DEFAULT_REGION, bucket, prefix: prefix.join("/"), accessKeyId };
+}
+
+function validateAddress({ address, secrets }: BackupStoreSpec): Violation[] {
+  if (address.kind === "dir") {
+    const isNormalized = /^(?:\/[^/\0]+)+$/.test(address.path) && !/\/\.\.?(?:\/|$)/.test(address.path);
+    return isNormalized ? [] : [{ field: "path", message: "expected an absolute path without . or .., such as /mnt/backups" }];
+  }
+  return [
+    ...(address.accessKeyId === "" ? [{ field: "accessKeyId", message: "is required for an S3 store" }] : []),
+    ...(secrets.secretAccessKey === undefined ? [{ field: "secretAccessKey", message: "is required for an S3 store" }] : []),
+  ];
+}
+
+function overlaps(a: string, b: string): boolean {
+  return `${a}/`.startsWith(`${b}/`) || `${b}/`.startsWith(`${a}/`);
+}
+
+/** Returns each problem once, with the nodes that have it. */
+export function listStoreProblems(view: View, store: BackupStoreRow): string[] {
+  const nodes = [...view.nodes.values()].filter(isResponsive).toSorted((a, b) => a.peerId - b.peerId);
+  const byProblem = Map.groupBy(nodes, (node) => checkStoreOnNode(store, node));
+  return [
+    ...[...byProblem].flatMap(([problem, affected]) =>
+      problem === null ? [] : [`${formatList(affected.map(({ name }) => name))} cannot use it: ${problem}`],
+    ),
+    ...(store.failure === undefined ? [] : [`task ${store.failure.taskId} failed: ${store.failure.message}`]),
+    ...(store.unreadable === undefined ? [] : [`${formatCount(store.unreadable, "backup")} cannot be read`]),
+  ];
+}
