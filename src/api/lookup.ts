@@ -7,7 +7,7 @@ import type { Network } from "../model/network/network.ts";
 import type { Node } from "../model/node/node.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import { kindCommand, kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceRow } from "../model/resource.ts";
-import { holdsName, volumeName, volumeReference, type Volume } from "../model/storage/volume.ts";
+import { holdsName, isInternalVolume, volumeName, volumeReference, type Volume } from "../model/storage/volume.ts";
 import type { Task } from "../model/task/task.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
@@ -67,9 +67,9 @@ export function findVolume(view: View, text: string, purpose: Purpose = "use", v
   return volume;
 }
 
-/** All volumes except those of snapshots and templates. */
+/** The volumes that users can see. */
 export function listVolumes(view: View): Volume[] {
-  return [...view.volumes.values()].filter(({ snapshotId }) => snapshotId === undefined);
+  return [...view.volumes.values()].filter((volume) => !isInternalVolume(volume));
 }
 
 /** Returns the preferred rows, or all rows if none is preferred. */
@@ -81,7 +81,7 @@ function preferRows<T>(rows: T[], isPreferred: (row: T) => boolean): T[] {
 export function tryFindVolume(view: View, text: string): Volume | undefined {
   try {
     const byId = view.volumes.get(text);
-    return byId !== undefined && byId.snapshotId === undefined ? byId : findVolume(view, text);
+    return byId !== undefined && !isInternalVolume(byId) ? byId : findVolume(view, text);
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "not-found") return undefined;
     throw error;

@@ -139,6 +139,8 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     RestartVm: inVdc(operate("vm", "POST /vms/{vm}/restart")),
     PauseVm: inVdc(operate("vm", "POST /vms/{vm}/pause")),
     UnpauseVm: inVdc(operate("vm", "POST /vms/{vm}/unpause")),
+    SuspendVm: inVdc(operate("vm", "POST /vms/{vm}/suspend")),
+    ResumeVm: inVdc(operate("vm", "POST /vms/{vm}/resume")),
     MigrateVm: operate("vm", "POST /vms/{vm}/migrate"),
     AbortMigration: operate("vm", "POST /vms/{vm}/abort-migration"),
     ProtectVm: inVdc(operate("vm", "POST /vms/{vm}/protect")),

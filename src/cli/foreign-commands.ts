@@ -14,6 +14,7 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
   exec: ["ssh"],
   launch: ["create"],
   maintenance: ["drain"],
+  managedsave: ["suspend"],
   new: ["create"],
   remove: ["delete"],
   reset: ["restart"],
@@ -21,7 +22,6 @@ const ALIASES: Readonly<Record<string, readonly string[]>> = {
   run: ["create"],
   show: ["list"],
   status: ["show"],
-  suspend: ["pause"],
   upload: ["import"],
 };
 

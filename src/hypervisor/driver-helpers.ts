@@ -1,5 +1,5 @@
 /** Small helpers that all drivers share. */
-import { RoostError } from "../base/errors.ts";
+import { invalid, RoostError } from "../base/errors.ts";
 import type { DomainRef, DomainSpec, DomainStatus } from "./driver.ts";
 
 /** A domain as one string, for maps and messages. */
@@ -42,4 +42,8 @@ export class SessionCounter {
       held = false;
     };
   }
+}
+
+export function invalidImageError(path: string): RoostError {
+  return invalid("memory image", `${path} is incomplete, or was not saved by this VM`);
 }

@@ -65,7 +65,7 @@ export interface Driver {
 }
 
 /** One session, as callers see it. All calls throw RoostError. */
-export type Session = CoreSession & Consoles & Hotplug & LiveMigration & CpuPinning & UsageStats & Adoption;
+export type Session = CoreSession & Consoles & Hotplug & LiveMigration & Suspension & CpuPinning & UsageStats & Adoption;
 
 /** What every driver implements. */
 export interface CoreSession {
@@ -101,6 +101,7 @@ export interface SessionParts {
   consoles: Consoles;
   hotplug: Hotplug;
   migration: LiveMigration;
+  suspension: Suspension;
   pinning: CpuPinning;
   usage: UsageStats;
   adoption: Adoption;
@@ -137,6 +138,31 @@ interface LiveMigration {
    * @param offer from the source's `OutgoingMigration`
    */
   migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration>;
+}
+
+interface Suspension {
+  /**
+   * Pauses the domain, writes its memory into the existing file, and ends it. If this fails or is aborted, the domain stays paused until `resume`,
+   * whatever happens to drivers and daemons, because the file may be complete all the same.
+   */
+  save(ref: DomainRef, path: string, options: SaveOptions): Promise<void>;
+  /** Resolves when no save of the domain is in progress, including one that an earlier driver began. The domain is then paused or gone. */
+  abortSave(ref: DomainRef): Promise<void>;
+  /** True if the file is a complete and durable image of this domain. */
+  isSaved(ref: DomainRef, path: string): Promise<boolean>;
+  /**
+   * Starts a defined domain from an image, paused. The image stays usable. Its content is untrusted: throws `invalid` unless it is an image of this
+   * VM and generation that needs no host resources besides those of the spec.
+   */
+  restore(ref: DomainRef, image: SavedDomain): Promise<void>;
+}
+
+export type SaveOptions = Pick<PushOptions, "signal" | "progress">;
+
+export interface SavedDomain {
+  path: string;
+  /** The generation of the domain that was saved. */
+  generation: number;
 }
 
 interface CpuPinning {
@@ -354,9 +380,9 @@ export interface DomainStatus extends DomainRef {
   state: DomainState;
   /**
    * Set if something other than a user paused the domain: a migration, a keeper (src/hypervisor/process/freeze.ts) or an I/O error.
-   * `signal`: the hypervisor reports it as running, but its process received SIGSTOP.
+   * `start`: it is still being created, or loading its memory image. `signal`: the hypervisor reports it as running, but its process received SIGSTOP.
    */
-  stoppedBy?: "migration" | "freeze" | "signal" | DiskIoError;
+  stoppedBy?: "migration" | "start" | "freeze" | "signal" | DiskIoError;
 }
 
 /** Whether this agent may see and destroy a node's domains on this host. True for its own node and for removed nodes. */

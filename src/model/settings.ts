@@ -344,7 +344,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     initial: 1_800_000,
     min: 1_000,
     max: 86_400_000,
-    about: "Timeout for a live migration. When it expires, the VM stays on its current node.",
+    about: "Timeout for a live migration, and for suspending or resuming a VM. When it expires, the VM stays as it was.",
   },
   "vm.migrateDowntimeMs": {
     kind: "number",

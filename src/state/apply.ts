@@ -31,6 +31,7 @@ import * as disks from "./vm/disks.ts";
 import * as migration from "./vm/migration.ts";
 import * as deviceReports from "./vm/hotplug.ts";
 import * as guests from "./vm/guest-agent.ts";
+import * as suspension from "./vm/suspend.ts";
 import * as changes from "./vm/update.ts";
 import * as vm from "./vm/vm.ts";
 import * as volume from "./storage/volumes.ts";
@@ -110,6 +111,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "image.delete": volume.removeImage,
   "vm.create": vm.create,
   "vm.desire": vm.setDesired,
+  "vm.suspend": suspension.suspend,
   "vm.undelete": trash.undelete,
   "trash.purge": trash.purge,
   "vm.change": changes.change,
@@ -209,6 +211,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     if (violation !== null) throw new TypeError(violation);
     fencing.cancelFenceAttempt(tx, tx.envelope.origin);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
+    suspension.discardStaleImages(tx);
     trash.collectDeletedVms(tx);
     moveBackgroundJobs(tx);
     settleVolumeCopies(tx);

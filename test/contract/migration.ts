@@ -12,6 +12,7 @@ import type {
   PushOptions,
   Session,
 } from "../../src/hypervisor/driver.ts";
+import { suspendContract } from "./suspend.ts";
 
 export interface MigrationHarness {
   source: Driver;
@@ -23,6 +24,8 @@ export interface MigrationHarness {
   lives: ((spec: DomainSpec) => Promise<{ boots: number }>) | null;
   /** Another driver on the same hypervisor, as an agent that was started again has; the one before is closed first. */
   again(side: "source" | "target"): Promise<Driver>;
+  /** A directory that both hypervisors see. Default: the temporary directory. */
+  sharedDir?: string;
   stop(): Promise<void>;
 }
 
@@ -96,6 +99,10 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
     await t.test("both drivers say that they can", async (t) => {
       for (const driver of [source, target]) t.ok((await driver.capabilities()).actions.includes("migrate"));
     });
+
+    await t.test("suspended to disk at the source, it resumes at the target", (t) =>
+      suspendContract(t, { source: out, target: into, running, lives: harness.lives, sharedDir: harness.sharedDir }),
+    );
 
     await t.test("pushed, both are paused; the target goes on where the source stood", async (t) => {
       const { here, there } = await running();

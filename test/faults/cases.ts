@@ -8,7 +8,7 @@ import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import type { World } from "./world.ts";
 
 /** Of a VM, or (`present`) of a volume that belongs to none. */
-type Standing = "absent" | "running" | "paused" | "stopped" | "present" | "trashed";
+type Standing = "absent" | "running" | "paused" | "stopped" | "suspended" | "present" | "trashed";
 
 export interface Case {
   action: TaskAction;
@@ -49,6 +49,7 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   "force-restart": { before: "running", after: "running", ask: desire("force-restart") },
   pause: { before: "running", after: "paused", ask: desire("pause") },
   unpause: { before: "paused", after: "running", ask: desire("unpause") },
+  suspend: { before: "running", after: "suspended", ask: suspend },
   reconfigure: { before: "running", after: "running", ask: changeDisks },
   "move-disks": { before: "stopped", after: "stopped", ask: moveDisks },
   delete: { before: "running", after: "absent", ask: desire("delete") },
@@ -58,6 +59,8 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
 
 /** The disks of a deleted VM are removed for good. */
 const OUT_OF_THE_TRASH = { action: "delete", how: "out of the trash", before: "trashed", after: "absent", ask: purge } as const;
+
+const RESUME = { action: "deploy", how: "from a memory image", before: "suspended", after: "running", ask: desire("start") } as const;
 
 /** As it is called in reports. */
 export function nameOf({ action, how, disks }: Case): string {
@@ -76,7 +79,7 @@ export function cases(): Case[] {
     const kinds: Case["disks"][] = both.includes(action) ? ["shared", "local"] : ["shared"];
     return kinds.map((disks): Case => ({ action, disks, ...asked }));
   });
-  return [...all, { ...OUT_OF_THE_TRASH, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "local" }];
+  return [...all, { ...RESUME, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "local" }];
 }
 
 function definition(disks: Case["disks"]): VmDefinition {
@@ -112,6 +115,10 @@ function definition(disks: Case["disks"]): VmDefinition {
 async function create(world: World, vmId: string): Promise<void> {
   const vms = [{ id: vmId, definition: definition(world.disks), hold: false, nodeId: null, power: "on" as const }];
   await world.request({ type: "vm.create", vms });
+}
+
+async function suspend(world: World, vmId: string): Promise<void> {
+  await world.request({ type: "vm.suspend", vmId });
 }
 
 /** The machine that runs it is off for a while. */
@@ -166,7 +173,7 @@ export function standing(world: World, vmId: string): Standing | "other" {
   const volume = world.state.volumes.get(vmId);
   if (volume !== undefined) return volume.state === "ready" ? "present" : "other";
   if (vm === undefined) return world.state.trash.has(vmId) ? "trashed" : "absent";
-  if (vm.state === "running" || vm.state === "paused" || vm.state === "stopped") return vm.state;
+  if (vm.state === "running" || vm.state === "paused" || vm.state === "stopped" || vm.state === "suspended") return vm.state;
   return "other";
 }
 
@@ -193,16 +200,17 @@ export async function bring(world: World, vmId: string, wanted: Standing): Promi
     if (standing(world, vmId) !== "present") await act(importVolume, "present");
     return;
   }
-  if (wanted === "trashed" && standing(world, vmId) === "trashed") return;
+  if ((wanted === "trashed" || wanted === "suspended") && standing(world, vmId) === wanted) return;
   if (wanted === "stopped") {
     await during(world, world.request({ type: "level.raise", level: PROGRAM_LEVEL }));
     await during(world, world.request({ type: "setting.update", key: "volume.importTimeoutMs", value: 120_000 }));
     await deleteRemoved(world);
   }
   if (standing(world, vmId) === "absent") await act(create, "running");
-  if (standing(world, vmId) === "stopped" || world.vm(vmId)?.state === "failed") await act(desire("start"), "running");
+  if (["stopped", "suspended", "failed"].includes(world.vm(vmId)?.state ?? "")) await act(desire("start"), "running");
   if (wanted === "running" && standing(world, vmId) === "paused") await act(desire("unpause"), "running");
   if (wanted === "stopped") await act(desire("shutdown"), "stopped");
+  if (wanted === "suspended") await act(suspend, "suspended");
   if (wanted === "trashed") await act(putIntoTrash, "trashed");
   if (wanted === "paused" && standing(world, vmId) === "running") await act(desire("pause"), "paused");
   await reach(wanted);

@@ -9,6 +9,7 @@ import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
 import { initialKeeperState, type KeeperInput, type KeeperState, keeperStatus, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
 import type { KeeperResponse, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
 import { cleanDisks, vmOwner, prepareDisks, rollbackPrepare } from "../../src/agent/vms/disks/disks.ts";
+import { createMemoryImage, findMemoryImage } from "../../src/agent/vms/disks/memory-image.ts";
 import { detachVolumes } from "../../src/agent/vms/disks/pool-access.ts";
 import type { Clock } from "../../src/base/clock.ts";
 import { RoostError } from "../../src/base/errors.ts";
@@ -31,7 +32,7 @@ const KILL_LEAD_MS = 500;
 const KILL_MS = 20;
 
 /** Operations of a session that change something; the others are not gated. */
-const CHANGES = ["define", "undefine", "start", "shutdown", "destroy", "reset", "reboot", "pause", "resume"] as const;
+const CHANGES = ["define", "undefine", "start", "shutdown", "destroy", "reset", "reboot", "pause", "resume", "save", "abortSave", "restore"] as const;
 
 export class Host {
   readonly replica: Replica;
@@ -62,7 +63,7 @@ export class Host {
     this.domains = new MemoryDomainStore();
     this.hypervisor = new SimulatedDriver(
       { clusterId: "c", shutdownDelayMs: 300, cpus: 64, memoryMib: 65_536 },
-      { clock, log: silentLogger, store: this.domains },
+      { clock, log: silentLogger, store: this.domains, images: this.#world.memoryImages },
     );
     this.keeper = initialKeeperState({
       bootId: this.bootId,
@@ -195,6 +196,8 @@ class AgentProcess {
           prepare: (vm, options) => prepareDisks(host.replica.view(), vm, call(), { ...options, clock: this.#clock }),
           rollbackPrepare: (vm, options) => rollbackPrepare(host.replica.view(), vm, call(), options),
           clean: (vm, options) => cleanDisks(host.replica.view(), vm, call(), options),
+          createMemoryImage: (vm, signal) => createMemoryImage(host.replica.view(), vm, call(), { signal }).then((path) => world.emptyImage(path)),
+          findMemoryImage: (vm) => findMemoryImage(host.replica.view(), vm, call()),
           prepareIncoming: (vm, signal) => prepareDisks(host.replica.view(), vm, call(), { signal, arriving: true }),
           detach: ({ vmId, generation }) =>
             detachVolumes(call().values(), { owner: vmOwner(vmId), generation }, { clock: this.#clock, log: world.log }),
@@ -296,10 +299,10 @@ class AgentProcess {
           },
         };
         for (const name of CHANGES) {
-          const change = real[name] as (ref: { vmId: string }, options?: unknown) => Promise<void>;
-          (session as unknown as Record<string, unknown>)[name] = (ref: { vmId: string }, options?: unknown) =>
+          const change = real[name] as (ref: { vmId: string }, ...args: unknown[]) => Promise<void>;
+          (session as unknown as Record<string, unknown>)[name] = (ref: { vmId: string }, ...args: unknown[]) =>
             this.#gate(`driver.${name}`, ref.vmId, async () => {
-              await change(ref, options);
+              await change(ref, ...args);
               this.#world.happened(name, ref.vmId);
             });
         }
@@ -372,6 +375,7 @@ class AgentProcess {
       ...(this.#world.keeperCannotKill ? { keeperCannotKill: true } : {}),
       pools: [...pools.keys()].map((poolId) => ({ poolId, available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 })),
       bridges: ["br0"],
+      actions: ["suspend"],
     };
   }
 }

@@ -128,7 +128,13 @@ async function check(world: World, one: Case, task: Task, resets: number): Promi
   const is = standing(world, VM);
   if (vm !== undefined && vm.desired.deleted) throw wrong("it is to be deleted, and nobody does it");
   if (vm?.desired.power === "on" && is !== "running" && is !== "paused") throw wrong(`it shall run and is ${vm.state}`);
-  if (vm?.desired.power === "off" && is !== "stopped") throw wrong(`it shall be off and is ${vm.state}`);
+  if (vm?.desired.power === "off" && is !== "stopped" && is !== "suspended") throw wrong(`it shall be off and is ${vm.state}`);
+  if (one.action === "suspend" || one.before === "suspended") {
+    if (is !== "running" && is !== "suspended" && world.effectsOf("resume", VM) < 2) throw wrong("it lost its memory, and never ran again");
+    if (one.action === "suspend" && is !== "running" && is !== "suspended") throw wrong(`it is left ${is}`);
+    const images = [...world.state.volumes.values()].filter(({ memoryOf }) => memoryOf === VM).length;
+    if (images !== (is === "suspended" ? 1 : 0)) throw wrong(`it is ${is}, and has ${images} memory images`);
+  }
   // What came after it by itself, as when its node died, is another matter.
   const isLast = [...world.state.tasks.values()].every(({ number }) => number <= task.number);
   if (task.state === "done" && isLast && is !== one.after) throw wrong(`done, and it is ${is}, not ${one.after}`);

@@ -3,6 +3,7 @@ import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { createLogger, type Logger, silentLogger } from "../../src/base/log.ts";
 import type { RoostError } from "../../src/base/errors.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
+import type { ImageFiles } from "../../src/hypervisor/simulated/memory-images.ts";
 import type { Pool } from "../../src/model/storage/pool.ts";
 import { isDispatched, type Task } from "../../src/model/task/task.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
@@ -61,6 +62,15 @@ export class World {
   readonly effects = new Map<string, number>();
   /** What must never be, in words. */
   violation: string | null = null;
+  /** An image must not be loaded once a guest has run since it was written. */
+  readonly memoryImages: ImageFiles = {
+    write: async (path, content) => void this.#images.set(path, { content, isStale: false }),
+    read: async (path) => {
+      if (this.#images.get(path)?.isStale === true) this.violation ??= `${path} is used after the guest ran again`;
+      return this.#images.get(path)?.content ?? "";
+    },
+  };
+  readonly #images = new Map<string, { content: string; isStale: boolean }>();
   readonly #shelves = new Map<string, Shelf>();
   readonly #lastBeatMs = new Map<string, number>();
   readonly #deciding = new Set<string>();
@@ -105,7 +115,13 @@ export class World {
   happened(operation: string, vmId: string): void {
     const key = `${operation} ${vmId}`;
     this.effects.set(key, (this.effects.get(key) ?? 0) + 1);
+    if (operation === "resume") for (const image of this.#images.values()) image.isStale = true;
     void this.#neverTwice(vmId);
+  }
+
+  emptyImage(path: string): string {
+    this.#images.delete(path);
+    return path;
   }
 
   effectsOf(operation: string, vmId: string): number {
@@ -154,9 +170,9 @@ export class World {
 
   /** Nothing is under way for it, nothing waits. */
   isQuiet(vmId: string): boolean {
-    // What a move of its disks has left is deleted by tasks of volumes.
+    // Memory images, and what a move of its disks has left, are deleted by tasks of volumes.
     const isDeleting = [...this.state.volumes.values()].some(
-      ({ state, moveGeneration }) => state === "deleting" && moveGeneration !== undefined,
+      ({ state, moveGeneration, memoryOf }) => state === "deleting" && (moveGeneration ?? memoryOf) !== undefined,
     );
     return this.openTasks(vmId).length === 0 && !isDeleting;
   }

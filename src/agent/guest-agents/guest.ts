@@ -9,6 +9,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Propose } from "../vms/status-reporter.ts";
+import { wasSuspended } from "../../model/vm/memory-image.ts";
 
 /** The poll interval is a tenth of the time since the last change, within these limits. */
 const POLL_MS = { least: 3_000, most: 60_000 };
@@ -55,6 +56,7 @@ export class Guest {
     this.#lastChangeMs = this.#nowMs;
     this.#nextPollMs = this.#nowMs + POLL_MS.least;
     this.#pauses = pauseFingerprint(vm);
+    if (wasSuspended(vm)) this.#clockStaleSinceMs = this.#nowMs;
   }
 
   /** Tracks changes to the VM and thaws an expired quiesce. Returns the time at which `poll` became due, or null. */
@@ -63,7 +65,7 @@ export class Guest {
     const pauses = pauseFingerprint(vm);
     if (vm.state === "paused" || pauses !== this.#pauses) this.#clockStaleSinceMs = this.#lastChangeMs = this.#nextPollMs = nowMs;
     this.#pauses = pauses;
-    if (this.#queued > 0 || vm.state === "paused") return null;
+    if (this.#queued > 0 || vm.state === "paused" || vm.memoryImage !== undefined) return null;
     const quiesced = vm.guest?.quiesced;
     if (quiesced === undefined) return vm.state === "running" && nowMs >= this.#nextPollMs ? this.#nextPollMs : null;
     const hold = this.#getHold(quiesced);
@@ -197,9 +199,9 @@ export class Guest {
   }
 }
 
-/** A string that changes whenever the VM is frozen or paused. */
-function pauseFingerprint({ frozen, history }: Vm): string {
-  return `${frozen?.endedMs} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
+/** A string that changes whenever the VM is frozen or paused, also by a suspend. */
+function pauseFingerprint({ frozen, history, memoryImage }: Vm): string {
+  return `${frozen?.endedMs} ${memoryImage?.volumeId} ${history.findLast(({ state }) => state === "paused")?.atMs}`;
 }
 
 function notQuiescedError({ definition: { name } }: Vm): RoostError {

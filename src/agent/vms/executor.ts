@@ -274,7 +274,9 @@ function isTransient(action: Action, error: unknown, acted: boolean): boolean {
     case "begin":
     case "confirm":
     case "unregister":
+    case "discard-image":
     case "report":
+    case "report-saved":
     case "answer":
       return true;
     case "prepare-devices":
@@ -291,6 +293,8 @@ function isTransient(action: Action, error: unknown, acted: boolean): boolean {
     case "start-paused":
     case "resume":
     case "pause":
+    case "save":
+    case "abort-save":
     case "shutdown":
     case "destroy":
     case "undefine": {

@@ -1,5 +1,5 @@
 /** The individual operations of a plan, each with a timeout. They are independent of the plan's goal. */
-import { asRoostError, type ErrorInfo, isRetryable, RoostError } from "../../base/errors.ts";
+import { asRoostError, type ErrorInfo, isRetryable, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Attachments, DiskAttachment, DomainRef, DomainSpec, Driver, NicAttachment, Session } from "../../hypervisor/driver.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -21,6 +21,7 @@ import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./
 import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
+import { formatDiscardHint, requireCurrentImage } from "../../model/vm/memory-image.ts";
 
 /** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
 export interface VmVolumes {
@@ -35,6 +36,10 @@ export interface VmVolumes {
   waitForWrites(paths: readonly string[]): Promise<void>;
   /** True if the VM's pools are available and have free space for its writes. */
   poolsHealthy(vm: Vm): Promise<boolean>;
+  /** Creates an empty file for the VM's memory image, and returns its path. */
+  createMemoryImage(vm: Vm, signal: AbortSignal): Promise<string>;
+  /** Null if the file does not exist. */
+  findMemoryImage(vm: Vm): Promise<string | null>;
   /** Returns the disks of an incoming live migration. They are open on another node, and a missing one is never created. */
   prepareIncoming(vm: Vm, signal: AbortSignal): Promise<Attachments>;
 }
@@ -175,7 +180,7 @@ export class Operations {
       }
       case "start-paused":
         try {
-          await hypervisor("starting the domain", (session) => session.start(ref, { paused: true }));
+          await hypervisor("starting the domain", (session) => this.#startPaused(session));
         } catch (error) {
           daemon.reportStartFailure();
           throw error;
@@ -189,6 +194,7 @@ export class Operations {
         return this.#step(STEPS.confirmed, "");
       case "resume":
         await hypervisor("resuming the domain", (session) => {
+          if (this.#deps.view().vms.get(ref.vmId)?.memoryImage !== undefined) throw unavailable("the VM still has a memory image");
           Object.assign(cache.entry(ref), { resumed: true, ended: false });
           return session.resume(ref);
         });
@@ -196,6 +202,20 @@ export class Operations {
       case "pause":
         await hypervisor("pausing the domain", (session) => session.pause(ref));
         return this.#step(STEPS.paused, "");
+      case "discard-image":
+        return await awaitReport(reporter.report(ref.vmId, ref.generation, { kind: "image-obsolete" }));
+      case "save":
+        return await onVolumes("saving the VM's memory", (call) => this.#save(call));
+      case "abort-save":
+        return await hypervisor("aborting the suspend", async (session) => {
+          if (!(await this.#abortSave(session))) throw unavailable("the domain ended before the suspend was aborted");
+        });
+      case "report-saved":
+        return await hypervisor("checking the memory image", async (session) => {
+          const path = await volumes.findMemoryImage(this.#requireVm());
+          const isComplete = path !== null && (await session.isSaved(ref, path));
+          await reporter.report(ref.vmId, ref.generation, isComplete ? { kind: "saved" } : action.otherwise);
+        });
       case "shutdown":
         cache.entry(ref).shutdownAskedMs = this.#deps.clock.monotonicMs();
         await hypervisor("asking the guest to shut down", async (session) => {
@@ -242,6 +262,35 @@ export class Operations {
         if (job === null) throw new RoostError({ kind: "internal", reason: "no job to report on" });
         return await awaitReport(reporter.finish(job, action.error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
     }
+  }
+
+  async #startPaused(session: Session): Promise<void> {
+    const vm = this.#deps.view().vms.get(this.ref.vmId);
+    if (vm?.memoryImage === undefined) return await session.start(this.ref, { paused: true });
+    requireCurrentImage(this.#deps.view(), vm);
+    const path = await this.#deps.volumes.findMemoryImage(vm);
+    const { name } = vm.definition;
+    if (path === null) throw precondition(`the file with the saved memory of VM ${name} no longer exists`, formatDiscardHint(name));
+    await session.restore(this.ref, { path, generation: vm.memoryImage.generation });
+    this.#step(STEPS.restored, "");
+  }
+
+  async #save({ signal, progress }: VolumeCall): Promise<void> {
+    const session = await this.session();
+    // An earlier attempt may just have finished, and its file must not be replaced.
+    if (!(await this.#abortSave(session))) return;
+    const path = await this.#deps.volumes.createMemoryImage(this.#requireVm(), signal);
+    await session.save(this.ref, path, {
+      signal,
+      progress: ({ sentBytes, leftBytes }) => progress({ what: "saving memory", done: sentBytes, total: sentBytes + leftBytes, unit: "bytes" }),
+    });
+  }
+
+  /** Returns false if the domain is gone. */
+  async #abortSave(session: Session): Promise<boolean> {
+    await session.abortSave(this.ref);
+    const { state = "gone" } = (await session.state(this.ref)) ?? {};
+    return state !== "gone" && state !== "defined";
   }
 
   async #prepareDevices(onVolumes: VolumeRunner): Promise<void> {

@@ -5,6 +5,7 @@ import { WORKERLESS_JOBS } from "../../model/task/flow.ts";
 import { type HypervisorJob, isDispatched, type Job, type Task } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { DispatchedJob } from "./plan.ts";
+import { wasSuspended } from "../../model/vm/memory-image.ts";
 
 /** Placeholder for an agent run that the recovered state does not know. */
 const PRE_RECOVERY_RUN = "before the recover";
@@ -25,7 +26,10 @@ export function listDispatchedJobs(view: View, nodeId: string): Map<string, Disp
 }
 
 function toDispatchedJob(view: View, task: Task, job: Job & { name: HypervisorJob }): DispatchedJob {
-  const setting = JOBS[job.name].limit ?? "vm.operationTimeoutMs";
+  const vm = view.vms.get(task.object.id);
+  // Loading a guest's memory takes about as long as saving it.
+  const loadsMemory = job.name === "power-on" && vm !== undefined && wasSuspended(vm);
+  const setting = JOBS[loadsMemory ? "save" : job.name].limit ?? "vm.operationTimeoutMs";
   const limit = view.cluster?.settings[setting];
   return {
     key: { taskId: task.id, path: job.path, attempt: job.attempt },

@@ -13,11 +13,19 @@ export type Action =
   /** Commits that this run of the agent is about to act. */
   | { op: "begin" }
   | { op: "define" }
+  /** Boots the guest, or loads its memory image. */
   | { op: "start-paused" }
+  /** Commits that the VM's memory image must not be used any more. This precedes `resume`. */
+  | { op: "discard-image" }
   /** Checks the claim again, in the view and with the keeper. */
   | { op: "confirm" }
   | { op: "resume" }
   | { op: "pause" }
+  /** Writes the memory image, which ends the domain. */
+  | { op: "save" }
+  | { op: "abort-save" }
+  /** Reports the VM as suspended if its memory image is complete. */
+  | { op: "report-saved"; otherwise: VmObservation }
   | { op: "shutdown" }
   | { op: "reboot" }
   | { op: "reset" }

@@ -175,7 +175,10 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
   });
   if (kept !== null && kept.phase !== "live") return gone({ kind: "gone", cause: "fenced", detail: END_REASONS[kept.why] });
   const ended = (otherwise: VmObservation & { kind: "gone" }): Plan => gone(memory?.gone ?? otherwise);
-  const crashed = (): Plan => ended({ kind: "gone", cause: "crashed", detail: "its domain disappeared" });
+  const crashed = (): Plan => ended(DISAPPEARED);
+  // The image may be complete even if the job failed or was cancelled at the last moment.
+  if (vm.memoryImage?.isComplete === false)
+    return { ...plan("end", [...TEARDOWN, { op: "report-saved", otherwise: memory?.gone ?? DISAPPEARED }]), job: null };
   if (job === null) {
     switch (vm.state) {
       case "prolog":
@@ -207,6 +210,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
         return plan("job", failed === null ? [...TEARDOWN, reportAction(null)] : [reportAction(failed)]);
       case "pause":
       case "unpause":
+      case "save":
       case "reconfigure":
         return crashed();
       case "place":
@@ -226,7 +230,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
     case "power-on":
       if (mayHaveRun(job, memory, input)) return ended(INTERRUPTED);
       if (failed === null && input.notReady !== null) return gone(startRejected(input.notReady));
-      return plan("job", failed === null ? startActions(job) : [reportAction(failed)]);
+      return plan("job", failed === null ? startActions(vm, job) : [reportAction(failed)]);
     case "shutdown":
     case "wait-for-power-off":
     case "power-off":
@@ -234,6 +238,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
       return plan("job", [...TEARDOWN, reportAction(null)]);
     case "pause":
     case "unpause":
+    case "save":
     case "reconfigure":
     case "reboot":
     case "reset":
@@ -259,6 +264,8 @@ function mayHaveRun(job: DispatchedJob, memory: VmCacheEntry | null, { run }: Re
   return memory?.resumed === true || (job.begunBy !== null && job.begunBy !== run);
 }
 
+const DISAPPEARED = { kind: "gone", cause: "crashed", detail: "its domain disappeared" } as const;
+const FORCED_OFF = { kind: "gone", cause: "destroyed", detail: "" } as const;
 const INTERRUPTED = { kind: "gone", cause: "failed", detail: "its start was interrupted" } as const;
 
 /** Rejects the start, so that the cluster tries another node. */
@@ -277,7 +284,13 @@ function cleanupActions({ begunBy }: DispatchedJob): Action[] {
   return begunBy === null ? [{ op: "clean-made" }] : [];
 }
 
-function startActions(job: DispatchedJob): Action[] {
+/** Once the vCPUs run, the disks no longer match a memory image. The first `confirm` keeps a start that cannot succeed from using it up. */
+function resumeActions({ memoryImage }: Vm): Action[] {
+  const discard: Action[] = memoryImage === undefined ? [] : [{ op: "confirm" }, { op: "discard-image" }];
+  return [...discard, { op: "confirm" }, { op: "resume" }];
+}
+
+function startActions(vm: Vm, job: DispatchedJob): Action[] {
   return [
     // Repeated, because the attachments are not stored. Existing disks are left as they are.
     { op: "prepare-disks" },
@@ -285,8 +298,7 @@ function startActions(job: DispatchedJob): Action[] {
     ...(job.begunBy === null ? [{ op: "begin" } as const] : []),
     { op: "define" },
     { op: "start-paused" },
-    { op: "confirm" },
-    { op: "resume" },
+    ...resumeActions(vm),
     reportAction(null),
   ];
 }
@@ -317,6 +329,8 @@ function planWithDomain(
   if (kept.phase !== "live") return { ...plan("end", [{ op: "destroy" }]), job: null };
   if (job === null) {
     const { migration } = vm;
+    // A failed suspend has left it paused, and its rollback is about to be sent.
+    if (domain === "paused" && vm.memoryImage?.isComplete === false) return null;
     if (migration?.phase === "incoming") {
       const giveUp = (detail: string): Plan => plan("settle", [{ op: "report", observed: { kind: "not-migrated", detail } }]);
       // The guest arrived completely, but the source is unresponsive. Only the cluster state can say whether the VM was handed over.
@@ -354,14 +368,20 @@ function planWithDomain(
   /** Plans the job: only the result if it is done or has failed, otherwise the actions followed by the result. */
   const unless = (done: boolean, actions: Action[]): Plan =>
     plan("job", done ? [reportAction(null)] : failed === null ? [...actions, reportAction(null)] : [reportAction(failed)]);
-  const cpusRun: Action[] = [{ op: "confirm" }, { op: "resume" }];
+  const cpusRun = resumeActions(vm);
   switch (job.name) {
     case "configure":
       // There is usually no domain during this job. If there is, destroy it before deleting its disks.
       return job.undo ? unless(false, [...TEARDOWN, ...cleanupActions(job)]) : unless(true, []);
     case "power-on":
       if (job.undo) return unless(false, [...TEARDOWN]);
+      // An earlier attempt is still loading the guest's memory, and may yet fail.
+      if (stoppedBy === "start" && vm.memoryImage !== undefined && failed === null) return null;
       return unless(domain !== "paused", cpusRun);
+    case "save":
+      if (job.undo && vm.desired.power === "off") return { ...plan("end", [...TEARDOWN, { op: "report", observed: FORCED_OFF }]), job: null };
+      if (job.undo) return unless(false, [{ op: "abort-save" }, ...cpusRun]);
+      return plan("job", [failed === null ? { op: "save" } : reportAction(failed)]);
     case "power-off":
       return unless(false, [...TEARDOWN]);
     case "shutdown":
@@ -418,6 +438,9 @@ function planWithoutDaemon({ vm, claim, memory, input }: VmContext, job: Dispatc
       return failed === null ? gone(startRejected(reason)) : plan([reportAction(failed)]);
     case "power-off":
       return plan([...TEARDOWN, reportAction(null)]);
+    case "save":
+      if (job.undo && vm.desired.power === "off") return gone(FORCED_OFF);
+      break;
     case "reboot":
     case "reset":
       if (job.begunBy !== null) return plan([reportAction(OUTCOME_UNKNOWN)]);

@@ -169,6 +169,7 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     case "vm.move-disks":
     case "vm.protect":
     case "vm.replace-disks":
+    case "vm.suspend":
     case "vm.undelete":
       return [ofVm(command.vmId)];
     case "trash.purge":

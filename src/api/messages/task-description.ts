@@ -64,6 +64,7 @@ const UNDO_LABELS: Partial<Record<JobName, string>> = {
   "copy-disks": "original disks still in use",
   pause: "VM unpaused",
   unpause: "VM paused again",
+  save: "VM still running",
 };
 
 /** The node that an undispatched job would go to. */

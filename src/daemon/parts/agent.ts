@@ -10,6 +10,7 @@ import { createNicUpHook } from "../../agent/networks/nic-scripts.ts";
 import { LoadMeter } from "../../agent/node/load.ts";
 import { ProbeRunner } from "../../agent/node/custom-probes.ts";
 import { poolsHealthy, cleanDisks, vmOwner, prepareDisks, type PrepareOptions, rollbackPrepare } from "../../agent/vms/disks/disks.ts";
+import { createMemoryImage, findMemoryImage } from "../../agent/vms/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vms/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vms/operations.ts";
 import { detachVolumes } from "../../agent/vms/disks/pool-access.ts";
@@ -215,6 +216,8 @@ function createVmVolumes(
       await waitForImages(vm, signal);
       return await withSeed(vm, { signal, arriving: true });
     },
+    createMemoryImage: async (vm, signal) => await createMemoryImage(replica.view(), vm, await pools.current(), { signal }),
+    findMemoryImage: async (vm) => await findMemoryImage(replica.view(), vm, await pools.current()),
     rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),
     clean: async (vm, call) => await cleanDisks(replica.view(), vm, await pools.current(), call),
     detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),

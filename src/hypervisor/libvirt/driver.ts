@@ -242,7 +242,7 @@ export class LibvirtDriver implements Driver {
       cpuModels: guest.models,
       cpuFeatures: guest.features,
       ...(machineTypes.length === 0 ? {} : { machineTypes }),
-      actions: ["start", "shutdown", "destroy", "reboot", "reset", "pause", "resume", "freeze", "stats", "migrate", "console"],
+      actions: ["start", "shutdown", "destroy", "reboot", "reset", "pause", "resume", "freeze", "suspend", "stats", "migrate", "console"],
       diskBuses: ["virtio", "sata", "scsi", "ide"],
       maxSessions: this.counter.limit,
     };

@@ -158,7 +158,8 @@ export class Inventory {
   }
 
   /** Null if a user paused it. */
-  private async stoppedBy(dom: NonnullDomain, reason: number): Promise<"migration" | "freeze" | DiskIoError | null> {
+  private async stoppedBy(dom: NonnullDomain, reason: number): Promise<"migration" | "start" | "freeze" | DiskIoError | null> {
+    if (reason === constants.VIR_DOMAIN_PAUSED_STARTING_UP) return "start";
     if (reason === constants.VIR_DOMAIN_PAUSED_MIGRATION) return "migration";
     // A pause through libvirt has a different reason. The keeper goes directly to QEMU.
     if (reason === constants.VIR_DOMAIN_PAUSED_UNKNOWN) return "freeze";

@@ -259,7 +259,7 @@ function relay(socket: Socket, stream: Duplex): Promise<void> {
 }
 
 /** Polls the migration's progress until it finishes. */
-function pollProgress(
+export function pollProgress(
   { client }: LibvirtDriverContext,
   dom: NonnullDomain,
   performing: Promise<unknown>,
@@ -284,7 +284,7 @@ function pollProgress(
 }
 
 /** Waits for PERFORM to finish. Once `signal` aborts, it keeps telling libvirt to stop. */
-async function awaitPerform<T>(
+export async function awaitPerform<T>(
   { client }: LibvirtDriverContext,
   dom: NonnullDomain,
   performing: Promise<T>,

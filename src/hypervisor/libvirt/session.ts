@@ -17,6 +17,8 @@ import type {
   UnmanagedDefinition,
   UnmanagedDomain,
   IncomingMigration,
+  SavedDomain,
+  SaveOptions,
   Session,
 } from "../driver.ts";
 import { FIRMWARE_FILES } from "../firmware.ts";
@@ -24,7 +26,7 @@ import { killStopped, findProcesses } from "../process/kill.ts";
 import { requireValidSpec } from "../validate-spec.ts";
 import { openScreen, openSerial } from "./consoles.ts";
 import { buildAdoptedXml } from "./xml/adopted.ts";
-import { buildDomainXml } from "./xml/domain.ts";
+import { buildDomainXml, type DomainXmlOptions } from "./xml/domain.ts";
 import { describeUnmanaged, listUnmanaged, undefineOriginal } from "./unmanaged-domains.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { getDevices, grow, plug, unplug } from "./hotplug.ts";
@@ -38,6 +40,7 @@ import { migrateOut, migrateIn, rollbackMigration } from "./migration.ts";
 import type { DetachedDisk } from "../../model/storage/detached-disks.ts";
 import { findDetachedDisks } from "./detached-disks.ts";
 import { prepareHost } from "./file-ownership.ts";
+import { abortSave, isSaved, NO_TIMEOUT_MS, prepareRestore, save } from "./suspend.ts";
 
 /** Delay before retrying a destroy that failed because the process is blocked on a disk. */
 const DESTROY_RETRY_MS = 200;
@@ -77,21 +80,58 @@ export class LibvirtSession implements Session {
   }
 
   async start(ref: DomainRef, options: { paused: boolean }): Promise<void> {
+    const { client, startTimeoutMs } = this.context;
+    const flags = options.paused ? constants.VIR_DOMAIN_START_PAUSED : 0;
+    await this.launch(
+      ref,
+      (spec, host) => applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : buildAdoptedXml(spec.hardware, spec, host), spec),
+      (xml) => client.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: startTimeoutMs }),
+    );
+  }
+
+  async restore(ref: DomainRef, image: SavedDomain): Promise<void> {
+    const flags = constants.VIR_DOMAIN_SAVE_PAUSED;
+    await this.launch(
+      ref,
+      (spec, host) => prepareRestore(spec, image, host),
+      (dxml) => this.context.client.call("DOMAIN_RESTORE_FLAGS", { from: image.path, dxml, flags }, { timeoutMs: NO_TIMEOUT_MS }),
+    );
+  }
+
+  async save(ref: DomainRef, path: string, options: SaveOptions): Promise<void> {
+    await save(this.context, await this.require(ref), path, options);
+  }
+
+  async abortSave(ref: DomainRef): Promise<void> {
     this.requireOpen();
-    const { client, inventory, defined, startTimeoutMs, migrationDir } = this.context;
+    const dom = await this.context.inventory.find(ref);
+    if (dom !== null) await abortSave(this.context, dom);
+  }
+
+  isSaved(ref: DomainRef, path: string): Promise<boolean> {
+    return isSaved(ref, path);
+  }
+
+  /** Creates the process of a defined domain, with its TPM. */
+  private async launch(
+    ref: DomainRef,
+    buildXml: (spec: DomainSpec, host: DomainXmlOptions) => string | Promise<string>,
+    create: (xml: string) => Promise<unknown>,
+  ): Promise<void> {
+    this.requireOpen();
+    const { client, inventory, defined, migrationDir } = this.context;
     const spec = defined.get(refKey(ref));
     if (spec === undefined) throw noSuchDomain(ref);
     const other = await inventory.lookup(ref.vmId);
     if (other !== null) throw precondition(`this VM is already running as domain ${other.name}`);
     const host = await prepareHost(this.context, spec);
-    const xml = applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : buildAdoptedXml(spec.hardware, spec, host), spec);
+    const xml = await buildXml(spec, host);
     const giveBack = spec.hardware === undefined ? null : await undefineOriginal(client, ref);
     const expected = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
     inventory.expect(expected);
-    const flags = options.paused ? constants.VIR_DOMAIN_START_PAUSED : 0;
     if (spec.tpm !== undefined) await startTpm(migrationDir, spec, host.owner);
     try {
-      await client.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: startTimeoutMs });
+      await create(xml);
     } catch (error) {
       // After a time-out or a lost connection the domain may still start, and its events need the mark.
       const isAnswer = error instanceof RoostError && error.cause instanceof LibvirtFailure;

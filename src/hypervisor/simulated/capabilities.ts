@@ -37,6 +37,7 @@ export const ALL_ACTIONS: DriverAction[] = [
   "resume",
   "stats",
   "migrate",
+  "suspend",
   "console",
 ];
 

@@ -25,19 +25,22 @@ import type {
   PushOptions,
   Session,
 } from "../driver.ts";
-import { definedStatus, noSuchDomain, refKey, SessionCounter } from "../driver-helpers.ts";
+import { definedStatus, invalidImageError, noSuchDomain, refKey, SessionCounter } from "../driver-helpers.ts";
 import { ALL_ACTIONS, simulatedCapabilities, type SimulatedDriverOptions } from "./capabilities.ts";
 import { type Operation, type InjectedFault, FaultInjector } from "./faults.ts";
 import { blankScreen, echoLine, toDomainDevices, withDevice, withoutDevice } from "./devices.ts";
 import { decodeHandshake, encodeHandshake, MigrationSink, pushBytes } from "./migration.ts";
 import { type DomainStore, MemoryDomainStore, type StoredDomain, storedDomain } from "./store.ts";
 import { requireValidSpec } from "../validate-spec.ts";
+import { type ImageFiles, REAL_IMAGE_FILES } from "./memory-images.ts";
 
 export interface SimulatedDriverDeps {
   clock: Clock;
   log: Logger;
   /** Default: a MemoryDomainStore of its own. */
   store?: DomainStore;
+  /** Default: real files. */
+  images?: ImageFiles;
 }
 
 /** Changes to a shared store are coalesced for this long. */
@@ -55,6 +58,7 @@ export class SimulatedDriver implements Driver {
   private readonly clock: Clock;
   private readonly log: Logger;
   private readonly store: DomainStore;
+  private readonly images: ImageFiles;
   private readonly counter: SessionCounter;
   private readonly defined = new Map<string, DomainSpec>();
   /** The logical CPUs of each confined VM, for tests. */
@@ -80,6 +84,7 @@ export class SimulatedDriver implements Driver {
     this.clock = deps.clock;
     this.log = deps.log;
     this.store = deps.store ?? new MemoryDomainStore();
+    this.images = deps.images ?? REAL_IMAGE_FILES;
     this.counter = new SessionCounter(options.maxSessions ?? 64);
     this.faults = new FaultInjector(deps.clock);
   }
@@ -262,6 +267,21 @@ export class SimulatedDriver implements Driver {
       resume: (ref) =>
         run("resume", ref, "resume", async () => {
           if (await this.change(ref, "running")) count("resume", ref);
+        }),
+      save: (ref, path, { signal }) =>
+        run("save", ref, "suspend", async () => {
+          await this.change(ref, "paused");
+          signal.throwIfAborted();
+          await this.images.write(path, refKey(ref));
+          await this.remove(await this.require(ref), "unknown");
+        }),
+      abortSave: (ref) => run("abortSave", ref, "suspend", () => Promise.resolve()),
+      isSaved: (ref, path) => run("isSaved", ref, "suspend", async () => (await this.images.read(path)) === refKey(ref)),
+      restore: (ref, { path, generation }) =>
+        run("restore", ref, "suspend", async () => {
+          if ((await this.images.read(path)) !== refKey({ vmId: ref.vmId, generation })) throw invalidImageError(path);
+          await this.start(ref, true);
+          count("restore", ref);
         }),
       state: (ref) => run("state", ref, null, () => this.state(ref)),
       stats: () => run("stats", null, "stats", () => this.stats()),

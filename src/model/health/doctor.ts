@@ -94,7 +94,7 @@ export function findingSubject(kind: FindingSubject["kind"], name: string): Subj
 
 const UNREACHABLE_STATES: ReadonlySet<string> = new Set(["unreachable", "fenced", "removed"]);
 /** States in which a VM's disk files must exist. */
-const STATES_WITH_DISKS: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused", "shutdown", "stopped"]);
+const STATES_WITH_DISKS: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused", "shutdown", "stopped", "suspended"]);
 const STATES_WITH_DOMAIN: ReadonlySet<Vm["state"]> = new Set<Vm["state"]>(["running", "paused"]);
 
 /** Returns findings in the order an operator should address them: per node first, then cluster-wide. */

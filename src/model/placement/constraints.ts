@@ -20,6 +20,7 @@ import { defaultSettings, resolveSettings, type Settings } from "../settings.ts"
 import { isOwnDisk } from "../storage/written-disks.ts";
 import type { View } from "../view.ts";
 import { getVmSize, type DiskDefinition, type NicDefinition, type Vm, type VmDefinition } from "../vm/vm.ts";
+import { checkResumeSupport } from "../vm/memory-image.ts";
 
 export type RejectionCode =
   | "node-not-ready"
@@ -313,6 +314,8 @@ function checkCpus(context: PlacementContext, vm: Vm, node: Node): Rejection<Rej
 function checkCpuModel(_context: PlacementContext, vm: Vm, node: Node): Rejection<RejectionCode> | null {
   const { model, features } = vm.definition.cpu ?? { model: null, features: [] };
   const { cpuModels, cpuFeatures, machineTypes } = requireNodeInfo(node);
+  const notResumable = checkResumeSupport(vm, node);
+  if (notResumable !== null) return rejection("cpu", node, notResumable);
   const machineType = requiredMachineType(vm);
   if (machineType !== null && isPcMachineType(machineType) && machineTypes?.includes(machineType) === false)
     return rejection(

@@ -35,6 +35,7 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
     return { code: "not-running", detail: `VM ${name} is paused: ${STOPPED_BY_SIGNAL}` };
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `VM ${name} is ${formatVmState(vm.state)}; live migration requires a running VM` };
+  if (vm.memoryImage !== undefined) return { code: "under-way", detail: `VM ${name} is being suspended` };
   if (vm.detachedDevices !== undefined) {
     const detail = `the guest OS of VM ${name} has detached ${vm.detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
     return { code: "under-way", detail };

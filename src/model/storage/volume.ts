@@ -42,6 +42,8 @@ export interface Volume {
   snapshotId?: string;
   /** Set during a live restore: the file has only the blocks that were written or fetched so far, and the others are read from this backup. */
   backing?: BackupDiskRef;
+  /** The VM whose memory image this is. Such a volume is never attached or listed. */
+  memoryOf?: string;
   /** The image that this volume is a copy of (image.ts). */
   image?: string;
   /** It is copied from another node that has the image, and not from `source`. */
@@ -88,6 +90,11 @@ export function volumeReference({ pool, file }: Pick<Volume, "pool" | "file">): 
 /** What users call the volume: its name, or else `POOL/FILE`. */
 export function volumeName(volume: Pick<Volume, "name" | "pool" | "file">): string {
   return volume.name ?? volumeReference(volume);
+}
+
+/** True for volumes that users cannot see or use directly: those of snapshots and templates, and memory images. */
+export function isInternalVolume({ snapshotId, memoryOf }: Volume): boolean {
+  return snapshotId !== undefined || memoryOf !== undefined;
 }
 
 /** False for volumes in the trash, which release their name, and for internal copies. */

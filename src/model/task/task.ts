@@ -18,6 +18,7 @@ export type TaskAction =
   | "force-restart"
   | "pause"
   | "unpause"
+  | "suspend"
   | "delete"
   | "migrate"
   /** Hot-plugs or unplugs disks and NICs. */
@@ -53,6 +54,8 @@ export type HypervisorJob =
   | "unconfigure"
   | "pause"
   | "unpause"
+  /** Writes the guest's memory to a file and ends the domain. The node reports that as a release, not as the job's result. */
+  | "save"
   | "reconfigure"
   /** The guest is asked to reboot. */
   | "reboot"

@@ -3,21 +3,21 @@ import { oneOf, type Schema } from "../../base/schema.ts";
 import type { Vm, VmState } from "./vm.ts";
 
 /** The states to which a VM can go when its claim ends, from any state with a claim. */
-const UNCLAIMED_STATES = ["pending", "recovering", "stopped", "epilog", "failed"] as const;
+const UNCLAIMED_STATES = ["pending", "recovering", "stopped", "suspended", "epilog", "failed"] as const;
 
 /** From each state, the states a VM may move to next. */
 export const TRANSITIONS: Record<VmState, readonly VmState[]> = {
-  pending: ["prolog", "stopped", "epilog"],
+  pending: ["prolog", "stopped", "suspended", "epilog"],
   prolog: ["boot", "running", "shutdown", "unknown", ...UNCLAIMED_STATES],
   boot: ["running", "shutdown", "unknown", ...UNCLAIMED_STATES],
-  running: ["paused", "shutdown", "unknown", "migrating", "suspended", ...UNCLAIMED_STATES],
+  running: ["paused", "shutdown", "unknown", "migrating", ...UNCLAIMED_STATES],
   paused: ["running", "shutdown", "unknown", "migrating", ...UNCLAIMED_STATES],
   suspended: ["pending", "stopped", "epilog"],
   shutdown: ["running", "unknown", ...UNCLAIMED_STATES],
   epilog: ["deleted"],
   stopped: ["pending", "epilog"],
   migrating: ["running", "paused", "shutdown", "unknown", ...UNCLAIMED_STATES],
-  recovering: ["prolog", "stopped", "epilog", "failed"],
+  recovering: ["prolog", "stopped", "suspended", "epilog", "failed"],
   failed: ["pending", "stopped", "epilog"],
   unknown: ["prolog", "boot", "running", "paused", "shutdown", ...UNCLAIMED_STATES],
   deleted: [],
@@ -58,7 +58,7 @@ const ALLOWED_ACTIONS: Record<VmState, readonly VmAction[]> = {
   boot: ["shutdown", "force-shutdown", "delete"],
   running: ["shutdown", "force-shutdown", "pause", "restart", "force-restart", "delete"],
   paused: ["unpause", "force-shutdown", "delete"],
-  suspended: ["delete"],
+  suspended: ["start", "deploy", "force-shutdown", "delete"],
   shutdown: ["force-shutdown", "delete"],
   epilog: [],
   stopped: ["start", "deploy", "delete"],

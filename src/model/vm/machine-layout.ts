@@ -46,10 +46,11 @@ export function isValidLayout({ machineType, addresses }: MachineLayout): boolea
 }
 
 /** The machine type that a node must have to run the VM, or null if any will do. */
-export function requiredMachineType({ definition, layout, hardware, claim }: Vm): string | null {
+export function requiredMachineType({ definition, layout, hardware, claim, memoryImage }: Vm): string | null {
   const { machineType, firmware } = definition;
   if (machineType !== undefined && machineType !== LATEST_MACHINE_TYPE) return machineType;
-  if (layout === undefined || (machineType === LATEST_MACHINE_TYPE && layout.generation !== claim?.generation)) return null;
+  const isSameGuest = layout?.generation === (memoryImage ?? claim)?.generation;
+  if (layout === undefined || (machineType === LATEST_MACHINE_TYPE && !isSameGuest)) return null;
   // Switching between BIOS and UEFI replaces the chipset. An adopted VM has its own.
   return hardware !== undefined || isQ35(layout.machineType) === (firmware !== undefined) ? layout.machineType : null;
 }

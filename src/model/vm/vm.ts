@@ -218,6 +218,18 @@ export interface Migration {
   decided?: { index: number; atMs: number; for: string };
 }
 
+/** The guest's memory and device state in a file. See memory-image.ts. */
+export interface MemoryImage {
+  /** Its row has `memoryOf`. */
+  volumeId: string;
+  /** The generation that was saved. */
+  generation: number;
+  /** False while the VM is being suspended. */
+  isComplete: boolean;
+  /** What a node must have in common with the one that saved it. */
+  host: { driver: string; hardwareAccelerated: boolean; cpuModel: string };
+}
+
 /** What the user wants. Only API commands write it. */
 export interface DesiredState {
   power: "on" | "off";
@@ -301,6 +313,8 @@ export interface Vm {
   claim: Claim | null;
   /** Absent if no migration is under way. */
   migration?: Migration;
+  /** Set from the request to suspend the VM until its vCPUs may run again. */
+  memoryImage?: MemoryImage;
   /** Highest generation ever given; never goes down. */
   generation: number;
   /** Disks to which a guest may have written, by target, with the first generation that may have; see src/model/storage/written-disks.ts. */

@@ -25,6 +25,7 @@ import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { getVolumePool, checkDisksDeletable } from "./volumes.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { requireNotSuspended } from "../vm/suspend.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -41,6 +42,7 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   const same = findDiskMoveTask(tx.listOpenTasks(vm.id));
   if (same?.targetPool === pool.name && same.state !== "rolling-back") return { ids: [vm.id], taskIds: [same.id] };
   requireNoDiskMove(tx, vm);
+  requireNotSuspended(tx, vm);
   const disks = listDisksToMove(definition, pool.name);
   if (disks.length === 0) return { ids: [vm.id] };
   if (vm.claim !== null || vm.migration !== undefined || vm.desired.power === "on")

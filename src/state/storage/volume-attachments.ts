@@ -5,6 +5,7 @@ import { formatBytesExact } from "../../base/units.ts";
 import { legacyVmId, legacyVolumeId, vmFileName } from "../../model/storage/volume-names.ts";
 import {
   inheritVolumeIds,
+  isInternalVolume,
   listAttachedVolumes,
   volumeReference,
   listVolumeUsers,
@@ -31,13 +32,14 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     if (notYet !== null) throw notYet;
     return { vm: before, definition: wanted };
   }
+  requireNoMemoryImage(tx, wanted);
   let vm = before;
   const present = isNew ? [] : listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
   const disks = inheritVolumeIds(wanted, present).disks.map((disk, i): DiskDefinition => {
     const field = `disks[${i}].volume-id`;
     if (disk.volumeId === undefined) return isOwnDisk(disk) ? { ...disk, volumeId: newVolumeId(tx, `${vm.id}/${disk.target}`) } : disk;
     const volume = tx.get("volumes", disk.volumeId);
-    if (volume?.vdc !== getVdcName(wanted) || volume.snapshotId !== undefined)
+    if (volume?.vdc !== getVdcName(wanted) || isInternalVolume(volume))
       throw invalid(field, `volume ${disk.volumeId} not found in vdc ${getVdcName(wanted)}`, "list volumes with `roost volume list`");
     const current = present.find(({ target }) => target === disk.target);
     if (current !== undefined && current.volumeId !== volume.id)
@@ -47,6 +49,13 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     return disk;
   });
   return { vm, definition: { ...wanted, disks } };
+}
+
+/** A guest must neither read another guest's memory nor forge an image. */
+function requireNoMemoryImage(tx: Transaction, { boot, disks }: VmDefinition): void {
+  for (const reference of [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)])
+    if (tx.state.volumes.findByReference(reference ?? "").some(({ memoryOf }) => memoryOf !== undefined))
+      throw invalid("disks", `${reference ?? ""} holds the memory of a suspended VM`);
 }
 
 /** The scheduler and the agents read the pool and the format from the disk, so it must agree with the row. */

@@ -23,6 +23,7 @@ import { onHotplugDone, onHotplugStarted } from "../vm/hotplug.ts";
 import { cancelMigration } from "../vm/migration.ts";
 import { reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
+import { getOffState } from "../../model/vm/memory-image.ts";
 
 /** Longest text of a step or an error that is kept. */
 const MAX_TEXT_LENGTH = 512;
@@ -209,7 +210,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
     const row = { ...vm, desired: { ...vm.desired, power: "off" as const } };
     tx.putVm(
       vm.claim === null && vm.state !== "epilog"
-        ? tx.transitionVm({ ...row, pendingReasons: [] }, "stopped", `${task.id} cancelled by ${tx.envelope.actor}`)
+        ? tx.transitionVm({ ...row, pendingReasons: [] }, getOffState(vm), `${task.id} cancelled by ${tx.envelope.actor}`)
         : row,
     );
   } else if (isStopTask(task) && vm.claim !== null) revertToRunning(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);

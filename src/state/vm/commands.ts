@@ -17,6 +17,10 @@ export type VmObservation =
   | { kind: "paused"; trouble?: DiskIoError; signal?: true }
   /** Nothing of this generation runs here any more. This is a release. */
   | { kind: "gone"; cause: GoneCause; detail: string }
+  /** The guest's memory image is complete, and nothing of this generation runs here any more. This is a release. Since level 5. */
+  | { kind: "saved" }
+  /** The node is about to let the vCPUs run, so the VM's memory image must never be resumed again. Since level 5. */
+  | { kind: "image-obsolete" }
   /** From the migration source: all data has arrived and its domain stays paused. Releases the claim to the target's generation. */
   | { kind: "handed-over"; generation: number }
   /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. Since level 5. */
@@ -36,6 +40,8 @@ const vmObservation = tagged<VmObservation, "kind">("kind", {
   running: { pause: optional(object({ endedMs: number, lastedMs: number })) },
   paused: { trouble: optional(diskIoErrorSchema), signal: optional(oneOf(true)) },
   gone: { cause: oneOf("shutdown", "host", "destroyed", "crashed", "failed", "fenced", "never-started"), detail: text },
+  saved: {},
+  "image-obsolete": {},
   "handed-over": { generation: wholeNumber },
   "deadline-armed": {},
   "not-migrated": { detail: text },
@@ -69,6 +75,8 @@ export const VM_COMMANDS = {
     /** Only for delete: its volumes are detached and kept. Since level 5. */
     keepVolumes: optional(flag),
   }),
+  /** Suspends a running VM to disk. Starting it resumes it. */
+  "vm.suspend": command({ vmId: text }, { level: 5 }),
   /** Restores a VM from the trash. `name` is a new name, in case the old one is taken. */
   "vm.undelete": command({ vmId: text, name: nullable(text) }),
   /** `expired`: from the leader, for VMs whose time in the trash is over. */

@@ -9,6 +9,7 @@ import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { requireNoDiskMove } from "../storage/disk-move.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { requireNotSuspended } from "./suspend.ts";
 
 /** A node is about to start a guest of this VM. */
 export function onStartBegun(tx: Transaction, vm: Vm): void {
@@ -50,6 +51,7 @@ export function replaceDisks(tx: Transaction, { vmId, targets }: Command<"vm.rep
     throw new RoostError({ kind: "precondition", reason: `VM ${name} ${why}` }, `stop it first with \`roost vm stop ${name} --force\``);
   }
   requireNoDiskMove(tx, vm);
+  requireNotSuspended(tx, vm);
   tx.putVm({ ...markAbandoned(vm, targets), retryAtMs: 0 });
   tx.emit("vm.disk", vm.id, name, `data on ${targets.join(", ")} marked as lost; missing disks will be recreated at the next start`);
   return { ids: [vm.id] };

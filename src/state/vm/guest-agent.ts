@@ -8,6 +8,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { requireNotSuspended } from "./suspend.ts";
 
 export function recordAddresses(tx: Transaction, command: Command<"guest.addresses">): CommandResult {
   const vm = requireReportedVm(tx, command);
@@ -22,6 +23,7 @@ export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce
   if (forMs < QUIESCE_MS.least || forMs > QUIESCE_MS.most)
     throw invalid("for", `expected a duration from ${formatDuration(QUIESCE_MS.least)} to ${formatDuration(QUIESCE_MS.most)}`);
   if (vm.state !== "running") throw new RoostError({ kind: "precondition", reason: `VM ${name} is ${formatVmState(vm.state)}` });
+  requireNotSuspended(tx, vm);
   if (vm.guest?.quiesced !== undefined)
     throw new RoostError(
       { kind: "precondition", reason: `VM ${name} is already quiesced by ${vm.guest.quiesced.owner}` },

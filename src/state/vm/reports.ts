@@ -13,6 +13,7 @@ import { getNotReadyReason } from "../node/transitions.ts";
 import { onHandover } from "./migration.ts";
 import { onDiskIoError } from "./disks.ts";
 import { releaseVm, abandonMigration } from "./transitions.ts";
+import { discardImage, onSaved } from "./suspend.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -44,6 +45,10 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
       return { ...vm, claim: { ...claim, deadline: true } };
     case "gone":
       return onVmGone(tx, vm, claim, observed);
+    case "saved":
+      return onSaved(tx, vm);
+    case "image-obsolete":
+      return discardImage(tx, vm);
     case "handed-over":
       return onHandover(tx, vm, claim, observed.generation);
     case "not-migrated":

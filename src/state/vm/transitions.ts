@@ -17,6 +17,7 @@ import { forgetVolumes, setVolumesPrepared } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { abortStuckDiskMoves } from "../storage/abort-disk-move.ts";
 import { reassignDeletions } from "../storage/volumes.ts";
+import { formatDiscardHint, isSaved } from "../../model/vm/memory-image.ts";
 
 /** It is not known whether the VM runs. In `prolog` nothing of its generation has run yet. */
 export function markVmUnknown(tx: Transaction, vm: Vm, why: string): Vm {
@@ -97,6 +98,12 @@ function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
       ? unclaimed
       : redefineVm(tx, unclaimed, { definition: vm.nextDefinition ?? vm.definition });
   if (vm.desired.deleted) return tx.transitionVm(released, "epilog", "being deleted");
+  const staysOff = vm.desired.power === "off" || afterwards.to === "stop" || afterwards.to === "fail";
+  if (isSaved(vm) && staysOff) {
+    const failure = afterwards.to === "fail" ? `${afterwards.why}; try again, or ${formatDiscardHint(vm.definition.name)}` : null;
+    const off = { failures: 0, retryAtMs: 0, desired: { ...vm.desired, power: "off" as const } };
+    return tx.transitionVm({ ...released, ...off }, "suspended", failure ?? "its memory is saved", failure);
+  }
   if (vm.desired.power === "off") {
     const reason = afterwards.to === "recover" ? "its node failed" : "shut down";
     return tx.transitionVm({ ...released, failures: 0, retryAtMs: 0 }, "stopped", reason);

@@ -21,6 +21,7 @@ import { onVmRenamed } from "../network/firewalls.ts";
 import { requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../storage/volume-attachments.ts";
+import { requireImagesKept } from "./suspend.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.change">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -44,6 +45,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   // Retry the hot plug: the guest may now release a device that it held on to before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
   requireNoDiskMove(tx, vm);
+  requireImagesKept(tx, vm, wanted);
   requireNamesFree(tx, vm, wanted);
   if (vm.claim !== null) requirePlaceable(tx, vm, wanted);
 

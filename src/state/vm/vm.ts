@@ -32,6 +32,8 @@ import { applyObservation } from "./reports.ts";
 import { bindDisks, keepVolumes } from "../storage/volume-attachments.ts";
 import { checkDisksDeletable } from "../storage/volumes.ts";
 import type { Command } from "../commands.ts";
+import { getOffState, isSaved } from "../../model/vm/memory-image.ts";
+import { discardImage, requireImagesKept, requireNotSuspended } from "./suspend.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -54,6 +56,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
       throw new RoostError({ kind: "exists", what: "vm", name: requested.name });
     if (nodeId !== null) tx.requireNode(nodeId);
     names.add(requested.name);
+    requireImagesKept(tx, null, requested);
     const definition = allocateLeases(tx, id, requested);
     const local = listLocalPools(tx, { definition });
     const missing = listRequiredPools(definition).find((name) => !tx.state.poolIdByName.has(name));
@@ -97,8 +100,10 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
   if (vm.desired.power === "off" && vm.claim !== null && !STOP_ACTIONS.has(command.action))
     throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is shutting down`, legal: [...STOP_ACTIONS] });
   if (command.nodeId !== null) tx.requireNode(command.nodeId);
+  const discardsMemory = command.action === "force-shutdown" || command.action === "delete";
+  if (!discardsMemory && !isSaved(vm)) requireNotSuspended(tx, vm);
   tx.emit("vm.desired", vm.id, vm.definition.name, `${command.action} requested`, vm.claim?.nodeId ?? "");
-  const task = enqueueAction(tx, vm, command);
+  const task = enqueueAction(tx, discardsMemory ? discardImage(tx, vm) : vm, command);
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
@@ -153,7 +158,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       if (action === "shutdown" && vm.claim !== null) return task;
       cancelVmTasks(tx, vm.id, `${task.id} (${action} by ${who})`, task);
       if (vm.claim !== null) return task;
-      tx.putVm(tx.transitionVm({ ...row, pendingReasons: [] }, "stopped", `${action} requested by ${who}`));
+      tx.putVm(tx.transitionVm({ ...row, pendingReasons: [] }, getOffState(row), `${action} requested by ${who}`));
       return updateTask(tx, task, { kind: "already-off", cleaned: false });
     }
     case "delete": {
@@ -319,7 +324,7 @@ export function report(tx: Transaction, command: Command<"vm.report">): CommandR
     });
   }
   tx.putVm(applyObservation(tx, vm, vm.claim, observed));
-  if (observed.kind === "gone") tx.touchClaims(command.nodeId);
+  if (observed.kind === "gone" || observed.kind === "saved") tx.touchClaims(command.nodeId);
   return { ids: [vm.id] };
 }
 

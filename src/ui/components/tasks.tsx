@@ -19,6 +19,7 @@ const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
   "force-restart": ["force restart", "Force restarting", "Force restarted"],
   pause: ["pause", "Pausing", "Paused"],
   unpause: ["resume", "Resuming", "Resumed"],
+  suspend: ["suspend", "Suspending", "Suspended"],
   delete: ["delete", "Deleting", "Deleted"],
   migrate: ["migrate", "Migrating", "Migrated"],
   reconfigure: ["reconfigure", "Reconfiguring", "Reconfigured"],

@@ -26,12 +26,18 @@ export function stopVm(vm: Vm): Form {
   return interruptForm(`Stop ${vm.name}`, "Asks the guest to shut down cleanly.", post(vm, "shutdown"), ["vm", "shutdown", vm.name]);
 }
 
+export function suspendVm(vm: Vm): Form {
+  const about = "Saves the VM's memory to its storage pool and frees its CPUs and memory. When you resume it, the guest continues where it left off.";
+  return interruptForm(`Suspend ${vm.name}`, about, post(vm, "suspend"), ["vm", "suspend", vm.name]);
+}
+
 export function restartVm(vm: Vm): Form {
   return interruptForm(`Restart ${vm.name}`, "Asks the guest to reboot cleanly.", post(vm, "restart"), ["vm", "restart", vm.name]);
 }
 
 export function forceStopVm(vm: Vm): Form {
-  const about = "Powers off the VM immediately, without a clean shutdown. Unsaved data in the guest will be lost.";
+  const effect = vm.state === "suspended" ? "Discards the VM's saved memory" : "Powers off the VM immediately";
+  const about = `${effect}, without a clean shutdown. Unsaved data in the guest will be lost.`;
   return interruptForm(`Force stop ${vm.name}`, about, post(vm, "shutdown", { force: true }), ["vm", "force-shutdown", vm.name]);
 }
 

@@ -77,6 +77,7 @@ export const VM_ACTIONS = {
   restart: { name: "Restart", action: "restart", path: "/restart", body: {} },
   pause: { name: "Pause", action: "pause", path: "/pause", body: {} },
   unpause: { name: "Resume", action: "unpause", path: "/unpause", body: {} },
+  resume: { name: "Resume", action: "start", path: "/resume", body: {} },
   protect: { name: "Enable deletion protection", path: "/protect", body: { protected: true } },
   unprotect: { name: "Disable deletion protection", path: "/protect", body: { protected: false } },
 } as const satisfies Record<string, VmActionSpec>;

@@ -44,6 +44,7 @@ async function harness(): Promise<MigrationHarness | { skip: string }> {
   const serial = (path: string | null): string => (path !== null && existsSync(path) ? readFileSync(path, "utf8") : "");
   return {
     ...drivers,
+    sharedDir: shared,
     spec: (vm, side) => {
       const path = join(shared, `${vm.vmId}.raw`);
       if (!existsSync(path)) writeFileSync(path, guestDisk());

@@ -122,6 +122,8 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
                 disks: [],
               })),
           rollbackPrepare: (vm) => Promise.resolve(void done.push(`take back ${vm.id}`)),
+          createMemoryImage: () => Promise.reject(new Error("no pools here")),
+          findMemoryImage: () => Promise.resolve(null),
           prepareIncoming: () => Promise.resolve({ boot: null, disks: [] }),
           clean: (vm) => Promise.resolve(void done.push(`clean ${vm.id}`)),
           detach: () => Promise.resolve(),

@@ -205,7 +205,7 @@ const DESTRUCTIVE_ACTIONS: ReadonlySet<string> = new Set<VmAction>(["delete", "f
 async function requestAction(
   context: CallContext,
   name: string,
-  action: VmAction | "auto-start",
+  requested: VmAction | "auto-start" | "resume",
   requestId: string,
   {
     node: only = "",
@@ -218,7 +218,8 @@ async function requestAction(
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const first = findCachedResult(context, view, requestId);
   if (first !== null) return cachedResponse(context, view, { name, first });
-  const vm = findVm(view, name, DESTRUCTIVE_ACTIONS.has(action) ? "destroy" : "use");
+  const vm = findVm(view, name, DESTRUCTIVE_ACTIONS.has(requested) ? "destroy" : "use");
+  const action = requested === "resume" ? chooseResumeAction(vm) : requested;
   const node = only === "" ? null : findNode(view, only);
   const nodeId = node?.id ?? null;
   if (vm.claim === null) requirePlaceable(view, vm, node, force);
@@ -236,6 +237,12 @@ async function requestAction(
   const command = { type: "vm.desire", vmId: vm.id, action: resolved, nodeId, ...wish } as const;
   const { taskIds } = await propose(context, command, requestId);
   return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
+}
+
+function chooseResumeAction({ state, desired, definition: { name } }: Vm): "unpause" | "auto-start" {
+  if (state === "paused") return "unpause";
+  if (state === "suspended" || desired.power === "on") return "auto-start";
+  throw precondition(`VM ${name} is ${formatVmState(state)}, not suspended or paused`, `start it with \`roost vm start ${name}\``);
 }
 
 /** Starting does not move a VM. If the usernames a different node, the error explains how to migrate it. */
@@ -422,6 +429,14 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   },
   PauseVm: (request, context) => requestAction(context, request.vm, "pause", request.requestId),
   UnpauseVm: (request, context) => requestAction(context, request.vm, "unpause", request.requestId),
+  async SuspendVm({ vm: name, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, name);
+    await requireDisksInPlace(context, view, vm);
+    const { taskIds } = await propose(context, { type: "vm.suspend", vmId: vm.id }, requestId);
+    return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
+  },
+  ResumeVm: (request, context) => requestAction(context, request.vm, "resume", request.requestId, { node: request.node }),
   RestartVm: (request, context) => requestAction(context, request.vm, request.force ? "force-restart" : "restart", request.requestId),
 
   async ReplaceDisks(request, context) {

@@ -18,7 +18,7 @@ const MAX_LINE_LENGTH = 100;
 /** A component that is healthy on more nodes than this gets one row for all of them. */
 const MAX_HEALTHY_ROWS = 5;
 /** States that need no attention, so their members are not named. */
-const NORMAL_STATES: ReadonlySet<string> = new Set(["ready", "running", "stopped"]);
+const NORMAL_STATES: ReadonlySet<string> = new Set(["ready", "running", "stopped", "suspended"]);
 
 const colorHealth = statePainter({
   ok: "green",

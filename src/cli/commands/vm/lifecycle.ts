@@ -63,7 +63,7 @@ async function forEachVm(
 export function addVmVerbs(vm: RoostCommand, io: Io): void {
   addBatchCommand(vm, "start")
     .alias("deploy")
-    .description("Start VMs that are stopped or on hold")
+    .description("Start VMs that are stopped, suspended or on hold")
     .option("--node <node>", "Start on this node; the VM can still migrate or fail over later")
     .option("--force", "With --node, override `prefer` policies; `must` policies still apply")
     .option(...WAIT)
@@ -103,7 +103,7 @@ const POWER_VERBS = [
     alias: "shutdown",
     method: "ShutdownVm",
     description: "Shut down VMs gracefully",
-    forceHelp: "Force stop: cut the power immediately, without a clean shutdown",
+    forceHelp: "Force stop: cut the power immediately, without a clean shutdown; discards the memory of a suspended VM",
     forceCommand: "force-shutdown",
     state: undefined,
     confirmVerbs: ["Stop", "Force stop"],
@@ -149,12 +149,31 @@ function addPowerVerbs(vm: RoostCommand, io: Io): void {
     });
 
   addBatchCommand(vm, "unpause")
-    .alias("resume")
     .description("Resume paused VMs")
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions) => {
       const vms = await selectVms(session, names, options, { state: "paused" });
       await forEachVm(session, vms, options, (id) => session.call("VmService", "UnpauseVm", { vm: id, requestId: io.newId() }));
+    });
+
+  addBatchCommand(vm, "suspend")
+    .alias("hibernate")
+    .description("Save the memory of VMs to disk, and release their nodes' resources. See `roost docs suspend`.")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], options: VerbOptions) => {
+      const vms = await selectVms(session, names, options, { state: "running", confirmVerb: "Suspend" });
+      await forEachVm(session, vms, options, (id) => session.call("VmService", "SuspendVm", { vm: id, requestId: io.newId() }));
+    });
+
+  addBatchCommand(vm, "resume")
+    .description("Resume suspended or paused VMs. With `-l` or `--all`, only suspended VMs are selected.")
+    .option("--node <node>", "Resume on this node (default: chosen by the scheduler)")
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], options: VerbOptions) => {
+      const { node = "" } = options;
+      const vms = await selectVms(session, names, options, { state: "suspended" });
+      await forEachVm(session, vms, options, (id) => session.call("VmService", "ResumeVm", { vm: id, node, requestId: io.newId() }));
     });
 }
 

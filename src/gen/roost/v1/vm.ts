@@ -34,6 +34,10 @@ export interface VmService {
   /** Pauses the guest's CPUs. Its memory stays allocated. */
   PauseVm: Rpc<PauseVmRequest__Output, PauseVmResponse__Output>;
   UnpauseVm: Rpc<UnpauseVmRequest__Output, UnpauseVmResponse__Output>;
+  /** Saves the guest's memory to a file in its pool, and releases its node. ShutdownVm with `force` discards the saved memory. */
+  SuspendVm: Rpc<SuspendVmRequest__Output, SuspendVmResponse__Output>;
+  /** Continues a suspended or paused VM. Unlike StartVm, it never boots a stopped one. */
+  ResumeVm: Rpc<ResumeVmRequest__Output, ResumeVmResponse__Output>;
   /** Asks the guest to reboot, or resets it. */
   RestartVm: Rpc<RestartVmRequest__Output, RestartVmResponse__Output>;
   /** Gives up the data of lost disks, so that the next start recreates their volumes. A volume that has reappeared by then is used as it is. */
@@ -639,6 +643,32 @@ export interface UnpauseVmResponse__Output {
   task: string;
 }
 export type UnpauseVmResponse = Sent<UnpauseVmResponse__Output>;
+
+export interface SuspendVmRequest__Output {
+  vm: string;
+  requestId: string;
+}
+export type SuspendVmRequest = Sent<SuspendVmRequest__Output>;
+
+export interface SuspendVmResponse__Output {
+  vm: Vm__Output | null;
+  task: string;
+}
+export type SuspendVmResponse = Sent<SuspendVmResponse__Output>;
+
+export interface ResumeVmRequest__Output {
+  vm: string;
+  requestId: string;
+  /** For a suspended VM. By default, the scheduler chooses a node. */
+  node: string;
+}
+export type ResumeVmRequest = Sent<ResumeVmRequest__Output>;
+
+export interface ResumeVmResponse__Output {
+  vm: Vm__Output | null;
+  task: string;
+}
+export type ResumeVmResponse = Sent<ResumeVmResponse__Output>;
 
 export interface RestartVmRequest__Output {
   vm: string;

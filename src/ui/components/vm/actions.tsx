@@ -35,7 +35,7 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
       {vm.state === "paused"
         ? direct(VM_ACTIONS.unpause, "main")
         : dialog("Restart", disabledReason(vm, VM_ACTIONS.restart), (forms) => forms.restartVm(vm))}
-      {isOn ? dialog("Stop", disabledReason(vm, VM_ACTIONS.stop), (forms) => forms.stopVm(vm)) : direct(VM_ACTIONS.start, "main")}
+      {isOn ? dialog("Stop", disabledReason(vm, VM_ACTIONS.stop), (forms) => forms.stopVm(vm)) : direct(vm.state === "suspended" ? VM_ACTIONS.resume : VM_ACTIONS.start, "main")}
       <Menu label="More">
         {vm.state === "migrating" ? (
           <FormButton form={(forms) => forms.abortMigration(vm)}>Cancel migration</FormButton>
@@ -45,6 +45,7 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
           </FormButton>
         )}
         {direct(VM_ACTIONS.pause)}
+        {dialog("Suspend to disk", unlessIn("running"), (forms) => forms.suspendVm(vm))}
         {dialog("Force restart", disabledReason(vm, { action: "force-restart" }), (forms) => forms.resetVm(vm))}
         {dialog("Force stop", disabledReason(vm, { action: "force-shutdown" }), (forms) => forms.forceStopVm(vm))}
         <hr />

@@ -1,0 +1,96 @@
+/**
+ * Suspend to disk with libvirt's save files: a header, the domain's XML with spare space after it, and QEMU's migration stream
+ * (src/qemu/qemu_saveimage.h, libvirt 9.0). Any node may have written the file, so its XML is treated like that of an incoming migration.
+ */
+import { constants as fs, type FileHandle, open } from "node:fs/promises";
+import { RoostError } from "../../base/errors.ts";
+import type { DomainRef, DomainSpec, SavedDomain, SaveOptions } from "../driver.ts";
+import { invalidImageError } from "../driver-helpers.ts";
+import type { LibvirtDriverContext } from "./context.ts";
+import { domainName } from "./domain-mark.ts";
+import { awaitPerform, pollProgress } from "./migration.ts";
+import { hasLibvirtCode } from "./rpc/errors.ts";
+import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
+import { type DomainXmlOptions, readMark } from "./xml/domain.ts";
+import { buildMigratedXml } from "./xml/migrated.ts";
+
+/** Writing or reading all of a guest's memory has no time limit here. The job that asked for it has one. */
+export const NO_TIMEOUT_MS = 2 ** 31 - 1;
+const ABORT_TIMEOUT_MS = 15_000;
+const ABORT_POLL_MS = 50;
+
+/** libvirt writes this magic last, after it has flushed the memory. */
+const HEADER = { magic: "LibvirtQemudSave", bytes: 92, dataLengthAt: 20, cookieOffsetAt: 32, maxDataBytes: 2 ** 22 };
+
+export async function save(context: LibvirtDriverContext, dom: NonnullDomain, path: string, options: SaveOptions): Promise<void> {
+  const { client } = context;
+  options.signal.throwIfAborted();
+  // libvirt resumes a guest that it paused itself if the save fails or the daemon restarts, even if the file is complete by then.
+  await client.call("DOMAIN_SUSPEND", { dom });
+  const args = { dom, to: path, dxml: null, flags: constants.VIR_DOMAIN_SAVE_PAUSED };
+  const saving = client.call("DOMAIN_SAVE_FLAGS", args, { timeoutMs: NO_TIMEOUT_MS });
+  pollProgress(context, dom, saving, options.progress);
+  await awaitPerform(context, dom, saving, options.signal);
+}
+
+/** Also ends a save that an earlier agent started, which libvirt continues by itself. */
+export async function abortSave({ client }: LibvirtDriverContext, dom: NonnullDomain): Promise<void> {
+  const deadlineMs = performance.now() + ABORT_TIMEOUT_MS;
+  while (performance.now() < deadlineMs) {
+    try {
+      const { params } = await client.call("DOMAIN_GET_JOB_STATS", { dom, flags: 0 });
+      const operation = params.find(({ field }) => field === "operation")?.value.value;
+      if (Number(operation) !== constants.VIR_DOMAIN_JOB_OPERATION_SAVE) return;
+      await client.call("DOMAIN_ABORT_JOB", { dom });
+    } catch (error) {
+      if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return;
+      // The job or the domain is just ending.
+      if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
+    }
+    await new Promise((resolve) => setTimeout(resolve, ABORT_POLL_MS));
+  }
+  throw new RoostError({ kind: "timeout", what: "aborting a suspend", afterMs: ABORT_TIMEOUT_MS });
+}
+
+export async function isSaved(ref: DomainRef, path: string): Promise<boolean> {
+  await using file = await openImage(path);
+  if ((await readHead(file, ref)) === null) return false;
+  await file.sync();
+  return true;
+}
+
+/**
+ * Returns the XML to restore the image with. libvirt refuses to rename a domain on restore, so the new name is also written into the file. It takes
+ * everything else from the returned XML, so a later change to the file cannot add host resources.
+ */
+export async function prepareRestore(spec: DomainSpec, { path, generation }: SavedDomain, host: DomainXmlOptions): Promise<string> {
+  await using file = await openImage(path);
+  const head = await readHead(file, { vmId: spec.vmId, generation });
+  if (head === null) throw invalidImageError(path);
+  const renamed = head.xml.replace(/<name>[^<]*<\/name>/, `<name>${domainName(spec, spec.name)}</name>`);
+  const xml = buildMigratedXml(renamed, spec, host);
+  const data = Buffer.from(`${renamed}\0${head.cookie}\0`);
+  if (data.length > head.header.readUInt32LE(HEADER.dataLengthAt)) throw invalidImageError(path);
+  if (head.cookie !== "") head.header.writeUInt32LE(Buffer.byteLength(renamed) + 1, HEADER.cookieOffsetAt);
+  await file.writev([head.header, data], 0);
+  await file.sync();
+  return xml;
+}
+
+function openImage(path: string): Promise<FileHandle> {
+  return open(path, fs.O_RDWR | fs.O_NOFOLLOW);
+}
+
+/** Returns null unless the file is a complete image of exactly this domain. */
+async function readHead(file: FileHandle, ref: DomainRef): Promise<{ header: Buffer; xml: string; cookie: string } | null> {
+  const { buffer: header } = await file.read(Buffer.alloc(HEADER.bytes), 0, HEADER.bytes, 0);
+  const dataBytes = header.readUInt32LE(HEADER.dataLengthAt);
+  if (header.toString("latin1", 0, HEADER.magic.length) !== HEADER.magic || dataBytes > HEADER.maxDataBytes) return null;
+  const { buffer: data } = await file.read(Buffer.alloc(dataBytes), 0, dataBytes, HEADER.bytes);
+  const textAt = (offset: number): string => data.toString("utf8", offset, Math.max(offset, data.indexOf(0, offset)));
+  const cookieOffset = header.readUInt32LE(HEADER.cookieOffsetAt);
+  const xml = textAt(0);
+  const mark = readMark(xml);
+  if (mark?.vmId !== ref.vmId || mark.generation !== ref.generation) return null;
+  return { header, xml, cookie: cookieOffset === 0 ? "" : textAt(cookieOffset) };
+}

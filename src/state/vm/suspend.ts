@@ -1,0 +1,193 @@
+/**
+ * Suspend to disk (docs/design/038-suspend.md). A memory image matches the disks only until the guest runs again or the disks are changed. So a node
+ * lets the vCPUs run only after the image has left the VM's row, and commands that would change the disks are refused until then.
+ */
+import { RoostError } from "../../base/errors.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { listPersistentPools } from "../../model/placement/constraints.ts";
+import { listPossibleNvramDisks } from "../../model/storage/nvram.ts";
+import { newVolumeFileName } from "../../model/storage/volume-names.ts";
+import { findAttachedVolume, listAttachedVolumes, listNodesWithPool, volumeReference, type Volume } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { backgroundQueue } from "../../model/task/conflicts.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { formatDiscardHint, isSaved } from "../../model/vm/memory-image.ts";
+import { applyLiveFields, diffDefinitions } from "../../model/vm/validate.ts";
+import { listDefinitions, type Claim, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { requireNoDiskMove } from "../storage/disk-move.ts";
+import { getVolumePool } from "../storage/volumes.ts";
+import { enqueue, updateTask } from "../tasks/queue.ts";
+import { newVolumeId } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { releaseVm } from "./transitions.ts";
+
+export function suspend(tx: Transaction, { vmId }: Command<"vm.suspend">): CommandResult {
+  const vm = tx.requireVm(vmId);
+  const same = tx.listOpenTasks(vm.id).find(({ action, state }) => action === "suspend" && state !== "rolling-back");
+  // This is no error, because scripts repeat requests.
+  if (same !== undefined || vm.state === "suspended") return { ids: [vm.id], taskIds: same === undefined ? [] : [same.id] };
+  const claim = requireSuspendable(tx, vm);
+  const { info, name: nodeName } = tx.requireNode(claim.nodeId);
+  if (info?.actions?.includes("suspend") !== true)
+    throw new RoostError({ kind: "unsupported", what: `suspending a VM on node ${nodeName}` });
+  const volume = buildImageVolume(tx, vm, claim);
+  const host = { driver: info.driver, hardwareAccelerated: info.hardwareAccelerated, cpuModel: info.cpuModel };
+  tx.put("volumes", volume.id, volume);
+  tx.putVm({ ...vm, memoryImage: { volumeId: volume.id, generation: claim.generation, isComplete: false, host } });
+  tx.emit("vm.desired", vm.id, vm.definition.name, "suspend requested", claim.nodeId);
+  // QEMU cannot save a guest while a backup or a disk copy is running.
+  const uses = [{ kind: "vm", id: backgroundQueue(vm.id), access: "exclusive" } as const];
+  return { ids: [vm.id], taskIds: [enqueue(tx, { action: "suspend", vm, cause: "asked", uses }).id] };
+}
+
+function requireSuspendable(tx: Transaction, vm: Vm): Claim {
+  const { name, disks } = vm.definition;
+  const refuse = (why: string, hint?: string): RoostError =>
+    new RoostError({ kind: "precondition", reason: `cannot suspend VM ${name}: ${why}` }, hint);
+  if (vm.state !== "running" || vm.claim === null)
+    throw refuse(`it is ${formatVmState(vm.state)}`, vm.state === "paused" ? `first run \`roost vm unpause ${name}\`` : undefined);
+  const [task] = tx.listOpenTasks(vm.id);
+  if (task !== undefined) throw refuse(`task ${task.id} (${task.action}) has not finished`, `wait for it with \`roost task watch ${task.id}\``);
+  if (vm.migration !== undefined) throw refuse("an aborted migration is being cleaned up", "try again in a moment");
+  requireNoDiskMove(tx, vm);
+  if ((vm.nextDefinition ?? vm.plugging ?? vm.pendingUnplugs ?? vm.detachedDevices) !== undefined)
+    throw refuse("it has changes that are pending a restart", `first run \`roost vm restart ${name} --wait\``);
+  if (vm.guest?.quiesced !== undefined) throw refuse("its file systems are frozen", `first run \`roost vm unquiesce ${name}\``);
+  const files = listDiskFiles(tx, vm);
+  const writesToFiles = (other: Vm): boolean =>
+    other.id !== vm.id && listDefinitions(other).some((definition) => listWrittenInPlace(definition).some((file) => files.has(file)));
+  if (disks.some(({ shareable }) => shareable === true) || tx.rows("vms", writesToFiles).length > 0)
+    throw refuse("another VM could write to its disks in the meantime", `stop it instead with \`roost vm stop ${name}\``);
+  return vm.claim;
+}
+
+/** The image goes next to the VM's first own disk, or else into another pool that the VM needs wherever it runs. */
+function buildImageVolume(tx: Transaction, { id: vmId, definition }: Vm, claim: Claim): Volume {
+  const name = definition.disks.find(isOwnDisk)?.pool ?? listPersistentPools(definition, tx.requireCluster().level)[0];
+  if (name === undefined)
+    throw new RoostError(
+      { kind: "precondition", reason: `cannot suspend VM ${definition.name}: it has no disk, and so no pool for its memory` },
+      `add a disk with \`roost vm set ${definition.name} --add-disk SIZE\``,
+    );
+  const id = newVolumeId(tx, `${vmId}/memory`);
+  return {
+    id,
+    pool: name,
+    file: newVolumeFileName(id, "raw"),
+    nodeId: getVolumePool(tx, { pool: name }).shared ? null : claim.nodeId,
+    sizeBytes: definition.memoryMib * 2 ** 20,
+    format: "raw",
+    vdc: getVdcName(definition),
+    vmId: null,
+    memoryOf: vmId,
+    state: "making",
+    source: "",
+    createdAtMs: tx.atMs,
+    revision: tx.index,
+  };
+}
+
+/** The `POOL/FILE` of each of the VM's disks. */
+function listDiskFiles(tx: Transaction, vm: Vm): Set<string> {
+  const inPlace = vm.definition.disks.flatMap((disk) => (isOwnDisk(disk) ? [] : (disk.source ?? [])));
+  return new Set([...inPlace, ...listAttachedVolumes(tx.state, vm).map(volumeReference)]);
+}
+
+function listWrittenInPlace({ disks }: VmDefinition): string[] {
+  return disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly || disk.device === "cdrom" ? [] : (disk.source ?? [])));
+}
+
+/** Call it before anything changes the VM's disks or virtual hardware. */
+export function requireNotSuspended(tx: Transaction, vm: Vm): void {
+  if (vm.memoryImage === undefined) return;
+  const { name } = vm.definition;
+  const [task] = tx.listOpenTasks(vm.id);
+  if (vm.state === "suspended" || task === undefined)
+    throw new RoostError(
+      { kind: "precondition", reason: `VM ${name} is suspended, and its saved memory depends on its disks and hardware` },
+      `resume it with \`roost vm resume ${name} --wait\`, or ${formatDiscardHint(name)}`,
+    );
+  throw new RoostError(
+    { kind: "precondition", reason: `VM ${name} is being ${isSaved(vm) ? "resumed" : "suspended"}` },
+    `wait for that with \`roost task watch ${task.id}\``,
+  );
+}
+
+/** Refuses a definition that would invalidate the memory image of this VM, or that writes to a disk of another suspended VM. */
+export function requireImagesKept(tx: Transaction, vm: Vm | null, wanted: VmDefinition): void {
+  if (vm?.memoryImage !== undefined && changesHardware(vm.definition, wanted)) requireNotSuspended(tx, vm);
+  const written = listWrittenInPlace(wanted);
+  if (written.length === 0) return;
+  for (const other of tx.rows("vms", ({ id, memoryImage }) => memoryImage !== undefined && id !== vm?.id)) {
+    const files = listDiskFiles(tx, other);
+    const file = written.find((one) => files.has(one));
+    if (file !== undefined)
+      throw new RoostError({ kind: "precondition", reason: `cannot write to ${file}, because it is a disk of a suspended VM` });
+  }
+}
+
+function changesHardware(before: VmDefinition, after: VmDefinition): boolean {
+  return diffDefinitions(applyLiveFields(before, after), after).length > 0;
+}
+
+/** The VM's node reports that the image is complete and the domain is gone. That is a release, even if the task was cancelled too late. */
+export function onSaved(tx: Transaction, vm: Vm): Vm {
+  const image = vm.memoryImage;
+  const volume = tx.get("volumes", image?.volumeId ?? "");
+  if (image === undefined || image.isComplete || volume === undefined)
+    throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is not being suspended` });
+  tx.put("volumes", volume.id, { ...volume, state: "ready", revision: tx.index });
+  const task = tx.listOpenTasks(vm.id).find(({ action }) => action === "suspend");
+  const job = task?.jobs.find(({ state }) => state === "sent");
+  if (task?.state === "running" && job !== undefined)
+    updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome: { ok: true }, steps: [] });
+  const saved: Vm = { ...vm, memoryImage: { ...image, isComplete: true }, desired: { ...vm.desired, power: "off" } };
+  return releaseVm(tx, saved, { to: "stop", why: "the VM was suspended" });
+}
+
+/** Returns the VM without its memory image, and starts deleting the file. */
+export function discardImage(tx: Transaction, vm: Vm): Vm {
+  const { memoryImage, ...row } = vm;
+  const volume = tx.get("volumes", memoryImage?.volumeId ?? "");
+  if (volume === undefined) return row;
+  const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0] ?? vm.homeNodeId ?? "";
+  // It counts as expired, so that the trash deletes it if this task is cancelled.
+  const deleting: Volume = { ...volume, state: "deleting", removed: { vm: vm.definition.name, atMs: 0 }, revision: tx.index };
+  tx.put("volumes", volume.id, deleting);
+  enqueue(tx, { action: "delete-volume", volume: deleting, cause: `the saved memory of ${vm.definition.name}`, targetNodeId });
+  return row;
+}
+
+/** Discards the images that this command has made useless. It runs after every command, so that no applier can leave a stale image behind. */
+export function discardStaleImages(tx: Transaction): void {
+  const vmIds = new Set<string>();
+  for (const change of tx.changes()) {
+    if (change.table === "vms") vmIds.add(change.key);
+    else if (change.table === "tasks" && change.row?.action === "suspend") vmIds.add(change.row.object.id);
+    else if (change.table === "volumes") {
+      const before = tx.state.volumes.get(change.key);
+      vmIds.add(before?.memoryOf ?? before?.vmId ?? "");
+    }
+  }
+  for (const vmId of vmIds) {
+    const vm = tx.get("vms", vmId);
+    if (vm?.memoryImage === undefined || !isStale(tx, vm)) continue;
+    const row = discardImage(tx, vm);
+    tx.putVm(vm.state === "suspended" ? tx.transitionVm(row, "stopped", "its saved memory is no longer usable") : row);
+  }
+}
+
+function isStale(tx: Transaction, vm: Vm): boolean {
+  if (tx.get("volumes", vm.memoryImage?.volumeId ?? "") === undefined) return true;
+  if (isSaved(vm) ? vm.state === "running" : !tx.listOpenTasks(vm.id).some(({ action }) => action === "suspend")) return true;
+  const before = tx.state.vms.get(vm.id) ?? vm;
+  const isReplaced = (disk: DiskDefinition): boolean => {
+    const old = findAttachedVolume(tx.state, vm.id, disk);
+    const now = tx.get("volumes", old?.id ?? "");
+    return old !== undefined && (now?.vmId !== vm.id || volumeReference(now) !== volumeReference(old));
+  };
+  const { disks } = before.definition;
+  return changesHardware(before.definition, vm.definition) || [...disks, ...listPossibleNvramDisks(disks)].some(isReplaced);
+}
