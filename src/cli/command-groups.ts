@@ -131,7 +131,12 @@ const VM: Overview = {
         restart: "Reboot VMs, or force restart them with --force",
         delete: "Delete VMs and move their disks to the trash",
       },
-      rare: { pause: "Pause VMs without releasing their memory", unpause: "Resume paused VMs", suspend: "Save the memory of VMs to disk and stop them", resume: "Resume suspended VMs" },
+      rare: {
+        pause: "Pause VMs without releasing their memory",
+        unpause: "Resume paused VMs",
+        suspend: "Save the memory of VMs to disk and stop them",
+        resume: "Resume suspended VMs",
+      },
     },
     {
       heading: "Connect",

@@ -59,7 +59,11 @@ export async function suspendContract(t: Test, harness: SuspendHarness): Promise
   const later = { ...there, generation: 1_000, name: "renamed" };
   await target.define(later);
   await target.restore(later, image);
-  t.match((await target.list()).filter(({ state }) => state === "paused"), [{ generation: 1_000, name: "renamed" }], "a failed resume keeps the image");
+  t.match(
+    (await target.list()).filter(({ state }) => state === "paused"),
+    [{ generation: 1_000, name: "renamed" }],
+    "a failed resume keeps the image",
+  );
   t.equal(statSync(path).mode & 0o077, 0, "other users cannot read it");
   rmSync(path);
   await target.resume(later);

@@ -32,7 +32,20 @@ const KILL_LEAD_MS = 500;
 const KILL_MS = 20;
 
 /** Operations of a session that change something; the others are not gated. */
-const CHANGES = ["define", "undefine", "start", "shutdown", "destroy", "reset", "reboot", "pause", "resume", "save", "abortSave", "restore"] as const;
+const CHANGES = [
+  "define",
+  "undefine",
+  "start",
+  "shutdown",
+  "destroy",
+  "reset",
+  "reboot",
+  "pause",
+  "resume",
+  "save",
+  "abortSave",
+  "restore",
+] as const;
 
 export class Host {
   readonly replica: Replica;
@@ -196,7 +209,8 @@ class AgentProcess {
           prepare: (vm, options) => prepareDisks(host.replica.view(), vm, call(), { ...options, clock: this.#clock }),
           rollbackPrepare: (vm, options) => rollbackPrepare(host.replica.view(), vm, call(), options),
           clean: (vm, options) => cleanDisks(host.replica.view(), vm, call(), options),
-          createMemoryImage: (vm, signal) => createMemoryImage(host.replica.view(), vm, call(), { signal }).then((path) => world.emptyImage(path)),
+          createMemoryImage: (vm, signal) =>
+            createMemoryImage(host.replica.view(), vm, call(), { signal }).then((path) => world.emptyImage(path)),
           findMemoryImage: (vm) => findMemoryImage(host.replica.view(), vm, call()),
           prepareIncoming: (vm, signal) => prepareDisks(host.replica.view(), vm, call(), { signal, arriving: true }),
           detach: ({ vmId, generation }) =>

@@ -282,7 +282,8 @@ export class Operations {
     const path = await this.#deps.volumes.createMemoryImage(this.#requireVm(), signal);
     await session.save(this.ref, path, {
       signal,
-      progress: ({ sentBytes, leftBytes }) => progress({ what: "saving memory", done: sentBytes, total: sentBytes + leftBytes, unit: "bytes" }),
+      progress: ({ sentBytes, leftBytes }) =>
+        progress({ what: "saving memory", done: sentBytes, total: sentBytes + leftBytes, unit: "bytes" }),
     });
   }
 

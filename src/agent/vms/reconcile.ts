@@ -379,7 +379,8 @@ function planWithDomain(
       if (stoppedBy === "start" && vm.memoryImage !== undefined && failed === null) return null;
       return unless(domain !== "paused", cpusRun);
     case "save":
-      if (job.undo && vm.desired.power === "off") return { ...plan("end", [...TEARDOWN, { op: "report", observed: FORCED_OFF }]), job: null };
+      if (job.undo && vm.desired.power === "off")
+        return { ...plan("end", [...TEARDOWN, { op: "report", observed: FORCED_OFF }]), job: null };
       if (job.undo) return unless(false, [{ op: "abort-save" }, ...cpusRun]);
       return plan("job", [failed === null ? { op: "save" } : reportAction(failed)]);
     case "power-off":

@@ -84,7 +84,8 @@ export class LibvirtSession implements Session {
     const flags = options.paused ? constants.VIR_DOMAIN_START_PAUSED : 0;
     await this.launch(
       ref,
-      (spec, host) => applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : buildAdoptedXml(spec.hardware, spec, host), spec),
+      (spec, host) =>
+        applyLayout(spec.hardware === undefined ? buildDomainXml(spec, host) : buildAdoptedXml(spec.hardware, spec, host), spec),
       (xml) => client.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: startTimeoutMs }),
     );
   }

@@ -24,6 +24,7 @@ import { cancelMigration } from "../vm/migration.ts";
 import { reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { getOffState } from "../../model/vm/memory-image.ts";
+import { requireResumeCancellable } from "../vm/suspend.ts";
 
 /** Longest text of a step or an error that is kept. */
 const MAX_TEXT_LENGTH = 512;
@@ -203,6 +204,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
     cancelMigration(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
     return { taskIds: [task.id] };
   }
+  if (vm !== undefined) requireResumeCancellable(vm, task);
   const after = updateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });
   if (vm === undefined) return { taskIds: [task.id] };
   // Change the desired state too, or the restart policy would start the VM again.

@@ -13,7 +13,7 @@ import { getNotReadyReason } from "../node/transitions.ts";
 import { onHandover } from "./migration.ts";
 import { onDiskIoError } from "./disks.ts";
 import { releaseVm, abandonMigration } from "./transitions.ts";
-import { discardImage, onSaved } from "./suspend.ts";
+import { onImageObsolete, onSaved } from "./suspend.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -48,7 +48,7 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
     case "saved":
       return onSaved(tx, vm);
     case "image-obsolete":
-      return discardImage(tx, vm);
+      return onImageObsolete(tx, vm);
     case "handed-over":
       return onHandover(tx, vm, claim, observed.generation);
     case "not-migrated":

@@ -5,13 +5,16 @@
 import { RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listPersistentPools } from "../../model/placement/constraints.ts";
+import { checkIndependentOfBackups } from "../../model/storage/backup-dependencies.ts";
 import { listPossibleNvramDisks } from "../../model/storage/nvram.ts";
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
 import { findAttachedVolume, listAttachedVolumes, listNodesWithPool, volumeReference, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
+import { isStartTask } from "../../model/task/flow.ts";
+import type { Task } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import { formatDiscardHint, isSaved } from "../../model/vm/memory-image.ts";
+import { formatDiscardHint, isSaved, wasSuspended } from "../../model/vm/memory-image.ts";
 import { applyLiveFields, diffDefinitions } from "../../model/vm/validate.ts";
 import { listDefinitions, type Claim, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
@@ -49,9 +52,12 @@ function requireSuspendable(tx: Transaction, vm: Vm): Claim {
   if (vm.state !== "running" || vm.claim === null)
     throw refuse(`it is ${formatVmState(vm.state)}`, vm.state === "paused" ? `first run \`roost vm unpause ${name}\`` : undefined);
   const [task] = tx.listOpenTasks(vm.id);
-  if (task !== undefined) throw refuse(`task ${task.id} (${task.action}) has not finished`, `wait for it with \`roost task watch ${task.id}\``);
+  if (task !== undefined)
+    throw refuse(`task ${task.id} (${task.action}) has not finished`, `wait for it with \`roost task watch ${task.id}\``);
   if (vm.migration !== undefined) throw refuse("an aborted migration is being cleaned up", "try again in a moment");
   requireNoDiskMove(tx, vm);
+  const dependency = checkIndependentOfBackups(tx.state, vm);
+  if (dependency !== null) throw dependency;
   if ((vm.nextDefinition ?? vm.plugging ?? vm.pendingUnplugs ?? vm.detachedDevices) !== undefined)
     throw refuse("it has changes that are pending a restart", `first run \`roost vm restart ${name} --wait\``);
   if (vm.guest?.quiesced !== undefined) throw refuse("its file systems are frozen", `first run \`roost vm unquiesce ${name}\``);
@@ -145,6 +151,22 @@ export function onSaved(tx: Transaction, vm: Vm): Vm {
     updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome: { ok: true }, steps: [] });
   const saved: Vm = { ...vm, memoryImage: { ...image, isComplete: true }, desired: { ...vm.desired, power: "off" } };
   return releaseVm(tx, saved, { to: "stop", why: "the VM was suspended" });
+}
+
+/** The VM's node is about to let the vCPUs run. After a cancelled resume it may not, and the VM keeps its image. */
+export function onImageObsolete(tx: Transaction, vm: Vm): Vm {
+  if (isSaved(vm) && vm.desired.power === "off")
+    throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is no longer being resumed` });
+  return discardImage(tx, vm);
+}
+
+/** Once the image is used up, the guest's memory exists only in the domain that a rollback would destroy. */
+export function requireResumeCancellable(vm: Vm, task: Task): void {
+  if (!isStartTask(task) || vm.claim === null || isSaved(vm) || !wasSuspended(vm)) return;
+  throw new RoostError(
+    { kind: "precondition", reason: `task ${task.id} can no longer be cancelled, because the guest is already continuing` },
+    `suspend it again with \`roost vm suspend ${vm.definition.name}\``,
+  );
 }
 
 /** Returns the VM without its memory image, and starts deleting the file. */

@@ -32,7 +32,7 @@ import { applyObservation } from "./reports.ts";
 import { bindDisks, keepVolumes } from "../storage/volume-attachments.ts";
 import { checkDisksDeletable } from "../storage/volumes.ts";
 import type { Command } from "../commands.ts";
-import { getOffState, isSaved } from "../../model/vm/memory-image.ts";
+import { getOffState } from "../../model/vm/memory-image.ts";
 import { discardImage, requireImagesKept, requireNotSuspended } from "./suspend.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
@@ -101,7 +101,7 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
     throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is shutting down`, legal: [...STOP_ACTIONS] });
   if (command.nodeId !== null) tx.requireNode(command.nodeId);
   const discardsMemory = command.action === "force-shutdown" || command.action === "delete";
-  if (!discardsMemory && !isSaved(vm)) requireNotSuspended(tx, vm);
+  if (!discardsMemory && vm.claim !== null) requireNotSuspended(tx, vm);
   tx.emit("vm.desired", vm.id, vm.definition.name, `${command.action} requested`, vm.claim?.nodeId ?? "");
   const task = enqueueAction(tx, discardsMemory ? discardImage(tx, vm) : vm, command);
   return { ids: [vm.id], taskIds: [task.id] };

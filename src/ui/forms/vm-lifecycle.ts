@@ -27,7 +27,8 @@ export function stopVm(vm: Vm): Form {
 }
 
 export function suspendVm(vm: Vm): Form {
-  const about = "Saves the VM's memory to its storage pool and frees its CPUs and memory. When you resume it, the guest continues where it left off.";
+  const about =
+    "Saves the VM's memory to its storage pool and frees its CPUs and memory. When you resume it, the guest continues where it left off.";
   return interruptForm(`Suspend ${vm.name}`, about, post(vm, "suspend"), ["vm", "suspend", vm.name]);
 }
 

@@ -35,7 +35,9 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
       {vm.state === "paused"
         ? direct(VM_ACTIONS.unpause, "main")
         : dialog("Restart", disabledReason(vm, VM_ACTIONS.restart), (forms) => forms.restartVm(vm))}
-      {isOn ? dialog("Stop", disabledReason(vm, VM_ACTIONS.stop), (forms) => forms.stopVm(vm)) : direct(vm.state === "suspended" ? VM_ACTIONS.resume : VM_ACTIONS.start, "main")}
+      {isOn
+        ? dialog("Stop", disabledReason(vm, VM_ACTIONS.stop), (forms) => forms.stopVm(vm))
+        : direct(vm.state === "suspended" ? VM_ACTIONS.resume : VM_ACTIONS.start, "main")}
       <Menu label="More">
         {vm.state === "migrating" ? (
           <FormButton form={(forms) => forms.abortMigration(vm)}>Cancel migration</FormButton>
