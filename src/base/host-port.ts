@@ -27,6 +27,14 @@ export function webPort(apiPort: number): number {
   return apiPort + 2;
 }
 
+/** Each thread for bulk data listens on its own port, and only during a transfer. */
+export const TRANSFER_PORT_COUNT = 4;
+
+/** The first of the ports for bulk data. */
+export function transferPort(apiPort: number): number {
+  return apiPort + 3;
+}
+
 /** The URL of a node's web UI, without a trailing slash. */
 export function webOrigin(apiAddress: string): string {
   const { host, port } = splitListen(apiAddress);

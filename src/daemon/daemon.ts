@@ -32,6 +32,7 @@ import { maintainNodeKey, openVault, purgeClearText } from "./parts/secrets.ts";
 import { maintainSerialLogs, openSerialLogs } from "./parts/serial-logs.ts";
 import { loadState } from "./parts/state.ts";
 import { Lifecycle } from "./parts/shutdown.ts";
+import { startTransfer } from "./parts/transfer.ts";
 import { startUsageMeter } from "./parts/usage.ts";
 import { startLogRotation } from "./service/logs.ts";
 import { recordAgent } from "./startup/pid-file.ts";
@@ -84,11 +85,20 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
     log.error("QEMU may be unable to access pools in the data directory", { reason: asRoostError(error).message }),
   );
   const networks = await startNetworks(context, replica, consensus.removed);
-  const agent = await openAgent(context, { replica, keeper, hypervisor, serialLogs, networks, bootId: bootClock.bootId });
+  const transfer = await startTransfer(context, replica);
+  const agent = await openAgent(context, {
+    replica,
+    transport: transfer.transport,
+    keeper,
+    hypervisor,
+    serialLogs,
+    networks,
+    bootId: bootClock.bootId,
+  });
   const { ready } = agent.agent;
   const usage = await startUsageMeter(context, replica, hypervisor.driver);
   const guests = startGuests(context, replica, hypervisor.driver);
-  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, usage, guests });
+  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, guests });
   agent.start();
   maintainSerialLogs(context, serialLogs, replica, ready);
   startLogRotation(context);

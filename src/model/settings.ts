@@ -5,6 +5,7 @@ import { formatDurationExact, formatSetting, parseDuration, parseMib } from "../
 import { checkRank, formatExpressionError } from "./expression/check.ts";
 import { validateSshKeys } from "./vm/cloud-init.ts";
 import { parseFirewallRule, splitRules } from "./network/firewall.ts";
+import { parseCidr } from "./network/ipv4.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
 export interface Settings {
@@ -53,6 +54,10 @@ export interface Settings {
   "vm.migrateDowntimeMs": number;
   /** 0: no limit. */
   "vm.migrateMibps": number;
+  /** 0: no limit. */
+  "transfer.maxMibps": number;
+  /** An IPv4 CIDR, or "" for the nodes' own addresses. */
+  "transfer.network": string;
   "vm.configureTimeoutMs": number;
   "vm.operationTimeoutMs": number;
   /** One per line. */
@@ -98,7 +103,7 @@ interface ChoiceRule {
 }
 
 interface TextRule {
-  kind: "rank" | "keys" | "rules";
+  kind: "rank" | "keys" | "rules" | "cidr";
   initial: string;
   about: string;
 }
@@ -361,6 +366,21 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 100_000,
     about: "Bandwidth limit for each live migration. 0 means no limit.",
   },
+  "transfer.maxMibps": {
+    kind: "number",
+    initial: 0,
+    min: 0,
+    max: 100_000,
+    level: LEVEL_5,
+    about: "Bandwidth limit for all guest memory, disks and images that one node sends to other nodes. 0 means no limit.",
+  },
+  "transfer.network": {
+    kind: "cidr",
+    initial: "",
+    level: LEVEL_5,
+    about:
+      "Subnet that carries guest memory, disks and images between nodes. Every node needs an address in it. If empty, nodes use their cluster addresses.",
+  },
   "vm.shutdownTimeoutMs": {
     kind: "number",
     initial: 120_000,
@@ -546,6 +566,10 @@ export function parseSetting(
     const isValid = rules.length <= MAX_RULES && rules.every((one) => parseFirewallRule(one) !== null);
     return isValid ? { ok: true, key: known, value: rules.join(" ") } : { ok: false, expected: describeAllowedValues(known) };
   }
+  if (rule.kind === "cidr") {
+    const isValid = text === "" || parseCidr(text) !== null;
+    return isValid ? { ok: true, key: known, value: text } : { ok: false, expected: describeAllowedValues(known) };
+  }
   if (rule.kind !== "number") {
     const keys = parseKeyLines(text);
     const fits = text.length <= MAX_KEYS_LENGTH && validateSshKeys(keys).length === 0;
@@ -562,6 +586,7 @@ export function describeAllowedValues(key: SettingKey): string {
   if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
   if (rule.kind === "rank") return "an expression over node attributes";
   if (rule.kind === "rules") return `up to ${MAX_RULES} firewall rules, such as "tcp/22 tcp/7712@app=monitoring", or "" for none`;
+  if (rule.kind === "cidr") return 'an IPv4 subnet such as 10.1.0.0/24, or "" for none';
   if (rule.kind !== "number") return `public keys, one per line and at most 16 KiB, such as "$(cat ~/.ssh/id_ed25519.pub)"`;
   if (rule.among !== undefined) return `one of ${rule.among.join(", ")}`;
   const range = `from ${formatSetting(key, String(rule.min))} to ${formatSetting(key, String(rule.max))}`;

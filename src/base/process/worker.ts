@@ -11,6 +11,7 @@ declare const __ROOST_VERSION__: string | undefined;
 export const WORKERS = {
   backup: "../../storage/backup/thread.ts",
   consensus: "../../daemon/consensus-thread.ts",
+  transfer: "../../agent/transfer/thread.ts",
 } as const satisfies Record<string, string>;
 
 export type WorkerName = keyof typeof WORKERS;

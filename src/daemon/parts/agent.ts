@@ -16,6 +16,7 @@ import type { VmVolumes } from "../../agent/vms/operations.ts";
 import { detachVolumes } from "../../agent/vms/disks/pool-access.ts";
 import { SeedStore } from "../../agent/vms/cloud-init/seed.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
+import type { Tunnels } from "../../agent/transfer/transport.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { newId } from "../../base/ids.ts";
 import { expiresAtMs, fingerprints, issuerFingerprint } from "../../cluster/certificates/ca.ts";
@@ -56,6 +57,7 @@ export interface AgentPart {
 
 export interface AgentPartDeps {
   replica: Replica;
+  transport: Tunnels;
   keeper: KeeperPart;
   hypervisor: HypervisorPart;
   serialLogs: SerialLogs;

@@ -33,6 +33,7 @@ import { fencingHook } from "./fencing.ts";
 import { checkConsoleProxy, checkListener } from "./health-checks.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
+import type { TransferPart } from "./transfer.ts";
 import { openWeb, webAddress } from "./web.ts";
 
 /** For calls that are forwarded to another node. */
@@ -43,6 +44,7 @@ export interface ApiDeps {
   keeper: KeeperPart;
   hypervisor: HypervisorPart;
   agent: AgentPart;
+  transfer: TransferPart;
   usage: UsageSource;
   guests: GuestManager | null;
   serialLogs: SerialLogs;
@@ -88,6 +90,7 @@ export async function serveApi(context: PartContext, needs: ApiDeps): Promise<Se
     listenPeers: (place) => consensus.listenPeers(place),
     async save(addresses) {
       agent.agent.setAddresses(addresses);
+      needs.transfer.setAddresses(addresses);
       await updateIdentity(config.data, addresses);
     },
     log: log.child("address"),

@@ -76,6 +76,8 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "vm.operationTimeoutMs": { ...vms, advanced, label: "Operation timeout" },
   "volume.importTimeoutMs": { ...vms, advanced, label: "Image import timeout" },
 
+  "transfer.maxMibps": { ...migration, label: "Transfer bandwidth limit per node", zero: "Unlimited" },
+  "transfer.network": { ...migration, label: "Migration network" },
   "vm.migrateMibps": { ...migration, label: "Migration bandwidth limit", zero: "Unlimited" },
   "host.onShutdown": {
     ...migration,

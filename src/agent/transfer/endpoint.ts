@@ -1,0 +1,31 @@
+/** Chooses the address at which this node accepts bulk data. */
+import { networkInterfaces } from "node:os";
+import { precondition } from "../../base/errors.ts";
+import { splitListen, transferPort } from "../../base/host-port.ts";
+import { parseCidr, parseIp } from "../../model/network/ipv4.ts";
+import type { TransportDeps } from "./transport.ts";
+
+/** @param network the setting `transfer.network`. A node without an address in it fails rather than flood the network that carries heartbeats. */
+export function chooseEndpoint(
+  node: { name: string; apiListen: string; apiAddress: string },
+  network: string,
+  hostAddresses = listHostAddresses,
+): ReturnType<TransportDeps["endpoint"]> {
+  const toTransfer = (address: string) => ({ host: splitListen(address).host, port: transferPort(splitListen(address).port) });
+  const [listen, advertise] = [toTransfer(node.apiListen), toTransfer(node.apiAddress)];
+  const range = parseCidr(network);
+  if (range === null) return { listen, advertise };
+  const isInRange = (address: string): boolean => (parseIp(address) ?? -1) >= range.first && (parseIp(address) ?? -1) <= range.last;
+  // The cluster address comes first, because the host may have others in the same subnet that move, such as a floating IP.
+  if (isInRange(advertise.host)) return { listen, advertise };
+  const host = hostAddresses().find(isInRange);
+  if (host !== undefined) return { listen: { ...listen, host }, advertise: { ...listen, host } };
+  throw precondition(
+    `node ${node.name} has no address in the migration network ${network}`,
+    "give it one, or run `roost settings reset transfer.network`",
+  );
+}
+
+function listHostAddresses(): string[] {
+  return Object.values(networkInterfaces()).flatMap((addresses = []) => addresses.map(({ address }) => address));
+}

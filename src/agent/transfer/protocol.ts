@@ -1,0 +1,27 @@
+/** The messages between the main thread and a transfer thread. */
+import type { TlsIdentity } from "../../base/rpc/rpc.ts";
+
+export interface Peer {
+  /** The only node that may be at the other end. */
+  peerId: string;
+  identity: TlsIdentity;
+}
+
+/** What a thread can be asked to do until it is told to close. */
+export type Role =
+  /** Accepts the peer's TLS connections that name `key`, and connects each one to `socketPath`. */
+  | ({ kind: "serve"; key: string; host: string; port: number; socketPath: string } & Peer)
+  /** Listens at `socketPath`, and carries each connection to the peer's `serve`. */
+  | ({ kind: "dial"; key: string; host: string; port: number; socketPath: string } & Peer)
+  /** Listens at `socketPath`, and deals its connections to `targets` in turn. Node cannot pass a connection to another thread. */
+  | { kind: "spread"; socketPath: string; targets: string[] };
+
+export type ToThread = { id: number; role: Role } | { id: number; role: null };
+
+/** `port` is where a `serve` listens. After `closed`, the thread has forgotten the id. */
+export type FromThread = { id: number; kind: "ready"; port: number } | { id: number; kind: "closed"; reason: string };
+
+export interface ThreadData {
+  /** The memory of the node's `SharedLimiter`. */
+  limiter: SharedArrayBuffer;
+}

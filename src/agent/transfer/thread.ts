@@ -1,0 +1,240 @@
+/**
+ * A transfer thread: carries connections between Unix sockets and other nodes over mutual TLS (docs/design/032-bulk-transport.md).
+ *
+ * The TLS server name selects the offer: `KEY.data` for each carried connection, and `KEY.control` for the one that exchanges heartbeats
+ * and whose end closes the tunnel on both nodes. The key is no secret. The peer's certificate is what grants access.
+ */
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
+import { connect as connectTls, createSecureContext, type SecureContext, TLSSocket } from "node:tls";
+import { parentPort, workerData } from "node:worker_threads";
+import { systemClock } from "../../base/clock.ts";
+import { asRoostError, assert } from "../../base/errors.ts";
+import { joinHostPort } from "../../base/host-port.ts";
+import { ConnectionLimits, UNAUTHENTICATED } from "../../base/rpc/connection-limits.ts";
+import { certificateNodeId } from "../../base/rpc/peer-certificate.ts";
+import { SharedLimiter } from "./limiter.ts";
+import type { FromThread, Peer, Role, ThreadData, ToThread } from "./protocol.ts";
+import { Pump, splice } from "./pump.ts";
+
+const HEARTBEAT_MS = 1_000;
+/** Counted in ticks rather than in time, so that a stall of this thread is not blamed on the peer. */
+const MAX_MISSED_HEARTBEATS = 6;
+const HEARTBEAT = Buffer.of(0);
+/** Each carried connection has two. This bounds the memory that a peer can tie up. */
+const MAX_SOCKETS = 64;
+
+type RoleOf<Kind extends Role["kind"]> = Extract<Role, { kind: Kind }>;
+
+/** Everything that one role has open. */
+class Scope {
+  readonly #cleanups = new Set<() => void>();
+  readonly #sockets = new Set<Socket>();
+  readonly #onClose: (reason: string) => void;
+  isClosed = false;
+
+  constructor(onClose: (reason: string) => void) {
+    this.#onClose = onClose;
+  }
+
+  get isFull(): boolean {
+    return this.#sockets.size >= MAX_SOCKETS;
+  }
+
+  own(socket: Socket): void {
+    this.#sockets.add(socket);
+    socket.on("error", () => {}); // `close` follows
+    socket.once("close", () => this.#sockets.delete(socket));
+    if (this.isClosed) socket.destroy();
+  }
+
+  defer(cleanup: () => void): void {
+    if (this.isClosed) cleanup();
+    else this.#cleanups.add(cleanup);
+  }
+
+  close(reason: string): void {
+    if (this.isClosed) return;
+    this.isClosed = true;
+    for (const cleanup of this.#cleanups) cleanup();
+    for (const socket of this.#sockets) socket.destroy();
+    this.#onClose(reason);
+  }
+}
+
+interface Offer extends RoleOf<"serve"> {
+  scope: Scope;
+  context: SecureContext;
+  isClaimed: boolean;
+}
+
+interface Listener {
+  server: Promise<Server>;
+  offers: Map<string, Offer>;
+}
+
+const limiter = new SharedLimiter((workerData as ThreadData).limiter);
+const limits = new ConnectionLimits(systemClock);
+/** By address. A port is open only while there is an offer on it. */
+const listeners = new Map<string, Listener>();
+const scopes = new Map<number, Scope>();
+
+/** Returns the port. */
+async function serve(role: RoleOf<"serve">, scope: Scope): Promise<number> {
+  const address = joinHostPort(role.host, role.port);
+  const offer = { ...role, scope, context: createContext(role), isClaimed: false };
+  const { server, offers } = listeners.get(address) ?? openListener(role);
+  listeners.set(address, { server, offers });
+  offers.set(role.key, offer);
+  scope.defer(() => {
+    offers.delete(role.key);
+    if (offers.size > 0) return;
+    listeners.delete(address);
+    server.then((open) => open.close()).catch(() => {}); // reported below
+  });
+  return ((await server).address() as AddressInfo).port;
+}
+
+function openListener({ host, port }: { host: string; port: number }): Listener {
+  const offers = new Map<string, Offer>();
+  const server = createServer({ pauseOnConnect: true, noDelay: true, allowHalfOpen: true }, (socket) =>
+    limits.accept(socket, () => accept(socket, offers)),
+  );
+  const listen = async (at: number): Promise<Server> => {
+    await once(server.listen({ host, port: at }), "listening");
+    // A failed accept must not end the thread.
+    return server.on("error", () => {});
+  };
+  // If another program has the usual port, any other will do, unless a host firewall blocks it. The ticket names it.
+  const listening = listen(port).catch((error: NodeJS.ErrnoException) => (error.code === "EADDRINUSE" ? listen(0) : Promise.reject(error)));
+  return { server: listening, offers };
+}
+
+function accept(raw: Socket, offers: ReadonlyMap<string, Offer>): void {
+  const remote = { remoteAddress: raw.remoteAddress, remotePort: raw.remotePort };
+  const findOffer = (name: unknown): Offer | undefined => offers.get(String(name).split(".")[0] ?? "");
+  const options = {
+    isServer: true,
+    requestCert: true,
+    rejectUnauthorized: false,
+    // Without a key there is no certificate, so the handshake fails before it costs a signature.
+    SNICallback: (name: string, done: (error: Error | null, context?: SecureContext) => void) => done(null, findOffer(name)?.context),
+  };
+  const socket = new TLSSocket(raw, options);
+  const late = setTimeout(() => socket.destroy(), UNAUTHENTICATED.handshakeMs);
+  socket.on("error", () => socket.destroy());
+  socket.once("close", () => clearTimeout(late));
+  socket.once("secure", () => {
+    clearTimeout(late);
+    const offer = findOffer(socket.servername);
+    if (offer === undefined || !isPeer(socket, offer) || offer.scope.isFull) return void socket.destroy();
+    limits.markAuthenticated(remote);
+    offer.scope.own(socket);
+    if (socket.servername === `${offer.key}.control` && !offer.isClaimed) {
+      offer.isClaimed = true;
+      exchangeHeartbeats(socket, offer.scope);
+    } else if (socket.servername === `${offer.key}.data` && offer.isClaimed) {
+      splice(new Pump(socket), new Pump(connectLocal(offer.socketPath, offer.scope), limiter));
+    } else {
+      socket.destroy();
+    }
+  });
+}
+
+async function dial(role: RoleOf<"dial">, scope: Scope): Promise<void> {
+  const { host, port, key } = role;
+  const secureContext = createContext(role);
+  const open = (purpose: "control" | "data", onSecure: (socket: TLSSocket) => void): TLSSocket => {
+    const options = { host, port, servername: `${key}.${purpose}`, secureContext, rejectUnauthorized: false, allowHalfOpen: true };
+    const socket = connectTls(options);
+    const late = setTimeout(() => socket.destroy(new Error("the connection timed out")), UNAUTHENTICATED.handshakeMs);
+    scope.own(socket.setNoDelay());
+    socket.once("close", () => clearTimeout(late));
+    socket.once("secureConnect", () => {
+      clearTimeout(late);
+      if (isPeer(socket, role)) onSecure(socket);
+      else socket.destroy(new Error("it presented another node's certificate"));
+    });
+    return socket;
+  };
+  const control = open("control", (socket) => exchangeHeartbeats(socket, scope));
+  // In TLS 1.3 the client's handshake ends before the server has checked its certificate. The first heartbeat says that it has.
+  await once(control, "data");
+  await listenLocal(role.socketPath, scope, (local) => {
+    const abandon = (): void => void local.destroy();
+    open("data", (remote) => {
+      remote.off("close", abandon);
+      if (local.destroyed) remote.destroy();
+      else splice(new Pump(local, limiter), new Pump(remote));
+    }).once("close", abandon);
+  });
+}
+
+async function spread({ socketPath, targets }: RoleOf<"spread">, scope: Scope): Promise<void> {
+  let count = 0;
+  const connectNext = (): Socket => connectLocal(targets[count++ % targets.length] ?? "", scope);
+  await listenLocal(socketPath, scope, (local) => splice(new Pump(local), new Pump(connectNext())));
+}
+
+function exchangeHeartbeats(socket: Socket, scope: Scope): void {
+  let [missed, seenBytes] = [0, 0];
+  const tick = (): void => {
+    missed = socket.bytesRead > seenBytes ? 0 : missed + 1;
+    seenBytes = socket.bytesRead;
+    if (missed > MAX_MISSED_HEARTBEATS) scope.close("the other node stopped responding");
+    else socket.write(HEARTBEAT);
+  };
+  const timer = setInterval(tick, HEARTBEAT_MS);
+  scope.defer(() => clearInterval(timer));
+  for (const event of ["end", "close"]) socket.once(event, () => scope.close("the other node closed the connection"));
+  socket.resume();
+  tick();
+}
+
+async function listenLocal(path: string, scope: Scope, onConnection: (paused: Socket) => void): Promise<void> {
+  const server = createServer({ pauseOnConnect: true, allowHalfOpen: true }, (accepted) => {
+    if (scope.isFull) return void accepted.destroy();
+    scope.own(accepted);
+    onConnection(accepted);
+  });
+  await once(server.listen(path), "listening");
+  server.on("error", () => {}); // the client sees a failed accept
+  scope.defer(() => server.close());
+}
+
+function connectLocal(path: string, scope: Scope): Socket {
+  const socket = connect({ path, allowHalfOpen: true });
+  scope.own(socket);
+  return socket;
+}
+
+function createContext({ identity }: Peer): SecureContext {
+  // AES-128 is the fastest cipher on processors with AES instructions, which all hosts with hardware virtualization have.
+  return createSecureContext({ ...identity, minVersion: "TLSv1.3", ciphers: "TLS_AES_128_GCM_SHA256" });
+}
+
+function isPeer(socket: TLSSocket, { peerId, identity }: Peer): boolean {
+  return certificateNodeId(socket.getPeerX509Certificate(), identity.ca) === peerId;
+}
+
+async function start(role: Role, scope: Scope): Promise<number> {
+  if (role.kind === "serve") return await serve(role, scope);
+  await (role.kind === "dial" ? dial(role, scope) : spread(role, scope));
+  return 0;
+}
+
+assert(parentPort !== null, "a transfer thread is started by the agent only");
+const main = parentPort;
+const post = (message: FromThread): void => main.postMessage(message);
+main.on("message", ({ id, role }: ToThread) => {
+  if (role === null) return scopes.get(id)?.close("closed by this node");
+  const scope = new Scope((reason) => {
+    scopes.delete(id);
+    post({ id, kind: "closed", reason });
+  });
+  scopes.set(id, scope);
+  start(role, scope).then(
+    (port) => scope.isClosed || post({ id, kind: "ready", port }),
+    (thrown: unknown) => scope.close(asRoostError(thrown).message),
+  );
+});
