@@ -78,7 +78,7 @@ t.test("only the named node gets in, and only once", async (t) => {
   let connections = 0;
   const offer = await a.offer(await listen(t, a, () => connections++), { peerId: "b" });
   t.teardown(() => offer.close());
-  const refused = { fault: { kind: "unavailable" } };
+  const refused = /cannot open a data connection/;
   await t.rejects(openTransport(t, await identify("c")).connect(offer.ticket, { peerId: "a" }), refused, "another node");
   await t.rejects(b.connect(offer.ticket, { peerId: "c" }), /another node's certificate/);
   await t.rejects(b.connect(offer.ticket.replace(/^.{32}/, "0".repeat(32)), { peerId: "a" }), refused, "another key");
