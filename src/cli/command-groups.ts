@@ -22,10 +22,11 @@ const ROOT: Overview = {
         status: "Show an overview of the cluster's health",
         vm: "Create, run and manage virtual machines",
         image: "Import and manage VM images and ISOs",
+        snapshot: "Create and roll back to snapshots",
         ui: "Print a login link for the web UI",
         apply: "Create or update resources from a manifest",
       },
-      rare: { export: "Print the cluster's resources as a manifest", trash: "List and purge deleted VMs" },
+      rare: { export: "Print the cluster's resources as a manifest", template: "Manage templates for new VMs", trash: "List and purge deleted VMs" },
     },
     {
       heading: "Cluster",
@@ -125,7 +126,8 @@ const VM: Overview = {
       common: {
         list: "List VMs",
         show: "Show the state and configuration of VMs",
-        create: "Create a VM from an image, an ISO or a file",
+        create: "Create VMs from an image, template, ISO or file",
+        clone: "Copy a running or stopped VM",
         start: "Start VMs",
         stop: "Shut down VMs, or force stop them with --force",
         restart: "Reboot VMs, or force restart them with --force",

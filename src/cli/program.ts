@@ -52,6 +52,8 @@ import { suggestCommands } from "./foreign-commands.ts";
 import { parseFormat, printValue } from "./output/format.ts";
 import { addResourceCommands, listResources } from "./resource.ts";
 import { type GlobalOptions, type Session, withSession } from "./client/session.ts";
+import { addSnapshotCommands } from "./commands/storage/snapshot.ts";
+import { addTemplateCommands, listTemplates } from "./commands/storage/template.ts";
 
 export interface ProgramOptions {
   io: Io;
@@ -106,6 +108,8 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   }
   addVolumeCommands(program, io);
   addImageCommands(program, io, handlers);
+  addSnapshotCommands(program);
+  addTemplateCommands(program);
   addLeaseCommands(program);
   addTrashCommands(program, io);
   addZoneCommands(program, io);
@@ -225,6 +229,7 @@ async function namesInCluster(session: Session, kind: string): Promise<string[]>
   if (kind === "vms") return namesOf(await listAllVms(session, {}));
   if (kind === "nodes") return namesOf((await call("NodeService", "ListNodes", { consistency })).nodes);
   if (kind === "images") return namesOf(await listImages(session));
+  if (kind === "templates") return namesOf(await listTemplates(session));
   if (kind === "volumes") return namesOf(await listVolumes(session));
   if (kind === "zones") return namesOf((await call("PolicyService", "ListZones", { consistency })).zones);
   if (kind === "tasks") return (await call("TaskService", "ListTasks", { consistency, pageSize: 100 })).tasks.map(({ id }) => id);

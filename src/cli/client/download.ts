@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { asRoostError, isRetryable, RoostError, unavailable } from "../../base/errors.ts";
 import { sleep } from "../../base/async/sleep.ts";
-import type { Image__Output } from "../../gen/roost/v1/image.ts";
+import type { Io } from "../io.ts";
 import { EXIT, Exit } from "../exit.ts";
 import type { Session } from "./session.ts";
 import { TRANSFER_RETRY_MS, TRANSFER_TIMEOUT_MS, TransferProgress } from "../output/transfer-progress.ts";
@@ -10,11 +10,11 @@ import { TRANSFER_RETRY_MS, TRANSFER_TIMEOUT_MS, TransferProgress } from "../out
 /** @throws RoostError `damaged` on a checksum mismatch, after all bytes have been written */
 export async function downloadImage(
   { client, io }: Session,
-  { name, checksum }: Image__Output,
-  write: (bytes: Uint8Array) => Promise<void>,
+  { name, label = name, checksum }: { name: string; label?: string; checksum: string },
+  write: (bytes: Uint8Array, totalBytes: number) => Promise<void>,
 ): Promise<void> {
   const hash = createHash(checksum.length === 128 ? "sha512" : "sha256");
-  const text = new TransferProgress(io, name, "received");
+  const text = new TransferProgress(io, label, "received");
   let received = 0;
   let total = Infinity;
   for (let heardMs = io.nowMs(); received < total;) {
@@ -25,7 +25,7 @@ export async function downloadImage(
         { image: name, from: received },
         { signal: io.signal },
       )) {
-        await write(data);
+        await write(data, totalBytes);
         hash.update(data);
         received += data.length;
         total = totalBytes;
@@ -44,4 +44,23 @@ export async function downloadImage(
       { kind: "damaged", what: `image ${name}` },
       "the stored copy may be corrupt; delete the image and import it again",
     );
+}
+
+/** Writes a download to a new file, which appears only when it is complete, or to standard output if the path is `-`. */
+export async function saveDownload(
+  io: Io,
+  name: string,
+  path: string,
+  download: (write: (bytes: Uint8Array) => Promise<void>) => Promise<void>,
+): Promise<void> {
+  if (path === "-") return await download((bytes) => io.raw.write(bytes));
+  const file = await io.createFile(path);
+  try {
+    await download((bytes) => file.write(bytes));
+  } catch (thrown) {
+    await file.discard();
+    throw thrown;
+  }
+  await file.commit();
+  io.out(`${name}: saved to ${path}\n`);
 }

@@ -14,9 +14,12 @@ const CHUNK_BYTES = 2 ** 20;
 const CHUNK_TIMEOUT_MS = 60_000;
 
 interface UploadTarget {
-  /** The name of the new image. */
+  /** The name of the new image. Empty for a template's disk. */
   image: string;
+  /** For messages. Default: the image's name. */
+  label?: string;
   pool: string;
+  node?: string;
 }
 
 /** What ImportImage needs to turn the upload into an image. */
@@ -38,12 +41,12 @@ export async function uploadFile(session: Session, { sha256, size, read }: Uploa
   return sender.result(size, sha256);
 }
 
-export async function uploadInput(session: Session, place: UploadTarget): Promise<UploadResult> {
+export async function uploadStream(session: Session, input: AsyncIterable<Uint8Array>, place: UploadTarget, size: number | null = null): Promise<UploadResult> {
   const { io } = session;
-  const sender = new Uploader(session, io.newId().replaceAll(/[^\w-]/g, "-"), place, null);
+  const sender = new Uploader(session, io.newId().replaceAll(/[^\w-]/g, "-"), place, size);
   const hash = createHash("sha256");
   let sent = 0;
-  for await (const piece of rechunk(io.raw.input())) {
+  for await (const piece of rechunk(input)) {
     hash.update(piece);
     for (const end = sent + piece.length; sent < end;) {
       const received = await sender.send(sent, piece.subarray(piece.length - (end - sent)));
@@ -59,23 +62,25 @@ class Uploader {
   readonly #session: Session;
   readonly #upload: string;
   readonly #image: string;
+  readonly #label: string;
   readonly #size: number | null;
   readonly #progress: TransferProgress;
   #at: { node: string; pool: string };
 
-  constructor(session: Session, upload: string, { image, pool }: UploadTarget, size: number | null) {
+  constructor(session: Session, upload: string, { image, label = image, pool, node = "" }: UploadTarget, size: number | null) {
     this.#session = session;
     this.#upload = upload;
     this.#image = image;
+    this.#label = label;
     this.#size = size;
-    this.#at = { node: "", pool };
-    this.#progress = new TransferProgress(session.io, image, "sent");
+    this.#at = { node, pool };
+    this.#progress = new TransferProgress(session.io, label, "sent");
   }
 
   /** Returns how many bytes the node has from an earlier attempt. */
   async queryOffset(): Promise<number> {
     const received = await this.send(0, new Uint8Array());
-    if (received > 0) this.#session.io.err(`${this.#image}: resuming the upload at ${formatBytes(received)}\n`);
+    if (received > 0) this.#session.io.err(`${this.#label}: resuming the upload at ${formatBytes(received)}\n`);
     return received;
   }
 
@@ -104,7 +109,7 @@ class Uploader {
         const { fault, message } = asRoostError(thrown);
         // If even the first call fails, there is no progress worth waiting for.
         if (!isRetryable(fault) || this.#at.node === "" || io.nowMs() - startedMs > TRANSFER_TIMEOUT_MS) throw thrown;
-        if (isFirst) io.err(`${this.#image}: ${message}; retrying\n`);
+        if (isFirst) io.err(`${this.#label}: ${message}; retrying\n`);
         await sleep(TRANSFER_RETRY_MS, io.signal);
       }
     }

@@ -7,7 +7,7 @@ import { validateDefinition } from "../../../model/vm/validate.ts";
 import { createViewValidator } from "../../../model/vm/validate-in-cluster.ts";
 import type { Node } from "../../../model/node/node.ts";
 import type { View } from "../../../model/view.ts";
-import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
+import { type DiskDefinition, type Vm, VM_LIMITS } from "../../../model/vm/vm.ts";
 import { newVm } from "../../../model/vm/new-vm.ts";
 import { planMigrations } from "../../../placing/migration-plan.ts";
 import { listUnmetPreferences, listHardRejections } from "../../../scheduler/manual.ts";
@@ -38,9 +38,6 @@ import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature
 import type { Command } from "../../../state/commands.ts";
 import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts.ts";
 
-/** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
-export const MAX_BATCH = 500;
-
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
   if (password === "") return request;
@@ -55,8 +52,8 @@ async function applyPassword(request: CreateVmRequest__Output, context: CallCont
 function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
   const { definitions } = request;
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
-  if (definitions.length > MAX_BATCH)
-    throw invalid("definitions", `expected at most ${MAX_BATCH} definitions per request, not ${definitions.length}`);
+  if (definitions.length > VM_LIMITS.batch)
+    throw invalid("definitions", `expected at most ${VM_LIMITS.batch} definitions per request, not ${definitions.length}`);
   const violations: Violation[] = [];
   const candidates: VmCandidate[] = [];
   const firstWithName = new Map<string, number>();

@@ -6,7 +6,7 @@ import { formatBytes } from "../../../base/units.ts";
 import type { Image__Output } from "../../../gen/roost/v1/image.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { downloadImage } from "../../client/download.ts";
+import { downloadImage, saveDownload } from "../../client/download.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Handlers } from "../../handlers.ts";
 import type { Io } from "../../io.ts";
@@ -14,7 +14,7 @@ import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
-import { type UploadResult, uploadFile, uploadInput } from "../../client/upload.ts";
+import { type UploadResult, uploadFile, uploadStream } from "../../client/upload.ts";
 
 const COLUMNS: Column<Image__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
@@ -66,7 +66,7 @@ async function resolveSource(
 ): Promise<{ source: string; checksum: string; pool: string; node: string }> {
   if (source.includes("://") || KNOWN_IMAGES.has(source)) return { source, checksum, pool, node };
   if (node !== "") return { source: resolve(source), checksum, pool, node };
-  if (source === "-") return withChecksum(await uploadInput(session, { image: name, pool }), checksum);
+  if (source === "-") return withChecksum(await uploadStream(session, session.io.raw.input(), { image: name, pool }), checksum);
   const file = await openToSend(resolve(source));
   try {
     return withChecksum(await uploadFile(session, file, { image: name, pool }), checksum);
@@ -177,17 +177,7 @@ Examples:
     .description("Download an image to a new local file (default: NAME.qcow2 or NAME.raw). Use - to write to standard output.")
     .sessionAction(async (session, name: string, path: string | undefined) => {
       const found = await getImage(session, name);
-      if (path === "-") return await downloadImage(session, found, (bytes) => io.raw.write(bytes));
-      const target = path ?? `${name}.${found.format || "raw"}`;
-      const file = await io.createFile(target);
-      try {
-        await downloadImage(session, found, (bytes) => file.write(bytes));
-      } catch (thrown) {
-        await file.discard();
-        throw thrown;
-      }
-      await file.commit();
-      io.out(`${name}: saved to ${target}\n`);
+      await saveDownload(io, name, path ?? `${name}.${found.format || "raw"}`, (write) => downloadImage(session, found, write));
     });
 
   image

@@ -54,7 +54,7 @@ const DEFAULTS = { cpus: 2, memoryMib: 2_048, diskBytes: 20 * 2 ** 30 };
 
 /** Returns the definition in the format of a definition file. */
 export async function definitionFromFlags(session: Session, name: string, options: NewVmOptions): Promise<Record<string, unknown>> {
-  const { image, cdrom = [], os, cpus, memory, disk, pool, network = [], ip, tpm, user, label = [], vdc } = options;
+  const { image, cdrom = [], os, disk, network = [] } = options;
   if (image === undefined && cdrom.length === 0 && disk === undefined)
     throw invalid(
       "--image",
@@ -64,32 +64,40 @@ export async function definitionFromFlags(session: Session, name: string, option
   const isWindows = os === "windows";
   const minimums = isWindows ? { ...DEFAULTS, ...WINDOWS_PRESET.least } : DEFAULTS;
   const imageBytes = image === undefined ? 0 : (await getImage(session, image)).sizeBytes;
-  const firmware = chooseFirmware(options);
-  const first = {
-    ...(image === undefined ? {} : { image }),
-    ...(pool === undefined ? {} : { pool }),
-    size: disk === undefined ? formatBytesExact(Math.max(minimums.diskBytes, imageBytes)) : parseDiskSize("--disk", disk),
-    ...(isWindows ? WINDOWS_PRESET.disk : {}),
+  const { disks, nics = isWindows && network.length === 0 ? [{}] : undefined, ...given } = readFlags(name, options);
+  const [first, ...cds] = disks;
+  const defaults = { ...(image === undefined ? {} : { image }), size: formatBytesExact(Math.max(minimums.diskBytes, imageBytes)) };
+  return {
+    cpus: minimums.cpus,
+    memory: minimums.memoryMib,
+    ...(isWindows ? WINDOWS_PRESET.machine : {}),
+    ...given,
+    disks: [{ ...defaults, ...first, ...(isWindows ? WINDOWS_PRESET.disk : {}) }, ...cds],
+    ...(nics === undefined ? {} : { nics: nics.map((nic) => ({ ...nic, ...(isWindows ? WINDOWS_PRESET.nic : {}) })) }),
   };
+}
+
+/** Returns only what the flags set, for a VM that inherits the rest from a template, a snapshot or another VM. */
+export function overridesFromFlags(name: string, options: NewVmOptions): Record<string, unknown> {
+  if (options.image !== undefined) throw invalid("--image", "cannot be combined with `--template` or `--from-snapshot`");
+  return readFlags(name, options);
+}
+
+function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics?: object[]; [key: string]: unknown } {
+  const { cdrom = [], os, cpus, sockets, memory, disk, pool, network = [], ip, tpm, user, label = [], vdc } = options;
+  const firmware = chooseFirmware(options);
+  const first = { ...(pool === undefined ? {} : { pool }), ...(disk === undefined ? {} : { size: parseDiskSize("--disk", disk) }) };
   const cds = cdrom.map((one) => ({ ...(one.includes("/") ? { source: one } : { image: one }), device: "cdrom" }));
-  const nics =
-    network.length === 0 && (isWindows || ip !== undefined)
-      ? [{}]
-      : network.filter((one) => one !== "none").map((one) => ({ network: one }));
+  const nics = network.length === 0 && ip !== undefined ? [{}] : network.filter((one) => one !== "none").map((one) => ({ network: one }));
   if (ip !== undefined && nics.length === 0) throw invalid("--ip", "cannot be combined with `--network none`");
-  const toNic = (nic: object, i: number): object => ({
-    ...nic,
-    ...(i === 0 && ip !== undefined ? { ip } : {}),
-    ...(isWindows ? WINDOWS_PRESET.nic : {}),
-  });
   return {
     name,
-    cpus: cpus === undefined ? minimums.cpus : parseIntOption("cpus", cpus, 1, 10_000),
-    ...(options.sockets === undefined ? {} : { sockets: parseIntOption("sockets", options.sockets, 1, 10_000) }),
-    memory: memory ?? minimums.memoryMib,
+    ...(cpus === undefined ? {} : { cpus: parseIntOption("cpus", cpus, 1, 10_000) }),
+    ...(sockets === undefined ? {} : { sockets: parseIntOption("sockets", sockets, 1, 10_000) }),
+    ...(memory === undefined ? {} : { memory }),
     disks: [first, ...cds],
-    ...(nics.length > 0 || network.length > 0 ? { nics: nics.map(toNic) } : {}),
-    ...(isWindows ? WINDOWS_PRESET.machine : os === undefined ? {} : { os }),
+    ...(nics.length > 0 || network.length > 0 ? { nics: nics.map((nic, i) => (i === 0 && ip !== undefined ? { ...nic, ip } : nic)) } : {}),
+    ...(os === undefined ? {} : { os }),
     ...(firmware === undefined ? {} : { firmware }),
     ...(tpm === undefined ? {} : { tpm }),
     ...(user === undefined ? {} : { context: { user } }),

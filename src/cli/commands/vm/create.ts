@@ -12,13 +12,20 @@ import { colorize } from "../../io.ts";
 import { followTask } from "../../client/follow-task.ts";
 import type { RoostCommand } from "../../command.ts";
 import { readNewPassword } from "../../input/new-password.ts";
-import { DEFINITION_OPTIONS, definitionFromFlags, type NewVmOptions } from "./create-options.ts";
+import { DEFINITION_OPTIONS, definitionFromFlags, overridesFromFlags, type NewVmOptions } from "./create-options.ts";
 import { printValue } from "../../output/format.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
 import { type DefinitionFile, type FilePosition, parseVmFile, splitField } from "../../input/definition-file.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
+import { parseIntOption } from "../../../base/text/option-values.ts";
+import { VM_LIMITS } from "../../../model/vm/vm.ts";
 
-interface CreateOptions extends NewVmOptions {
+export interface CreateOptions extends NewVmOptions {
+  template?: string;
+  fromSnapshot?: string;
+  /** Set by `roost vm clone`. */
+  fromVm?: string;
+  count?: string;
   file?: string;
   node?: string;
   hold?: boolean;
@@ -36,7 +43,7 @@ const HINT = "nothing was created; see `roost help vm-file` for a complete examp
 export function addCreateCommand(vm: RoostCommand): void {
   const create = vm
     .command("create [name]")
-    .description("Create and start a VM from an image or an ISO, or create VMs from a file of definitions (see `roost help vm-file`).");
+    .description("Create and start a VM from an image, a template, a snapshot or an ISO, or create VMs from a file of definitions (see `roost help vm-file`).");
   for (const [heading, options] of Object.entries(DEFINITION_OPTIONS)) {
     create.optionsGroup(`${heading} options:`);
     for (const [flags, description] of options) create.option(flags, description);
@@ -49,6 +56,9 @@ export function addCreateCommand(vm: RoostCommand): void {
     )
     .option("--user-data <file>", "File with cloud-init user data; - reads standard input")
     .optionsGroup("Options:")
+    .option("--template <template>", "Template to create the VM from; other options override it")
+    .option("--from-snapshot <vm/name>", "Snapshot to create the VM from, as VM/NAME or an ID")
+    .option("--count <n>", "Create this many VMs, named NAME-1, NAME-2 and so on")
     .option("-f, --file <file>", "YAML or JSON definitions; - reads standard input")
     .option("--node <node>", "Start on this node; the VM can still migrate or fail over later")
     .option("--force", "With --node, override `prefer` policies")
@@ -62,13 +72,14 @@ export function addCreateCommand(vm: RoostCommand): void {
 Examples:
   roost vm create web1 --image debian-13 --ssh-key ~/.ssh/id_ed25519.pub --wait
   roost vm create db1 --image debian-13 --user ann --password --ip 10.200.0.50
+  roost vm create web --template web --count 50
   roost vm create win1 --os windows --cdrom win11`,
     )
     .sessionAction((session, name: string | undefined, options: CreateOptions) => createVms(session, name, options));
 }
 
 /** @param vmName the VM that the flags describe; undefined if the definitions come from a file */
-async function createVms(session: Session, vmName: string | undefined, options: CreateOptions): Promise<void> {
+export async function createVms(session: Session, vmName: string | undefined, options: CreateOptions): Promise<void> {
   const { io, call, client } = session;
   const { name, file } = vmName === undefined ? await loadDefinitions(session, options) : await fromOptions(session, vmName, options);
   const context = await readContextFlags(session, options);
@@ -80,6 +91,9 @@ async function createVms(session: Session, vmName: string | undefined, options: 
     hold: options.hold ?? false,
     stopped: options.stopped ?? false,
     force: options.force ?? false,
+    template: options.template ?? "",
+    fromSnapshot: options.fromSnapshot ?? "",
+    fromVm: options.fromVm ?? "",
     requestId: io.newId(),
   };
   const create = (dryRun: boolean): ReturnType<typeof client.call<"VmService", "CreateVm">> =>
@@ -120,7 +134,8 @@ async function createVms(session: Session, vmName: string | undefined, options: 
     }
   }
   // A held or stopped VM has no start to wait for.
-  const waits = options.wait === true && options.hold !== true && options.stopped !== true;
+  const isCopied = request.fromSnapshot !== "" || request.fromVm !== "";
+  const waits = options.wait === true && (isCopied || (options.hold !== true && options.stopped !== true));
   let vms = answer.vms;
   try {
     if (waits) await followStarts(session, answer);
@@ -170,17 +185,21 @@ async function loadDefinitions(session: Session, options: CreateOptions): Promis
     .map(([flags]) => new Option(flags))
     .find((option) => option.attributeName() in options);
   if (conflict !== undefined) throw invalid(conflict.long ?? "", "cannot be combined with `--file`", "set it in the file instead");
+  if (options.count !== undefined) throw invalid("--count", "cannot be combined with `--file`");
   const { name, text } = await readInput(session, file);
   return { name, file: await parseVmFile(name, text) };
 }
 
 async function fromOptions(session: Session, name: string, options: CreateOptions): Promise<Definitions> {
   if (options.file !== undefined) throw invalid("", "a VM name cannot be combined with `--file`", "set the name in the file");
-  const { input, violations } = readDefinition(await definitionFromFlags(session, name, options));
+  const inherits = (options.template ?? options.fromSnapshot ?? options.fromVm) !== undefined;
+  const { input, violations } = readDefinition(inherits ? overridesFromFlags(name, options) : await definitionFromFlags(session, name, options));
+  const count = options.count === undefined ? null : parseIntOption("count", options.count, 1, VM_LIMITS.batch);
+  if (options.ip !== undefined && (count ?? 1) > 1) throw invalid("--ip", "cannot be combined with `--count`");
   return {
     name,
     file: {
-      definitions: [input],
+      definitions: count === null ? [input] : Array.from({ length: count }, (_, i) => ({ ...input, name: `${name}-${i + 1}` })),
       faults: violations.map((violation) => ({ index: 0, ...violation })),
       locate: () => ({ text: name, line: 0, column: 0 }),
     },
@@ -274,7 +293,9 @@ export function locateViolations<T>(file: DefinitionFile<T>, name: string, fromC
 /** For a VM defined by flags. The fields stay as they are, so that `printError` can name the flags. */
 function mergeFlagViolations(file: DefinitionFile<DefinitionInput>, fromCluster: Violation[]): RoostError {
   const own = new Set(file.faults.map(({ field }) => normalizeField(field)));
-  const all = [...file.faults, ...fromCluster.filter(({ field }) => !own.has(normalizeField(field)))];
+  // With `--count`, every VM has the same errors.
+  const unique = new Map(fromCluster.map(({ field, message }) => [`${splitField(field).field} ${message}`, { field: splitField(field).field, message }]));
+  const all = [...file.faults, ...[...unique.values()].filter(({ field }) => !own.has(normalizeField(field)))];
   // Every disk after the first is a CD.
   const violations = all.map(({ field, message }) => ({ field: /^disks\[[1-9]/.test(field) ? "--cdrom" : field, message }));
   return new RoostError({ kind: "invalid", violations }, "nothing was created");

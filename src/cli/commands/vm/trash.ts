@@ -12,6 +12,8 @@ import { formatElapsed } from "../../output/task.ts";
 import { showRows } from "../../show-rows.ts";
 import type { Session } from "../../client/session.ts";
 import { invalid } from "../../../base/errors.ts";
+import type { Snapshot__Output } from "../../../gen/roost/v1/snapshot.ts";
+import { describeSnapshot, formatSnapshotSource, listSnapshots } from "../storage/snapshot.ts";
 
 function isMatch({ id, name }: TrashedVm__Output, text: string): boolean {
   return text === name || id.startsWith(text);
@@ -32,10 +34,14 @@ export function addTrashCommands(program: RoostCommand, io: Io): void {
   trash
     .command("list")
     .alias("ls")
-    .description("List deleted VMs that can still be restored")
-    .sessionAction(async ({ call, consistency, printList }) => {
-      const { vms } = await call("VmService", "ListTrash", { consistency });
-      await printList("TrashedVm", vms, trashColumns(io));
+    .description("List deleted VMs, and the disks that rollbacks and restores replaced")
+    .sessionAction(async (session) => {
+      const { vms } = await session.call("VmService", "ListTrash", { consistency: session.consistency });
+      // Scripts get one type of row. They find the others with `roost snapshot list`.
+      const snapshots = session.format === "table" || session.format === "wide" ? await listTrashedSnapshots(session) : [];
+      if (vms.length > 0 || snapshots.length === 0) await session.printList("TrashedVm", vms, trashColumns(io));
+      if (vms.length > 0 && snapshots.length > 0) io.out("\n");
+      if (snapshots.length > 0) await session.printList("Snapshot", snapshots, snapshotColumns(io));
     });
 
   trash
@@ -57,7 +63,7 @@ export function addTrashCommands(program: RoostCommand, io: Io): void {
     .command("delete [vm...]")
     .alias("rm")
     .description("Permanently delete VMs from the trash")
-    .option("--all", "Select all VMs in the trash")
+    .option("--all", "Select everything in the trash")
     .option(...YES)
     .option(...WAIT)
     .sessionAction((session, names: string[], options: PurgeOptions & { all?: boolean }) => {
@@ -85,13 +91,31 @@ async function purge(session: Session, names: string[], { yes = false, wait = fa
   const losses = selectByName(vms, names).map(
     (row) => `VM ${row.name}: ${formatCount(row.volumes.length, "disk")}, ${formatBytes(row.sizeBytes)}`,
   );
+  const snapshots = names.length === 0 ? await listTrashedSnapshots(session) : [];
+  losses.push(...snapshots.map((row) => `${describeSnapshot(row)}: ${formatBytes(row.sizeBytes)}`));
   await confirm(io, losses, "Delete permanently? This cannot be undone.", yes);
   const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
-  if (ids.length === 0) return io.out("The trash is empty.\n");
-  const { tasks } = await call("VmService", "EmptyTrash", { vms: ids, requestId: io.newId() });
+  if (ids.length + snapshots.length === 0) return io.out("The trash is empty.\n");
+  const { tasks } = await call("VmService", "EmptyTrash", { vms: ids, snapshots: snapshots.map(({ id }) => id), requestId: io.newId() });
   for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" }, { onward: false });
-  const count = formatCount(tasks.length, "VM");
+  const counts = [formatCount(new Set(ids).size, "VM"), formatCount(snapshots.length, "snapshot")];
+  const count = counts.filter((text) => !text.startsWith("0 ")).join(" and ");
   io.out(wait ? `Permanently deleted ${count}.\n` : `Permanently deleting ${count} (task ${tasks.join(", ")}).\n`);
+}
+
+async function listTrashedSnapshots(session: Session): Promise<Snapshot__Output[]> {
+  return (await listSnapshots(session)).filter(({ state }) => state === "trash");
+}
+
+function snapshotColumns(io: Io): Column<Snapshot__Output>[] {
+  return [
+    { header: "SNAPSHOT", cell: (row) => row.name },
+    { header: "SOURCE", cell: formatSnapshotSource },
+    { header: "CREATED", cell: (row) => formatTime(row.createdAtMs) },
+    { header: "EXPIRES IN", cell: (row) => formatElapsed(Math.max(0, row.expiresAtMs - io.nowMs())), right: true },
+    { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
+    { header: "ID", cell: (row) => row.id, wide: true },
+  ];
 }
 
 function trashColumns(io: Io): Column<TrashedVm__Output>[] {

@@ -28,6 +28,7 @@ import { addVmVerbs } from "./lifecycle.ts";
 import { type FetchedVm, getVm, listAllVms, SELECTOR } from "./select.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
+import { addCloneCommand } from "./clone.ts";
 
 export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
@@ -200,6 +201,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
   const vm = program.command("vm").description("Create, run and manage virtual machines.");
 
   addCreateCommand(vm);
+  addCloneCommand(vm);
 
   vm.command("list")
     .alias("ls")

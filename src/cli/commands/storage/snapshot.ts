@@ -1,0 +1,255 @@
+/** `roost snapshot`. */
+import { invalid } from "../../../base/errors.ts";
+import { formatBytes, formatMib } from "../../../base/units.ts";
+import type { Snapshot__Output, SnapshotDisk__Output } from "../../../gen/roost/v1/snapshot.ts";
+import type { Vm__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
+import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import { colorize, type Io, isDryRun } from "../../io.ts";
+import type { Column } from "../../output/format.ts";
+import { formatFields } from "../../output/table.ts";
+import { formatTime } from "../../output/time.ts";
+
+interface Options {
+  volume?: string;
+  description?: string;
+  force?: boolean;
+  yes?: boolean;
+  wait?: boolean;
+}
+
+const VOLUME = ["--volume <volume>", "Use a volume instead of a VM; omit the VM argument"] as const;
+
+const CONSISTENCIES: Readonly<Record<string, string>> = {
+  stopped: "no guest was using the disks",
+  quiesced: "the guest agent froze the file systems",
+  crash: "as after a power failure, because no guest agent froze the file systems",
+};
+
+const COLUMNS: Column<Snapshot__Output>[] = [
+  { header: "SOURCE", cell: formatSnapshotSource },
+  { header: "NAME", cell: (row) => row.name },
+  { header: "CREATED", cell: (row) => formatTime(row.createdAtMs) },
+  { header: "STATE", cell: (row) => row.state },
+  { header: "CONSISTENCY", cell: (row) => row.consistency },
+  { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
+  { header: "DESCRIPTION", cell: (row) => row.description.split("\n")[0] ?? "", wide: true },
+  { header: "VDC", cell: (row) => row.vdc, wide: true },
+  { header: "ID", cell: (row) => row.id, wide: true },
+];
+
+export function formatSnapshotSource({ kind, source, sourceDeleted }: Snapshot__Output): string {
+  return `${kind === "volume" ? "volume " : ""}${source}${sourceDeleted ? " (deleted)" : ""}`;
+}
+
+export function describeSnapshot({ name, kind, source, sourceDeleted }: Snapshot__Output): string {
+  return `Snapshot ${name} of ${sourceDeleted ? "deleted " : ""}${kind === "vm" ? "VM" : "volume"} ${source}`;
+}
+
+/** The fields that snapshots and templates share. */
+export function listContentFields(definition: VmDefinition__Output | null, disks: readonly SnapshotDisk__Output[]): [string, string][] {
+  const formatDisk = ({ target, sizeBytes, pool, nodes }: SnapshotDisk__Output): [string, string] => [
+    `Disk ${target}`.trim(),
+    `${formatBytes(sizeBytes)} in pool ${pool}${nodes.length === 0 ? "" : ` on ${nodes.join(", ")}`}`,
+  ];
+  if (definition === null) return disks.map(formatDisk);
+  return [
+    ["CPUs", String(definition.cpus)],
+    ["Memory", formatMib(definition.memoryMib)],
+    ["Firmware", definition.firmware],
+    ["Boot order", definition.bootOrder.join(", ")],
+    ["NICs", definition.nics.map(({ network, bridge }) => network || bridge).join(", ")],
+    ...disks.map(formatDisk),
+  ];
+}
+
+function formatSnapshot(row: Snapshot__Output): string {
+  return formatFields([
+    ["Snapshot", row.name],
+    ["ID", row.id],
+    ["Source", formatSnapshotSource(row)],
+    ["State", row.state],
+    ["Consistency", row.consistency && `${row.consistency} (${CONSISTENCIES[row.consistency] ?? ""})`],
+    ["Description", row.description],
+    ["VDC", row.vdc === "default" ? "" : row.vdc],
+    ["Created", `${formatTime(row.createdAtMs)} by ${row.createdBy}`],
+    ["Expires", row.expiresAtMs === 0 ? "" : formatTime(row.expiresAtMs)],
+    ...listContentFields(row.definition, row.disks),
+  ]);
+}
+
+export function printWarnings(io: Io, warnings: readonly string[]): void {
+  for (const text of warnings) io.err(`${colorize(io, "yellow", "warning:", "err")} ${text}\n`);
+}
+
+export async function listSnapshots({ call, consistency }: Session, filter: { vm?: string; volume?: string } = {}) {
+  const rows: Snapshot__Output[] = [];
+  let pageToken = "";
+  do {
+    const page = await call("SnapshotService", "ListSnapshots", { ...filter, pageToken, consistency });
+    rows.push(...page.snapshots);
+    pageToken = page.nextPageToken;
+  } while (pageToken !== "");
+  return rows;
+}
+
+async function getSnapshot({ call, consistency }: Session, text: string, volume = ""): Promise<Snapshot__Output> {
+  const { snapshot } = await call("SnapshotService", "GetSnapshot", { snapshot: text, volume, consistency });
+  if (snapshot === null) throw new Error("the response contains no snapshot");
+  return snapshot;
+}
+
+/** Converts `VM NAME...` to what the API accepts. A lone word is an ID or `VM/NAME`, and with `--volume` every word is a name. */
+function toReferences(first: string, others: readonly string[], volume: string): string[] {
+  return volume !== "" || others.length === 0 ? [first, ...others] : others.map((name) => `${first}/${name}`);
+}
+
+async function create(session: Session, first: string, second: string | undefined, options: Options): Promise<void> {
+  const { io, call } = session;
+  const { volume = "", description = "", wait = false } = options;
+  if ((volume === "") === (second === undefined)) throw invalid("", "expected `VM NAME`, or `--volume VOLUME NAME`");
+  const [vm, name] = second === undefined ? ["", first] : [first, second];
+  const response = await call("SnapshotService", "CreateSnapshot", { vm, volume, name, description, requestId: io.newId() });
+  const { taskId, warnings } = response;
+  const label = `${vm || volume}/${name}`;
+  printWarnings(io, warnings);
+  if (wait) await followTask(session, { id: taskId, name: label }, { onward: false });
+  const snapshot = wait && !isDryRun(io) ? await getSnapshot(session, response.snapshot?.id ?? "") : response.snapshot;
+  if (session.isStructured) return await session.print(session.json("CreateSnapshotResponse")({ ...response, snapshot }));
+  io.out(`${label}: ${wait ? "created" : `creating; follow it with \`roost task watch ${taskId}\``}\n`);
+}
+
+/** Returns the VM that must be stopped before the rollback, if there is one. */
+async function findRunningVm({ call }: Session, { kind, sourceId, sourceDeleted }: Snapshot__Output): Promise<Vm__Output | null> {
+  if (sourceDeleted) return null;
+  const name = kind === "vm" ? sourceId : (await call("VolumeService", "GetVolume", { volume: sourceId })).volume?.usedBy[0];
+  const vm = name === undefined ? null : (await call("VmService", "GetVm", { vm: name })).vm;
+  return vm === null || vm.state === "stopped" ? null : vm;
+}
+
+async function rollBack(session: Session, reference: string, { volume = "", force = false, yes = false, wait = false }: Options) {
+  const { io, call } = session;
+  const snapshot = await getSnapshot(session, reference, volume);
+  const { id, kind, name, source } = snapshot;
+  const running = await findRunningVm(session, snapshot);
+  const start = running?.desired === "on";
+  // Nobody should have to confirm, or lose a running VM, for a rollback that is going to be refused.
+  await call("SnapshotService", "RollbackSnapshot", { snapshot: id, validateOnly: true });
+  const what = kind === "vm" ? `The disks and configuration of VM ${source}` : `The contents of volume ${source}`;
+  const losses = [
+    `${what} will be replaced with snapshot ${name} (created ${formatTime(snapshot.createdAtMs)}). What is replaced goes to the trash.`,
+    ...(running === null ? [] : [`VM ${running.name} will be ${force ? "force stopped" : "shut down"}${start ? " and started again" : ""}.`]),
+  ];
+  await confirm(io, losses, "Roll back?", yes);
+  if (running !== null) {
+    const { task } = await call("VmService", "ShutdownVm", { vm: running.id, force, requestId: io.newId() });
+    if (task !== "") await followTask(session, { id: task, name: running.name }, { onward: false });
+  }
+  const response = await call("SnapshotService", "RollbackSnapshot", { snapshot: id, start, requestId: io.newId() }).catch((error: unknown) => {
+    if (start) io.err(`VM ${running.name} is stopped. Start it with \`roost vm start ${running.name}\`.\n`);
+    throw error;
+  });
+  const { taskId, warnings } = response;
+  printWarnings(io, warnings);
+  if (wait) await followTask(session, { id: taskId, name: source }, { onward: true });
+  if (session.isStructured) return await session.print(session.json("RollbackSnapshotResponse")(response));
+  io.out(`${source}: ${wait ? `rolled back to ${name}` : `rolling back to ${name}; follow it with \`roost task watch ${taskId}\``}\n`);
+  await printUndoHint(session, snapshot, wait && !isDryRun(io));
+}
+
+async function printUndoHint(session: Session, { kind, source, sourceId }: Snapshot__Output, isDone: boolean): Promise<void> {
+  const subject = kind === "vm" ? source : `--volume ${source}`;
+  const replaced = isDone ? (await listSnapshots(session, { [kind]: sourceId })).findLast(({ state }) => state === "trash") : undefined;
+  session.io.err(
+    replaced === undefined
+      ? `To undo it, roll back to the snapshot that \`roost snapshot list ${subject}\` shows in the trash.\n`
+      : `To undo it, run \`roost snapshot rollback ${subject} ${replaced.name}\` before ${formatTime(replaced.expiresAtMs)}.\n`,
+  );
+}
+
+async function remove(session: Session, references: string[], { volume = "", yes = false, wait = false }: Options): Promise<void> {
+  const { io, call } = session;
+  const find = (text: string): Promise<Snapshot__Output> => getSnapshot(session, text, volume);
+  const rows = await findAll(io, references, { what: "snapshot", find });
+  const losses = rows.map((row) => `${describeSnapshot(row)} (created ${formatTime(row.createdAtMs)}) will be deleted permanently.`);
+  await confirm(io, losses, "Delete?", yes);
+  await forEachRow(io, rows, async ({ id, name, source }) => {
+    const { taskIds } = await call("SnapshotService", "DeleteSnapshot", { snapshot: id, requestId: io.newId() });
+    if (wait) for (const taskId of taskIds) await followTask(session, { id: taskId, name }, { onward: false });
+    io.out(`${source}/${name}: deleted\n`);
+  });
+}
+
+export function addSnapshotCommands(program: RoostCommand): void {
+  const snapshot = program
+    .command("snapshot")
+    .description("Create and roll back to snapshots of VMs and volumes. See `roost docs snapshots`.");
+
+  snapshot
+    .command("list [vm]")
+    .alias("ls")
+    .description("List snapshots, including those of deleted VMs")
+    .option(...VOLUME)
+    .sessionAction(async (session, vm: string | undefined, { volume = "" }: Options) =>
+      session.printList("Snapshot", await listSnapshots(session, { vm: vm ?? "", volume }), COLUMNS),
+    );
+
+  snapshot
+    .command("show <vm> [name...]")
+    .alias("info")
+    .summary("Show the details of snapshots")
+    .description("Show the details of snapshots. You can pass a snapshot ID instead of the VM and name.")
+    .option(...VOLUME)
+    .sessionAction((session, first: string, names: string[], { volume = "" }: Options) =>
+      showEach(session, toReferences(first, names, volume), {
+        find: (text) => getSnapshot(session, text, volume),
+        json: session.json("Snapshot"),
+        text: formatSnapshot,
+      }),
+    );
+
+  snapshot
+    .command("create <vm> [name]")
+    .summary("Create a snapshot of a VM or volume")
+    .description("Create a snapshot of a VM's disks, UEFI and TPM state and configuration, or of one volume. The VM keeps running.")
+    .option(...VOLUME)
+    .option("--description <text>", "Description of the snapshot")
+    .option(...WAIT)
+    .addHelpText(
+      "after",
+      `
+Examples:
+  roost snapshot create web1 before-upgrade --wait
+  roost snapshot create --volume data before-import`,
+    )
+    .sessionAction(create);
+
+  snapshot
+    .command("rollback <vm> [name]")
+    .summary("Roll a VM or volume back to a snapshot")
+    .description(
+      "Roll a VM or volume back to a snapshot. A running VM is shut down and started again. What is replaced goes to the trash, so you can undo the rollback.",
+    )
+    .option(...VOLUME)
+    .option("--force", "Force stop a running VM instead of shutting it down")
+    .option(...YES)
+    .option(...WAIT)
+    .addHelpText("after", "\nExample:\n  roost snapshot rollback web1 before-upgrade --wait")
+    .sessionAction((session, first: string, name: string | undefined, options: Options) =>
+      rollBack(session, name === undefined ? first : `${first}/${name}`, options),
+    );
+
+  snapshot
+    .command("delete <vm> [name...]")
+    .alias("rm")
+    .summary("Delete snapshots")
+    .description("Delete snapshots permanently, in any order. You can pass a snapshot ID instead of the VM and name.")
+    .option(...VOLUME)
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction((session, first: string, names: string[], options: Options) =>
+      remove(session, toReferences(first, names, options.volume ?? ""), options),
+    );
+}

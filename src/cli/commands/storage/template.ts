@@ -1,0 +1,145 @@
+/** `roost template`. */
+import { createReadStream } from "node:fs";
+import { formatBytes, formatMib } from "../../../base/units.ts";
+import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
+import { saveDownload } from "../../client/download.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
+import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import { isDryRun } from "../../io.ts";
+import type { Column } from "../../output/format.ts";
+import { formatFields } from "../../output/table.ts";
+import { formatTime } from "../../output/time.ts";
+import { listContentFields, printWarnings } from "./snapshot.ts";
+
+const COLUMNS: Column<Template__Output>[] = [
+  { header: "NAME", cell: (row) => row.name },
+  { header: "STATE", cell: (row) => row.state },
+  { header: "CPUS", cell: (row) => String(row.definition?.cpus ?? ""), right: true },
+  { header: "MEMORY", cell: (row) => formatMib(row.definition?.memoryMib ?? 0), right: true },
+  { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
+  { header: "CREATED", cell: (row) => formatTime(row.createdAtMs) },
+  { header: "DESCRIPTION", cell: (row) => row.description.split("\n")[0] ?? "", wide: true },
+  { header: "VDC", cell: (row) => row.vdc, wide: true },
+];
+
+function formatTemplate(row: Template__Output): string {
+  return formatFields([
+    ["Template", row.name],
+    ["State", row.state],
+    ["Source", row.source === "" ? "an upload" : `VM ${row.source}`],
+    ["Description", row.description],
+    ["VDC", row.vdc === "default" ? "" : row.vdc],
+    ["Created", `${formatTime(row.createdAtMs)} by ${row.createdBy}`],
+    ...listContentFields(row.definition, row.disks),
+  ]);
+}
+
+export async function listTemplates({ call, consistency }: Session): Promise<Template__Output[]> {
+  return (await call("TemplateService", "ListTemplates", { consistency })).templates;
+}
+
+async function getTemplate({ call, consistency }: Session, name: string): Promise<Template__Output> {
+  const { template } = await call("TemplateService", "GetTemplate", { template: name, consistency });
+  if (template === null) throw new Error("the response contains no template");
+  return template;
+}
+
+/** Prints the result of creating a template, optionally waiting for it first. */
+async function reportCreation(
+  session: Session,
+  { template, taskIds, warnings }: { template: Template__Output | null; taskIds: string[]; warnings: string[] },
+  wait: boolean,
+): Promise<void> {
+  const { io } = session;
+  const name = template?.name ?? "";
+  printWarnings(io, warnings);
+  if (wait) for (const id of taskIds) await followTask(session, { id, name }, { onward: false });
+  const current = wait && !isDryRun(io) ? await getTemplate(session, name) : template;
+  if (session.isStructured) return await session.print(session.json("ImportTemplateResponse")({ template: current, taskIds, warnings }));
+  io.out(`${name}: ${wait ? "created" : `creating; follow it with \`roost task watch ${taskIds[0] ?? ""}\``}\n`);
+}
+
+export function addTemplateCommands(program: RoostCommand): void {
+  const template = program
+    .command("template")
+    .description("Manage templates, which hold the disks and configuration for new VMs. See `roost docs templates`.");
+
+  template
+    .command("list")
+    .alias("ls")
+    .description("List templates")
+    .sessionAction(async (session) => session.printList("Template", await listTemplates(session), COLUMNS));
+
+  template
+    .command("show <template...>")
+    .alias("info")
+    .description("Show the details of templates")
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, { find: (name) => getTemplate(session, name), json: session.json("Template"), text: formatTemplate }),
+    );
+
+  template
+    .command("create <name>")
+    .summary("Create a template from a stopped VM")
+    .description("Create a template from the disks, UEFI variables and configuration of a stopped VM. The VM is not changed.")
+    .requiredOption("--from <vm>", "Stopped VM to copy")
+    .option("--description <text>", "Description of the template")
+    .option(...WAIT)
+    .addHelpText(
+      "after",
+      `
+Examples:
+  roost template create web --from web1 --wait
+  roost vm create web --template web --count 50`,
+    )
+    .sessionAction(async (session, name: string, options: { from: string; description?: string; wait?: boolean }) => {
+      const { from: vm, description = "", wait = false } = options;
+      const request = { name, vm, description, requestId: session.io.newId() };
+      const { taskId, ...created } = await session.call("TemplateService", "CreateTemplate", request);
+      await reportCreation(session, { ...created, taskIds: [taskId] }, wait);
+    });
+
+  template
+    .command("download <template> [file]")
+    .summary("Download a template as a tar archive")
+    .description("Download a template to a new tar archive (default: NAME.tar). Use - to write to standard output.")
+    .sessionAction(async (session, name: string, path: string | undefined) => {
+      const found = await getTemplate(session, name);
+      const { downloadTemplate } = await import("../../client/template-archive.ts");
+      await saveDownload(session.io, found.name, path ?? `${found.name}.tar`, (write) => downloadTemplate(session, found, write));
+    });
+
+  template
+    .command("upload <name> <file>")
+    .summary("Create a template from a tar archive")
+    .description("Create a template from an archive that `roost template download` wrote. Use - to read standard input.")
+    .option("--pool <pool>", 'Pool to store the disks in (default: the pool named "default", or the only pool)')
+    .option("--vdc <vdc>", "Virtual datacenter (tenant) that owns the template")
+    .option(...WAIT)
+    .sessionAction(async (session, name: string, path: string, options: { pool?: string; vdc?: string; wait?: boolean }) => {
+      const { pool = "", vdc = "", wait = false } = options;
+      const { uploadTemplate } = await import("../../client/template-archive.ts");
+      const open = (): AsyncIterable<Uint8Array> => (path === "-" ? session.io.raw.input() : createReadStream(path, { highWaterMark: 2 ** 20 }));
+      await reportCreation(session, await uploadTemplate(session, { name, pool, vdc }, { path, open }), wait);
+    });
+
+  template
+    .command("delete <template...>")
+    .alias("rm")
+    .description("Delete templates")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
+      const { io, call } = session;
+      const rows = await findAll(io, names, { what: "template", find: (name) => getTemplate(session, name), destroys: true });
+      const losses = rows.map(({ name }) => `Template ${name} will be deleted permanently. VMs created from it are not affected.`);
+      await confirm(io, losses, "Delete?", yes);
+      await forEachRow(io, rows, async ({ id, name }) => {
+        const { taskIds } = await call("TemplateService", "DeleteTemplate", { template: id, requestId: io.newId() });
+        if (wait) for (const taskId of taskIds) await followTask(session, { id: taskId, name }, { onward: false });
+        io.out(`${name}: deleted\n`);
+      });
+    });
+}
